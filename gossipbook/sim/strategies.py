@@ -11,9 +11,9 @@ of them have begun. Only this module needs Hypothesis (extra ``testing``).
 
 import sys
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from datetime import timedelta
-from typing import Any, ClassVar, TypeAlias
+from typing import Any, ClassVar
 
 try:
     from hypothesis import assume, event, note
@@ -27,12 +27,9 @@ except ImportError as error:
 
 from gossipbook.book.commands import (
     SIDES,
-    CancelOrder,
-    Command,
     LimitOrder,
     MarketOrder,
     OrderId,
-    ReplaceOrder,
 )
 from gossipbook.book.events import Trade
 from gossipbook.book.order_types import GTC, ORDER_TYPES
@@ -44,7 +41,6 @@ from gossipbook.errors import (
     OwnHeadUnconfirmed,
 )
 from gossipbook.genesis import SELF_TRADE_POLICIES, Genesis, Market
-from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.sim import faults
 from gossipbook.sim.checkers import check_all
@@ -62,6 +58,21 @@ from gossipbook.sim.faults import (
     Leave,
     LinkQuality,
     Partition,
+)
+from gossipbook.sim.schedule import (
+    Begin,
+    Calm,
+    CancelNth,
+    End,
+    FaultState,
+    Intent,
+    ReplaceNth,
+    RunFor,
+    Schedule,
+    Step,
+    Submit,
+    SubmitNowait,
+    resolve,
 )
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.transport.link_model import Link, link_between
@@ -98,28 +109,6 @@ TICKS, LOTS = (97, 103), (1, 9)
 
 
 # ---------------------------------------------------------------- what traders do
-
-
-@dataclass(frozen=True, slots=True)
-class CancelNth:
-    """Cancel the n-th order that this peer has placed so far (n counts round)."""
-
-    nth: int
-
-
-@dataclass(frozen=True, slots=True)
-class ReplaceNth:
-    """Replace the n-th order that this peer has placed so far (n counts round); in ticks, lots."""
-
-    nth: int
-    price: int | None = None
-    quantity: int | None = None
-    reduce_by: int | None = None
-    expires: timedelta | None = None
-
-
-Intent: TypeAlias = LimitOrder | MarketOrder | CancelNth | ReplaceNth
-"""A command, or a reference to an earlier order with the change to it."""
 
 
 def make_genesis(markets: int = 2) -> Genesis:
@@ -218,129 +207,7 @@ def flows(
     return st.lists(steps, min_size=min_size, max_size=max_size)
 
 
-def resolve(
-    intent: Intent, *, author: PeerId, placed: Sequence[OrderId], genesis: Genesis
-) -> Command:
-    """The command that an intent stands for, given the orders that the author has placed.
-
-    If it has placed none, a reference becomes an order id that was never issued.
-    """
-    if isinstance(intent, LimitOrder | MarketOrder):
-        return intent
-    if placed:
-        target = placed[intent.nth % len(placed)]
-    else:
-        target = OrderId(genesis.markets[0].symbol, author, 1 << 40, 0)
-    if isinstance(intent, CancelNth):
-        return CancelOrder(target)
-    market = genesis.markets[genesis.market_index(target.market)]
-    return ReplaceOrder(
-        target,
-        price=None if intent.price is None else market.ticks_to_price(intent.price),
-        quantity=None if intent.quantity is None else market.lots_to_quantity(intent.quantity),
-        reduce_by=None if intent.reduce_by is None else market.lots_to_quantity(intent.reduce_by),
-        expires=intent.expires,
-    )
-
-
 # ---------------------------------------------------------------- what the world does
-
-
-class _Step:
-    """Lets Hypothesis show a step as its repr, in one line, to paste into a test."""
-
-    __slots__ = ()
-
-    def _repr_pretty_(self, printer: Any, cycle: bool) -> None:
-        printer.text(repr(self))
-
-
-@dataclass(frozen=True, slots=True)
-class Submit(_Step):
-    """Submit one entry, and wait for the disk."""
-
-    peer: int
-    intents: tuple[Intent, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class SubmitNowait(_Step):
-    """Submit one entry, and do not wait."""
-
-    peer: int
-    intents: tuple[Intent, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class RunFor(_Step):
-    """Let so much simulated time pass."""
-
-    milliseconds: int
-
-
-@dataclass(frozen=True, slots=True)
-class Begin(_Step):
-    """A fault begins. Its number is the count of faults that began before it."""
-
-    fault: Fault
-
-
-@dataclass(frozen=True, slots=True)
-class End(_Step):
-    """The fault with this number ends."""
-
-    number: int
-
-
-@dataclass(frozen=True, slots=True)
-class Calm(_Step):
-    """Every fault ends, and all peers come to agree. Only in a ``ClusterMachine``."""
-
-
-Step: TypeAlias = Submit | SubmitNowait | RunFor | Begin | End
-
-
-@dataclass(frozen=True, slots=True, repr=False)
-class Schedule:
-    """The story of a cluster: its settings at the start, then its steps."""
-
-    peers: int
-    link: Link
-    store_delay: tuple[float, float]
-    verify_delay: tuple[float, float]
-    steps: tuple[Step, ...]
-
-    def __repr__(self) -> str:
-        """Python to paste, after ``from gossipbook.sim.strategies import *`` and the like."""
-        steps = "".join(f"        {step!r},\n" for step in self.steps)
-        return (
-            f"Schedule(\n    peers={self.peers},\n    link={self.link!r},\n"
-            f"    store_delay={self.store_delay!r},\n    verify_delay={self.verify_delay!r},\n"
-            f"    steps=(\n{steps}    ),\n)"
-        )
-
-    @property
-    def order_count(self) -> int:
-        """The number of commands that are submitted."""
-        return sum(
-            len(step.intents) for step in self.steps if isinstance(step, Submit | SubmitNowait)
-        )
-
-    @property
-    def faults(self) -> list[Fault]:
-        return [step.fault for step in self.steps if isinstance(step, Begin)]
-
-    @property
-    def overlapping_faults(self) -> int:
-        """The most faults that are in force at once."""
-        world, most = _World(self.peers), 0
-        for step in self.steps:
-            if isinstance(step, Begin):
-                world.begin(step.fault)
-            elif isinstance(step, End):
-                world.end(step.number)
-            most = max(most, len(world.open_faults))
-        return most
 
 
 def links(*, max_loss_percent: int = 50) -> st.SearchStrategy[Link]:
@@ -364,48 +231,6 @@ _OFFSETS_S = st.sampled_from((1, -1, 30, -30, 150, -150, 600, -600))
 _STORES = st.sampled_from(("kept", "kept", "stale", "lost"))
 _DELAYS = ((0.0005, 0.002), (0.0005, 0.002), (0.02, 0.2))
 _VERIFY_DELAYS = ((0.0, 0.0), (0.0, 0.0), (0.001, 0.1))
-
-
-@dataclass(slots=True)
-class _World:
-    """The state after some faults: which peers are up or cheat, and which faults have not ended."""
-
-    count: int
-    down: dict[int, None] = field(default_factory=dict)
-    cheating: dict[int, None] = field(default_factory=dict)
-    open_faults: dict[int, Fault] = field(default_factory=dict)
-    begun: int = 0
-
-    @property
-    def up(self) -> list[int]:
-        return [peer for peer in range(self.count) if peer not in self.down]
-
-    @property
-    def honest(self) -> list[int]:
-        return [peer for peer in range(self.count) if peer not in self.cheating]
-
-    def has(self, kind: type[Any], peer: int | None = None) -> bool:
-        return any(
-            isinstance(fault, kind) and (peer is None or getattr(fault, "peer", None) == peer)
-            for fault in self.open_faults.values()
-        )
-
-    def begin(self, fault: Fault) -> None:
-        if isinstance(fault, Join):
-            self.count += 1
-        elif isinstance(fault, Crash | Leave):
-            self.down[fault.peer] = None
-        elif isinstance(fault, Equivocate | Adversary):
-            self.cheating[fault.peer] = None
-        if fault.lasts:
-            self.open_faults[self.begun] = fault
-        self.begun += 1
-
-    def end(self, number: int) -> Fault:
-        fault = self.open_faults.pop(number)
-        if isinstance(fault, Crash | Leave):
-            self.down.pop(fault.peer)
-        return fault
 
 
 @st.composite
@@ -432,7 +257,7 @@ def fault_schedules(
     peer cheating.
     """
     genesis = genesis or make_genesis(markets)
-    world = _World(draw(st.integers(min_peers, max_peers)))
+    world = FaultState(draw(st.integers(min_peers, max_peers)))
     peers = world.count
     link = draw(links(max_loss_percent=20))
     store_delay = draw(st.sampled_from(_DELAYS))
@@ -474,7 +299,7 @@ def fault_schedules(
     return Schedule(peers, link, store_delay, verify_delay, tuple(steps))
 
 
-def _draw_fault(draw: st.DrawFn, world: _World, genesis: Genesis) -> Fault:
+def _draw_fault(draw: st.DrawFn, world: FaultState, genesis: Genesis) -> Fault:
     """A fault that can begin in this world."""
     everyone = range(world.count)
     free_clocks = [peer for peer in everyone if not world.has(ClockOffset, peer)]
@@ -528,7 +353,7 @@ class _Player:
         self.tally: dict[str, int] = dict.fromkeys(
             ("undone", "held back", "audits", "rebuilt", "refused", "throttled"), 0
         )
-        self.world = _World(len(cluster.peers))
+        self.world = FaultState(len(cluster.peers))
         self._receipts_seen = 0
 
     def play_step(self, step: Step) -> None:
