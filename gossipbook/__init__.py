@@ -100,6 +100,7 @@ __version__ = "0.3.0"
 if TYPE_CHECKING:
     from gossipbook import aio as aio
     from gossipbook import market_data, sim
+    from gossipbook import testing as testing
     from gossipbook.storage.next_network import continue_network, last_word
     from gossipbook.storage.sqlite import SqliteStore
     from gossipbook.transport.tls import TlsTransport
@@ -108,7 +109,7 @@ else:
     def __getattr__(name: str) -> object:
         """Import a public name when it is first used."""
         match name:
-            case "sim" | "market_data" | "aio":
+            case "sim" | "market_data" | "aio" | "testing":
                 return import_module(f"gossipbook.{name}")
             case "last_word" | "continue_network":
                 return getattr(import_module("gossipbook.storage.next_network"), name)

@@ -54,12 +54,7 @@ async def open_peers(
     Under trio's MockClock no real time passes. Raises UsageError, NotConverged if the peers do not
     find each other within a minute, and what ``open_peer`` raises.
     """
-    if type(count) is not int or count < 1:
-        raise UsageError(f"open_peers(genesis, {count!r}): give a number of peers, 1 or more")
-    if not isinstance(genesis, Genesis):
-        raise UsageError(f"open_peers({genesis!r}, ...): the first argument is a Genesis")
-    if type(witnesses) is not int or not 0 <= witnesses <= count:
-        raise UsageError(f"witnesses={witnesses!r} of {count} peers; give 0 to {count}")
+    check_peer_counts(genesis, count, witnesses, function="open_peers")
     if network is not None and link is not None:
         raise UsageError("link=... is for a new network; call network.set_link(link) for this one")
     if options.get("store") is not None and count > 1:
@@ -70,7 +65,7 @@ async def open_peers(
         keypairs[index] if index < len(keypairs) else _keypair(seed, transport.address)
         for index, transport in enumerate(transports)
     ]
-    genesis = _joined_by(genesis, keys, witnesses, stand_in=not keypairs)
+    genesis = joined_by(genesis, keys, witnesses, stand_in=not keypairs)
     options = {"verifier": Verifier(), **options}
     async with AsyncExitStack() as stack:
         peers = [
@@ -87,11 +82,21 @@ async def open_peers(
             )
             for index, (keypair, transport) in enumerate(zip(keys, transports, strict=True))
         ]
-        await _find_each_other(peers, options.get("config") or GossipConfig())
+        await find_each_other(peers, options.get("config") or GossipConfig())
         yield peers
 
 
-def _joined_by(
+def check_peer_counts(genesis: Genesis, count: int, witnesses: int, *, function: str) -> None:
+    """Raise UsageError unless these arguments of ``function`` describe a network."""
+    if type(count) is not int or count < 1:
+        raise UsageError(f"{function}(genesis, {count!r}): give a number of peers, 1 or more")
+    if not isinstance(genesis, Genesis):
+        raise UsageError(f"{function}({genesis!r}, ...): the first argument is a Genesis")
+    if type(witnesses) is not int or not 0 <= witnesses <= count:
+        raise UsageError(f"witnesses={witnesses!r} of {count} peers; give 0 to {count}")
+
+
+def joined_by(
     genesis: Genesis, keys: Sequence[Keypair], witnesses: int, *, stand_in: bool
 ) -> Genesis:
     """The network with these peers as its witnesses and, if they stand in for them, its members."""
@@ -106,7 +111,7 @@ def _joined_by(
     return replace(genesis, members=members, witnesses=chosen).named_like(genesis)
 
 
-async def _find_each_other(peers: Sequence[Peer], config: GossipConfig) -> None:
+async def find_each_other(peers: Sequence[Peer], config: GossipConfig) -> None:
     """Wait until each has its links, and nothing that another holds is missing."""
     links = len(peers) - 1
     if links > config.link_target:  # then each dials half of its links, and waits for the others

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from heapq import heappop, heappush
 from struct import Struct
@@ -39,7 +40,8 @@ from gossipbook.replica.going_on import NextNetwork, continue_store, follow, las
 from gossipbook.replica.last_word import SAID, LastWord
 from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.market import ReplicaSettings, Update
-from gossipbook.replica.membership import MemberChange
+from gossipbook.replica.membership import MemberChange, Replace
+from gossipbook.sim import approvals
 from gossipbook.sim.adversaries import Equivocator
 from gossipbook.sim.arrivals import Arrival, Arrivals
 from gossipbook.sim.connection import Connection, End
@@ -190,14 +192,15 @@ class Cluster:
         so that an event at one changes nothing at the others."""
         self.choices = self._random.child("choices")
         """Chance for adversaries and faults, apart from the network's."""
-        self._store_delay_us = _range_us(store_delay, "store_delay")
-        self._verify_delay_us = _range_us(verify_delay, "verify_delay")
+        self._store_delay_us = delay_range_us(store_delay, "store_delay")
+        self._verify_delay_us = delay_range_us(verify_delay, "verify_delay")
         self._heap: list[tuple[int, int, int, int, int, Any]] = []
         self._serial = 0
         self._verifier = Verifier()
         self._partition = NO_PARTITION
         self._pending: dict[tuple[int, int], PendingSubmit] = {}  # by (peer, token)
         self._next_submit = 1
+        self._approvals = approvals.Approvals()
         self._trace = blake3()
         self._checks: list[Callable[[Cluster], object]] = []
         self._message_hooks: list[Callable[[SentMessage], object]] = []
@@ -266,10 +269,25 @@ class Cluster:
     ) -> None:
         """Let a witness approve a change, as ``Peer.approve``. The simulated store holds the
         approval when this returns."""
-        self.log_call(f"cluster.approve({index}, gb.{change!r}, force={force})")
         peer = self._peer(index)
         approval = peer._approval(change, force=force)
+        self.log_call(f"cluster.approve({index}, gb.{change!r}, force={force})")
         self._wait_for_answer(self._submit(index, (), approval))
+
+    def propose(self, change: MemberChange | ListMarket) -> None:
+        """Have every witness approve a change as soon as it can, after those proposed earlier.
+        Raises NoFinality in a network without witnesses."""
+        self._approvals.propose(change, self.genesis)
+        if len(self._approvals.pending) == 1:
+            self.call_at(0, self._approve_proposed)
+
+    def _approve_proposed(self) -> None:
+        for witness, change in self._approvals.due([peer for peer in self.peers if peer.alive]):
+            with suppress(GossipbookError):  # it is tried again
+                self.approve(witness.index, change, force=True)
+                self._approvals.record(witness, change)
+        if self._approvals.pending:
+            self.call_at(approvals.POLL_S, self._approve_proposed)
 
     def run_for(self, seconds: float) -> None:
         """Let simulated time pass."""
@@ -285,7 +303,7 @@ class Cluster:
         """
         started_us = self.now_us
         deadline_us = started_us + _microseconds(deadline, "deadline")
-        while not hold_equal_books(self.correct_peers):
+        while self._approvals.pending or not hold_equal_books(self.correct_peers):
             if self.now_us >= deadline_us:
                 differences = explain_differences(
                     self.correct_peers, self.genesis.markets, self._partition, now_s=self.now
@@ -377,6 +395,18 @@ class Cluster:
             write = follow(peer.network, peer.store, peer.peer_id, network)
             self._begin(peer, NextNetwork(network, write))
         self._start(peer, self._contacts(index))
+
+    def restart_with_new_key(self, index: int) -> None:
+        """Start a peer that is down with a new key and an empty store, and ``propose`` to replace
+        its old key."""
+        self.log_call(f"cluster.restart_with_new_key({index})")
+        peer = self._peer_that_is_down(index)
+        old = peer.peer_id
+        peer.keypair = Keypair.from_seed(hash_bytes(b"gossipbook sim next key", old))
+        self.propose(Replace(old, peer.peer_id))
+        peer.store.forget(0)
+        peer.rolled_back = True
+        self._start(peer, self._contacts(index), alone=True)
 
     def last_word(self, index: int) -> str:
         """The last word of a witness that is down, as ``gossipbook last-word``: from now on it
@@ -971,7 +1001,7 @@ def _microseconds(seconds: float, name: str) -> int:
     return round(seconds * 1_000_000)
 
 
-def _range_us(seconds: tuple[float, float], name: str) -> tuple[int, int]:
+def delay_range_us(seconds: tuple[float, float], name: str) -> tuple[int, int]:
     low, high = (round(value * 1_000_000) for value in seconds)
     if not 0 <= low <= high:
         raise UsageError(f"{name}={seconds!r}; give (least, greatest) seconds, from 0 up")

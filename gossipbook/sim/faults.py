@@ -1,14 +1,23 @@
 """The faults of a network, for property tests, `simulate` and the demo.
 
 A fault is a value. It begins and ends in a ``Cluster``, or in another world with the methods that
-it calls. `words` describes it to users.
+it calls; ``testing/player.py`` injects the same values into real peers. `words` describes it to
+users.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from gossipbook.book.commands import CancelOrder, OrderId
+from gossipbook.book.payload import MAX_COMMANDS
+from gossipbook.errors import GossipbookError, UsageError
+from gossipbook.genesis import Genesis, Market
+from gossipbook.identity import PeerId
+from gossipbook.replica.listing import ListMarket
+from gossipbook.replica.membership import Admit, Remove
 from gossipbook.sim import adversaries
 from gossipbook.transport.link_model import Link
 
@@ -17,6 +26,8 @@ if TYPE_CHECKING:
 
 __all__ = [
     "ADVERSARIES",
+    "Absence",
+    "Admission",
     "Adversary",
     "ClockOffset",
     "Corrupt",
@@ -25,8 +36,10 @@ __all__ = [
     "Equivocate",
     "Fault",
     "Join",
+    "KeyLoss",
     "Leave",
     "LinkQuality",
+    "MarketListing",
     "Partition",
 ]
 
@@ -120,6 +133,97 @@ class Leave(Fault):
 
     def end(self, cluster: Cluster) -> None:
         cluster.restart(self.peer)
+
+
+@dataclass(frozen=True, slots=True)
+class Absence(Fault):
+    """The peer leaves, and returns after the others have pruned what it missed.
+
+    Before it returns, another peer fills two checkpoint intervals with cancels that have no effect.
+    That prunes nothing while finality is stalled.
+    """
+
+    words = ("{who} leaves for a long time", "{who} returns after a long absence")
+    peer: int
+
+    ROUNDS: ClassVar[int] = 2
+    """Peers keep the history since the last checkpoint but one."""
+    ROUND_S: ClassVar[float] = 1.5
+    """The time that a round gets to be sealed, and its checkpoint to be certified."""
+
+    @staticmethod
+    def filler(genesis: Genesis, author: PeerId) -> list[list[CancelOrder]]:
+        """Return batches of cancels that fill one checkpoint interval."""
+        never_placed = OrderId(genesis.markets[0].symbol, author, 1 << 40, 0)
+        full, rest = divmod(genesis.checkpoint_every, MAX_COMMANDS)
+        sizes = [MAX_COMMANDS] * full + [rest]
+        return [[CancelOrder(never_placed)] * size for size in sizes if size]
+
+    def begin(self, cluster: Cluster) -> None:
+        cluster.leave(self.peer)
+
+    def end(self, cluster: Cluster) -> None:
+        author = next((peer for peer in cluster.correct_peers if peer.can_submit), None)
+        if author is not None and author.genesis.witnesses:
+            for _ in range(self.ROUNDS):
+                with suppress(GossipbookError):  # another fault has struck the author
+                    for batch in self.filler(author.genesis, author.peer_id):
+                        cluster.submit(author.index, batch)
+                cluster.run_for(self.ROUND_S)
+        cluster.restart(self.peer)
+
+
+@dataclass(frozen=True, slots=True)
+class Admission(Fault):
+    """A new peer joins and is admitted, as a witness if ``witness``; at the end it is removed.
+
+    ``peer`` is the index that it gets: the number of peers so far.
+    """
+
+    words = ("{who} joins, and the witnesses admit it", "the witnesses remove {who}")
+    peer: int
+    witness: bool = False
+
+    def check_index(self, peer_count: int) -> None:
+        """Raise UsageError unless ``peer`` is the index of the next peer."""
+        if self.peer != peer_count:
+            raise UsageError(f"{self!r}: the next new peer has index {peer_count}; name that one")
+
+    def begin(self, cluster: Cluster) -> None:
+        self.check_index(len(cluster.peers))
+        guest = cluster.peers[cluster.join()]
+        cluster.propose(Admit(guest.peer_id, self.witness))
+
+    def end(self, cluster: Cluster) -> None:
+        guest = cluster.peers[self.peer]
+        guest.correct = False  # it keeps running, as its vote may be needed, but will not converge
+        cluster.propose(Remove(guest.peer_id))
+
+
+@dataclass(frozen=True, slots=True)
+class KeyLoss(Fault):
+    """The peer loses its key and store. It returns with a new key, which replaces the old one."""
+
+    words = ("{who} loses its key and its store", "{who} returns with a new key")
+    peer: int
+
+    def begin(self, cluster: Cluster) -> None:
+        cluster.crash(self.peer)
+
+    def end(self, cluster: Cluster) -> None:
+        cluster.restart_with_new_key(self.peer)
+
+
+@dataclass(frozen=True, slots=True)
+class MarketListing(Fault):
+    """The witnesses list a market, or give an existing one finer units."""
+
+    words = ("the witnesses list a market", "")
+    lasts = False
+    market: Market
+
+    def begin(self, cluster: Cluster) -> None:
+        cluster.propose(ListMarket(self.market))
 
 
 @dataclass(frozen=True, slots=True)

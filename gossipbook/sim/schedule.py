@@ -19,7 +19,17 @@ from gossipbook.book.commands import (
 )
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
-from gossipbook.sim.faults import Adversary, Crash, Equivocate, Fault, Join, Leave
+from gossipbook.sim.faults import (
+    Absence,
+    Admission,
+    Adversary,
+    Crash,
+    Equivocate,
+    Fault,
+    Join,
+    KeyLoss,
+    Leave,
+)
 from gossipbook.transport.link_model import Link
 
 # ---------------------------------------------------------------- orders
@@ -131,21 +141,32 @@ Step: TypeAlias = Submit | SubmitNowait | RunFor | Begin | End
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Schedule:
-    """The story of a cluster: its settings at the start, then its steps."""
+    """The settings of a cluster at the start, then its steps.
+
+    - ``witnesses``: the number of peers, from the first, that are witnesses; 0 leaves it to the
+      genesis.
+    - ``spare_programs``: whether a peer that runs a program keeps its store and key when a fault
+      would take them.
+    """
 
     peers: int
     link: Link
     store_delay: tuple[float, float]
     verify_delay: tuple[float, float]
     steps: tuple[Step, ...]
+    witnesses: int = 0
+    spare_programs: bool = False
 
     def __repr__(self) -> str:
         """Python to paste, after ``from gossipbook.sim.strategies import *`` and the like."""
         steps = "".join(f"        {step!r},\n" for step in self.steps)
+        options = f"    witnesses={self.witnesses},\n" if self.witnesses else ""
+        if self.spare_programs:
+            options += "    spare_programs=True,\n"
         return (
             f"Schedule(\n    peers={self.peers},\n    link={self.link!r},\n"
             f"    store_delay={self.store_delay!r},\n    verify_delay={self.verify_delay!r},\n"
-            f"    steps=(\n{steps}    ),\n)"
+            f"{options}    steps=(\n{steps}    ),\n)"
         )
 
     @property
@@ -170,6 +191,10 @@ class Schedule:
                 world.end(step.number)
             most = max(most, len(world.open_faults))
         return most
+
+
+Downtime: TypeAlias = Crash | Leave | Absence | KeyLoss
+"""The faults during which their peer is down."""
 
 
 @dataclass(slots=True)
@@ -197,9 +222,9 @@ class FaultState:
         )
 
     def begin(self, fault: Fault) -> None:
-        if isinstance(fault, Join):
+        if isinstance(fault, Join | Admission):
             self.count += 1
-        elif isinstance(fault, Crash | Leave):
+        elif isinstance(fault, Downtime):
             self.down[fault.peer] = None
         elif isinstance(fault, Equivocate | Adversary):
             self.cheating[fault.peer] = None
@@ -209,6 +234,6 @@ class FaultState:
 
     def end(self, number: int) -> Fault:
         fault = self.open_faults.pop(number)
-        if isinstance(fault, Crash | Leave):
+        if isinstance(fault, Downtime):
             self.down.pop(fault.peer)
         return fault

@@ -37,6 +37,7 @@ from gossipbook.errors import (
     ClockError,
     GossipbookError,
     IdentityForked,
+    NotAMember,
     NotConverged,
     OwnHeadUnconfirmed,
 )
@@ -63,6 +64,7 @@ from gossipbook.sim.schedule import (
     Begin,
     Calm,
     CancelNth,
+    Downtime,
     End,
     FaultState,
     Intent,
@@ -162,7 +164,7 @@ _ORDER_TYPES = st.sampled_from((*[ORDER_TYPES[GTC]] * 4, *ORDER_TYPES, None))
 
 
 @st.composite
-def _intents(
+def intents(
     draw: st.DrawFn,
     genesis: Genesis,
     ticks: tuple[int, int],
@@ -203,7 +205,7 @@ def flows(
     ``ticks`` and ``lots`` are as for ``orders``. ``resolve`` turns the references into commands
     once the orders have ids.
     """
-    steps = st.tuples(st.integers(0, peers - 1), _intents(genesis, ticks, lots))
+    steps = st.tuples(st.integers(0, peers - 1), intents(genesis, ticks, lots))
     return st.lists(steps, min_size=min_size, max_size=max_size)
 
 
@@ -262,7 +264,7 @@ def fault_schedules(
     link = draw(links(max_loss_percent=20))
     store_delay = draw(st.sampled_from(_DELAYS))
     verify_delay = draw(st.sampled_from(_VERIFY_DELAYS))
-    intents = _intents(genesis, ticks, lots, _LIVES)
+    intent = intents(genesis, ticks, lots, _LIVES)
     steps: list[Step] = []
     ordered = peak = 0
     while ordered < min_orders or peak < min_faults:
@@ -279,7 +281,7 @@ def fault_schedules(
             case "submit" | "nowait":
                 peer = draw(st.sampled_from(world.up))
                 size = draw(st.sampled_from((1, 1, 1, 2, 3)))
-                batch = tuple([draw(intents) for _ in range(size)])
+                batch = tuple([draw(intent) for _ in range(size)])
                 ordered += size
                 steps.append(Submit(peer, batch) if kind == "submit" else SubmitNowait(peer, batch))
             case "run":
@@ -291,7 +293,7 @@ def fault_schedules(
             case _:
                 fault = _draw_fault(draw, world, genesis)
                 if isinstance(fault, Crash) and (flying := draw(st.integers(0, 2))):
-                    batch = tuple([draw(intents) for _ in range(flying)])
+                    batch = tuple([draw(intent) for _ in range(flying)])
                     steps.append(SubmitNowait(fault.peer, batch))
                 world.begin(fault)
                 steps.append(Begin(fault))
@@ -380,7 +382,7 @@ class _Player:
         if not peer.alive:
             return
         self._note_receipts()
-        placed = self.placed.get(index, [])
+        placed = [order for order in self.placed.get(index, []) if order.author == peer.peer_id]
         commands = [
             resolve(intent, author=peer.peer_id, placed=placed, genesis=self.genesis)
             for intent in intents
@@ -390,7 +392,7 @@ class _Player:
             return
         try:
             self.cluster.submit(index, commands)
-        except (IdentityForked, ClockError, OwnHeadUnconfirmed):
+        except (IdentityForked, ClockError, NotAMember, OwnHeadUnconfirmed):
             self.tally["refused"] += 1
         except GossipbookError:
             if not peer.store.failing:
@@ -407,12 +409,13 @@ class _Player:
         self._receipts_seen = len(receipts)
 
     def _begin(self, fault: Fault) -> None:
-        if isinstance(fault, Crash | Leave):
+        if isinstance(fault, Downtime):
             self._count(self.cluster.peers[fault.peer])
         self.world.begin(fault)
         fault.begin(self.cluster)
 
     def _end(self, number: int) -> None:
+        self._note_receipts()  # while their authors' keys are still in use
         self.world.end(number).end(self.cluster)
 
     def _count(self, peer: SimulatedPeer) -> None:
@@ -447,7 +450,7 @@ class ScheduleRun(_Player):
                 link=schedule.link,
                 store_delay=schedule.store_delay,
                 verify_delay=schedule.verify_delay,
-                witnesses=witnesses,
+                witnesses=witnesses or schedule.witnesses,
             )
         )
 
@@ -643,7 +646,7 @@ class ClusterMachine(RuleBasedStateMachine):
         self._calm_since = (0, 0)
         self._bot_calls: list[str] = []
         self._error_before = sys.exc_info()[1]
-        self._intents = _intents(self.genesis, self.ticks, self.lots)
+        self._intents = intents(self.genesis, self.ticks, self.lots)
 
     def must_hold(self) -> None:
         """Override this: raise AssertionError if ``self.cluster`` is not as it must be.

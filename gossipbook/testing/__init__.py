@@ -1,0 +1,67 @@
+"""Fault injection for real peers, and for the programs that run on them.
+
+``schedules`` draws faults, and ``run_programs`` runs your async programs under them, in virtual
+time. ``open_cluster`` opens peers that a hand-written test can crash and restart::
+
+    schedules --> Schedule --> run_programs --> Player --> LiveCluster --> Host --> open_peer
+                                                                            '--> your program
+
+The steps and faults are the simulator's. This package needs Hypothesis (extra ``testing``).
+"""
+
+from gossipbook.sim.faults import (
+    Absence,
+    Admission,
+    ClockOffset,
+    Crash,
+    DiskFull,
+    Join,
+    KeyLoss,
+    Leave,
+    LinkQuality,
+    MarketListing,
+    Partition,
+)
+from gossipbook.sim.schedule import (
+    Begin,
+    CancelNth,
+    End,
+    ReplaceNth,
+    RunFor,
+    Schedule,
+    Submit,
+    SubmitNowait,
+)
+from gossipbook.testing.cluster import LiveCluster, open_cluster
+from gossipbook.testing.host import Program
+from gossipbook.testing.runner import run_programs
+from gossipbook.testing.strategies import DEFAULT_FAULTS, FAULT_KINDS, schedules
+
+__all__ = [
+    "DEFAULT_FAULTS",
+    "FAULT_KINDS",
+    "Absence",
+    "Admission",
+    "Begin",
+    "CancelNth",
+    "ClockOffset",
+    "Crash",
+    "DiskFull",
+    "End",
+    "Join",
+    "KeyLoss",
+    "Leave",
+    "LinkQuality",
+    "LiveCluster",
+    "MarketListing",
+    "Partition",
+    "Program",
+    "ReplaceNth",
+    "RunFor",
+    "Schedule",
+    "Submit",
+    "SubmitNowait",
+    "open_cluster",
+    "run_programs",
+    "schedules",
+]

@@ -1,0 +1,477 @@
+"""A cluster of real peers on a memory network, which a test can crash, restart and partition."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager, suppress
+from itertools import count
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Literal, TypeAlias
+
+import trio
+
+from gossipbook.clocks import default_clock
+from gossipbook.errors import GossipbookError, NotConverged, UsageError
+from gossipbook.genesis import Genesis
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.interface import Address
+from gossipbook.identity import Keypair, short
+from gossipbook.log.verification import Verifier
+from gossipbook.peer.open_peers import check_peer_counts, find_each_other, joined_by
+from gossipbook.peer.peer import Peer, open_peer
+from gossipbook.peer_view import hold_equal_books
+from gossipbook.randomness import SeededRandom
+from gossipbook.replica.listing import ListMarket
+from gossipbook.replica.membership import Admit, MemberChange, Remove, Replace
+from gossipbook.sim import approvals
+from gossipbook.sim.cluster import delay_range_us
+from gossipbook.storage.interface import Store
+from gossipbook.storage.memory import MemoryStore
+from gossipbook.storage.sqlite import SqliteStore
+from gossipbook.testing.disk import Disk
+from gossipbook.testing.host import Host, Program
+from gossipbook.testing.timeline import Timeline
+from gossipbook.transport.link_model import Link, Links
+from gossipbook.transport.memory import MemoryNetwork
+
+StoreKind: TypeAlias = Literal["memory", "sqlite"] | Callable[[], Store]
+
+POLL_S = 0.1
+
+OPEN_PEER_OPTIONS = ("config", "settings")
+"""The arguments of ``open_peer`` that the cluster does not set itself."""
+
+
+@asynccontextmanager
+async def open_cluster(
+    genesis: Genesis,
+    peers: int,
+    *,
+    witnesses: int = 0,
+    programs: Mapping[int, Program] | None = None,
+    link: Links | None = None,
+    store: StoreKind = "memory",
+    store_delay: tuple[float, float] = (0.0005, 0.002),
+    seed: int = 0,
+    timeline: Timeline | None = None,
+    **options: Any,
+) -> AsyncIterator[LiveCluster]:
+    """Open a ``LiveCluster`` of linked peers, for the length of the ``async with`` block::
+
+        async with testing.open_cluster(genesis, 4, witnesses=4) as cluster:
+            await cluster.crash(0)
+            peer = await cluster.restart(0)
+
+    - ``genesis``, ``witnesses``, ``link`` and ``seed``: as for ``open_peers``. The peers stand in
+      for the members, so the genesis needs no keys. Links take 5 to 50 ms by default.
+    - ``programs``: by peer index, an async function that is called with the peer after each start.
+      Its exception ends the block.
+    - ``store``: "memory", "sqlite" (in a temporary folder), or a function that returns a new,
+      empty store.
+    - ``store_delay``: the least and the greatest number of seconds that a write takes.
+    - ``timeline``: the timeline to write to; by default a new one.
+    - ``options``: ``config`` and ``settings``, as for ``open_peer``.
+
+    Log records of a peer and its program begin with "peer N: ". Use trio's MockClock, or the
+    timeouts of the protocol take real time. Raises UsageError, and NotConverged as ``open_peers``.
+    """
+    check_peer_counts(genesis, peers, witnesses, function="open_cluster")
+    _check_programs(programs or {}, peers)
+    if unknown := [name for name in options if name not in OPEN_PEER_OPTIONS]:
+        raise UsageError(f"unknown argument {unknown[0]}=; of open_peer's, give config or settings")
+    timeline = timeline or Timeline()
+    with unwrapping_groups(), timeline.capturing_logs(), _stores(store) as new_store:
+        async with trio.open_nursery() as nursery:
+            cluster = LiveCluster(
+                nursery,
+                timeline,
+                link=link or Link(),
+                new_store=new_store,
+                store_delay=store_delay,
+                seed=seed,
+                options=options,
+            )
+            try:
+                await cluster._start_all(genesis, peers, witnesses, programs or {})
+                yield cluster
+            finally:
+                for host in cluster._running_hosts:
+                    host.kill()
+            nursery.cancel_scope.cancel()
+
+
+class LiveCluster:
+    """Real peers, each with a disk and a clock of its own. ``open_cluster`` makes it.
+
+    Its methods are those of the simulator's ``Cluster``; those that start or stop a peer are
+    awaited. Peers are named by their index.
+    """
+
+    def __init__(
+        self,
+        nursery: trio.Nursery,
+        timeline: Timeline,
+        *,
+        link: Links,
+        new_store: Callable[[], Store],
+        store_delay: tuple[float, float],
+        seed: int,
+        options: Mapping[str, Any],
+    ) -> None:
+        self.genesis: Genesis
+        """The network file that every peer starts with, with the peers as its members."""
+        self.timeline = timeline
+        """Everything that has happened so far; ``str()`` gives a line for each event."""
+        self._nursery = nursery
+        self._hosts: list[Host] = []
+        self._removed: list[Host] = []
+        self._network = _PoweredNetwork(seed=seed, link=link)
+        self._new_store = new_store
+        self._store_delay_us = delay_range_us(store_delay, "store_delay")
+        self._random = SeededRandom(seed)
+        self._options = {"verifier": Verifier(), **options}
+        self._approvals = approvals.Approvals()
+        self._clock = default_clock()
+        self._lead_s = 0.0  # of all clocks, so that the network has begun
+
+    @property
+    def peers(self) -> list[Peer]:
+        """The peers by index. A restart makes a new one; a peer that is down is closed."""
+        return [host.peer for host in self._hosts]
+
+    @property
+    def members(self) -> list[Peer]:
+        """The peers that are up and have not been removed, in the order of their indices."""
+        return [host.peer for host in self._member_hosts]
+
+    # ---------------------------------------------------------------- peers
+
+    async def crash(self, index: int) -> None:
+        """Cut a peer's power: no goodbye is sent, unsynced writes are lost, and its program is
+        cancelled, with no effect of its cleanup on the network or the store."""
+        host = self._host(index)
+        if host.is_up:
+            self.timeline.add("crashes", index)
+            self._network.unpowered.add(host.address.encode())
+            host.kill()
+        await host.wait_until_exited()
+
+    async def leave(self, index: int) -> None:
+        """Cancel a peer's program, wait for its cleanup, and close the peer in good order."""
+        host = self._host(index)
+        if host.is_up:
+            self.timeline.add("shuts down", index)
+            await host.stop()
+        await host.wait_until_exited()
+
+    async def restart(self, index: int, store: str = "kept") -> Peer:
+        """Start a peer that is down, and its program. Returns the new ``Peer``.
+
+        Its store is "kept", "lost", or "stale": restored from a backup of half its age.
+        """
+        host = self._host_that_is_down(index)
+        if store == "lost":
+            host.disk.wipe()
+        elif store == "stale":
+            await host.disk.restore_backup(host.keypair.peer_id)
+        elif store != "kept":
+            raise UsageError(f"store={store!r}; it can be 'kept', 'lost' or 'stale'")
+        self.timeline.add("restarts" + (f", with its store {store}" * (store != "kept")), index)
+        await self._start(host, self._hosts)
+        host.start_program()
+        return host.peer
+
+    async def restart_with_new_key(self, index: int) -> Peer:
+        """Start a peer that is down with a new key and an empty store, and ``propose`` to replace
+        its old key. Returns the new ``Peer``."""
+        host = self._host_that_is_down(index)
+        old, new = host.keypair, self._keypair(index, host.start_count)
+        self.propose(Replace(old.peer_id, new.peer_id))
+        self.timeline.add("restarts with a new key and an empty store", index)
+        host.keypair = new
+        host.disk.wipe()
+        await self._start(host, self._hosts, alone=True)
+        host.start_program()
+        return host.peer
+
+    async def join(self, *, witness: bool = False) -> int:
+        """Start a peer with a new key, and return its index. If there are witnesses, ``propose`` to
+        admit it, as a witness if ``witness``."""
+        host = self._add_host(None)
+        await self._start(host, self._hosts, alone=True)
+        self.timeline.add("joins", host.index)
+        if self.genesis.witnesses or witness:
+            self.propose(Admit(host.keypair.peer_id, witness))
+        return host.index
+
+    def remove(self, index: int) -> None:
+        """Have the witnesses remove a peer. It keeps running, as its votes may be needed for that,
+        and is no longer one of the ``members``."""
+        host = self._host(index)
+        self.propose(Remove(host.keypair.peer_id))
+        self._removed.append(host)
+
+    def propose(self, change: MemberChange | ListMarket) -> None:
+        """Have every witness approve a change as soon as it can, after those proposed earlier.
+        Raises NoFinality in a network without witnesses."""
+        self._approvals.propose(change, self.genesis)
+        self.timeline.add(f"the witnesses are asked to {change}")
+        if len(self._approvals.pending) == 1:
+            self._nursery.start_soon(self._approve_proposed)
+
+    # ---------------------------------------------------------------- network, disks and clocks
+
+    def partition(self, group: Iterable[int], *more: Iterable[int], one_way: bool = False) -> None:
+        """Cut the network into groups, as ``Cluster.partition``; replaces the partition before."""
+        groups = []
+        for given in (group, *more):
+            if not isinstance(given, Iterable):
+                raise UsageError(f"partition({given!r}): give groups of peers: {{{given!r}}}")
+            groups.append(sorted(given))
+        addresses = [[self._host(index).address for index in indices] for indices in groups]
+        self._network.partition(*addresses, one_way=one_way)
+        names = " and ".join(map(str, groups))
+        effect = "can receive, but not send" if one_way else "are cut off"
+        self.timeline.add(f"partition: the peers {names} {effect}")
+
+    def heal(self) -> None:
+        """End the partition; without one, nothing happens."""
+        self.timeline.add("the partition heals")
+        self._network.heal()
+
+    def set_link(self, link: Links) -> None:
+        """Change the link between all peers, open connections included. A function gets two
+        addresses, such as "peer-0" and "peer-1"."""
+        self._network.set_link(link)
+        self.timeline.add(f"all links are now {link!r}")
+
+    def set_clock_offset(self, index: int, seconds: float) -> None:
+        """Make a peer's wall clock jump to this many seconds ahead of the true time."""
+        self._host(index).clock_offset_s = seconds
+        self.timeline.add(
+            f"its clock is {seconds:+} s off" if seconds else "its clock is right", index
+        )
+
+    def set_store_failing(self, index: int, failing: bool) -> None:
+        """Let every write of the peer fail, as on a full disk, or let them succeed again."""
+        self._host(index).disk.is_full = failing
+        self.timeline.add("its disk is full" if failing else "its disk has room again", index)
+
+    # ---------------------------------------------------------------- programs
+
+    def runs_program(self, index: int) -> bool:
+        """Return whether a program was given for this peer."""
+        return self._host(index).program is not None
+
+    def start_soon(
+        self, index: int, function: Callable[..., Awaitable[object]], *arguments: object
+    ) -> None:
+        """Start a task that is cancelled when this peer, which is up, crashes or leaves."""
+        host = self._host(index)
+        if not host.is_up:
+            raise UsageError(f"peer {index} is down; restart({index}) starts it again")
+        host.start_soon(function, *arguments)
+
+    async def stop_programs(self) -> None:
+        """Cancel all programs, and wait for their cleanup. The peers keep running."""
+        self.timeline.add("the programs are cancelled")
+        async with trio.open_nursery() as nursery:
+            for host in self._running_hosts:
+                nursery.start_soon(host.stop_program)
+
+    # ---------------------------------------------------------------- waiting
+
+    async def wait_until_recovered(self, deadline: float = 120.0) -> None:
+        """Wait until the ``members`` have caught up, and all proposed changes have taken effect.
+        Programs may keep trading meanwhile. Raises as ``wait_until_converged``."""
+        await self._wait_until(self._has_recovered, "recovered", deadline)
+
+    async def wait_until_converged(self, deadline: float = 120.0) -> None:
+        """Wait until the ``members`` have recovered and hold equal books, in which all orders are
+        final if there are witnesses.
+
+        ``deadline``: seconds from now. Raises NotConverged, with the state of each peer.
+        """
+        await self._wait_until(self._has_converged, "converged", deadline)
+
+    async def _wait_until(self, condition: Callable[[], bool], goal: str, deadline: float) -> None:
+        await trio.lowlevel.checkpoint()
+        with trio.move_on_after(deadline):
+            while not condition():
+                await trio.sleep(POLL_S)
+            return
+        lines = [f"the peers have not {goal} after {deadline} s:"]
+        lines += [f"  peer {host.index}: {_state_of(host.peer)}" for host in self._member_hosts]
+        lines += [f"  the witnesses have yet to {change}" for change in self._approvals.pending]
+        raise NotConverged("\n".join(lines))
+
+    def _has_recovered(self) -> bool:
+        return not self._approvals.pending and all(map(_is_caught_up, self.members))
+
+    def _has_converged(self) -> bool:
+        peers = self.members
+        return self._has_recovered() and all(map(_is_quiet, peers)) and hold_equal_books(peers)
+
+    # ---------------------------------------------------------------- hosts
+
+    @property
+    def _running_hosts(self) -> list[Host]:
+        return [host for host in self._hosts if host.is_up]
+
+    @property
+    def _member_hosts(self) -> list[Host]:
+        return [host for host in self._running_hosts if host not in self._removed]
+
+    async def _start_all(
+        self, genesis: Genesis, peers: int, witnesses: int, programs: Mapping[int, Program]
+    ) -> None:
+        hosts = [self._add_host(programs.get(index)) for index in range(peers)]
+        keys = [host.keypair for host in hosts]
+        if genesis.continues is not None:  # its first state belongs to the real members
+            genesis = genesis.changed(continues=None)
+        self.genesis = joined_by(genesis, keys, witnesses, stand_in=True)
+        self._lead_s = max(0.0, genesis.start_ms / 1000 - self._clock())
+        ids = ", ".join(f"{host.index} is {short(host.keypair.peer_id)}" for host in hosts)
+        self.timeline.add(f"the peers start: {ids}")
+        for host in hosts:
+            await self._start(host, hosts[: host.index], alone=True)
+        await find_each_other(self.peers, self._options.get("config") or GossipConfig())
+        for host in hosts:
+            host.start_program()
+
+    def _add_host(self, program: Program | None) -> Host:
+        index = len(self._hosts)
+        random = self._random.child(f"disk {index}")
+        disk = Disk(self._new_store, lambda: random.between(*self._store_delay_us) / 1e6)
+        host = Host(index, self._keypair(index, 0), disk, self.timeline, program)
+        self._hosts.append(host)
+        return host
+
+    def _keypair(self, index: int, start_count: int) -> Keypair:
+        secret = self._random.child(f"key {index} at start {start_count}").bits(256)
+        return Keypair.from_seed(secret.to_bytes(32))
+
+    async def _start(self, host: Host, contacts: list[Host], *, alone: bool | None = None) -> None:
+        opening = open_peer(
+            self.genesis,
+            host.keypair,
+            transport=self._network.transport(host.address),
+            bootstrap=[contact.address for contact in contacts if contact is not host],
+            store=host.disk,
+            alone=alone,
+            clock=lambda: self._clock() + self._lead_s + host.clock_offset_s,
+            seed=self._random.child(f"peer {host.index} start {host.start_count}").bits(62),
+            **self._options,
+        )
+        self._network.unpowered.discard(host.address.encode())
+        await self._nursery.start(host.run, opening)
+
+    async def _approve_proposed(self) -> None:
+        while True:
+            for witness, change in self._approvals.due([host.peer for host in self._running_hosts]):
+                with suppress(GossipbookError):  # it is tried again
+                    await witness.approve(change, force=True)
+                    self._approvals.record(witness, change)
+            if not self._approvals.pending:
+                return
+            await trio.sleep(approvals.POLL_S)
+
+    def _host(self, index: int) -> Host:
+        if type(index) is not int or not 0 <= index < len(self._hosts):
+            raise UsageError(f"there is no peer {index!r}; peers are 0 to {len(self._hosts) - 1}")
+        return self._hosts[index]
+
+    def _host_that_is_down(self, index: int) -> Host:
+        host = self._host(index)
+        if host.is_up:
+            raise UsageError(f"peer {index} is running; crash({index}) or leave({index}) first")
+        return host
+
+
+class _PoweredNetwork(MemoryNetwork):
+    """A network on which a host without power is silent: it sends neither a close nor a reset."""
+
+    def __init__(self, *, seed: int, link: Links) -> None:
+        super().__init__(seed=seed, link=link)
+        self.unpowered: set[Address] = set()
+
+    def is_cut(self, sender: Address, receiver: Address) -> bool:
+        is_off = sender in self.unpowered or receiver in self.unpowered
+        return is_off or super().is_cut(sender, receiver)
+
+
+def _is_caught_up(peer: Peer) -> bool:
+    """A peer whose key has ended never catches up again, but its books converge."""
+    never_signs = peer.running.own.permission.refusal() is not None
+    return (peer.caught_up or never_signs) and peer.replica.past.is_agreed
+
+
+def _is_quiet(peer: Peer) -> bool:
+    finality = peer.finality
+    return not peer.replica.held_count and (finality is None or finality.complete)
+
+
+def _state_of(peer: Peer) -> str:
+    facts = [
+        f"network {peer.genesis.network_id.hex()[:8]}",
+        f"{len(peer.peers())} links",
+        f"{peer.entry_count} entries",
+        f"root {peer.root.hex()[:8]}",
+        "caught up" if _is_caught_up(peer) else "not caught up",
+    ]
+    if (finality := peer.finality) is not None:
+        facts.append(f"seal {finality.seal}" + ("" if finality.complete else ", more to seal"))
+    if held_count := peer.replica.held_count:
+        facts.append(f"{held_count} entries held back")
+    if obstacle := peer.submit_obstacle:
+        facts.append(f"cannot submit: {obstacle}")
+    return ", ".join(facts)
+
+
+def _check_programs(programs: Mapping[int, Program], peers: int) -> None:
+    if not isinstance(programs, Mapping):
+        raise UsageError(f"programs={programs!r}; give them by peer index, such as {{0: buyer}}")
+    for index, program in programs.items():
+        if type(index) is not int or not 0 <= index < peers:
+            raise UsageError(f"a program for peer {index!r}; peers are 0 to {peers - 1}")
+        if not callable(program):
+            raise UsageError(
+                f"the program for peer {index} is {program!r}; give an async function that takes "
+                "the peer, without calling it"
+            )
+
+
+@contextmanager
+def _stores(kind: StoreKind) -> Iterator[Callable[[], Store]]:
+    """Yield a function that makes empty stores, which last until the end of the block."""
+    if callable(kind):
+        yield kind
+    elif kind == "memory":
+        yield MemoryStore
+    elif kind == "sqlite":
+        with TemporaryDirectory(prefix="gossipbook-") as folder:
+            numbers = count()
+            yield lambda: SqliteStore(Path(folder, f"{next(numbers)}.db"))
+    else:
+        raise UsageError(f"store={kind!r}; give 'memory', 'sqlite', or a function that makes one")
+
+
+@contextmanager
+def unwrapping_groups() -> Iterator[None]:
+    """Raise a lone exception as itself, without the groups that nurseries put around it."""
+    try:
+        yield
+    except BaseExceptionGroup as group:
+        error: BaseException = group
+        while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+            error = error.exceptions[0]
+        if error is group:
+            raise
+    else:
+        return
+    context = error.__context__
+    try:
+        raise error
+    finally:
+        error.__context__ = context  # not the group, which would print it twice

@@ -1,0 +1,175 @@
+"""One machine of a test cluster: a key, a disk and a clock, and the peer process that runs on it.
+
+A process is a nursery with the peer, its program and whatever else was started there. A crash
+cancels it after the power is cut, so nothing that it does afterwards has an effect.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import dataclass, field
+from typing import Any, TypeAlias
+
+import trio
+
+from gossipbook.errors import GossipbookError, PeerClosed, SubscriberLagged
+from gossipbook.gossip.interface import DialRefused, PeerDown, PeerUp
+from gossipbook.identity import Keypair
+from gossipbook.peer.peer import Peer
+from gossipbook.testing.disk import Disk
+from gossipbook.testing.timeline import Timeline, current_peer
+
+Program: TypeAlias = Callable[[Peer], Awaitable[object]]
+"""An async function that takes a running peer."""
+
+
+@dataclass(eq=False)
+class _Process:
+    """One run of a peer, from its start until it has closed."""
+
+    peer: Peer
+    nursery: trio.Nursery
+    is_killed: bool = False
+    stop_requested: trio.Event = field(default_factory=trio.Event)
+    program_scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    program_ended: trio.Event | None = None  # None until the program starts
+
+
+class Host:
+    """The machine of the peer with this ``index``, which outlives the peer's restarts."""
+
+    def __init__(
+        self, index: int, keypair: Keypair, disk: Disk, timeline: Timeline, program: Program | None
+    ) -> None:
+        self.index = index
+        self.address = f"peer-{index}"
+        self.keypair = keypair
+        self.disk = disk
+        self.program = program
+        self.clock_offset_s = 0.0
+        self.start_count = 0
+        self.is_up = False
+        self._timeline = timeline
+        self._process: _Process
+        self._exited = trio.Event()
+
+    @property
+    def peer(self) -> Peer:
+        """The peer of the latest process; closed while the host is down."""
+        return self._process.peer
+
+    # ---------------------------------------------------------------- the peer
+
+    async def run(
+        self, opening: AbstractAsyncContextManager[Peer], *, task_status: trio.TaskStatus[None]
+    ) -> None:
+        """Run a peer until ``stop`` or ``kill``. Reports that it has started once it is open."""
+        current_peer.set(self.index)
+        self._exited = trio.Event()
+        try:
+            async with trio.open_nursery() as nursery:
+                async with opening as peer:
+                    self._process = process = _Process(peer, nursery)
+                    self.start_count += 1
+                    self.is_up = True
+                    self._trace_submits(peer)
+                    nursery.start_soon(self._trace_events, peer)
+                    task_status.started()
+                    await process.stop_requested.wait()
+                nursery.cancel_scope.cancel()
+        finally:
+            self.is_up = False
+            self._exited.set()
+
+    def start_soon(self, function: Callable[..., Awaitable[object]], *arguments: object) -> None:
+        """Start a task that dies with the running peer."""
+
+        async def task() -> None:
+            current_peer.set(self.index)
+            await function(*arguments)
+
+        self._process.nursery.start_soon(task)
+
+    def kill(self) -> None:
+        """Cut the power: nothing more is sent or stored, and all tasks are cancelled."""
+        self.is_up = False
+        self._process.is_killed = True
+        self.disk.cut_power()
+        self._process.nursery.cancel_scope.cancel()
+
+    async def stop(self) -> None:
+        """Cancel the program, let it clean up, then have the peer close in good order."""
+        await self.stop_program()
+        self.is_up = False
+        self._process.stop_requested.set()
+
+    async def wait_until_exited(self) -> None:
+        await self._exited.wait()
+
+    # ---------------------------------------------------------------- the program
+
+    def start_program(self) -> None:
+        """Call the program, if there is one, with the running peer."""
+        if self.program is not None:
+            self._process.program_ended = ended = trio.Event()
+            self.start_soon(self._run_program, self.program, self._process, ended)
+
+    async def stop_program(self) -> None:
+        """Cancel the program, and wait until it has ended."""
+        process = self._process
+        process.program_scope.cancel()
+        if process.program_ended is not None:
+            await process.program_ended.wait()
+
+    async def _run_program(self, program: Program, process: _Process, ended: trio.Event) -> None:
+        try:
+            with process.program_scope:
+                await trio.lowlevel.checkpoint_if_cancelled()
+                self._log("the program starts")
+                await program(process.peer)
+                self._log("the program returns")
+        except* Exception as errors:
+            if not process.is_killed:  # a real crash would not have run its cleanup at all
+                self._log(f"the program raises {errors.exceptions[0]!r}")
+                raise
+        finally:
+            ended.set()
+
+    # ---------------------------------------------------------------- the timeline
+
+    def _log(self, text: str) -> None:
+        self._timeline.add(text, self.index)
+
+    async def _trace_events(self, peer: Peer) -> None:
+        with suppress(PeerClosed, SubscriberLagged):
+            async with peer.events() as events:
+                async for event in events:
+                    if not isinstance(event, PeerUp | PeerDown | DialRefused):
+                        self._log(str(event))
+
+    def _trace_submits(self, peer: Peer) -> None:
+        """Log the outcome of each ``Peer.submit``, which all other ways to trade call."""
+        submit = peer.submit
+
+        async def traced(command: Any, *, client_id: int | None = None) -> Any:
+            outcome = "cancelled"
+            try:
+                receipts = await submit(command, client_id=client_id)
+                outcome = "stored"
+                return receipts
+            except GossipbookError as error:
+                outcome = type(error).__name__
+                raise
+            finally:
+                option = "" if client_id is None else f", client_id={client_id}"
+                self._log(f"submit({_describe(command)}{option}): {outcome}")
+
+        peer.submit = traced  # type: ignore[method-assign]
+
+
+def _describe(command: object) -> str:
+    if not isinstance(command, Sequence) or not command:
+        return repr(command)
+    more = f" and {len(command) - 1} more" if len(command) > 1 else ""
+    return f"{command[0]!r}{more}"

@@ -1,0 +1,178 @@
+"""Plays the steps of a schedule on a ``LiveCluster``."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import suppress
+
+import trio
+
+from gossipbook.book.commands import OrderId
+from gossipbook.errors import GossipbookError, InvalidCommand, UnknownMarket, UsageError
+from gossipbook.identity import PeerId
+from gossipbook.peer.peer import Peer
+from gossipbook.replica.listing import ListMarket
+from gossipbook.sim.faults import (
+    Absence,
+    Admission,
+    ClockOffset,
+    Crash,
+    DiskFull,
+    Fault,
+    Join,
+    KeyLoss,
+    Leave,
+    LinkQuality,
+    MarketListing,
+    Partition,
+)
+from gossipbook.sim.schedule import (
+    Begin,
+    End,
+    FaultState,
+    Intent,
+    RunFor,
+    Schedule,
+    Submit,
+    SubmitNowait,
+    resolve,
+)
+from gossipbook.testing.cluster import LiveCluster
+
+
+class Player:
+    """Injects the faults of one schedule, and places its orders at the peers without a program."""
+
+    def __init__(self, schedule: Schedule, cluster: LiveCluster) -> None:
+        self._schedule = schedule
+        self._cluster = cluster
+        self._faults = FaultState(schedule.peers)
+        self._placed: dict[PeerId, list[OrderId]] = defaultdict(list)
+
+    async def play(self) -> None:
+        """Play all steps, then end the faults that are left."""
+        for step in self._schedule.steps:
+            match step:
+                case RunFor(milliseconds):
+                    await trio.sleep(milliseconds / 1000)
+                case Submit(index, intents):
+                    await self._submit(index, intents, wait=True)
+                case SubmitNowait(index, intents):
+                    await self._submit(index, intents, wait=False)
+                case Begin(fault):
+                    fault = self._spared(fault)
+                    self._faults.begin(fault)
+                    await self._begin(fault)
+                case End(number) if number in self._faults.open_faults:
+                    await self._end(self._faults.end(number))
+                case _:
+                    raise UsageError(
+                        f"cannot play {step!r}; give a Begin, RunFor, Submit or SubmitNowait, or "
+                        f"End one of the faults in force: {list(self._faults.open_faults)}"
+                    )
+        for number in list(self._faults.open_faults):
+            await self._end(self._faults.end(number))
+
+    # ---------------------------------------------------------------- faults
+
+    def _spared(self, fault: Fault) -> Fault:
+        """Return the fault, or a plain crash if it would wipe a peer whose program is spared."""
+        if isinstance(fault, Crash | KeyLoss) and self._schedule.spare_programs:
+            return Crash(fault.peer) if self._cluster.runs_program(fault.peer) else fault
+        return fault
+
+    async def _begin(self, fault: Fault) -> None:
+        cluster = self._cluster
+        match fault:
+            case Partition(group, one_way):
+                cluster.partition(group, one_way=one_way)
+            case LinkQuality(link):
+                cluster.set_link(link)
+            case Crash(index) | KeyLoss(index):
+                await cluster.crash(index)
+            case Leave(index) | Absence(index):
+                await cluster.leave(index)
+            case ClockOffset(index, seconds):
+                cluster.set_clock_offset(index, seconds)
+            case DiskFull(index):
+                cluster.set_store_failing(index, True)
+            case Join():
+                await cluster.join()
+            case Admission(_, witness):
+                fault.check_index(len(cluster.peers))
+                await cluster.join(witness=witness)
+            case MarketListing(market):
+                cluster.propose(ListMarket(market))
+            case _:
+                raise UsageError(
+                    f"{fault!r} cannot be injected into real peers; draw the schedule with "
+                    "testing.schedules, or play it in the simulator with run_schedule"
+                )
+
+    async def _end(self, fault: Fault) -> None:
+        cluster = self._cluster
+        match fault:
+            case Partition():
+                cluster.heal()
+            case LinkQuality():
+                cluster.set_link(self._schedule.link)
+            case Crash(index, store):
+                await cluster.restart(index, store)
+            case KeyLoss(index):
+                await cluster.restart_with_new_key(index)
+            case Leave(index):
+                await cluster.restart(index)
+            case Absence(index):
+                await self._force_pruning()
+                await cluster.restart(index)
+            case ClockOffset(index):
+                cluster.set_clock_offset(index, 0)
+            case DiskFull(index):
+                cluster.set_store_failing(index, False)
+            case Admission(index):
+                cluster.remove(index)
+
+    async def _force_pruning(self) -> None:
+        """Make the running peers pass enough checkpoints to prune all that has happened so far."""
+        cluster = self._cluster
+        authors = [
+            peer
+            for index, peer in enumerate(cluster.peers)
+            if peer in cluster.members and peer.can_submit and not cluster.runs_program(index)
+        ]
+        if not (authors and cluster.genesis.witnesses):
+            return
+        for _ in range(Absence.ROUNDS):
+            with suppress(GossipbookError):  # another fault has struck the author
+                for batch in Absence.filler(cluster.genesis, authors[0].peer_id):
+                    await authors[0].submit(batch)
+            await trio.sleep(Absence.ROUND_S)
+
+    # ---------------------------------------------------------------- orders
+
+    async def _submit(self, index: int, intents: Sequence[Intent], *, wait: bool) -> None:
+        cluster = self._cluster
+        if cluster.runs_program(index) or index in self._faults.down:
+            return
+        peer = cluster.peers[index]
+        if wait and peer.can_submit:
+            await self._place(peer, intents)
+        else:  # waiting for a peer that cannot sign would delay the faults
+            cluster.start_soon(index, self._place, peer, intents)
+
+    async def _place(self, peer: Peer, intents: Sequence[Intent]) -> None:
+        placed = self._placed[peer.peer_id]
+        commands = [
+            resolve(intent, author=peer.peer_id, placed=placed, genesis=self._cluster.genesis)
+            for intent in intents
+        ]
+        try:
+            receipts = await peer.submit(commands)
+        except (InvalidCommand, UnknownMarket):
+            raise  # the schedule was drawn for another genesis
+        except GossipbookError:
+            return  # a fault has struck; the timeline shows which error
+        placed += [
+            receipt.order_id for receipt in receipts if receipt.order_id == receipt.command_id
+        ]

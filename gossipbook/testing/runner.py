@@ -1,0 +1,127 @@
+"""Runs programs on real peers under a schedule, then checks the converged cluster.
+
+start, link --> programs run ----------------------------------> cancel --> converge --> check
+                | the steps | all faults end, peers recover | grace |
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import trio
+
+from gossipbook.errors import NotConverged, UsageError
+from gossipbook.genesis import Genesis
+from gossipbook.peer.peer import Peer
+from gossipbook.sim.faults import Absence
+from gossipbook.sim.schedule import RunFor, Schedule
+from gossipbook.testing.cluster import StoreKind, open_cluster
+from gossipbook.testing.determinism import TimeLimitExceeded, run_deterministically
+from gossipbook.testing.host import Program
+from gossipbook.testing.player import Player
+from gossipbook.testing.timeline import Timeline
+
+ABSENCE_CHECKPOINT_EVERY = 256
+"""The longest checkpoint interval in a schedule with an ``Absence``: one entry fills it."""
+
+SPARE_TIME_S = 600.0
+"""The virtual time for all that has no deadline of its own, such as closing peers and the check."""
+
+IMPORTS = """\
+import datetime
+from decimal import Decimal
+
+from gossipbook import LimitOrder, Link, Market, MarketOrder
+from gossipbook.testing import *
+"""
+
+
+def run_programs(
+    schedule: Schedule,
+    genesis: Genesis,
+    programs: Mapping[int, Program],
+    *,
+    check: Callable[[list[Peer]], object] | None = None,
+    seed: int = 0,
+    store: StoreKind = "memory",
+    grace: float = 5.0,
+    deadline: float = 240.0,
+    **options: Any,
+) -> str:
+    """Run programs on real peers under the faults of a schedule, in virtual time.
+
+    - ``programs``: by peer index, an async function that takes the ``Peer``. It dies with its peer
+      and is called again at each restart. It may return or run for ever. The schedule's orders for
+      these peers are skipped.
+    - ``check``: called, and awaited if it is async, with the list of peers by index, after all
+      faults have ended, the programs were cancelled, and the peers have converged.
+    - ``seed``: decides keys, message delays, gossip, the order of trio's tasks and ``random``.
+    - ``grace``: the seconds for which programs keep running once the peers have recovered.
+    - ``deadline``: the seconds that the peers have to recover, and then to converge.
+    - ``genesis``, ``store`` and ``options``: as for ``open_cluster``. If the schedule has an
+      ``Absence``, checkpoints come at least every 256 commands.
+
+    Returns the timeline. Raises the exception of a program or of the check, or NotConverged, with
+    the timeline and the schedule to paste as notes. Call it from a test that is not async.
+    """
+    if not isinstance(schedule, Schedule):
+        raise UsageError(
+            f"run_programs({schedule!r:.80}, ...): the first argument is a Schedule; draw one with "
+            "@given(testing.schedules(genesis))"
+        )
+    if trio.lowlevel.in_trio_task():
+        raise UsageError(
+            "run_programs starts trio itself; call it from a plain def, or use open_cluster here"
+        )
+    timeline = Timeline()
+
+    async def main() -> None:
+        async with open_cluster(
+            _fitted(genesis, schedule),
+            schedule.peers,
+            witnesses=schedule.witnesses,
+            programs=programs,
+            link=schedule.link,
+            store=store,
+            store_delay=schedule.store_delay,
+            seed=seed,
+            timeline=timeline,
+            **options,
+        ) as cluster:
+            await Player(schedule, cluster).play()
+            timeline.add("all faults have ended")
+            await cluster.wait_until_recovered(deadline)
+            await trio.sleep(grace)
+            await cluster.stop_programs()
+            await cluster.wait_until_converged(deadline)
+            timeline.add("the peers have converged")
+            if check is not None and inspect.isawaitable(result := check(cluster.members)):
+                await result
+
+    pauses_s = sum(step.milliseconds for step in schedule.steps if isinstance(step, RunFor)) / 1000
+    limit_s = pauses_s + grace + 2 * deadline + SPARE_TIME_S
+    try:
+        try:
+            run_deterministically(main, seed=seed, limit_s=limit_s)
+        except TimeLimitExceeded:
+            raise NotConverged(
+                f"still running after {limit_s:.0f} virtual seconds: a peer does not close, a "
+                "program ignores its cancellation, or the check waits for ever; see the timeline"
+            ) from None
+    except BaseException as error:
+        error.add_note(f"\nTimeline:\n{timeline}")
+        error.add_note(
+            f"\nTo run it again, with seed={seed}:\n\n{IMPORTS}\nschedule = {schedule!r}"
+        )
+        raise
+    return str(timeline)
+
+
+def _fitted(genesis: Genesis, schedule: Schedule) -> Genesis:
+    """Return the genesis, with checkpoints frequent enough for the schedule's absences."""
+    has_absence = any(isinstance(fault, Absence) for fault in schedule.faults)
+    if has_absence and genesis.checkpoint_every > ABSENCE_CHECKPOINT_EVERY:
+        return genesis.changed(checkpoint_every=ABSENCE_CHECKPOINT_EVERY)
+    return genesis

@@ -1,0 +1,312 @@
+"""The Hypothesis strategy for schedules that programs run under.
+
+A schedule is a sequence of episodes. Each has an outer fault, and others that come and go while it
+lasts, because programs break where faults overlap: a restart while finality is stalled, say::
+
+    pause  Begin(outer)  pause  [ Begin(inner)  pause  End(inner)  pause ]...  End(outer)
+
+The pause after each fault gives programs the time to act on it. Faults are drawn without regard to
+each other, so Hypothesis can delete any of them; ``_Builder`` then drops those that are impossible
+or outside the fault model.
+"""
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import NamedTuple
+
+try:
+    from hypothesis import strategies as st
+except ImportError as error:
+    raise ImportError(
+        "gossipbook.testing needs Hypothesis; run: pip install 'gossipbook[testing]'"
+    ) from error
+
+from gossipbook.errors import UsageError
+from gossipbook.genesis import Genesis, Market
+from gossipbook.log.seal import quorum_of
+from gossipbook.peer.open_peers import check_peer_counts
+from gossipbook.sim.faults import (
+    Absence,
+    Admission,
+    ClockOffset,
+    Crash,
+    DiskFull,
+    Fault,
+    KeyLoss,
+    Leave,
+    LinkQuality,
+    MarketListing,
+    Partition,
+)
+from gossipbook.sim.schedule import (
+    Begin,
+    Downtime,
+    End,
+    FaultState,
+    Intent,
+    RunFor,
+    Schedule,
+    Step,
+    SubmitNowait,
+)
+from gossipbook.sim.strategies import LOTS, TICKS, intents
+from gossipbook.transport.link_model import Link
+
+FAULT_KINDS = (
+    "partition",
+    "loss",
+    "crash",
+    "restart",
+    "lost_store",
+    "disk_full",
+    "clock",
+    "absence",
+    "membership",
+    "listing",
+)
+"""The kinds of faults that ``schedules`` can draw."""
+
+DEFAULT_FAULTS = tuple(kind for kind in FAULT_KINDS if kind != "listing")
+"""The kinds that ``schedules`` draws by default: all but "listing"."""
+
+_NEED_WITNESSES = ("absence", "membership", "listing")
+
+# Values are weighted by repetition. The simplest stands first, so that failures shrink towards it.
+_OUTER_KINDS = ("partition",) * 9 + FAULT_KINDS[1:]
+_INNER_KINDS = ("crash",) * 9 + ("restart",) * 2 + FAULT_KINDS
+_LEAD_INS_MS = (1_500, 1_250, 1_750, 2_000, 1_000, 2_250, 300, 0, 3_500)
+"""Most are short: a program is busiest in the first seconds after its start."""
+_PAUSES_MS = (1_000, 1_000, 700, 1_500, 2_000, 100, 6_000)
+_RECOVERIES_MS = (2_000, 2_000, 2_000, 2_500, 3_000, 300)
+"""A restarted peer may need a second to catch up, and only then does its program act."""
+_DOWNTIMES_MS = (0, 0, 100, 500, 2_000)
+_OFFSETS_S = (1, -1, 10, -10, 45, -45, 90, -90)
+_LINKS = (Link(), Link(latency=(0.0005, 0.002)), Link(latency=(0.05, 0.15)))
+_LOSSY_LINKS = (
+    Link(loss=0.2),
+    Link(loss=0.5),
+    Link(loss=0.05, duplication=0.2, reordering=0.2),
+    Link(latency=(0.05, 0.4), loss=0.1),
+)
+_STORE_DELAYS_S = ((0.0005, 0.002), (0.0005, 0.002), (0.02, 0.2))
+
+
+def schedules(
+    genesis: Genesis,
+    *,
+    peers: int = 4,
+    witnesses: int = 0,
+    faults: Collection[str] = DEFAULT_FAULTS,
+    spare_programs: bool = True,
+    max_episodes: int = 2,
+    orders: bool = True,
+    ticks: tuple[int, int] = TICKS,
+    lots: tuple[int, int] = LOTS,
+) -> st.SearchStrategy[Schedule]:
+    """Draw schedules of overlapping faults for ``run_programs``.
+
+    - ``witnesses``: the number of peers, from the first, that are witnesses; 0 leaves it to the
+      genesis.
+    - ``faults``: the kinds to draw, of ``FAULT_KINDS``. Absences, membership changes and listings
+      occur only in a network with witnesses.
+    - ``spare_programs``: whether peers that run a program keep their stores and keys.
+    - ``max_episodes``: the most faults, one after another, within which others occur.
+    - ``orders``: whether the peers without a program place, cancel and replace orders, with prices
+      and quantities between ``ticks`` and ``lots``, in those units.
+
+    Every fault ends, and no more witnesses lose their stores than consensus tolerates. Raises
+    UsageError.
+    """
+    check_peer_counts(genesis, peers, witnesses, function="schedules")
+    if isinstance(faults, str) or not set(faults) <= set(FAULT_KINDS):
+        raise UsageError(f"faults={faults!r}; give a list with some of {', '.join(FAULT_KINDS)}")
+    if type(max_episodes) is not int or max_episodes < 1:
+        raise UsageError(f"max_episodes={max_episodes!r}; give a whole number, 1 or more")
+    network = _Network(genesis, peers, witnesses or min(peers, len(genesis.witnesses)))
+    kinds = [kind for kind in faults if network.allows(kind)]
+    submits = st.lists(
+        st.tuples(st.integers(0, peers), intents(genesis, ticks, lots)), max_size=3 if orders else 0
+    )
+
+    def pauses(durations_ms: tuple[int, ...]) -> st.SearchStrategy[_Pause]:
+        return st.builds(_Pause, st.sampled_from(durations_ms), submits)
+
+    def faults_of(weighted: tuple[str, ...]) -> st.SearchStrategy[list[Fault]]:
+        chosen = [network.faults(kind) for kind in weighted if kind in kinds]
+        return st.sampled_from(chosen).flatmap(lambda kind: kind) if chosen else st.just([])
+
+    inner = st.builds(
+        _Inner, faults_of(_INNER_KINDS), pauses(_DOWNTIMES_MS), pauses(_RECOVERIES_MS)
+    )
+    episode = st.builds(
+        _Episode,
+        pauses(_LEAD_INS_MS),
+        faults_of(_OUTER_KINDS),
+        pauses(_PAUSES_MS),
+        st.lists(inner, max_size=4),
+    )
+
+    @st.composite
+    def schedule(draw: st.DrawFn) -> Schedule:
+        link, store_delay = draw(st.sampled_from(_LINKS)), draw(st.sampled_from(_STORE_DELAYS_S))
+        builder = _Builder(network)
+        for drawn in draw(st.lists(episode, min_size=1, max_size=max_episodes)):
+            builder.add_episode(drawn)
+        steps = tuple(builder.steps)
+        return Schedule(peers, link, store_delay, (0.0, 0.0), steps, witnesses, spare_programs)
+
+    return schedule()
+
+
+class _Pause(NamedTuple):
+    """Orders by peer, followed by this much time."""
+
+    milliseconds: int
+    orders: list[tuple[int, Intent]]
+
+
+class _Inner(NamedTuple):
+    """Faults that begin and end together within an episode."""
+
+    faults: list[Fault]
+    during: _Pause
+    after: _Pause
+
+
+class _Episode(NamedTuple):
+    before: _Pause
+    faults: list[Fault]
+    during: _Pause
+    inner: list[_Inner]
+
+
+@dataclass(frozen=True, slots=True)
+class _Network:
+    """The network for which faults are drawn."""
+
+    genesis: Genesis
+    peers: int
+    witnesses: int
+
+    @property
+    def tolerated(self) -> int:
+        """The number of witnesses that consensus can do without."""
+        if not self.witnesses:
+            return 0
+        is_majority = self.genesis.quorum == "majority"
+        return self.witnesses - quorum_of(self.witnesses, majority=is_majority)
+
+    def allows(self, kind: str) -> bool:
+        if kind == "partition":
+            return self.peers > 1
+        return self.witnesses > 0 or kind not in _NEED_WITNESSES
+
+    def faults(self, kind: str) -> st.SearchStrategy[list[Fault]]:
+        """Draw faults of one kind that strike at the same moment."""
+        peer = st.integers(0, self.peers - 1)
+        group = self._groups(1, *range(1, self.peers), self.peers, self.peers)
+        single: st.SearchStrategy[Fault]
+        match kind:
+            case "crash":
+                return group.map(lambda indices: [Crash(index) for index in indices])
+            case "restart":
+                return group.map(lambda indices: [Leave(index) for index in indices])
+            case "partition":
+                # Halves stall finality on both sides, and yet leave each peer some links.
+                side = self._groups(*[self.peers // 2] * self.peers, *range(1, self.peers))
+                single = st.builds(Partition, side, st.sampled_from((False, False, True)))
+            case "loss":
+                single = st.builds(LinkQuality, st.sampled_from(_LOSSY_LINKS))
+            case "lost_store":
+                single = st.builds(Crash, peer, st.just("lost"))
+            case "disk_full":
+                single = st.builds(DiskFull, peer)
+            case "clock":
+                single = st.builds(ClockOffset, peer, st.sampled_from(_OFFSETS_S))
+            case "absence":
+                single = st.builds(Absence, peer)
+            case "membership":
+                guest = st.builds(Admission, st.just(self.peers), st.booleans())
+                single = guest | st.builds(KeyLoss, peer)
+            case _:
+                single = st.builds(MarketListing, st.sampled_from(self._markets_to_list()))
+        return single.map(lambda fault: [fault])
+
+    def _groups(self, *sizes: int) -> st.SearchStrategy[tuple[int, ...]]:
+        """Draw a group of peers, of one of these sizes."""
+        order = st.permutations(range(self.peers))
+        return st.builds(_first_of, order, st.sampled_from(sizes))
+
+    def _markets_to_list(self) -> list[Market]:
+        """Return two new markets, and the first of the genesis with finer units."""
+        first, tenth = self.genesis.markets[0], Decimal("0.1")
+        finer = Market(
+            first.symbol, first.tick_size * tenth, first.lot_size * tenth, first.self_trade
+        )
+        return [Market("LISTED-1"), Market("LISTED-2"), finer]
+
+
+def _first_of(peers: Sequence[int], count: int) -> tuple[int, ...]:
+    return tuple(sorted(peers[:count]))
+
+
+class _Builder:
+    """Turns episodes into steps, without the faults that cannot or must not occur at their time."""
+
+    def __init__(self, network: _Network) -> None:
+        self.steps: list[Step] = []
+        self._network = network
+        self._state = FaultState(network.peers)
+        self._wiped_witnesses: set[int] = set()
+
+    def add_episode(self, episode: _Episode) -> None:
+        self._pause(episode.before)
+        outer = self._begin(episode.faults)
+        self._pause(episode.during)
+        for faults, during, after in episode.inner:
+            if inner := self._begin(faults):
+                self._pause(during)
+                self._end(inner)
+                self._pause(after)
+        self._end(outer)
+
+    def _pause(self, pause: _Pause) -> None:
+        for peer, intent in pause.orders:
+            if peer in self._state.up:
+                self.steps.append(SubmitNowait(peer, (intent,)))
+        if pause.milliseconds:
+            self.steps.append(RunFor(pause.milliseconds))
+
+    def _begin(self, faults: Iterable[Fault]) -> list[int]:
+        """Begin those faults that are allowed now, and return their numbers."""
+        numbers = []
+        for fault in faults:
+            if isinstance(fault, Admission):
+                fault = Admission(self._state.count, fault.witness)
+            if self._allows(fault):
+                self._wiped_witnesses |= self._witnesses_wiped_by(fault)
+                numbers.append(self._state.begun)
+                self._state.begin(fault)
+                self.steps.append(Begin(fault))
+        return numbers
+
+    def _end(self, numbers: Iterable[int]) -> None:
+        for number in numbers:
+            if number in self._state.open_faults:
+                self._state.end(number)
+                self.steps.append(End(number))
+
+    def _allows(self, fault: Fault) -> bool:
+        state = self._state
+        if isinstance(fault, Downtime):
+            wiped = self._wiped_witnesses | self._witnesses_wiped_by(fault)
+            return fault.peer in state.up and len(wiped) <= self._network.tolerated
+        if isinstance(fault, MarketListing):
+            return Begin(fault) not in self.steps
+        return not state.has(type(fault), getattr(fault, "peer", None))
+
+    def _witnesses_wiped_by(self, fault: Fault) -> set[int]:
+        """Return the witness, if any, that loses its votes, and so counts as faulty."""
+        wipes = isinstance(fault, KeyLoss) or (isinstance(fault, Crash) and fault.store != "kept")
+        return {index for index in fault.struck if wipes and index < self._network.witnesses}
