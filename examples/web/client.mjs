@@ -10,7 +10,7 @@ async function ask(method, path, fields) { // the client_id makes it safe to rep
   for (;;) {
     const answer = await fetch(url + path, { method, headers, body: JSON.stringify(fields) }).catch(() => null);
     if (answer?.ok) return answer.json();
-    if (answer && answer.status !== 503) throw new Error((await answer.json()).message);
+    if (answer?.status < 500) throw new Error((await answer.json()).message); // after a 500 it may be placed
     await new Promise((done) => setTimeout(done, 1000));
   }
 }

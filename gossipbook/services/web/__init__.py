@@ -10,7 +10,8 @@ trades on::
     guard.py      keeps other sites' pages out
     api.py        the routes ----------ask----> Peer
     requests.py   what clients write
-    errors.py     what they did wrong
+    writes.py     submits it, and reports the result
+    errors.py     error responses
     streams.py    to one reader
     channels.py   to all readers <-----tell---- subjects.py, feed.py: what has changed
     page/         the page itself

@@ -13,7 +13,6 @@ from hmac import compare_digest
 from pathlib import Path
 from typing import Any, TypeVar
 
-import trio
 from anyio.from_thread import BlockingPortal
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
@@ -27,7 +26,13 @@ from starlette.websockets import WebSocket
 import gossipbook as gb
 from gossipbook.services.fields import Fields, order_fields, trade_fields
 from gossipbook.services.web.channels import Channels, Reader
-from gossipbook.services.web.errors import tell_fault, tell_gossipbook_error, tell_http_error
+from gossipbook.services.web.errors import (
+    answering_at_shutdown,
+    report_failure_after_submit,
+    tell_fault,
+    tell_gossipbook_error,
+    tell_http_error,
+)
 from gossipbook.services.web.feed import prices
 from gossipbook.services.web.guard import Guard
 from gossipbook.services.web.requests import (
@@ -44,10 +49,9 @@ from gossipbook.services.web.requests import (
 )
 from gossipbook.services.web.streams import EventStream, send_over
 from gossipbook.services.web.subjects import MarketSubject, describe
+from gossipbook.services.web.writes import FailedAfterSubmit, Writes
 
 PAGE = Path(__file__).parent / "page"
-FINAL_S = 30.0
-"""The longest wait for finality; a client asks again then, with the same client_id."""
 T = TypeVar("T")
 
 
@@ -60,6 +64,7 @@ class Api:
         self._portal = portal
         self._token = token
         self._channels = Channels(peer, portal)
+        self._writes = Writes(peer)
 
     def app(self, names: tuple[str, ...]) -> ASGIApp:
         """The application, which may be opened by these host names."""
@@ -69,23 +74,25 @@ class Api:
             Route("/api/trades", self.get_trades),
             Route("/api/candles", self.get_candles),
             Route("/api/orders", self.get_orders),
-            Route("/api/orders", self.post_order, methods=["POST"]),
-            Route("/api/orders", self.patch_order, methods=["PATCH"]),
-            Route("/api/orders", self.delete_orders, methods=["DELETE"]),
+            Route("/api/orders", answering_at_shutdown(self.post_order), methods=["POST"]),
+            Route("/api/orders", answering_at_shutdown(self.patch_order), methods=["PATCH"]),
+            Route("/api/orders", answering_at_shutdown(self.delete_orders), methods=["DELETE"]),
             Route("/api/stream", self.get_stream),
             WebSocketRoute("/api/stream", self.get_socket),
             Mount("/", StaticFiles(directory=PAGE, html=True)),
         ]
         handlers: dict[Any, Any] = {
             gb.GossipbookError: tell_gossipbook_error,
+            FailedAfterSubmit: report_failure_after_submit,
             HTTPException: tell_http_error,
             Exception: tell_fault,
         }
         return Guard(Starlette(routes=routes, exception_handlers=handlers), names)
 
     def close(self) -> None:
-        """End all streams."""
+        """End all streams, and the waits of write requests."""
         self._channels.close()
+        self._portal.start_task_soon(self._writes.close)
 
     async def _ask(self, function: Callable[..., Awaitable[T] | T], *args: Any, **how: Any) -> T:
         """Call a function in the peer's thread."""
@@ -159,13 +166,14 @@ class Api:
         if wait not in (None, "final"):
             raise gb.UsageError(f'wait is {str(wait)[:60]!r}; write "final", or leave it out')
         order = as_order(fields)
-        return JSONResponse(await self._ask(self._submit, order, client_id, wait == "final"))
+        submit = partial(self._writes.submit, order, client_id, wait=wait == "final")
+        return JSONResponse(await self._ask(submit))
 
     async def patch_order(self, request: Request) -> Response:
         self._check_token(request)
         order_id = gb.OrderId.parse(read_query(request, "id").get("id", ""))
         change = as_replacement(order_id, read_object(await body_of(request)))
-        return JSONResponse(await self._ask(self._submit, change))
+        return JSONResponse(await self._ask(self._writes.submit, change))
 
     async def delete_orders(self, request: Request) -> Response:
         """One by its id, or all in a market."""
@@ -175,28 +183,8 @@ class Api:
             raise gb.UsageError("which orders? add ?id=ID for one, or ?market=SYMBOL for all there")
         if "id" in query:
             cancel = gb.CancelOrder(gb.OrderId.parse(query["id"]))
-            return JSONResponse(await self._ask(self._submit, cancel))
-        return JSONResponse(await self._ask(self._cancel_all, query["market"]))
-
-    async def _submit(
-        self, command: gb.Command, client_id: Any = None, wait: bool = False
-    ) -> Fields:
-        receipt = await self._peer.submit(command, client_id=client_id)
-        if wait:
-            with trio.move_on_after(FINAL_S):
-                await self._peer.wait_until_final(receipt)
-        return self._told(receipt)
-
-    async def _cancel_all(self, market: str) -> list[Fields]:
-        return [self._told(receipt) for receipt in await self._peer.cancel_orders(market)]
-
-    def _told(self, receipt: gb.Receipt) -> Fields:
-        """The order, and why the book refused to cancel or change it, if it did."""
-        fields = self._tell(receipt.order_id)
-        if receipt.command_id != receipt.order_id:
-            outcome = self._peer.outcome(receipt.command_id)
-            fields["refused"] = outcome.reason if isinstance(outcome, gb.Rejected) else None
-        return fields
+            return JSONResponse(await self._ask(self._writes.submit, cancel))
+        return JSONResponse(await self._ask(self._writes.cancel_all, query["market"]))
 
     def _check_token(self, request: Request) -> None:
         given = request.headers.get("authorization", "").removeprefix("Bearer ").strip()

@@ -1,14 +1,20 @@
-"""Errors as the API tells them: the exception's name, and its words."""
+"""Error responses of the API: the exception's name, and its message.
 
+For a write request, 4xx and 503 mean that it had no effect. Any failure that follows a submit, or
+may follow one, must be a 500.
+"""
+
+import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
 
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
-from starlette.responses import JSONResponse
+from starlette.responses import JSONResponse, Response
 
 import gossipbook as gb
+from gossipbook.services.web.writes import FailedAfterSubmit
 
 STATUS: Mapping[type[gb.GossipbookError], int] = {
     gb.UnknownMarket: 404,
@@ -23,6 +29,13 @@ STATUS: Mapping[type[gb.GossipbookError], int] = {
     gb.GossipbookError: 500,
 }
 """The HTTP status of an error: the first class that fits."""
+
+WRITE_METHODS = ("POST", "PATCH", "DELETE")
+OUTCOME_UNKNOWN = (
+    "the request may have taken effect: check GET /api/orders, or repeat a POST with its client_id"
+)
+
+Handler = Callable[[Request], Awaitable[Response]]
 
 log = logging.getLogger("gossipbook.web")
 
@@ -46,4 +59,26 @@ async def tell_http_error(request: Request, error: HTTPException) -> JSONRespons
 
 async def tell_fault(request: Request, error: Exception) -> JSONResponse:
     log.error("%s %s has failed", request.method, request.url.path, exc_info=error)
-    return tell_error("ServerError", "the server has failed; its log says more", 500)
+    why = "the server has failed; its log says more"
+    if request.method in WRITE_METHODS:
+        why += f"; {OUTCOME_UNKNOWN}"
+    return tell_error("ServerError", why, 500)
+
+
+async def report_failure_after_submit(request: Request, error: FailedAfterSubmit) -> JSONResponse:
+    submitted = [str(receipt.order_id) for receipt in error.receipts]
+    fields = {"error": type(error).__name__, "message": str(error), "submitted": submitted}
+    return JSONResponse(fields, 500)
+
+
+def answering_at_shutdown(handler: Handler) -> Handler:
+    """Wrap a write handler so that it responds in JSON if the stopping server cancels it."""
+
+    async def handle(request: Request) -> Response:
+        try:
+            return await handler(request)
+        except asyncio.CancelledError:
+            why = f"the server stopped before the request was complete; {OUTCOME_UNKNOWN}"
+            return tell_error("ServerError", why, 500)
+
+    return handle

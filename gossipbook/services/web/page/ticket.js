@@ -1,6 +1,6 @@
 // The form for new orders.
 
-import { ask } from "./api.js";
+import { ask, token } from "./api.js";
 import { step, typed } from "./decimals.js";
 import { $, write } from "./elements.js";
 import { numberOf, REASONS, stateOf, whatOf } from "./orders.js";
@@ -97,9 +97,11 @@ async function send(market, redraw) {
   redraw();
 }
 
-// The same order keeps its client_id until there is an answer.
+// The same order keeps its client_id until there is an answer. A refused token is no answer to an
+// earlier attempt, which may have placed the order.
 async function place(order) {
   const key = JSON.stringify(order);
+  const isRetry = unanswered.has(key);
   const client_id = unanswered.get(key) ?? nextId();
   unanswered.set(key, client_id);
   try {
@@ -107,7 +109,9 @@ async function place(order) {
     unanswered.delete(key);
     return placed;
   } catch (error) {
-    if (!error.isUndecided) unanswered.delete(key);
+    const isTokenRefused = !token();
+    const mayBePlaced = error.isUndecided || (isRetry && isTokenRefused);
+    if (!mayBePlaced) unanswered.delete(key);
     throw error;
   }
 }

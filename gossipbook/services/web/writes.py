@@ -1,0 +1,130 @@
+"""Write requests of the API: submits commands and reports their results, in the peer's thread.
+
+The errors of ``Peer.submit`` describe a whole request only while none of its commands is stored.
+After that, the request returns its result, or raises ``FailedAfterSubmit`` or ``OrderVoided``.
+"""
+
+import logging
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+import trio
+
+import gossipbook as gb
+from gossipbook.book.payload import MAX_COMMANDS
+from gossipbook.services.fields import Fields, order_fields
+
+FINAL_S = 30.0
+"""The longest wait for finality; a client asks again then, with the same client_id."""
+
+log = logging.getLogger("gossipbook.web")
+
+
+class FailedAfterSubmit(Exception):
+    """A request failed after the commands with these receipts were stored."""
+
+    def __init__(self, message: str, receipts: Sequence[gb.Receipt]) -> None:
+        super().__init__(message)
+        self.receipts = receipts
+
+
+class Writes:
+    """The write requests that are in progress."""
+
+    def __init__(self, peer: gb.Peer) -> None:
+        self._peer = peer
+        self._scopes: set[trio.CancelScope] = set()
+        self._is_closed = False
+
+    async def submit(
+        self, command: gb.Command, client_id: int | None = None, *, wait: bool = False
+    ) -> Fields:
+        """Submit a command and return its order; with ``wait``, once that is final or the wait has
+        ended otherwise."""
+        if wait and self._peer.finality is None:
+            raise gb.NoFinality(
+                f'wait is "final", but {self._peer.genesis.name!r} has no witnesses, so nothing is '
+                "ever final; nothing was placed: leave out wait"
+            )
+        (receipt,) = await self._submit_batch([command], client_id)
+        if wait:
+            await self._wait_until_final(receipt)
+        (result,) = self._results([receipt])
+        return result
+
+    async def cancel_all(self, market: str) -> list[Fields]:
+        """Cancel all own orders in a market, and return them.
+
+        Unlike ``Peer.cancel_orders``, this keeps the receipts of earlier batches if one fails.
+        """
+        cancels = [gb.CancelOrder(order.order_id) for order in self._peer._own_in_books(market)]
+        receipts: list[gb.Receipt] = []
+        for start in range(0, len(cancels), MAX_COMMANDS):
+            try:
+                receipts += await self._submit_batch(cancels[start : start + MAX_COMMANDS])
+            except gb.GossipbookError as error:
+                if not receipts:
+                    raise
+                raise FailedAfterSubmit(
+                    f"{len(receipts):,} of {len(cancels):,} cancellations were submitted, then the "
+                    f"next failed: {error}; repeat the request to cancel the rest",
+                    receipts,
+                ) from error
+        return self._results(receipts)
+
+    def close(self) -> None:
+        """Withdraw the commands that are not signed yet, and end the waits for finality."""
+        self._is_closed = True
+        for scope in self._scopes:
+            scope.cancel()
+
+    async def _submit_batch(
+        self, commands: Sequence[gb.Command], client_id: int | None = None
+    ) -> list[gb.Receipt]:
+        with self._until_closed():
+            return await self._peer.submit(commands, client_id=client_id)
+        raise gb.PeerClosed("the server stopped before the peer signed; try again after a restart")
+
+    async def _wait_until_final(self, receipt: gb.Receipt) -> None:
+        """Wait for as long as possible. Raises only OrderVoided: otherwise the order stands."""
+        try:
+            with self._until_closed(), trio.move_on_after(FINAL_S):
+                await self._peer.wait_until_final(receipt)
+        except gb.OrderVoided:
+            raise
+        except gb.PeerClosed:
+            pass
+        except Exception:
+            log.exception("waiting for the finality of %s has failed", receipt.order_id)
+
+    @contextmanager
+    def _until_closed(self) -> Iterator[None]:
+        """A scope that only ``close`` cancels. It is shielded so that a request keeps its receipts
+        when the task that runs the server is cancelled."""
+        with trio.CancelScope(shield=True) as scope:
+            if self._is_closed:
+                scope.cancel()
+            self._scopes.add(scope)
+            try:
+                yield
+            finally:
+                self._scopes.remove(scope)
+
+    def _results(self, receipts: Sequence[gb.Receipt]) -> list[Fields]:
+        try:
+            return [self._result(receipt) for receipt in receipts]
+        except Exception as error:
+            log.exception("reading the result of a submitted request has failed")
+            raise FailedAfterSubmit(
+                "the request was submitted, but its result could not be read; the server's log has "
+                "the cause. Do not send it again: check GET /api/orders?id=ID",
+                receipts,
+            ) from error
+
+    def _result(self, receipt: gb.Receipt) -> Fields:
+        """Return the order, and why the book refused to cancel or change it, if it did."""
+        fields = order_fields(self._peer, receipt.order_id, self._peer.order(receipt.order_id))
+        if receipt.command_id != receipt.order_id:
+            outcome = self._peer.outcome(receipt.command_id)
+            fields["refused"] = outcome.reason if isinstance(outcome, gb.Rejected) else None
+        return fields
