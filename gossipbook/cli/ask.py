@@ -257,7 +257,9 @@ async def reply_to(desk: Desk, line: str) -> Fields:
         return {"error": str(error)}
     except Exception:  # the peer must not end for it
         log.exception("a command failed: %s", session.verb)
-        return {"error": f"`{session.verb}` failed; the peer's log says how"}
+        return {
+            "error": f"`{session.verb}` failed, but may have taken effect; the peer's log says how"
+        }
     if session.verb == "news" and not desk.wants_news.is_set():
         desk.wants_news.set()
         lines = [Line("news is gathered from now on", "dim")]

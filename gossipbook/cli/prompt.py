@@ -190,11 +190,16 @@ def find_order(session: Session, text: str) -> gb.OrderId:
 def find_open_order(session: Session, text: str) -> gb.OrderId:
     """An order that is not known to be closed."""
     order_id = find_order(session, text)
+    require_open(session, order_id)
+    return order_id
+
+
+def require_open(session: Session, order_id: gb.OrderId) -> None:
+    """Raise UsageError if the order is known to be closed."""
     order = session.peer.order(order_id)
     if order is not None and order.state != "open":
         label = session.names.order(order_id)
         raise gb.UsageError(f"nothing is left to {session.verb}: {label} is {order.outcome}")
-    return order_id
 
 
 Offer: TypeAlias = list[CompletionItem]
@@ -340,7 +345,16 @@ async def cancel(session: Session, orders: tuple[str, ...], market: str | None) 
     for start in range(0, len(order_ids), MOST_AT_ONCE):
         batch = order_ids[start : start + MOST_AT_ONCE]
         async with session.news.answering:
-            receipts = await session.peer.submit([gb.CancelOrder(order_id) for order_id in batch])
+            cancels = [gb.CancelOrder(order_id) for order_id in batch]
+            try:
+                receipts = await session.peer.submit(cancels)
+            except gb.GossipbookError as error:
+                if start == 0:
+                    raise
+                raise gb.GossipbookError(
+                    f"{start:,} of {len(order_ids):,} cancellations were submitted, then the next "
+                    f"failed: {error}; `orders` lists what is still open"
+                ) from error
             told += [session.names.tell_order(order_id) for order_id in batch]
             session.news.note_answered(receipts)
     lines = [line for line, _ in told] or [Line("no open orders to cancel")]
@@ -348,7 +362,7 @@ async def cancel(session: Session, orders: tuple[str, ...], market: str | None) 
 
 
 @prompt.command()
-@click.argument("order_id", metavar="ID", callback=by(find_open_order), shell_complete=offer_orders)
+@click.argument("order_id", metavar="ID", callback=by(find_order), shell_complete=offer_orders)
 @click.option("--price", metavar="PRICE", callback=by(read_number))
 @click.option("--quantity", metavar="AMOUNT", callback=by(read_number), help="The new remainder.")
 @click.option("--reduce", "reduce_by", metavar="AMOUNT", callback=by(read_number), help="Less by.")
@@ -367,7 +381,18 @@ async def replace(
     replace 3 price 51 reduce 5
     replace 3 for 10m           ends ten minutes from now
     """
+    # The first attempt of a repeated line may itself have closed the order.
+    if client_id is None or await is_unused(session.peer, client_id):
+        require_open(session, order_id)
     return await submit(session, gb.ReplaceOrder(order_id, **changes), client_id)
+
+
+async def is_unused(peer: gb.Peer, client_id: int) -> bool:
+    """Return whether it is certain that no call with this id was submitted."""
+    try:
+        return not await peer.receipts(client_id)
+    except gb.ClientIdTooOld:
+        return False
 
 
 async def submit(session: Session, command: gb.Command, client_id: int | None) -> Answer:

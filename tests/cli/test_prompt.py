@@ -547,3 +547,35 @@ async def test_the_history_is_no_news() -> None:
     async with desk(ALICE, store=store) as again:
         await trio.sleep(5)
         assert again.told == []
+
+
+@virtual_time
+async def test_repeated_replace_is_answered_after_it_closed_the_order() -> None:
+    async with desk(ALICE, alone=True) as alice:
+        await alice.do("buy 1 50")
+        first = await alice.says("replace 1 reduce 1 id 7")
+        assert await alice.says("replace 1 reduce 1 id 7") == first
+        with pytest.raises(gb.UsageError, match="nothing is left to replace"):
+            await alice.do("replace 1 reduce 1 id 8")
+        assert alice.peer.entry_count == 2
+
+
+@virtual_time
+async def test_cancel_reports_the_batches_before_a_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
+    store = gb.MemoryStore()
+    async with desk(ALICE, store=store, alone=True) as alice:
+        for _ in range(2):
+            await alice.peer.submit([gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1)] * 150)
+        submit = alice.peer.submit
+
+        async def submit_and_fill_the_disk(commands: list[gb.Command]) -> list[gb.Receipt]:
+            receipts = await submit(commands)
+            store.failing = True
+            return receipts
+
+        monkeypatch.setattr(alice.peer, "submit", submit_and_fill_the_disk)
+        with pytest.raises(gb.GossipbookError, match="256 of 300 cancellations were submitted"):
+            await alice.do("cancel all")
+        assert len(alice.peer.orders()) == 44
+        with pytest.raises(gb.WriteRolledBack):
+            await alice.do("cancel all")
