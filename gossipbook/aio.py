@@ -12,6 +12,7 @@ opens and closes peers there, and carries calls there and results back::
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import (
@@ -24,9 +25,14 @@ from contextlib import (
 )
 from datetime import datetime
 from functools import partial, wraps
+from inspect import isawaitable
+from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar, overload
 
-from gossipbook.errors import UsageError
+import trio
+
+from gossipbook.errors import PeerClosed, UsageError, WriteUndecided
+from gossipbook.identity import short
 from gossipbook.market_data.aggregate import Aggregate
 from gossipbook.peer import peer as on_trio
 from gossipbook.peer.subscriptions import Subscription as TrioSubscription
@@ -48,6 +54,8 @@ Awaited: TypeAlias = Callable[Concatenate["Peer", P], Coroutine[Any, Any, T]]
 
 TRIO = anyio.from_thread.BlockingPortalProvider("trio", {})  # its thread runs while in use
 
+log = logging.getLogger("gossipbook.peer")
+
 
 def _arguments_of(original: Callable[P, Any]) -> Callable[[Callable[..., T]], Callable[P, T]]:
     """Declare that a function takes the arguments of another."""
@@ -67,6 +75,10 @@ async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
 
     The loop goes on while the peer is opened and closed; a task that is cancelled then waits for
     that. Raises what ``gossipbook.open_peer`` raises, and UsageError if asyncio does not run.
+
+    If one of the peer's own tasks fails, the peer closes and logs the cause. Waiting calls and
+    subscriptions, and all later calls in the block, raise it in an ExceptionGroup. If none has
+    raised it, the end of the block does.
     """
     try:
         asyncio.get_running_loop()
@@ -75,11 +87,97 @@ async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
             "gossipbook.aio needs asyncio; under trio, write `async with gossipbook.open_peer(...)`"
         ) from None
     opening = on_trio.open_peer(*arguments, **options)
-    async with (
-        _inside(TRIO) as portal,
-        _inside(portal.wrap_async_context_manager(opening)) as peer,
-    ):
-        yield Peer(peer, portal)
+    async with _inside(TRIO) as portal:
+        supervisor = _Supervisor(portal, opening)
+        async with _inside(supervisor) as peer:
+            yield Peer(peer, portal, supervisor)
+
+
+class _Aborted(Exception):
+    """Closes a peer without a goodbye, because its asyncio block has raised an exception."""
+
+
+class _Supervisor:
+    """Runs a peer in a trio task, and propagates a failure of the peer to its asyncio callers.
+
+    Entering and leaving block, so a worker thread does both. The coroutines run in trio's thread.
+    """
+
+    def __init__(
+        self,
+        portal: anyio.from_thread.BlockingPortal,
+        opening: AbstractAsyncContextManager[on_trio.Peer],
+    ) -> None:
+        self._portal = portal
+        self._opening = opening
+        self._block_ended = trio.Event()
+        self._is_aborted = False
+        self._peer_stopped = trio.Event()
+        self._calls: set[trio.CancelScope] = set()
+        self._traceback: TracebackType | None = None
+        self.failure: Exception | None = None
+        self.failure_was_raised = False
+        """Whether an asyncio caller has received the failure."""
+
+    def __enter__(self) -> on_trio.Peer:
+        peer: on_trio.Peer
+        self._task, peer = self._portal.start_task(self._run_peer)
+        return peer
+
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        self._is_aborted = error_type is not None
+        self._portal.call(self._block_ended.set)
+        self._task.result()
+        if self.failure is not None and not self.failure_was_raised:
+            raise self._failure_to_raise()
+
+    async def _run_peer(self, *, task_status: trio.TaskStatus[on_trio.Peer]) -> None:
+        peer = None
+        try:
+            async with self._opening as peer:
+                task_status.started(peer)
+                await self._block_ended.wait()
+                if self._is_aborted:
+                    raise _Aborted
+        except _Aborted:
+            pass
+        except Exception as error:
+            if peer is None:
+                raise  # it could not be opened
+            log.exception("%s has failed and is closed; open a new peer", short(peer.peer_id))
+            self.failure, self._traceback = error, error.__traceback__
+            for scope in self._calls:
+                scope.cancel()
+        finally:
+            self._peer_stopped.set()
+
+    async def call(self, function: Callable[[on_trio.Peer], Any], peer: on_trio.Peer) -> Any:
+        """Return the result of ``function(peer)``, or raise the peer's failure."""
+        if not self._block_ended.is_set():  # afterwards, even a failed peer can be read
+            await self._raise_if_failed(peer)
+        with trio.CancelScope() as scope:
+            self._calls.add(scope)
+            try:
+                result = function(peer)
+                return await result if isawaitable(result) else result
+            except (PeerClosed, WriteUndecided, StopAsyncIteration):
+                await self._raise_if_failed(peer)
+                raise
+            finally:
+                self._calls.remove(scope)
+        raise self._failure_to_raise()  # only a failure cancels the scope
+
+    async def _raise_if_failed(self, peer: on_trio.Peer) -> None:
+        # A failing peer wakes its callers before its exception has reached `_run_peer`.
+        if peer._driver.closed:
+            await self._peer_stopped.wait()
+            if self.failure is not None:
+                raise self._failure_to_raise()
+
+    def _failure_to_raise(self) -> Exception:
+        """Return the failure with its original traceback, which would grow with every raise."""
+        assert self.failure is not None
+        return self.failure.with_traceback(self._traceback)
 
 
 @asynccontextmanager
@@ -156,8 +254,14 @@ class Peer:
     A cancelled ``submit`` may have submitted: give it a ``client_id``, and ask ``receipts``.
     """
 
-    def __init__(self, peer: on_trio.Peer, portal: anyio.from_thread.BlockingPortal) -> None:
+    def __init__(
+        self,
+        peer: on_trio.Peer,
+        portal: anyio.from_thread.BlockingPortal,
+        supervisor: _Supervisor | None = None,
+    ) -> None:
         self._peer, self._portal = peer, portal
+        self._supervisor = supervisor
         self.peer_id = peer.peer_id
         """The public key that names this peer and signs its orders."""
         self.address = peer.address
@@ -223,6 +327,18 @@ class Peer:
         peer.book("TEA")))``. It also serves functions that need trio's peer, such as
         ``gossipbook.wait_until_equal``.
         """
+        supervisor = self._supervisor
+        if supervisor is None:
+            return await self._call_unsupervised(function)
+        try:
+            return await self._call_unsupervised(partial(supervisor.call, function))
+        except Exception as error:
+            if error is supervisor.failure:
+                supervisor.failure_was_raised = True
+            raise
+
+    async def _call_unsupervised(self, function: Callable[[on_trio.Peer], Any]) -> Any:
+        """Call ``function(peer)`` in trio's thread, even if the peer has failed."""
         with TRIO as portal:  # blocks only if no peer is open, for a moment
             return await portal.call_async(function, self._peer)
 
@@ -259,7 +375,7 @@ class Subscription(Generic[T]):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self._peer.call(self._feed.end)
+        await self._peer._call_unsupervised(self._feed.end)
 
     def __del__(self) -> None:
         with suppress(RuntimeError):  # trio has ended, and the subscription with it

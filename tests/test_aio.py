@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import logging
 import random
 import sys
 import threading
@@ -480,23 +481,6 @@ async def test_a_peer_closes_in_peace_when_a_scope_of_anyio_is_cancelled(
     assert len(waits) == 2  # for the peer, and for trio's thread
 
 
-@asyncio_test
-async def test_a_peer_that_fails_says_so_at_its_end_and_leaves_others_alone() -> None:
-    """Also if it has long ended when its block does."""
-
-    async def fail() -> None:
-        raise LookupError("a bug")
-
-    async with aio.open_peer(GENESIS, keypair(1)) as other:
-        with pytest.raises(BaseExceptionGroup) as caught:
-            async with aio.open_peer(GENESIS, keypair(2)) as peer, peer.events() as events:
-                await peer.call(lambda trio_peer: trio_peer._driver._nursery.start_soon(fail))
-                assert await anext(events, None) is None
-                await until(other, lambda _: "closed" in repr(peer))
-        assert caught.group_contains(LookupError, match="a bug")
-        await other.submit(limit())
-
-
 def test_a_peer_that_is_left_open_closes_with_its_loop() -> None:
     async def forget() -> None:
         peer = await AsyncExitStack().enter_async_context(aio.open_peer(GENESIS, keypair(1)))
@@ -541,6 +525,85 @@ def test_a_process_ends_at_once_although_a_peer_is_open(tmp_path: Path) -> None:
     done = run_python("-c", KERNEL, cwd=tmp_path)
     assert (done.returncode, done.stderr) == (0, "")
     assert "1 entries, 0 links" in done.stdout
+
+
+# ---------------------------------------------------------------- a peer that fails
+
+
+async def crash(peer: aio.Peer) -> None:
+    """Let one of the peer's own tasks raise LookupError, and wait until the peer has noticed."""
+
+    async def fail() -> None:
+        raise LookupError("a bug")
+
+    await peer.call(lambda trio_peer: trio_peer._driver._nursery.start_soon(fail))
+    while "closed" not in repr(peer):
+        await asyncio.sleep(0)
+
+
+def is_the_crash(error: object) -> bool:
+    return isinstance(error, ExceptionGroup) and error.subgroup(LookupError) is not None
+
+
+@asyncio_test
+async def test_failure_is_logged_once_and_raised_by_every_later_call(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async with aio.open_peer(GENESIS, keypair(1)) as peer:
+        await peer.submit(limit())
+        await crash(peer)
+        depths = set()
+        for call in (peer.root, peer.root, lambda: peer.submit(limit()), peer.events().__aenter__):
+            with pytest.raises(ExceptionGroup) as caught:
+                await call()
+            assert is_the_crash(caught.value)
+            depths.add(len(caught.traceback))
+        assert max(depths) - min(depths) <= 2, "the traceback grows from call to call"
+        assert "LookupError: a bug" in caplog.text
+    assert [record.levelno for record in caplog.records] == [logging.ERROR]
+    assert await peer.entry_count() == 1, "it can be read after its block"
+
+
+@asyncio_test
+async def test_failure_is_raised_by_waiting_calls_and_subscriptions(clock: MockClock) -> None:
+    genesis = gb.Genesis("stalled", GENESIS.markets, witnesses=[keypair(9).peer_id])
+    store = gb.MemoryStore()
+    async with aio.open_peer(genesis, keypair(1), store=store) as peer, peer.events() as events:
+        receipt = await peer.submit(limit())
+        store.write_s = 1
+        calls = [
+            anext(events),
+            anext(peer.subscribe("ONE", history=False)),
+            peer.wait_until_final(receipt),
+            peer.call(lambda _: trio.sleep_forever()),
+            peer.submit(limit()),  # is being written
+            peer.submit(limit()),  # is queued
+        ]
+        waiting = asyncio.gather(*calls, return_exceptions=True)
+        await until(peer, lambda trio_peer: trio_peer.running.own.queued_count)
+        await crash(peer)
+        assert [is_the_crash(result) for result in await waiting] == [True] * len(calls)
+
+
+@asyncio_test
+async def test_failure_that_no_call_raised_ends_the_block_and_spares_other_peers() -> None:
+    async with aio.open_peer(GENESIS, keypair(1)) as other:
+        with pytest.raises(ExceptionGroup) as caught:
+            async with aio.open_peer(GENESIS, keypair(2)) as peer, peer.events():
+                await crash(peer)
+        assert is_the_crash(caught.value)
+        await other.submit(limit())
+
+
+@asyncio_test
+async def test_handled_failure_does_not_replace_the_exception_of_the_block() -> None:
+    with pytest.raises(RuntimeError, match="the service stops"):
+        async with aio.open_peer(GENESIS, keypair(1)) as peer:
+            await crash(peer)
+            try:
+                await peer.root()
+            except ExceptionGroup as error:
+                raise RuntimeError("the service stops") from error
 
 
 # ---------------------------------------------------------------- the wrong place
