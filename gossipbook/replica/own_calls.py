@@ -2,13 +2,13 @@
 
 from collections.abc import Sequence
 
-from gossipbook.book.commands import CommandId
-from gossipbook.book.payload import Instruction, dated
+from gossipbook.book.payload import Cancellation, Instruction
 from gossipbook.errors import ClientIdTooOld
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.replica.calls import Call, calls_in
 from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.pruned_orders import PrunedOrders, expiry_matches
 from gossipbook.replica.replica import Replica
 
 
@@ -21,6 +21,7 @@ class OwnCalls:
         self._author = author
         self._since: Checkpoint | None = None
         self._calls: dict[int, Call] = {}
+        self._pruned: PrunedOrders | None = None  # decoded when a retry first needs it
         self._latest_forgotten = 0
         self._read = 0
 
@@ -38,22 +39,38 @@ class OwnCalls:
         return call
 
     def is_same(self, call: Call, commands: Sequence[Instruction]) -> bool:
-        """Whether these are the commands of the call, as far as that is known."""
+        """Return False if what is known of the call proves that it had other commands."""
+        if len(commands) != call.length:
+            return False
         if placed := self.commands_of(call):
-            (entry,) = self._replica.logs[self._author].between(call.seq, call.seq + 1)
-            return dated(commands, hlc_milliseconds(entry.hlc)) == placed
-        return len(commands) == call.length and not any(
-            self._stands_elsewhere(call.seq, index, command)
-            for index, command in enumerate(commands, call.first)
-        )
+            return self._matches_entry(call, commands, placed)
+        if self._pruned is None:
+            self._pruned = PrunedOrders(self._replica, self._author)
+        return self._pruned.could_come_from(call, commands)
 
-    def _stands_elsewhere(self, seq: int, index: int, command: Instruction) -> bool:
-        """Whether the order of that call is known, in another market than the command's."""
-        return any(
-            place != command.market
-            and self._replica.order(CommandId(market.symbol, self._author, seq, index)) is not None
-            for place, market in enumerate(self._replica.genesis.markets)
-        )
+    def _matches_entry(
+        self, call: Call, commands: Sequence[Instruction], placed: Sequence[Instruction]
+    ) -> bool:
+        log = self._replica.logs[self._author]
+        (entry,) = log.between(call.seq, call.seq + 1)
+        # An entry that was signed again had its first signature before any entry of this network.
+        continues = self._replica.genesis.continues is not None
+        first_signed_by_ms = log.entries[0].time_ms if continues else None
+        for command, original in zip(commands, placed, strict=True):
+            if isinstance(command, Cancellation) or isinstance(original, Cancellation):
+                if command != original:
+                    return False
+                continue
+            if command._replace(expires_ms=0) != original._replace(expires_ms=0):
+                return False
+            if not expiry_matches(
+                command.expires_ms,
+                stored_ms=original.expires_ms,
+                signed_ms=hlc_milliseconds(entry.hlc),
+                first_signed_by_ms=first_signed_by_ms,
+            ):
+                return False
+        return True
 
     def commands_of(self, call: Call) -> tuple[Instruction, ...]:
         """The commands placed with it; none if only a checkpoint remembers it."""
@@ -71,6 +88,7 @@ class OwnCalls:
             known = [call for call in self._since.calls if call.author == self._author]
             self._calls = {call.client_id: call for call in known}
             self._latest_forgotten = max(self._calls, default=0)
+            self._pruned = None
             self._read = 0
         log = replica.logs.get(self._author)
         if log is None:

@@ -1,0 +1,166 @@
+"""Idempotency after pruning: checks a repeated call against the orders that its first attempt left.
+
+Of a pruned call, a checkpoint keeps only the id and the position in the log. The remaining evidence
+is the author's orders at that checkpoint: those that rest, and the remembered closed ones. An order
+keeps its market, side and type. A replacement may have changed its price, quantity and expiry, so
+these count only if none can have come between the call and the checkpoint.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from gossipbook.book.carried import decode_market
+from gossipbook.book.commands import SIDES
+from gossipbook.book.events import OrderStatus
+from gossipbook.book.order_types import FOK, GTC, IOC, POST_ONLY, RESTING_TYPES
+from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
+from gossipbook.identity import PeerId
+from gossipbook.log.clock import hlc_at
+from gossipbook.replica.calls import Call
+from gossipbook.replica.replica import Replica
+
+Position = tuple[int, int]
+"""The seq of an entry in the author's log, and the index of a command in that entry."""
+
+TYPES_BY_OUTCOME: Mapping[tuple[str, str | None], tuple[int, ...]] = {
+    ("rejected", "fok-unfillable"): (FOK,),
+    ("rejected", "post-only-would-trade"): (POST_ONLY,),
+    ("cancelled", "ioc-remainder"): (IOC,),
+    ("cancelled", "self-trade"): (GTC, IOC, POST_ONLY),
+    ("cancelled", "requested"): RESTING_TYPES,
+    ("cancelled", "reduced-to-zero"): RESTING_TYPES,
+    ("cancelled", "expired"): RESTING_TYPES,
+}
+"""The order types that can end with this state and reason. Other outcomes exclude no type."""
+
+
+class _Resting(NamedTuple):
+    """An order at the checkpoint; its quantity includes what was filled."""
+
+    terms: Placement
+    signed_ms: int
+
+
+class PrunedOrders:
+    """One author's orders at the oldest checkpoint that a replica keeps."""
+
+    def __init__(self, replica: Replica, author: PeerId) -> None:
+        checkpoint = replica.checkpoints[0]
+        self._genesis = replica.genesis
+        self._log_head = checkpoint.begins[author]
+        self._resting = _resting_orders(checkpoint.parts[1:], author)
+        self._closed = {
+            (order.order_id.seq, order.order_id.index): order
+            for order in replica.past.closed(checkpoint.number)
+            if order.order_id.author == author
+        }
+
+    def could_come_from(self, call: Call, commands: Sequence[Instruction]) -> bool:
+        """Return whether the orders are consistent with the call having had these commands."""
+        has_later_entries = call.seq + 1 < self._log_head.length
+        replaced = {
+            (command.target_seq, command.target_index)
+            for command in commands
+            if isinstance(command, Replacement)
+        }
+        for index, command in enumerate(commands, call.first):
+            position = call.seq, index
+            may_be_replaced = has_later_entries or position in replaced
+            if not self._matches(position, command, may_be_replaced=may_be_replaced):
+                return False
+        return True
+
+    def _matches(self, position: Position, command: Instruction, *, may_be_replaced: bool) -> bool:
+        resting, closed = self._resting.get(position), self._closed.get(position)
+        if not isinstance(command, Placement):
+            if resting is not None or closed is not None:
+                return False
+            return not (isinstance(command, Cancellation) and self._survived(position, command))
+        if resting is not None:
+            return self._matches_resting(command, resting, may_be_replaced=may_be_replaced)
+        if closed is not None:
+            return self._matches_closed(command, closed, may_be_replaced=may_be_replaced)
+        return True
+
+    def _survived(self, position: Position, cancellation: Cancellation) -> bool:
+        """Return whether the target rests although this cancellation would have removed it."""
+        target = cancellation.target_seq, cancellation.target_index
+        order = self._resting.get(target)
+        return order is not None and order.terms.market == cancellation.market and target < position
+
+    def _matches_resting(
+        self, command: Placement, order: _Resting, *, may_be_replaced: bool
+    ) -> bool:
+        terms = order.terms
+        if (command.market, command.side) != (terms.market, terms.side):
+            return False
+        if command.order_type != terms.order_type:
+            return False
+        if may_be_replaced:
+            # A replacement can set or move an expiry, but not remove it.
+            return command.expires_ms == 0 or terms.expires_ms != 0
+        if (command.price, command.quantity) != (terms.price, terms.quantity):
+            return False
+        # An entry dated before its predecessor counts as one logical tick after it, so only a
+        # timestamp without logical ticks is certain to be the time of the signature.
+        is_exact = self._genesis.continues is None and self._log_head.hlc == hlc_at(order.signed_ms)
+        return expiry_matches(
+            command.expires_ms,
+            stored_ms=terms.expires_ms,
+            signed_ms=order.signed_ms,
+            first_signed_by_ms=None if is_exact else order.signed_ms,
+        )
+
+    def _matches_closed(
+        self, command: Placement, order: OrderStatus, *, may_be_replaced: bool
+    ) -> bool:
+        market = self._genesis.markets[command.market]
+        if (market.symbol, SIDES[command.side]) != (order.order_id.market, order.side):
+            return False
+        price = market.ticks_to_price(command.price) if command.price else None
+        if (price is None) != (order.price is None):
+            return False
+        types = TYPES_BY_OUTCOME.get((order.state, order.reason))
+        if types is not None and command.order_type not in types:
+            return False
+        may_have_rested = command.order_type in RESTING_TYPES and order.state != "rejected"
+        # An outcome that is not final may stem from a replacement after the checkpoint.
+        if may_have_rested and (may_be_replaced or not order.final):
+            return True
+        if order.reason == "expired" and command.expires_ms == 0:
+            return False
+        return (price, market.lots_to_quantity(command.quantity)) == (order.price, order.quantity)
+
+
+def expiry_matches(
+    expires_ms: int, *, stored_ms: int, signed_ms: int, first_signed_by_ms: int | None
+) -> bool:
+    """Return whether a command's expiry, absolute or relative, can have become the stored one.
+
+    A relative expiry counts from the first signature. An entry that a continuation left unsealed is
+    signed again with the same payload, so its first signature is older than ``signed_ms``.
+    ``first_signed_by_ms`` bounds that time; it is None if ``signed_ms`` is certain to be it.
+    """
+    if expires_ms >= 0 or stored_ms == 0:
+        return expires_ms == stored_ms
+    lifetime_ms = -expires_ms
+    first_signed_ms = stored_ms - lifetime_ms
+    if first_signed_ms == signed_ms:
+        return True
+    return first_signed_by_ms is not None and first_signed_ms <= first_signed_by_ms
+
+
+def _resting_orders(markets: Sequence[bytes], author: PeerId) -> dict[Position, _Resting]:
+    """Return the author's orders in the encoded markets of a checkpoint."""
+    resting = {}
+    for market, encoded in enumerate(markets):
+        if not encoded:
+            continue
+        carried = decode_market(encoded)
+        for side, (orders, times) in enumerate(zip(carried.dump, carried.times, strict=True)):
+            for order, signed_ms in zip(orders, times, strict=True):
+                (owner, seq, index), price, quantity, _, _, order_type, expires_ms = order
+                if owner == author:
+                    terms = Placement(market, side, price, quantity, order_type, expires_ms)
+                    resting[seq, index] = _Resting(terms, signed_ms)
+    return resting

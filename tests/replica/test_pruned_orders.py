@@ -1,0 +1,138 @@
+"""A reused client id is refused after pruning whenever the remaining orders prove a difference."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+import gossipbook as gb
+from gossipbook.sim import Cluster
+
+GENESIS = gb.Genesis("pruned", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=4)
+WITNESS, BOT = 0, 1
+HOUR = timedelta(hours=1)
+
+
+def order(**changes: Any) -> gb.LimitOrder:
+    fields = {"market": "ONE", "side": "buy", "price": 10, "quantity": 5} | changes
+    return gb.LimitOrder(**fields)
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    cluster = Cluster(GENESIS, peers=2, witnesses=1)
+    cluster.run_until_converged()
+    return cluster
+
+
+def prune(cluster: Cluster) -> None:
+    """Let the witness trade until the bot has pruned all its entries."""
+    bot = cluster.peers[BOT]
+    while bot.replica.logs[bot.peer_id].entries:
+        cluster.submit(WITNESS, [order(market="TWO", price=1, time_in_force="ioc")] * 4)
+        cluster.run_for(0.5)
+
+
+def list_finer_units(cluster: Cluster) -> None:
+    cluster.approve(WITNESS, gb.ListMarket(gb.Market("ONE", tick_size="0.5", lot_size="0.1")))
+    cluster.run_for(5)
+
+
+def is_refused(cluster: Cluster, commands: gb.Command | list[gb.Command]) -> bool:
+    """Submit with the id 7, which is taken, and return whether that is refused."""
+    bot = cluster.peers[BOT]
+    length = bot.replica.head(bot.peer_id).length
+    try:
+        cluster.submit(BOT, commands, 7)
+    except gb.UsageError as error:
+        assert "stands for other commands" in str(error)
+        return True
+    assert bot.replica.head(bot.peer_id).length == length, "a repeated id has placed something"
+    return False
+
+
+@pytest.mark.parametrize("forget", [prune, list_finer_units])
+def test_partly_filled_order_of_the_last_entry_is_compared_in_full(
+    cluster: Cluster, forget: Any
+) -> None:
+    receipt = cluster.submit(BOT, order(expires=HOUR), 7)
+    cluster.submit(WITNESS, order(side="sell", quantity=2))
+    cluster.run_for(1)
+    forget(cluster)
+    assert not is_refused(cluster, order(expires=HOUR))
+    for other in (
+        order(expires=HOUR, market="TWO"),
+        order(expires=HOUR, side="sell"),
+        order(expires=HOUR, price=11),
+        order(expires=HOUR, quantity=3),
+        order(expires=HOUR, post_only=True),
+        order(expires=HOUR / 2),
+        order(),
+        gb.MarketOrder("ONE", "buy", quantity=5),
+        gb.CancelOrder(receipt.order_id),
+        gb.ReplaceOrder(receipt.order_id, price=10),
+    ):
+        assert is_refused(cluster, other), other
+    assert is_refused(cluster, order(expires=2 * HOUR)) == (forget is prune)
+
+
+def test_replaced_order_is_compared_by_what_a_replacement_keeps(cluster: Cluster) -> None:
+    receipt = cluster.submit(BOT, order(), 7)
+    cluster.submit(BOT, gb.ReplaceOrder(receipt.order_id, price=9, quantity=8))
+    prune(cluster)
+    assert not is_refused(cluster, order())
+    for other in (order(side="sell"), order(post_only=True), order(expires=HOUR)):
+        assert is_refused(cluster, other), other
+
+
+def test_call_that_replaces_its_own_order_can_be_repeated(cluster: Cluster) -> None:
+    order_id = gb.OrderId("ONE", cluster.peers[BOT].peer_id, 0, 0)
+    commands: list[gb.Command] = [order(), gb.ReplaceOrder(order_id, price=9, expires=HOUR)]
+    cluster.submit(BOT, commands, 7)
+    prune(cluster)
+    assert not is_refused(cluster, commands)
+
+
+@pytest.mark.parametrize("time_in_force", ["ioc", "fok"])
+def test_order_that_never_rested_is_compared_despite_later_entries(
+    cluster: Cluster, time_in_force: str
+) -> None:
+    cluster.submit(BOT, order(time_in_force=time_in_force), 7)
+    cluster.submit(BOT, order())
+    prune(cluster)
+    assert not is_refused(cluster, order(time_in_force=time_in_force))
+    for other in (
+        order(time_in_force=time_in_force, price=11),
+        order(time_in_force=time_in_force, quantity=6),
+        order(),
+    ):
+        assert is_refused(cluster, other), other
+
+
+def test_cancel_of_an_order_that_still_rests_is_not_a_retry(cluster: Cluster) -> None:
+    cancelled, resting = cluster.submit(BOT, [order(), order()])
+    cluster.submit(BOT, gb.CancelOrder(cancelled.order_id), 7)
+    prune(cluster)
+    assert not is_refused(cluster, gb.CancelOrder(cancelled.order_id))
+    assert is_refused(cluster, gb.CancelOrder(resting.order_id))
+
+
+@pytest.mark.parametrize("is_pruned", [False, True])
+def test_relative_expiry_can_be_repeated_after_its_entry_was_signed_again(
+    cluster: Cluster, is_pruned: bool
+) -> None:
+    cluster.partition({BOT})
+    first = cluster.submit(BOT, order(expires=HOUR), 7)
+    list_finer_units(cluster)
+    cluster.heal()
+    cluster.crash(BOT)
+    cluster.restart(BOT, network=cluster.genesis)
+    cluster.run_for(5)
+    bot = cluster.peers[BOT]
+    assert bot.replica.head(bot.peer_id).head_id != first.entry_id
+    if is_pruned:
+        prune(cluster)
+    assert not is_refused(cluster, order(expires=HOUR))
+    assert is_refused(cluster, order(expires=HOUR / 2))
