@@ -96,8 +96,9 @@ class Update:
 
     A peer that was away for so long that nobody keeps what it missed goes on from a checkpoint.
     Then, and only then, an update has ``Carried`` events: ``undone`` has what rested before and
-    what was not final, and ``events`` what rests now. What was traded in between is not told. So a
-    trade that is taken back here may have become final all the same.
+    what was not final, and ``events`` what rests now. The trades in between are not delivered, and
+    ``forgotten`` is set in that same update to signal the gap. So a trade that is taken back here
+    may have become final all the same.
     """
 
     market: str

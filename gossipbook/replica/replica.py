@@ -733,7 +733,9 @@ class Replica:
         updates = [
             market.changed_since(*known) for market, known in zip(self._markets, told, strict=False)
         ]
-        return updates + self.late_sums()
+        # One update both moves the cursor and signals the gap: a reader may stop between two.
+        gaps = {update.market: update.forgotten for update in self.late_sums()}
+        return [replace(update, forgotten=gaps.get(update.market)) for update in updates]
 
     def changed_since(self, before: "Replica") -> list[Update]:
         """The news for readers who were told what this one held in the network before."""
