@@ -26,7 +26,7 @@ from gossipbook.replica.checkpoint import Checkpoint, Vouched, proven
 from gossipbook.replica.market import decode_commands
 from gossipbook.replica.sealed import Stretch
 from gossipbook.services.fields import exact, pick
-from gossipbook.storage.log_file import connect
+from gossipbook.storage.files import connect
 from gossipbook.storage.stored_peer import StoredPeer, read_store
 from gossipbook.storage.tape import TapeReader, TapeSeal, is_tape, write_tape
 

@@ -1,7 +1,7 @@
 """A peer's logs on disk: when they are written, and what happens when that fails.
 
 ``SqliteStore`` names a file. While a peer has it open, a thread of its own reads and writes it
-(``log_file`` holds the format). A write is one transaction, on disk when ``write`` returns.
+(``log_file.py``). A write is one transaction, on disk when ``write`` returns.
 
 When a write fails, what matters is whether any of it may be there after a crash::
 

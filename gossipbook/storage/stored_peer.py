@@ -19,7 +19,8 @@ from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState, restored
-from gossipbook.storage.log_file import LogFile, lock, owner_of, unlock
+from gossipbook.storage.files import lock, unlock
+from gossipbook.storage.log_file import LogFile, owner_of
 
 
 class StoredPeer(PeerView):

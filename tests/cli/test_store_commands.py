@@ -128,7 +128,8 @@ def test_damage_is_named_with_its_place_and_left_alone(
 def test_a_forged_signature_with_a_right_checksum_is_found(
     store: Path, written: tuple[Path, gb.Peer]
 ) -> None:
-    from gossipbook.storage.log_file import LogFile, _checksum_of
+    from gossipbook.storage.log_file import LogFile
+    from gossipbook.storage.schema import checksum_of
 
     file = LogFile(store, written[1].genesis, KEYS[0].peer_id)
     entry = next(one for one in file.read().entries if one.seq == 4)
@@ -138,7 +139,7 @@ def test_a_forged_signature_with_a_right_checksum_is_found(
         connection.execute(
             "UPDATE entries SET signature = ?, checksum = ? WHERE seq = 4 AND author = "
             "(SELECT number FROM authors WHERE author = ?)",
-            (forged, _checksum_of(entry.id, forged), entry.author),
+            (forged, checksum_of(entry.id, forged), entry.author),
         )
     connection.close()
     result = run("audit", store)
@@ -215,7 +216,7 @@ def test_a_checkpoint_that_the_witnesses_did_not_sign_is_found(
     forgetful: tuple[Path, gb.Peer], tmp_path: Path, field: str, words: str
 ) -> None:
     from gossipbook.replica.checkpoint import Vouched
-    from gossipbook.storage.log_file import _checksum_of
+    from gossipbook.storage.schema import checksum_of
 
     store = Path(shutil.copyfile(forgetful[0], tmp_path / "peer.db"))
     with sqlite3.connect(store) as connection:
@@ -230,7 +231,7 @@ def test_a_checkpoint_that_the_witnesses_did_not_sign_is_found(
             number = first
         connection.execute(
             "UPDATE vouched SET data = ?, checksum = ? WHERE number = ?",
-            (forged, _checksum_of(forged), number),
+            (forged, checksum_of(forged), number),
         )
     connection.close()
     result = run("audit", store)

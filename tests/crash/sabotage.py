@@ -78,7 +78,7 @@ SABOTAGES = (
     ),
     Sabotage(
         "does not wait for the disk",
-        "storage/log_file.py",
+        "storage/files.py",
         "PRAGMA synchronous = FULL",
         "PRAGMA synchronous = OFF",
         powerless,

@@ -46,7 +46,7 @@ import gossipbook as gb
 from gossipbook.errors import StoreError
 from gossipbook.log.entry import Entry
 from gossipbook.replica.stored import NEVER, StoredState, Write
-from gossipbook.storage import log_file
+from gossipbook.storage import files, log_file
 from gossipbook.storage.log_file import LogFile
 
 OTHER = TestAuthor(2).author
@@ -246,7 +246,7 @@ def test_a_second_opener_is_kept_out_with_and_without_file_locks(
         file.load()
         with pytest.raises(StoreError, match=f"in use by another peer .process {os.getpid()}"):
             in_use(path)
-        monkeypatch.setattr(log_file, "fcntl", None)  # as on Windows: SQLite's own lock
+        monkeypatch.setattr(files, "fcntl", None)  # as on Windows: SQLite's own lock
         with pytest.raises(StoreError, match="in use by another process"):
             in_use(path)
 
@@ -533,11 +533,11 @@ FULL = sqlite3.OperationalError("database or disk is full")
 @pytest.mark.parametrize(
     ("where", "error"),
     [
-        ("shutil.copyfileobj", NO_SPACE),
-        ("sync_folder", NO_SPACE),
-        ("LogFile._create", FULL),
-        ("LogFile.append", FULL),
-        ("os.replace", NO_SPACE),
+        ("files.shutil.copyfileobj", NO_SPACE),
+        ("files.sync_folder", NO_SPACE),
+        ("log_file.LogFile._create", FULL),
+        ("log_file.LogFile.append", FULL),
+        ("files.os.replace", NO_SPACE),
     ],
 )
 def test_a_damaged_file_that_cannot_be_mended_is_left_as_it_is(
@@ -548,12 +548,12 @@ def test_a_damaged_file_that_cannot_be_mended_is_left_as_it_is(
     before = path.read_bytes()
 
     def fail(*arguments: object) -> None:
-        if where == "shutil.copyfileobj":
+        if where == "files.shutil.copyfileobj":
             arguments[1].write(b"half of it")  # type: ignore[attr-defined]
         raise error
 
     with monkeypatch.context() as patch:
-        patch.setattr(f"gossipbook.storage.log_file.{where}", fail)
+        patch.setattr(f"gossipbook.storage.{where}", fail)
         for _ in range(2):
             with pytest.raises(StoreError) as refusal:
                 opened(path)

@@ -371,7 +371,7 @@ async def test_an_opening_that_is_cancelled_leaves_the_store_free(place: Place, 
 
 
 @real_time
-@pytest.mark.parametrize("step", ["_archive", "_rename"])
+@pytest.mark.parametrize("step", ["_archive", "rename"])
 async def test_a_failed_change_to_the_next_network_can_be_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:

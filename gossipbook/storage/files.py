@@ -1,0 +1,195 @@
+"""Store files: SQLite connections, locking, and crash-safe renaming and copying."""
+
+import os
+import shutil
+import sqlite3
+import sys
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any
+
+from gossipbook.disk import sync_descriptor, sync_folder
+from gossipbook.errors import StoreError
+from gossipbook.storage.schema import (
+    APPLICATION_ID,
+    OLDEST_VERSION,
+    SCHEMA_VERSION,
+)
+
+try:
+    import fcntl
+except ImportError:  # Windows: SQLite's own lock has to do
+    fcntl = None  # type: ignore[assignment]
+
+
+READ_ERRORS = (sqlite3.DatabaseError, UnicodeDecodeError)
+"""SQLite quotes a damaged schema in its error, and Python takes that for UTF-8."""
+
+AUTOCOMMIT: dict[str, Any] = (
+    {"autocommit": True} if sys.version_info >= (3, 12) else {"isolation_level": None}
+)
+"""Each statement is a transaction, unless BEGIN says otherwise. A later Python has another default.
+"""
+
+
+WAL_VERSIONS = b"\x02\x02"
+"""Bytes 18 and 19 of the header: written and read through a write-ahead log."""
+
+
+def connect(path: str | Path, *, check_same_thread: bool = True) -> sqlite3.Connection:
+    """A connection that begins no transaction by itself, waits for no lock, needs no folder for
+    temporary files, and syncs for good on macOS, too."""
+    connection: sqlite3.Connection = sqlite3.connect(
+        path, timeout=0, check_same_thread=check_same_thread, **AUTOCOMMIT
+    )
+    try:
+        for setting in ("temp_store = MEMORY", "fullfsync = ON", "checkpoint_fullfsync = ON"):
+            connection.execute(f"PRAGMA {setting}")
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+def connect_exclusively(
+    path: Path, *, check_kind: bool = False, malformed: bool = False
+) -> sqlite3.Connection:
+    """A connection that has the file to itself. Raises sqlite3.Error."""
+    connection = connect(path, check_same_thread=False)
+    try:
+        connection.text_factory = bytes  # a damaged type byte must not become a decoding error
+        connection.execute("PRAGMA locking_mode = EXCLUSIVE")
+        if malformed:  # lets SQLite read a file with a broken schema or missing pages
+            connection.execute("PRAGMA writable_schema = ON")
+        if check_kind:
+            _check_kind(connection, path)
+        (mode,) = connection.execute("PRAGMA journal_mode = WAL").fetchone()
+        if mode != b"wal":
+            raise sqlite3.OperationalError("no write-ahead log can be used here")
+        connection.execute("PRAGMA synchronous = FULL")
+        connection.execute("PRAGMA trusted_schema = OFF")
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+def _check_kind(connection: sqlite3.Connection, path: Path) -> None:
+    """Raises StoreError if the file is not ours, or of an unknown format. Changes nothing."""
+    (application,) = connection.execute("PRAGMA application_id").fetchone()
+    (version,) = connection.execute("PRAGMA user_version").fetchone()
+    if application != APPLICATION_ID:
+        if path.stat().st_size < 512:
+            raise StoreError(
+                f"{path} is empty. If it was this peer's store, something cut it off: move it "
+                "away and start without; peers give back what they hold"
+            )
+        raise StoreError(f"{path} is an SQLite database of another program; name another file")
+    if not OLDEST_VERSION <= version <= SCHEMA_VERSION:
+        raise StoreError(
+            f"{path} was written by another version of gossipbook (format {version}, this one "
+            f"knows {OLDEST_VERSION} to {SCHEMA_VERSION}); open it with that version, or start a "
+            "new store"
+        )
+
+
+def lock(path: Path) -> int | None:
+    """Keep other processes out, also those that only copy the file. Raises StoreError."""
+    if fcntl is None:
+        return None
+    try:
+        descriptor = os.open(f"{path}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    except OSError as error:
+        raise StoreError(f"the store {path} cannot be opened: {error}") from error
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError:
+        holder = os.pread(descriptor, 32, 0).decode(errors="replace").strip() or "unknown"
+        os.close(descriptor)
+        raise StoreError(
+            f"the store {path} is in use by another peer (process {holder}); stop that one first, "
+            "or give this peer a store and a key of its own"
+        ) from None
+    with suppress(OSError):  # only for the message above
+        os.ftruncate(descriptor, 0)
+        os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
+    return descriptor
+
+
+def unlock(held: int | None) -> None:
+    """Release the lock that ``lock`` returned."""
+    if held is not None:
+        os.close(held)
+
+
+def header_versions(path: Path) -> bytes:
+    with open(path, "rb") as file:
+        return file.read(20)[18:]
+
+
+def rename(complete: Path, path: Path) -> None:
+    """Give a complete file its name, for good. Nothing of an older one may be left that SQLite
+    would take for its write-ahead log."""
+    for suffix in ("-wal", "-shm"):
+        Path(f"{path}{suffix}").unlink(missing_ok=True)
+    os.replace(complete, path)
+    sync_folder(path.parent)
+
+
+def remove(path: Path) -> None:
+    for suffix in ("", "-wal", "-shm"):
+        Path(f"{path}{suffix}").unlink(missing_ok=True)
+
+
+def set_aside(path: Path, connection: sqlite3.Connection) -> Path:
+    """Copy a damaged file as it was found, close its connection, and return the copy's path."""
+    number = 1
+    while Path(f"{path}.damaged-{number}").exists():
+        number += 1
+    copy = Path(f"{path}.damaged-{number}")
+    with ExitStack() as originals:
+        try:
+            for suffix in ("", "-wal"):
+                if os.path.exists(f"{path}{suffix}"):
+                    original = originals.enter_context(open(f"{path}{suffix}", "rb"))
+                    with open(f"{copy}{suffix}", "wb") as file:
+                        shutil.copyfileobj(original, file)
+                        file.flush()
+                        sync_descriptor(file.fileno())
+            sync_folder(path.parent)
+        except OSError:
+            remove(copy)  # half a copy is none
+            raise
+        finally:  # before the originals: closing these drops the locks that SQLite has on them
+            connection.close()
+    return copy
+
+
+def cannot_open(path: Path, error: Exception) -> StoreError:
+    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+    if code in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED):
+        return StoreError(f"the store {path} is in use by another process; stop that one first")
+    if code in (sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CORRUPT):
+        return StoreError(
+            f"{path} is no store of gossipbook, or its very beginning is damaged ({error}). If it "
+            "was this peer's store, move it away (keep it) and start without: peers give back what "
+            "they hold, and nothing is signed before they have"
+        )
+    return StoreError(f"the store {path} cannot be opened: {error}")
+
+
+def is_not_a_database(error: Exception) -> bool:
+    return getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_NOTADB
+
+
+def is_damage(error: Exception) -> bool:
+    if isinstance(error, UnicodeDecodeError):
+        return True
+    code = getattr(error, "sqlite_errorcode", 0)
+    return code == sqlite3.SQLITE_IOERR_SHORT_READ or code & 0xFF in (
+        sqlite3.SQLITE_CORRUPT,
+        sqlite3.SQLITE_NOTADB,
+        sqlite3.SQLITE_FORMAT,
+        sqlite3.SQLITE_TOOBIG,
+        sqlite3.SQLITE_ERROR,  # a table or column that is gone
+    )
