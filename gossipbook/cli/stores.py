@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from contextlib import closing
 from functools import partial
 from tempfile import gettempdir
-from typing import Any, TextIO
+from typing import Any, Literal, TextIO
 
 import click
 
@@ -359,7 +359,7 @@ def _stretch(tape: TapeReader, markets: list[StreamingMarket]) -> Stretch:
     return Stretch(tape.genesis.checkpoint_every, sum(market.resting_count for market in markets))
 
 
-def _temporary_database() -> str:
+def _temporary_database() -> Literal["", ":memory:"]:
     """SQLite's name for a database in a temporary file, or in memory if no folder takes one."""
     try:
         gettempdir()

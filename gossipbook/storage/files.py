@@ -6,7 +6,7 @@ import sqlite3
 import sys
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from gossipbook.disk import sync_descriptor, sync_folder
 from gossipbook.errors import StoreError
@@ -36,11 +36,26 @@ WAL_VERSIONS = b"\x02\x02"
 """Bytes 18 and 19 of the header: written and read through a write-ahead log."""
 
 
-def connect(path: str | Path, *, check_same_thread: bool = True) -> sqlite3.Connection:
+def absolute(path: Path) -> Path:
+    """Return the path of a store file, independent of the working directory.
+
+    A symbolic link is followed, since SQLite keeps the write-ahead log beside its target.
+    """
+    try:
+        return Path(os.path.realpath(path)) if path.is_symlink() else path.absolute()
+    except OSError as error:
+        raise StoreError(f"the store {path} cannot be opened: {error}") from error
+
+
+def connect(
+    path: Path | Literal["", ":memory:"], *, check_same_thread: bool = True
+) -> sqlite3.Connection:
     """A connection that begins no transaction by itself, waits for no lock, needs no folder for
     temporary files, and syncs for good on macOS, too."""
+    # SQLite reads a relative name such as "file:a.db" or ":memory:" as a URI or a special name.
+    name = path.absolute() if isinstance(path, Path) else path
     connection: sqlite3.Connection = sqlite3.connect(
-        path, timeout=0, check_same_thread=check_same_thread, **AUTOCOMMIT
+        name, timeout=0, check_same_thread=check_same_thread, **AUTOCOMMIT
     )
     try:
         for setting in ("temp_store = MEMORY", "fullfsync = ON", "checkpoint_fullfsync = ON"):

@@ -33,6 +33,7 @@ from gossipbook.replica.stored import NEVER, StoredState, Write
 from gossipbook.storage.files import (
     READ_ERRORS,
     WAL_VERSIONS,
+    absolute,
     cannot_open,
     connect,
     connect_exclusively,
@@ -77,7 +78,7 @@ class LogFile:
         self, path: Path, genesis: Genesis, peer_id: PeerId, *, keep_all: bool = False
     ) -> None:
         """Open or create it, and lock it. ``keep_all``: delete nothing. Raises StoreError."""
-        self.path = path
+        self.path = path = absolute(path)
         self._keep_all = keep_all
         self._genesis = genesis
         self.peer_id = peer_id

@@ -18,6 +18,7 @@ from gossipbook.identity import Keypair, short
 from gossipbook.replica.going_on import continue_store, last_word_in
 from gossipbook.replica.last_word import SAID, LastWord
 from gossipbook.replica.stored import StoredState, Write
+from gossipbook.storage.files import absolute
 from gossipbook.storage.log_file import LogFile, owner_of
 
 
@@ -121,9 +122,9 @@ def _write_beside(genesis: Genesis, path: Path) -> Path:
 @contextmanager
 def _opened(store: str | os.PathLike[str]) -> Iterator[tuple[LogFile, StoredState, Genesis]]:
     """A store that no peer has open. Errors of the disk become a StoreError."""
-    path = Path(store)
+    path = absolute(Path(store))
     if not path.is_file():
-        raise StoreError(f"there is no store at {path}")
+        raise StoreError(f"there is no store at {os.fspath(store)}")
     genesis, peer_id = owner_of(path)
     try:
         with closing(LogFile(path, genesis, peer_id)) as file:

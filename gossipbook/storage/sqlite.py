@@ -38,6 +38,7 @@ from gossipbook.log.entry import Entry
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.going_on import follow, is_same_market
 from gossipbook.replica.stored import StoredState, Write
+from gossipbook.storage.files import absolute
 from gossipbook.storage.log_file import LogFile, OtherNetwork
 from gossipbook.storage.worker import Worker
 
@@ -93,7 +94,7 @@ class OpenSqliteStore:
     def __init__(
         self, store: SqliteStore, genesis: Genesis, peer_id: PeerId, worker: Worker
     ) -> None:
-        self._path = store.path
+        self._path = absolute(store.path)
         self._keep_all = store.keep == "all"
         self._is_vouched = store.checkpoint is not None
         self.genesis = genesis

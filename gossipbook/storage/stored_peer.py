@@ -19,7 +19,7 @@ from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState, restored
-from gossipbook.storage.files import lock, unlock
+from gossipbook.storage.files import absolute, lock, unlock
 from gossipbook.storage.log_file import LogFile, owner_of
 
 
@@ -98,9 +98,10 @@ def read_store(path: str | Path) -> StoredPeer:
     """
     if not Path(path).is_file():
         raise StoreError(f"there is no store at {path}")
-    held = lock(Path(path))
+    path = absolute(Path(path))
+    held = lock(path)
     try:
-        with _temporary_folder(Path(path).parent) as folder:
+        with _temporary_folder(path.parent) as folder:
             copy = Path(folder, "store")
             for suffix in ("", "-wal"):
                 if Path(f"{path}{suffix}").exists():
