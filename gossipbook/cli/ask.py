@@ -27,6 +27,7 @@ import gossipbook as gb
 from gossipbook.cli.answers import STYLES, Line, printable, say
 from gossipbook.cli.news import News
 from gossipbook.cli.prompt import Session
+from gossipbook.disk import close_on_fork
 from gossipbook.services.fields import Fields
 
 MOST_CLIENTS = 32
@@ -173,7 +174,9 @@ def listen(path: str) -> trio.SocketListener:
     except BaseException:
         server.close()
         raise
-    return trio.SocketListener(trio.socket.from_stdlib_socket(server))
+    listener = trio.SocketListener(trio.socket.from_stdlib_socket(server))
+    close_on_fork(listener.socket)
+    return listener
 
 
 @dataclass(frozen=True, slots=True)

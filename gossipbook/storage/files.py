@@ -1,14 +1,17 @@
 """Store files: SQLite connections, locking, and crash-safe renaming and copying."""
 
+import ctypes
 import os
 import shutil
 import sqlite3
 import sys
 from contextlib import ExitStack, suppress
+from io import FileIO
 from pathlib import Path
 from typing import Any, Literal
+from weakref import WeakSet
 
-from gossipbook.disk import sync_descriptor, sync_folder
+from gossipbook.disk import FORK_GUARD, close_on_fork, sync_descriptor, sync_folder
 from gossipbook.errors import StoreError
 from gossipbook.storage.schema import (
     APPLICATION_ID,
@@ -36,6 +39,36 @@ WAL_VERSIONS = b"\x02\x02"
 """Bytes 18 and 19 of the header: written and read through a write-ahead log."""
 
 
+class _Connection(sqlite3.Connection):
+    """A connection that only the process that opened it can close.
+
+    Closing it in a forked child would checkpoint and delete the write-ahead log that the parent is
+    still writing to.
+    """
+
+    is_inherited = False
+
+    def close(self) -> None:
+        if not self.is_inherited:
+            super().close()
+
+
+_connections: WeakSet[_Connection] = WeakSet()
+
+
+def _abandon_connections() -> None:
+    """Leak the inherited connections of a forked child: finalizing one would close it."""
+    for connection in _connections:
+        connection.is_inherited = True
+        # A reference from Python would not do: the interpreter drops those when it exits.
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(connection))
+    _connections.clear()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_abandon_connections)
+
+
 def absolute(path: Path) -> Path:
     """Return the path of a store file, independent of the working directory.
 
@@ -54,9 +87,8 @@ def connect(
     temporary files, and syncs for good on macOS, too."""
     # SQLite reads a relative name such as "file:a.db" or ":memory:" as a URI or a special name.
     name = path.absolute() if isinstance(path, Path) else path
-    connection: sqlite3.Connection = sqlite3.connect(
-        name, timeout=0, check_same_thread=check_same_thread, **AUTOCOMMIT
-    )
+    connection = _Connection(name, timeout=0, check_same_thread=check_same_thread, **AUTOCOMMIT)
+    _connections.add(connection)
     try:
         for setting in ("temp_store = MEMORY", "fullfsync = ON", "checkpoint_fullfsync = ON"):
             connection.execute(f"PRAGMA {setting}")
@@ -108,19 +140,25 @@ def _check_kind(connection: sqlite3.Connection, path: Path) -> None:
         )
 
 
-def lock(path: Path) -> int | None:
-    """Keep other processes out, also those that only copy the file. Raises StoreError."""
+def lock(path: Path) -> FileIO | None:
+    """Keep other peers and tools out, also those that only copy the file. Raises StoreError.
+
+    The lock ends with ``unlock`` or with this process: forked children do not inherit it.
+    """
     if fcntl is None:
         return None
     try:
-        descriptor = os.open(f"{path}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        with FORK_GUARD:
+            descriptor = os.open(f"{path}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            file = FileIO(descriptor, "r+")
+            close_on_fork(file)
     except OSError as error:
         raise StoreError(f"the store {path} cannot be opened: {error}") from error
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError:
-        holder = os.pread(descriptor, 32, 0).decode(errors="replace").strip() or "unknown"
-        os.close(descriptor)
+        with file:
+            holder = os.pread(descriptor, 32, 0).decode(errors="replace").strip() or "unknown"
         raise StoreError(
             f"the store {path} is in use by another peer (process {holder}); stop that one first, "
             "or give this peer a store and a key of its own"
@@ -128,13 +166,15 @@ def lock(path: Path) -> int | None:
     with suppress(OSError):  # only for the message above
         os.ftruncate(descriptor, 0)
         os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
-    return descriptor
+    return file
 
 
-def unlock(held: int | None) -> None:
+def unlock(held: FileIO | None) -> None:
     """Release the lock that ``lock`` returned."""
     if held is not None:
-        os.close(held)
+        # Closing is not enough while a child that was just forked still shares the descriptor.
+        with held, suppress(OSError):
+            fcntl.flock(held, fcntl.LOCK_UN)
 
 
 def header_versions(path: Path) -> bytes:

@@ -83,8 +83,11 @@ class SqliteStore:
             await worker.run(opened.open)
             yield opened
         finally:
-            with trio.CancelScope(shield=True):
-                await worker.run(opened.close)
+            if worker.is_inherited:
+                opened.close()  # in a forked child this leaves the file and the lock alone
+            else:
+                with trio.CancelScope(shield=True):
+                    await worker.run(opened.close)
             worker.end()
 
 

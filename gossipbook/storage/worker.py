@@ -6,6 +6,7 @@ over one call. An order that comes alone would pay all of that.
 
 from __future__ import annotations
 
+import os
 import socket
 from collections import deque
 from collections.abc import Callable
@@ -16,6 +17,8 @@ from typing import TypeVar
 import trio
 
 from gossipbook.clocks import is_virtual_time
+from gossipbook.disk import close_on_fork
+from gossipbook.errors import StoreError
 
 T = TypeVar("T")
 
@@ -27,9 +30,20 @@ class Worker:
     def __init__(self) -> None:
         self._jobs: deque[Callable[[], None]] = deque()
         self._bell: socket.socket | None = None  # rung for every job, and back when it is done
+        self._process_id = os.getpid()
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this process is a forked child of the one that owns the thread."""
+        return os.getpid() != self._process_id
 
     async def run(self, work: Callable[[], T]) -> T:
         """The result of ``work``, or what it raises. Once begun it cannot be cancelled."""
+        if self.is_inherited:
+            raise StoreError(
+                f"this store was opened by process {self._process_id} and cannot be used after a "
+                "fork; use the peer in that process only"
+            )
         if is_virtual_time():
             await trio.lowlevel.checkpoint()
             return work()
@@ -64,6 +78,7 @@ class Worker:
 
     def _start(self) -> socket.socket:
         self._bell, bell = socket.socketpair()
+        close_on_fork(self._bell)  # the thread ends when the last copy of it is closed
         Thread(target=self._work, args=(bell,), name="gossipbook store", daemon=True).start()
         return self._bell
 

@@ -28,6 +28,7 @@ from ssl import SSLContext, SSLError
 
 import trio
 
+from gossipbook.disk import close_on_fork
 from gossipbook.errors import (
     ConnectionLost,
     ProtocolViolation,
@@ -112,6 +113,7 @@ class TlsTransport:
         failure: BaseException | None = None
         async with trio.open_nursery() as nursery:
             for listener in listeners:
+                close_on_fork(listener.socket)
                 nursery.start_soon(endpoint.keep_accepting, listener, nursery)
             try:
                 yield endpoint

@@ -17,6 +17,8 @@ from ssl import MemoryBIO, SSLContext, SSLError, SSLWantReadError
 
 import trio
 
+from gossipbook.disk import close_on_fork
+
 RECORD_BYTES = 16_384
 """The most that the SSL object returns at once."""
 
@@ -40,6 +42,7 @@ class TlsStream:
         kind = taken.family, taken.type, taken.proto
         self._socket = socket.socket(*kind, fileno=taken.detach())
         self._socket.setblocking(False)
+        close_on_fork(self._socket)
         self._incoming, self._outgoing = MemoryBIO(), MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=server_side)
         self._unsent = b""
