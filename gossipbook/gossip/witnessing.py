@@ -188,7 +188,7 @@ class Witnessing(LinkedPart):
     def _vote_from(self, number: int) -> None:
         """Vote on this seal and later ones; the store remembers it over restarts. After its last
         word a witness never votes."""
-        if self.sealing.votes_from not in (number, SAID):
+        if self.sealing.votes_from != number and self.sealing.votes_from < SAID:
             self.sealing.votes_from = number
             self._saver.add_write(Write(votes_from=number))
             self._has_news = True

@@ -26,6 +26,10 @@ SAID: Final = NEVER + 1
 """``votes_from`` of a witness that has said its last word. One that has lost its votes has NEVER,
 and votes again when others have told it enough."""
 
+SAID_AND_LOST: Final = NEVER + 2
+"""``votes_from`` of a witness that never votes again, and whose store may lack votes. It cannot
+repeat its last word, which might now omit a seal that is final elsewhere."""
+
 _WORD = Struct(">32sQ32sI32s64s")
 _TAG = b"gossipbook/1 last word\0"
 
@@ -88,8 +92,8 @@ def last_word(replica: Replica, stored: StoredState, witness: PeerId) -> LastWor
         )
     if stored.votes_from not in range(sealed.number + 2) and stored.votes_from != SAID:
         raise UsageError(
-            f"{short(witness)} has lost its votes with an earlier store, so it has no last word; "
-            "ask another witness"
+            f"{short(witness)} has lost its votes with an earlier store or through damage, so it "
+            "has no last word; ask another witness"
         )
     return latest_final(stored.votes, LastWord(witness, sealed.number, sealed.id, 0, NO_SEAL))
 

@@ -29,6 +29,7 @@ from gossipbook.log.entry import (
     pack_names,
 )
 from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.last_word import SAID_AND_LOST
 from gossipbook.replica.stored import NEVER, StoredState, Write
 from gossipbook.storage.files import (
     READ_ERRORS,
@@ -53,11 +54,14 @@ from gossipbook.storage.schema import (
     SCHEMA,
     SCHEMA_VERSION,
     SEAL,
+    SEALED_BEFORE,
     AuthorRow,
     MetaRow,
     author_row,
     checksum_of,
     entry_checksum,
+    is_valid,
+    sealed_before,
     sealing_rows,
 )
 
@@ -84,6 +88,7 @@ class LogFile:
         self.peer_id = peer_id
         self._authors: dict[PeerId, AuthorRow] = {}
         self._meta = NEW_META
+        self._beginning: Checkpoint | None = None
         self._malformed: Exception | None = None
         self.committing = False
         """Whether an ``append`` failed in its commit: then only the file knows the outcome."""
@@ -113,7 +118,7 @@ class LogFile:
         kept beside."""
         loaded = self.read()
         if loaded.damage:
-            loaded.votes_from = max(NEVER, loaded.votes_from)  # a last word stays the last
+            loaded.votes_from = SAID_AND_LOST if loaded.votes_from > NEVER else NEVER
         self._meta = MetaRow(
             loaded.clock_high_water, loaded.own_length, loaded.own_suspect, loaded.votes_from
         )
@@ -145,8 +150,11 @@ class LogFile:
         except READ_ERRORS as error:
             if not is_damage(error):
                 raise StoreError(f"{self.path} could not be read: {error}") from error
-            loaded = reader.salvage(error)
-        self._authors = reader.authors
+            try:
+                loaded = reader.salvage(error)
+            except sqlite3.Error as failure:
+                raise StoreError(f"{self.path} could not be read: {failure}") from failure
+        self._authors, self._beginning = reader.authors, loaded.checkpoint
         return loaded
 
     def holds(self, entry: Entry, checkpoint: Checkpoint | None = None) -> bool:
@@ -237,6 +245,7 @@ class LogFile:
         self.committing = False
         known.update(grown)
         self._authors, self._meta = known, meta
+        self._beginning = write.checkpoint or self._beginning
 
     def _insert(self, statement: str, rows: Sequence[Sequence[Any]]) -> None:
         """Insert rows, if any: most writes have some for two tables of six."""
@@ -257,15 +266,20 @@ class LogFile:
                 if author in authors
             ]
             self._connection.executemany("DELETE FROM entries WHERE author = ? AND seq < ?", ends)
-            execute("DELETE FROM sealing WHERE number <= ?", (checkpoint.number,))
+            execute(
+                f"DELETE FROM sealing WHERE {SEALED_BEFORE}", sealed_before(checkpoint.number + 1)
+            )
+            # A corrupt number may belong to a live vote: it stays, for the next start to report.
+            rows = execute("SELECT * FROM sealing WHERE number <= ?", (checkpoint.number,))
+            pruned = [(row[0],) for row in rows if is_valid(*row)]
+            self._connection.executemany("DELETE FROM sealing WHERE id = ?", pruned)
 
     def _latest_seal(self) -> int:
         """The number of the latest seal, even if a checkpoint has taken its place."""
-        query = "SELECT max(number) FROM sealing WHERE kind = ?"
-        (number,) = self._connection.execute(query, (SEAL,)).fetchone()
-        begins = self._connection.execute("SELECT checkpoint FROM beginning").fetchall()
-        known = [Checkpoint.decode(data).number for (data,) in begins]
-        return max(number or 0, self._genesis.first_seal, *known)
+        latest = max(self._genesis.first_seal, self._beginning.number if self._beginning else 0)
+        query = "SELECT * FROM sealing WHERE kind = ? AND number > ?"
+        rows = self._connection.execute(query, (SEAL, latest))
+        return max((row[2] for row in rows if is_valid(*row)), default=latest)
 
     def roll_back(self) -> bool:
         """End the transaction after an error, and return whether it is certain that nothing was

@@ -14,9 +14,9 @@ from pathlib import Path
 from gossipbook.disk import sync_descriptor, sync_folder
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.genesis import Genesis
-from gossipbook.identity import Keypair, short
+from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.replica.going_on import continue_store, last_word_in
-from gossipbook.replica.last_word import SAID, LastWord
+from gossipbook.replica.last_word import SAID, SAID_AND_LOST, LastWord
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.files import absolute
 from gossipbook.storage.log_file import LogFile, owner_of
@@ -29,7 +29,8 @@ def last_word(store: str | os.PathLike[str], keypair: Keypair) -> str:
     ``store`` is the file of the witness, whose peer is stopped. It never votes in that network
     again, and may still trade there. Calling it again returns the same.
 
-    Raises UsageError if it is no witness or has lost its votes, and StoreError.
+    Raises UsageError if it is no witness or has lost its votes or if the store is damaged, and
+    StoreError.
     """
     with _opened(store) as (file, stored, genesis):
         if keypair.peer_id != file.peer_id:
@@ -78,12 +79,22 @@ def continue_network(
             made = following.genesis
         written = _write_beside(made, Path(network_file))
         if following is not None:
-            file.append(Write(votes_from=SAID))
+            file.append(Write(votes_from=_after_last_word(genesis, stored, file.peer_id)))
             file.go_on(*following)
         # Last, so that the file never describes a network that has not begun.
         os.replace(written, network_file)
         sync_folder(written.parent)
     return made
+
+
+def _after_last_word(genesis: Genesis, stored: StoredState, owner: PeerId) -> int:
+    """Return the ``votes_from`` that ends the owner's voting. Lost votes stay lost, so that a
+    second attempt after a crash does not count a last word of the owner."""
+    try:
+        last_word_in(genesis, stored, owner)
+    except UsageError:
+        return SAID_AND_LOST
+    return SAID
 
 
 def _is_done(
@@ -121,13 +132,20 @@ def _write_beside(genesis: Genesis, path: Path) -> Path:
 
 @contextmanager
 def _opened(store: str | os.PathLike[str]) -> Iterator[tuple[LogFile, StoredState, Genesis]]:
-    """A store that no peer has open. Errors of the disk become a StoreError."""
+    """An undamaged store that no peer has open. Errors of the disk become a StoreError."""
     path = absolute(Path(store))
     if not path.is_file():
         raise StoreError(f"there is no store at {os.fspath(store)}")
     genesis, peer_id = owner_of(path)
     try:
         with closing(LogFile(path, genesis, peer_id)) as file:
+            # Repairing here would let a second attempt run on what is left of the store.
+            if damage := file.read().damage:
+                raise UsageError(
+                    f"the store is damaged ({damage[0]}); start its peer once, so that it repairs "
+                    f"{os.fspath(store)} and fetches what is missing, or use the store of another "
+                    "peer"
+                )
             yield file, file.load(), genesis
     except (sqlite3.Error, OSError) as error:
         raise StoreError(f"{path} cannot be written: {error}; see to the disk") from error

@@ -5,6 +5,12 @@ one before it. Its signature was checked before it was written and is not checke
 (``gossipbook audit`` does). A damaged log is cut before the damage, and peers send the rest again.
 If our own log is damaged, we still know its least length, and sign nothing until peers have
 returned it.
+
+Rows before the checkpoint (an archive) are skipped without computing their checksums. Corruption
+must not be able to pass off a live row as one of them:
+
+- A skipped entry leaves a gap in its log, or the log ends before its row in ``authors`` says.
+- A seal or vote is skipped only if its column and its data both give an archived number.
 """
 
 import sqlite3
@@ -35,13 +41,17 @@ from gossipbook.storage.files import (
     connect,
     connect_exclusively,
 )
+from gossipbook.storage.salvage import Row, salvage_entries, salvage_rows
 from gossipbook.storage.schema import (
     ASIDE,
     SCHEMA,
     SEAL,
+    SEALED_BEFORE,
     AuthorRow,
     entry_checksum,
+    is_entry_row,
     is_valid,
+    sealed_before,
     verified,
 )
 
@@ -89,8 +99,8 @@ class Reader:
                 )
         self._read_proofs(loaded)
         self._read_peers(loaded)
-        self._read_vouched(loaded)
-        self._read_sealing(loaded)
+        self._read_vouched(self._connection.execute("SELECT * FROM vouched"), loaded)
+        self._read_sealing(self._live_sealing(loaded), loaded)
         own = self.authors.get(self._peer_id)
         loaded.own_length = max(loaded.own_length, own.length if own else 0)
         return loaded
@@ -173,10 +183,11 @@ class Reader:
         """Read all logs, each up to the first damage. Returns by number the authors as they were
         written, and the ones whose log was cut."""
         written: dict[int, AuthorRow] = {}
-        for number, author, length, head, checksum in authors:
-            if not is_valid(number, author, length, head, checksum):
-                loaded.damage.append(f"author {number}: its row is damaged, its log is dropped")
+        for row in authors:
+            if not is_valid(*row):
+                loaded.damage.append(f"author {row[0]}: its row is damaged, its log is dropped")
                 continue
+            number, author, length, head, _ = row
             written[number] = AuthorRow(number, PeerId(author), length, EntryId(head))
             if author == self._peer_id:
                 loaded.own_length = max(loaded.own_length, length)
@@ -197,11 +208,13 @@ class Reader:
         cut: dict[int, None],
         loaded: StoredState,
     ) -> None:
+        """Load the row if it continues its log. A stray row is reported, and costs no other."""
         number, seq, *parts, checksum = row
-        if number in cut:
-            return
         if number not in written:
-            loaded.damage.append(f"there are entries of an author {number!r}, and no such author")
+            if number not in cut:
+                loaded.damage.append(
+                    f"there are entries of an author {number!r}, and no such author"
+                )
             cut[number] = None
             return
         author = written[number].author
@@ -211,23 +224,31 @@ class Reader:
             problem = f"entry {log.length} is missing before entry {seq!r}"
         else:
             try:
-                entry = restore_entry(self._genesis.network_id, author, seq, log.head, *parts)
+                entry = restore_entry(
+                    self._genesis.network_id, author, log.length, log.head, *parts
+                )
                 if checksum != entry_checksum(entry):
                     problem = f"entry {seq}: its checksum differs"
             except (RemoteError, TypeError, ValueError) as error:
                 problem = f"entry {seq}: {error}"
         if problem:
-            loaded.damage.append(f"log of {short(author)}: {problem}")
+            if number not in cut:
+                loaded.damage.append(f"log of {short(author)}: {problem}")
             cut[number] = None
             return
-        log.length, log.head = seq + 1, entry.id
+        log.length, log.head = log.length + 1, entry.id
         loaded.entries.append(entry)
 
     def _read_proofs(self, loaded: StoredState) -> None:
         for author, *row in self._connection.execute("SELECT * FROM proofs"):
             name = short(author) if isinstance(author, bytes) else repr(author)
             with _report(loaded, f"fork proof of {name}"):
-                loaded.proofs.append(ForkProof.decode(verified(row)[0], self._genesis.network_id))
+                proof = ForkProof.decode(verified(row)[0], self._genesis.network_id)
+                loaded.proofs.append(proof)
+                if author != proof.author:  # no checksum covers the key
+                    loaded.damage.append(
+                        f"the fork proof against {short(proof.author)} has key {name}"
+                    )
 
     def _read_peers(self, loaded: StoredState) -> None:
         for peer_id, address, checksum in self._connection.execute("SELECT * FROM peers"):
@@ -236,18 +257,30 @@ class Reader:
             else:
                 loaded.damage.append("the address of a peer is damaged")
 
-    def _read_vouched(self, loaded: StoredState) -> None:
-        for _, *row in self._connection.execute("SELECT * FROM vouched ORDER BY number"):
+    def _read_vouched(self, rows: Iterable[Row], loaded: StoredState) -> None:
+        for number, *row in rows:
             with _report(loaded, "the proof of a checkpoint"):
-                loaded.vouched.append(Vouched.decode(verified(row)[0]))
+                vouched = Vouched.decode(verified(row)[0])
+                loaded.vouched.append(vouched)
+                if number != vouched.number:  # no checksum covers the key
+                    loaded.damage.append(
+                        f"the certificate of checkpoint {vouched.number} has key {number!r}"
+                    )
+        loaded.vouched = sorted(set(loaded.vouched))
 
-    def _read_sealing(self, loaded: StoredState) -> None:
-        network_id = self._genesis.network_id
-        first = 0 if loaded.checkpoint is None else loaded.checkpoint.number + 1
-        query = "SELECT * FROM sealing WHERE number >= ? ORDER BY rowid"
-        for row in self._connection.execute(query, (first,)):
+    def _live_sealing(self, loaded: StoredState) -> Iterable[Row]:
+        query = f"SELECT * FROM sealing WHERE ({SEALED_BEFORE}) IS NOT 1"
+        return self._connection.execute(query, sealed_before(_first_live_seal(loaded)))
+
+    def _read_sealing(self, rows: Iterable[Row], loaded: StoredState) -> None:
+        network_id, first = self._genesis.network_id, _first_live_seal(loaded)
+        seen: set[bytes] = set()
+        for row in rows:
             with _report(loaded, "a vote or a seal"):
-                _, kind, _, data, _ = verified(row)
+                row_id, kind, number, data, _ = verified(row)
+                if number < first or row_id in seen:
+                    continue
+                seen.add(row_id)
                 if kind == ASIDE:
                     loaded.asides += decode_run(data, network_id)
                 elif kind == SEAL:
@@ -258,7 +291,7 @@ class Reader:
     # ---------------------------------------------------------------- damage
 
     def salvage(self, error: Exception) -> StoredState:
-        """Read a file that SQLite cannot walk through, from both ends up to the damage."""
+        """Read a file that SQLite cannot walk through, as far as its rows can be reached."""
         loaded = StoredState(damage=[f"the file is malformed: {error}"])
         try:
             self._read_meta(loaded)
@@ -266,20 +299,34 @@ class Reader:
             loaded.own_suspect = True
         with suppress(*READ_ERRORS):
             self._read_beginning(loaded)
-        authors = _readable_rows(self._connection, "authors", "number")
-        numbers = {author: number for number, author, *_ in authors}
-        firsts = {numbers.get(author): begin.length for author, begin in loaded.begins.items()}
-        entries = [
-            row
-            for row in _readable_rows(self._connection, "entries", "author, seq")
-            if type(row[1]) is not int or row[1] >= firsts.get(row[0], 0)
-        ]
-        self._read_logs(authors, entries, loaded)
-        readers = self._read_genesis, self._read_proofs, self._read_peers, self._read_vouched
-        for read in (*readers, self._read_sealing):
+        authors = list(dict.fromkeys(salvage_rows(self._connection, "authors")))
+        self._read_logs(authors, self._salvage_entries(authors, loaded.begins), loaded)
+        self._read_vouched(salvage_rows(self._connection, "vouched"), loaded)
+        self._read_sealing(salvage_rows(self._connection, "sealing"), loaded)
+        for read in (self._read_genesis, self._read_proofs, self._read_peers):
             with suppress(*READ_ERRORS):
                 read(loaded)
+        loaded.damage = list(dict.fromkeys(loaded.damage))
         return loaded
+
+    def _salvage_entries(
+        self, authors: Iterable[Row], begins: Mapping[PeerId, LogBegin]
+    ) -> list[Row]:
+        """Return the readable entries after the checkpoint, in order."""
+        live = {
+            number: range(begins.get(author, LogBegin()).length, length)
+            for number, author, length, _, _ in filter(lambda row: is_valid(*row), authors)
+        }
+        rows = dict.fromkeys(
+            row
+            for row in salvage_entries(self._connection, live)
+            if is_entry_row(row) and row[0] in live and row[1] >= live[row[0]].start
+        )
+        return sorted(rows, key=lambda row: row[:2])
+
+
+def _first_live_seal(loaded: StoredState) -> int:
+    return 0 if loaded.checkpoint is None else loaded.checkpoint.number + 1
 
 
 def owner_of(path: Path) -> tuple[Genesis, PeerId]:
@@ -288,7 +335,7 @@ def owner_of(path: Path) -> tuple[Genesis, PeerId]:
         with closing(connect_exclusively(path)) as connection:
             rows = connection.execute("SELECT * FROM meta").fetchall()
             encoded = _stored_genesis(connection)
-    except sqlite3.Error as error:
+    except (sqlite3.Error, UnicodeDecodeError) as error:
         raise cannot_open(path, error) from error
     if len(rows) == 1 and is_valid(*rows[0][1:]):
         _, network_id, peer_id, *_ = rows[0]
@@ -313,20 +360,6 @@ def _tables() -> list[tuple[bytes, bytes]]:
         connection.executescript(SCHEMA)
         query = "SELECT name, sql FROM sqlite_master WHERE type = 'table'"
         return connection.execute(query).fetchall()
-
-
-def _readable_rows(connection: sqlite3.Connection, table: str, key: str) -> list[Sequence[Any]]:
-    """The rows of a malformed table from its beginning to the damage, and from its end back."""
-    rows: dict[Any, Sequence[Any]] = {}
-    width = key.count(",") + 1
-    for direction in ("ASC", "DESC"):
-        order = ", ".join(f"{column.strip()} {direction}" for column in key.split(","))
-        with suppress(*READ_ERRORS):
-            for row in connection.execute(f"SELECT * FROM {table} ORDER BY {order}"):
-                rows[tuple(map(repr, row[:width]))] = row
-    return sorted(
-        rows.values(), key=lambda row: [(repr(type(value)), value) for value in row[:width]]
-    )
 
 
 @contextmanager

@@ -68,6 +68,17 @@ CREATE TABLE beginning (
 ASIDE, SEAL, VOTE = range(3)
 """Kinds of rows in ``sealing``."""
 
+SEALED_BEFORE = f"""
+number < :first AND CASE kind
+    WHEN {VOTE} THEN substr(data, 1, 8) < :first_in_vote AND substr(data, 1, 8) > zeroblob(8)
+    WHEN {SEAL} THEN substr(data, 2, 9) < :first_in_seal
+        AND substr(data, 1, 1) BETWEEN x'84' AND x'97'
+END
+"""
+"""An SQL condition for the seals and votes before a number, by both copies of it: the column and
+the data. A vote begins with its number in 8 bytes, a seal with a one-byte CBOR array header and its
+number; both sort bytewise like integers. Asides have no second copy, and never match."""
+
 
 CHECKSUM_BYTES = 16
 
@@ -92,6 +103,15 @@ class MetaRow(NamedTuple):
 NEW_META = MetaRow(0, 0, suspect=False, votes_from=NEVER)
 
 
+def sealed_before(first: int) -> dict[str, int | bytes]:
+    """Return the parameters of ``SEALED_BEFORE`` for this seal number."""
+    return {
+        "first": first,
+        "first_in_vote": first.to_bytes(8, "big"),
+        "first_in_seal": encode(first),
+    }
+
+
 def author_row(author: AuthorRow) -> tuple[Any, ...]:
     fields = author.number, author.author, author.length, author.head
     return *fields, checksum_of(*fields)
@@ -114,6 +134,11 @@ _VOTE_ROW = b"gossipbook/1 vote row"
 def entry_checksum(entry: Entry) -> bytes | None:
     """A checksum over header, payload and signature: the id is a hash over the first two."""
     return checksum_of(entry.id, entry.signature)
+
+
+def is_entry_row(row: Sequence[Any]) -> bool:
+    """Return whether the values have the types of a row of ``entries``."""
+    return [type(value) for value in row] == [int] * 4 + [bytes] * 4
 
 
 def verified(row: Sequence[Any]) -> Sequence[Any]:

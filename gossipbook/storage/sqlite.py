@@ -118,8 +118,9 @@ class OpenSqliteStore:
             self.close()
             if error.held is None or not is_same_market(error.held, self.genesis):
                 raise
-            self._move(error.held)
+            damage = self._move(error.held)
             self.open()
+            self.stored.damage[:0] = damage
             return
         try:  # what a killed process wrote and did not sync can be read, too
             self._file.make_durable()
@@ -128,20 +129,23 @@ class OpenSqliteStore:
         for what in self.stored.damage:
             log.warning("%s: %s", self._path, what)
 
-    def _move(self, held: Genesis) -> None:
+    def _move(self, held: Genesis) -> list[str]:
         """Handle the file of an earlier or a later network: bring it into ours, or go on in its
-        own."""
+        own. Returns the damage that was repaired in the earlier network's file."""
         if held.follows(self.genesis.network_id):
             self.genesis = held
-            return
+            return []
         with closing(LogFile(self._path, held, self._peer_id)) as file:
             stored = file.load()
+            for what in stored.damage:
+                log.warning("%s: %s", self._path, what)
             write = follow(held, stored, self._peer_id, self.genesis, is_vouched=self._is_vouched)
             try:
                 file.go_on(self.genesis, write)
             except (sqlite3.Error, OSError) as error:
                 raise StoreError(f"{self._path} cannot go on: {error}; see to the disk") from error
         log.warning("%s goes on in %r; what it held is kept beside it", self._path, held.name)
+        return stored.damage
 
     def _log_file(self) -> LogFile:
         return LogFile(self._path, self.genesis, self._peer_id, keep_all=self._keep_all)

@@ -21,10 +21,11 @@ from __future__ import annotations
 import sqlite3
 import tempfile
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import closing
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import cache
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -36,11 +37,16 @@ from twins.store_files import (
     SEALING,
     Contents,
     FilledStore,
+    checkpoint_after,
     contents_of,
+    encoded,
+    filled,
     folder_in_memory,
+    opened,
     peer_at,
     proof_against,
     sealing_of,
+    tamper,
     written_by,
 )
 
@@ -397,3 +403,80 @@ def test_any_damage_is_refused_reported_or_harmless(shard: int, tmp_path: Path) 
             path.unlink()
     rare = {what: outcomes[what] for what, count in AT_LEAST.items() if outcomes[what] < count}
     assert not rare, f"came too rarely: {rare} of {outcomes}"
+
+
+# ------------------------------------------------------------------ every single bit
+
+
+def with_checkpoint(path: Path, *, keep_all: bool) -> bytes:
+    """Return a store with rows in every table, and a checkpoint between seals 1 and 2."""
+    filled(path)
+    with closing(LogFile(path, GENESIS, OWNER, keep_all=keep_all)) as file:
+        file.load()
+        file.append(sealing_of(2)._replace(votes_from=1))
+        file.append(Write(checkpoint=checkpoint_after(1, written_by(1, 3), written_by(2, 4))))
+    return path.read_bytes()
+
+
+def unreported_changes(path: Path, content: bytes, bits: Iterable[tuple[int, int]]) -> list[str]:
+    """Flip each (offset, bit) alone, and list those that change what is read without a report."""
+
+    def read(data: bytes) -> StoredState:
+        path.write_bytes(data)
+        with closing(LogFile(path, GENESIS, OWNER)) as file:
+            return file.read()
+
+    def summary(loaded: StoredState) -> tuple[object, ...]:
+        own = loaded.own_length, loaded.own_suspect, loaded.votes_from
+        return contents_of(loaded), loaded.vouched, loaded.checkpoint, own
+
+    expected, unreported = summary(read(content)), []
+    for offset, bit in bits:
+        flipped = bytearray(content)
+        flipped[offset] ^= 1 << bit
+        with suppress(StoreError):
+            loaded = read(bytes(flipped))
+            if not loaded.damage and summary(loaded) != expected:
+                unreported.append(f"byte {offset}, bit {bit}")
+    return unreported
+
+
+def before_live_sealing(content: bytes, count: int) -> list[int]:
+    """Return the offsets of the last bytes before the data of each live row of ``sealing``."""
+    starts = [content.rindex(data) for data in encoded(sealing_of(2))]
+    return [offset for start in starts for offset in range(start - count, start)]
+
+
+@pytest.mark.parametrize("keep_all", [False, True])
+def test_flipped_kind_or_number_of_a_live_vote_is_reported(tmp_path: Path, keep_all: bool) -> None:
+    content = with_checkpoint(tmp_path / "store.db", keep_all=keep_all)
+    bits = product(before_live_sealing(content, 2), range(8))
+    assert unreported_changes(tmp_path / "store.db", content, bits) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("keep_all", [False, True])
+def test_every_flipped_bit_is_harmless_or_reported(tmp_path: Path, keep_all: bool) -> None:
+    """Covers every byte after the schema's page, except in the long runs of zeros of free space."""
+    content = with_checkpoint(tmp_path / "store.db", keep_all=keep_all)
+    used = [at for at in range(PAGE_BYTES, len(content)) if any(content[at - 8 : at + 8])]
+    assert unreported_changes(tmp_path / "store.db", content, product(used, range(8))) == []
+
+
+def test_pruning_keeps_a_vote_whose_number_is_corrupt(tmp_path: Path) -> None:
+    path = tmp_path / "store.db"
+    filled(path)
+    with closing(LogFile(path, GENESIS, OWNER)) as file:
+        file.load()
+        file.append(sealing_of(3))
+        file._connection.execute("UPDATE sealing SET number = 1 WHERE kind = 2 AND number = 3")
+        file.append(Write(checkpoint=checkpoint_after(1)))
+    assert "a vote or a seal" in opened(path).damage[0]
+
+
+def test_corrupt_key_of_a_certificate_is_reported_and_repaired(tmp_path: Path) -> None:
+    path = tmp_path / "store.db"
+    whole = filled(path)
+    tamper(path, "UPDATE vouched SET number = 3 WHERE number = 1")
+    assert "checkpoint 1 has key 3" in opened(path).damage[0]
+    assert contents_of(opened(path)) == whole

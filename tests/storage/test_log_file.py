@@ -249,6 +249,7 @@ def test_a_second_opener_is_kept_out_with_and_without_file_locks(
         monkeypatch.setattr(files, "fcntl", None)  # as on Windows: SQLite's own lock
         with pytest.raises(StoreError, match="in use by another process"):
             in_use(path)
+        monkeypatch.undo()
 
 
 def database(journal_mode: str, path: Path) -> None:

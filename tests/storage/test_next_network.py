@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+from twins.store_files import tamper
 
 import gossipbook as gb
-from gossipbook.replica.stored import Write
+from gossipbook.replica.stored import NEVER, Write
 from gossipbook.storage.log_file import LogFile
 from gossipbook.storage.stored_peer import read_store
 
@@ -47,3 +49,45 @@ def test_other_terms_make_another_network_and_no_file_is_lost(stores: list[Path]
     assert second.follows(first.network_id) and gb.Genesis.load(file) == first
     archives = [read_store(f"{store}.until-{number}") for number in (0, 1)]
     assert [archive.genesis for archive in archives] == [CLUB, first]
+
+
+def damage(store: Path) -> None:
+    tamper(store, "INSERT INTO sealing VALUES (x'01', 2, 1, x'02', x'03')")
+
+
+def test_tools_refuse_a_damaged_store_every_time_and_leave_it_alone(stores: list[Path]) -> None:
+    damage(stores[0])
+    before = stores[0].read_bytes()
+    for _ in range(2):
+        with pytest.raises(gb.UsageError, match="the store is damaged"):
+            gb.last_word(stores[0], KEYS[0])
+        with pytest.raises(gb.UsageError, match="the store is damaged"):
+            gb.continue_network(stores[0], stores[0].with_name("next"), accept_loss=True)
+    assert stores[0].read_bytes() == before
+
+
+def test_last_word_is_not_repeated_from_a_repaired_store(stores: list[Path]) -> None:
+    gb.last_word(stores[0], KEYS[0])
+    damage(stores[0])
+    with closing(LogFile(stores[0], CLUB, KEYS[0].peer_id)) as file:
+        assert file.load().votes_from > NEVER, "it still never votes"
+    with pytest.raises(gb.UsageError, match="has lost its votes"):
+        gb.last_word(stores[0], KEYS[0])
+    word = gb.last_word(stores[1], KEYS[1])
+    with pytest.raises(gb.UsageError, match="1 of 2 are here"):
+        gb.continue_network(stores[0], stores[0].with_name("next"), words=[word])
+
+
+def test_interrupted_continue_gives_no_last_word_to_a_witness_without_votes(
+    stores: list[Path], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*arguments: object) -> None:
+        raise OSError(28, "No space left on device")
+
+    with closing(LogFile(stores[0], CLUB, KEYS[0].peer_id)) as file:
+        file.append(Write(votes_from=NEVER))
+    monkeypatch.setattr(LogFile, "go_on", fail)
+    with pytest.raises(gb.StoreError, match="No space left"):
+        gb.continue_network(stores[0], stores[0].with_name("next"), accept_loss=True)
+    with pytest.raises(gb.UsageError, match="has lost its votes"):
+        gb.last_word(stores[0], KEYS[0])
