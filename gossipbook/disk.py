@@ -69,7 +69,7 @@ _parent_only: WeakSet[_HasDescriptor] = WeakSet()
 
 
 def close_on_fork(resource: _HasDescriptor) -> None:
-    """Keep an open file or socket from forked children, as ``O_CLOEXEC`` does for ``exec``."""
+    """Keep an open file or socket from forked children, as close-on-exec does for programs."""
     with FORK_GUARD:
         _parent_only.add(resource)
 

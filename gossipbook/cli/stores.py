@@ -7,6 +7,7 @@ import sqlite3
 from collections.abc import Iterable
 from contextlib import closing
 from functools import partial
+from pathlib import Path
 from tempfile import gettempdir
 from typing import Any, Literal, TextIO
 
@@ -26,7 +27,8 @@ from gossipbook.replica.checkpoint import Checkpoint, Vouched, proven
 from gossipbook.replica.market import decode_commands
 from gossipbook.replica.sealed import Stretch
 from gossipbook.services.fields import exact, pick
-from gossipbook.storage.files import connect
+from gossipbook.storage.archive import earlier_copies
+from gossipbook.storage.files import absolute, connect
 from gossipbook.storage.stored_peer import StoredPeer, read_store
 from gossipbook.storage.tape import TapeReader, TapeSeal, is_tape, write_tape
 
@@ -60,19 +62,70 @@ def keygen(file: str, show: bool) -> None:
 def audit(store: str, as_json: bool) -> None:
     """Verify every checksum, chain and signature of a STORE, replay it, and show what it holds.
 
-    Exits with 1 if something is wrong, and says what and where. Nothing in the store is changed.
-    The peer that it belongs to must not be running.
+    Exits with 1 if something is wrong or archived entries cannot be verified, and says what and
+    where. Nothing in the store is changed. The peer that it belongs to must not be running.
     """
     peer = read_store(store)
     unsigned, on_trust = _check_checkpoints(peer)
     problems = [*peer.loaded.damage, *_bad_signatures(peer), *unsigned]
+    for part in peer.before_gaps:
+        problems += [problem for problem in _bad_signatures(part) if problem not in problems]
     report = {"store": store, "sound": not problems, "problems": problems, **_holdings(peer)}
     report["begins_with"] = _beginning(peer.genesis, peer.replica.checkpoints[0], on_trust=on_trust)
+    report["complete"] = _is_complete(peer)
+    report["unread_entries"] = peer.unread_entries
     if as_json:
         click.echo(json.dumps(report))
     else:
         _show_audit(report)
-    raise SystemExit(1 if problems else 0)
+        for line in [_verdict(peer, problems), *_coverage(peer, store, "this audit")]:
+            click.echo(line)
+    raise SystemExit(1 if problems or peer.unread_entries else 0)
+
+
+def _verdict(peer: StoredPeer, problems: list[str]) -> str:
+    if problems and problems == peer.archive_damage:
+        return (
+            "The archive is damaged. The peer runs without it, and other peers do not send it "
+            "again.\n`gossipbook record` exports the parts that can be replayed."
+        )
+    if problems:
+        return (
+            "The store is damaged. A peer that opens it sets it aside, cuts off what is damaged "
+            "and fetches\nit again from others; it signs nothing before its own log is whole."
+        )
+    if peer.unread_entries:
+        return "No damage was found, but part of the archive could not be verified."
+    return "The store is sound: every checksum, chain and signature holds."
+
+
+def _is_complete(peer: StoredPeer) -> bool:
+    """Return whether the history that was read begins with the network."""
+    return peer.replica.checkpoints[0].number == peer.genesis.first_seal
+
+
+def _coverage(peer: StoredPeer, store: str, subject: str) -> list[str]:
+    """Describe the history that was not read, and where to find it."""
+    first, lines = peer.replica.checkpoints[0].number, []
+    if not peer.replica.has_begun:
+        lines.append("Incomplete: the store has not yet received the first state of its network.")
+    elif not _is_complete(peer):
+        lines.append(f"Incomplete: {subject} begins after seal {first}, not with the network.")
+        if not peer.unread_entries:
+            lines.append("The store holds nothing older. `--keep all` keeps history from now on.")
+    if peer.unread_entries:
+        cause = f"the checkpoint before them is missing (a file {store}.base-*)"
+        if peer.archive_damage:
+            cause = "the archive is damaged"
+        lines.append(f"{peer.unread_entries:,} archived entries lie before that point: {cause}.")
+    if peer.genesis.continues is not None:
+        lines.append(
+            f"The history up to seal {peer.genesis.first_seal} belongs to an earlier network, and "
+            "is not included."
+        )
+    if first and (copies := earlier_copies(absolute(Path(store)), first)):
+        lines.append(f"Earlier history is in {', '.join(copy.name for copy in copies)}.")
+    return lines
 
 
 def _bad_signatures(peer: StoredPeer) -> list[str]:
@@ -185,12 +238,6 @@ def _show_audit(report: dict[str, Any]) -> None:
     click.echo()
     for problem in report["problems"]:
         click.echo(f"DAMAGED: {problem}")
-    click.echo(
-        "The store is sound: every checksum, chain and signature holds."
-        if report["sound"]
-        else "The store is damaged. A peer that opens it sets it aside, cuts off what is damaged "
-        "and fetches\nit again from others; it signs nothing before its own log is whole."
-    )
 
 
 def _show_beginning(begins_with: dict[str, Any] | None) -> None:
@@ -235,17 +282,37 @@ def members(store: str, as_json: bool) -> None:
 def record(store: str, output: str | None) -> None:
     """Write what a STORE holds as a tape: the genesis, and every entry in the order that counts.
 
-    `gossipbook replay TAPE` gives the same trades and root on any machine.
+    `gossipbook replay TAPE` gives the same trades and root on any machine. Warns if the tape does
+    not begin with the network, and exits with 1 if it lacks entries that the store has archived.
+    The part of an archive before a gap goes to a tape of its own, OUTPUT.until-SEAL.
     """
     output = output or f"{store}.tape"
-    if os.path.exists(output):
-        raise gb.StoreError(f"{output} exists; name another file with --output")
+    _require_new(output)
     peer = read_store(store)
-    if peer.loaded.damage:
+    if peer.loaded.damage != peer.archive_damage:
         raise gb.StoreError(
             f"{store} is damaged ({peer.loaded.damage[0]}); `gossipbook audit` says more, and "
             "a peer that opens it mends it"
         )
+    tapes = {f"{output}.until-{part.replica.sealed.number}": part for part in peer.before_gaps}
+    for name in tapes:
+        _require_new(name)
+    for name, part in (tapes | {output: peer}).items():
+        _record(part, name)
+    for damage in peer.archive_damage:
+        click.echo(f"DAMAGED: {damage}", err=True)
+    for line in _coverage(peer, store, output):
+        click.echo(line, err=True)
+    if peer.unread_entries:
+        raise SystemExit(1)
+
+
+def _require_new(output: str) -> None:
+    if os.path.exists(output):
+        raise gb.StoreError(f"{output} exists; name another file with --output")
+
+
+def _record(peer: StoredPeer, output: str) -> None:
     held = peer.replica.held_ids()
     entries = [entry for entry in peer.replica.merged_entries() if entry.id not in held]
     seals, first = peer.final_seals, peer.replica.checkpoints[0]

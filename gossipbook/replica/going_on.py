@@ -120,6 +120,20 @@ def follow(
     return _beginning(replica, replace(Checkpoint.of(following), beside=beside), stored.peers)
 
 
+def first_checkpoint(
+    genesis: Genesis, stored: StoredState, owner: PeerId, following: Genesis
+) -> Checkpoint | None:
+    """Recompute the first checkpoint of ``following`` from a store of the network before it.
+    Returns None if the store lacks part of that network's end."""
+    replica = replica_of(genesis, stored, owner)
+    if replica.sealed.listed:
+        listed = listed_network(replica, {})
+        if listed.genesis == following:
+            return listed.write.checkpoint
+        replica = replica_of(genesis, stored, owner)
+    return _made_here(replica, stored, following)
+
+
 def _made_here(replica: Replica, stored: StoredState, following: Genesis) -> Checkpoint | None:
     """The state with which a network begins, if this store holds all that it came from. Then it is
     also known how the owner's latest orders ended."""

@@ -178,6 +178,7 @@ def unlock(held: FileIO | None) -> None:
 
 
 def header_versions(path: Path) -> bytes:
+    """Return the header's write and read versions; see ``WAL_VERSIONS``."""
     with open(path, "rb") as file:
         return file.read(20)[18:]
 
@@ -192,6 +193,7 @@ def rename(complete: Path, path: Path) -> None:
 
 
 def remove(path: Path) -> None:
+    """Delete a database with its write-ahead log."""
     for suffix in ("", "-wal", "-shm"):
         Path(f"{path}{suffix}").unlink(missing_ok=True)
 

@@ -11,7 +11,7 @@ checksum.
 A damaged file is copied before anything in it is changed.
 
 Everything before the checkpoint is deleted. With ``keep="all"`` it stays, and is read only when the
-whole archive is asked for.
+whole archive is asked for (``archive.py``). A repair keeps it in either case.
 """
 
 import sqlite3
@@ -31,6 +31,15 @@ from gossipbook.log.entry import (
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.last_word import SAID_AND_LOST
 from gossipbook.replica.stored import NEVER, StoredState, Write
+from gossipbook.storage.archive import (
+    Survey,
+    base_path,
+    copy_archive,
+    copy_path,
+    holds_seal_of,
+    read_bases,
+    survey,
+)
 from gossipbook.storage.files import (
     READ_ERRORS,
     WAL_VERSIONS,
@@ -117,6 +126,8 @@ class LogFile:
         """Read everything that is sound. Damage is reported and cut off, and the damaged file is
         kept beside."""
         loaded = self.read()
+        if loaded.damage and loaded.checkpoint is None:
+            loaded = self._read_from_base() or loaded
         if loaded.damage:
             loaded.votes_from = SAID_AND_LOST if loaded.votes_from > NEVER else NEVER
         self._meta = MetaRow(
@@ -130,6 +141,21 @@ class LogFile:
         self._raise_version()
         return loaded
 
+    def _read_from_base(self) -> StoredState | None:
+        """Read an archive that has lost its checkpoint from its latest base, if that recovers more
+        of the logs than the read before."""
+        bases = read_bases(self.path, self._genesis, self.peer_id)
+        if not bases:
+            return None
+        before = sum(log.length for log in self._authors.values())
+        loaded = self._read(bases[-1])
+        if not loaded.entries or sum(log.length for log in self._authors.values()) <= before:
+            return None
+        loaded.damage.append(
+            f"the checkpoint with which the logs begin is lost; using checkpoint {bases[-1].number}"
+        )
+        return loaded
+
     def _raise_version(self) -> None:
         """Mark the file with the present version: earlier ones would take new rows for damage."""
         try:
@@ -141,12 +167,39 @@ class LogFile:
 
     def read(self, *, archive: bool = False) -> StoredState:
         """Read everything that is sound, and describe the damage; changes nothing in the file.
-        ``archive``: read from the beginning of the network, if nothing was deleted."""
-        reader = Reader(self._connection, self.path, self._genesis, self.peer_id)
+        ``archive``: read from the genesis, if the archive reaches back to it."""
+        loaded = self._read(None)
+        if archive and self.survey().oldest_seal == 1:
+            return self.read_from(Checkpoint.of(self._genesis))
+        return loaded
+
+    def read_from(self, start: Checkpoint) -> StoredState:
+        """Read the archive from an earlier checkpoint on. Call ``load`` again before writing."""
+        beginning = self._beginning
+        loaded = self._read(start)
+        self._beginning = beginning
+        return loaded
+
+    def survey(self) -> Survey:
+        """Measure the archive, after ``read``. Reads the whole file. Raises StoreError."""
+        if self._beginning is None:
+            return Survey(None, 0, 0)
+        try:
+            return survey(self._connection, self._beginning)
+        except sqlite3.Error as error:
+            raise StoreError(f"{self.path} could not be read: {error}") from error
+
+    def has_archive(self) -> bool:
+        """Return whether history before the checkpoint is kept. Raises sqlite3.Error."""
+        beginning = self._beginning
+        return beginning is not None and holds_seal_of(self._connection, self._genesis, beginning)
+
+    def _read(self, start: Checkpoint | None) -> StoredState:
+        reader = Reader(self._connection, self.path, self._genesis, self.peer_id, start)
         try:
             if self._malformed is not None:
                 raise self._malformed
-            loaded = reader.read_all(self._versions, archive=archive)
+            loaded = reader.read_all(self._versions)
         except READ_ERRORS as error:
             if not is_damage(error):
                 raise StoreError(f"{self.path} could not be read: {error}") from error
@@ -180,13 +233,15 @@ class LogFile:
     # ---------------------------------------------------------------- writing
 
     def append(self, write: Write) -> None:
-        """Write this in one transaction. Raises sqlite3.Error: then call ``roll_back``, and read
-        the file if that is not certain."""
+        """Write this in one transaction. Raises sqlite3.Error, OSError and StoreError: then call
+        ``roll_back``, and read the file if that is not certain."""
         execute, insert = self._connection.execute, self._insert
         known: dict[PeerId, AuthorRow] = {} if write.is_anew else self._authors
         ahead = _ahead(write, known)
         if (write.is_anew or ahead) and self._keep_all and self._authors:
             self._archive()
+        elif self._keep_all and self._replaces_base(write):
+            self._save_base()
         execute("BEGIN IMMEDIATE")
         if write.is_anew:
             execute("DELETE FROM entries")
@@ -298,7 +353,7 @@ class LogFile:
         SQLite copies it: opening and closing the file here would drop the locks that this process
         has on it, and the next program that reads it would delete the write-ahead log.
         """
-        archive = Path(f"{self.path}.until-{self._latest_seal()}")
+        archive = copy_path(self.path, self._connection, self._latest_seal())
         fresh = Path(f"{archive}.new")
         try:
             remove(fresh)
@@ -312,18 +367,35 @@ class LogFile:
             remove(fresh)  # half a copy is none
             raise
 
+    def _replaces_base(self, write: Write) -> bool:
+        """Return whether the write replaces the checkpoint from which the archive is replayed."""
+        if write.checkpoint is None or write.is_anew or self._beginning is None:
+            return False
+        return 0 < self._beginning.number < write.checkpoint.number and not self.has_archive()
+
+    def _save_base(self) -> None:
+        """Copy the checkpoint with which the logs begin to a base file."""
+        assert self._beginning is not None
+        fresh = self._write_file(self._genesis, Write(checkpoint=self._beginning, is_anew=True))
+        rename(fresh, base_path(self.path, self._genesis, self._beginning.number))
+
+    def _write_file(self, genesis: Genesis, write: Write) -> Path:
+        """Create a store that holds this write under a temporary name, and return that."""
+        fresh = Path(f"{self.path}.next")
+        remove(fresh)
+        with closing(LogFile(fresh, genesis, self.peer_id)) as file:
+            file.append(write)
+            file.make_durable()
+        Path(f"{fresh}.lock").unlink(missing_ok=True)
+        return fresh
+
     def go_on(self, genesis: Genesis, write: Write) -> None:
         """Go on in another network: put a file that begins with this write in the place of this
         one, which is archived and closed. Raises sqlite3.Error, OSError and StoreError.
 
         A crash on the way leaves this file where it is, or the new one complete.
         """
-        fresh = Path(f"{self.path}.next")
-        remove(fresh)
-        with closing(LogFile(fresh, genesis, self.peer_id)) as following:
-            following.append(write)
-            following.make_durable()
-        Path(f"{fresh}.lock").unlink(missing_ok=True)
+        fresh = self._write_file(genesis, write)
         self._archive()
         self.make_durable()  # a crash may still leave this file, without its write-ahead log
         self._connection.close()
@@ -378,24 +450,40 @@ class LogFile:
 
         A crash on the way leaves the damaged file where it is, or the new one complete.
         """
-        kept = set_aside(self.path, self._connection)
-        loaded.damage.append(f"the file was kept as it was found: {kept}")
+        damaged, kept = self._connection, None
         mended = Path(f"{self.path}.mended")
         try:
             remove(mended)
             self._connection = connect_exclusively(mended)
             self._create()
-            self._authors.clear()
+            self._authors, self._beginning = {}, None
             self.append(loaded.as_write())
+            if loaded.checkpoint is not None:
+                self._keep_archive(damaged, loaded.checkpoint)
+            kept = set_aside(self.path, damaged)
             self._put_in_place(mended)
         except BaseException:  # the damaged file is where it was: the next start tries again
             self._connection.close()
-            if mended.exists():
-                remove(mended)
+            damaged.close()
+            if kept is not None and mended.exists():
                 remove(kept)
+            remove(mended)
             raise
+        loaded.damage.append(f"the file was kept as it was found: {kept}")
         self._connection = connect_exclusively(self.path)
         self._malformed = None
+
+    def _keep_archive(self, damaged: sqlite3.Connection, checkpoint: Checkpoint) -> None:
+        has_gap = copy_archive(
+            source=damaged,
+            target=self._connection,
+            genesis=self._genesis,
+            checkpoint=checkpoint,
+            authors=self._authors,
+            bases=read_bases(self.path, self._genesis, self.peer_id),
+        )
+        if has_gap:
+            self._save_base()  # so that what is archived from now on can be replayed
 
     # ---------------------------------------------------------------- helpers
 

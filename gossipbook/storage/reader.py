@@ -72,21 +72,30 @@ class Reader:
     """One pass over a store file. Afterwards ``authors`` holds the end of each valid log."""
 
     def __init__(
-        self, connection: sqlite3.Connection, path: Path, genesis: Genesis, peer_id: PeerId
+        self,
+        connection: sqlite3.Connection,
+        path: Path,
+        genesis: Genesis,
+        peer_id: PeerId,
+        start: Checkpoint | None = None,
     ) -> None:
+        """``start``: read from this checkpoint instead of the one in the file."""
+        self._start = start
         self._connection = connection
         self._path = path
         self._genesis = genesis
         self._peer_id = peer_id
         self.authors: dict[PeerId, AuthorRow] = {}
 
-    def read_all(self, versions: bytes, *, archive: bool) -> StoredState:
+    def read_all(
+        self,
+        versions: bytes,
+    ) -> StoredState:
         """Read a file that SQLite can traverse. ``versions``: see ``header_versions``."""
         loaded = StoredState(damage=self._misbuilt(versions))
         self._read_meta(loaded)
         self._read_genesis(loaded)
-        if not (archive and self._is_whole()):
-            self._read_beginning(loaded)
+        self._read_beginning(loaded)
         authors = self._connection.execute("SELECT * FROM authors ORDER BY number").fetchall()
         entries = self._entry_rows(authors, loaded.begins)
         written, cut = self._read_logs(authors, entries, loaded)
@@ -105,12 +114,10 @@ class Reader:
         loaded.own_length = max(loaded.own_length, own.length if own else 0)
         return loaded
 
-    def _is_whole(self) -> bool:
-        """Whether nothing was ever deleted."""
-        query = "SELECT count(*) FROM sealing WHERE kind = ? AND number = 1"
-        return bool(self._connection.execute(query, (SEAL,)).fetchone()[0])
-
     def _read_beginning(self, loaded: StoredState) -> None:
+        if self._start is not None:
+            loaded.checkpoint = self._start if self._start.number else None
+            return
         for _, *row in self._connection.execute("SELECT * FROM beginning"):
             with _report(loaded, "the checkpoint with which the logs begin"):
                 checkpoint = Checkpoint.decode(verified(row)[0])
@@ -322,7 +329,7 @@ class Reader:
             for row in salvage_entries(self._connection, live)
             if is_entry_row(row) and row[0] in live and row[1] >= live[row[0]].start
         )
-        return sorted(rows, key=lambda row: row[:2])
+        return sorted(rows, key=lambda row: (row[0], row[1]))
 
 
 def _first_live_seal(loaded: StoredState) -> int:

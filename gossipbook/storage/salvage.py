@@ -41,10 +41,13 @@ def salvage_entries(connection: sqlite3.Connection, expected: Mapping[int, range
     except READ_ERRORS as error:
         _require_damage(error)
     yield from _until_damage(connection, "SELECT * FROM entries ORDER BY author DESC, seq DESC")
-    query = "SELECT * FROM entries WHERE author = ? AND seq = ?"
+    # A row in an interior page is reached through the page to its left, or the one to its right.
+    from_left = "SELECT * FROM entries WHERE author = ? AND seq = ?"
+    from_right = "SELECT * FROM entries WHERE author = ? AND seq <= ? ORDER BY seq DESC LIMIT 1"
     for number, seqs in expected.items():
         for seq in seqs:
-            yield from _until_damage(connection, query, number, seq)
+            rows = list(_until_damage(connection, from_left, number, seq))
+            yield from rows or _until_damage(connection, from_right, number, seq)
 
 
 def _until_damage(connection: sqlite3.Connection, query: str, *values: int) -> Iterator[Row]:

@@ -124,8 +124,15 @@ class OpenSqliteStore:
             return
         try:  # what a killed process wrote and did not sync can be read, too
             self._file.make_durable()
+            prunes_archive = not self._keep_all and self._file.has_archive()
         except sqlite3.Error as error:
             raise StoreError(f"{self._path} cannot be synced: {error}; see to the disk") from error
+        if prunes_archive:
+            log.warning(
+                '%s holds an archive, which keep="recent" deletes at the next checkpoint; to keep '
+                'it, restart with keep="all" (--keep all)',
+                self._path,
+            )
         for what in self.stored.damage:
             log.warning("%s: %s", self._path, what)
 
@@ -192,7 +199,7 @@ class OpenSqliteStore:
         try:
             self._make_durable()
             self._file.append(write)
-        except (sqlite3.Error, OSError) as error:
+        except (sqlite3.Error, OSError, StoreError) as error:
             log.error("%s: a write failed: %s", self._path, error)
             reason = f"{self._path}: {error}; {_remedy(error)}"
             if not self._file.roll_back() and self._look(write.entries):
@@ -236,7 +243,7 @@ class OpenSqliteStore:
             raise WriteUndecided(f"{self._path} cannot be opened again: {error}") from error
 
 
-def _remedy(error: sqlite3.Error | OSError) -> str:
+def _remedy(error: Exception) -> str:
     code = getattr(error, "sqlite_errorcode", 0)
     if code == sqlite3.SQLITE_FULL or getattr(error, "errno", 0) == errno.ENOSPC:
         return "make room on the disk and submit again"

@@ -2,10 +2,14 @@
 
 The store is locked and copied, and the copy is read: opening an SQLite file can change it, and
 damage must stay as it was found.
+
+An archive is read from the earliest checkpoint from which it replays without a gap to its end.
 """
 
 import shutil
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -16,9 +20,13 @@ from gossipbook.genesis import Genesis
 from gossipbook.gossip.interface import Finality, WitnessStatus
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
+from gossipbook.log.entry import Entry
 from gossipbook.peer_view import PeerView
+from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.going_on import first_checkpoint
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState, restored
+from gossipbook.storage.archive import earlier_copies, read_bases
 from gossipbook.storage.files import absolute, lock, unlock
 from gossipbook.storage.log_file import LogFile, owner_of
 
@@ -31,6 +39,12 @@ class StoredPeer(PeerView):
         self._genesis = genesis
         self._peer_id = peer_id
         self.loaded = loaded
+        self.archive_damage: list[str] = []
+        """The part of ``loaded.damage`` that lies in the archive, where a peer does not look."""
+        self.unread_entries = 0
+        """The number of archived entries before the checkpoint with which ``loaded`` begins."""
+        self.before_gaps: list[StoredPeer] = []
+        """The parts of the archive that end at a gap, oldest first."""
 
     @property
     def peer_id(self) -> PeerId:
@@ -99,17 +113,103 @@ def read_store(path: str | Path) -> StoredPeer:
     if not Path(path).is_file():
         raise StoreError(f"there is no store at {path}")
     path = absolute(Path(path))
+    with _opened_copy(path) as (file, genesis):
+        recent = StoredPeer(genesis, file.peer_id, file.read())
+        return _with_archive(recent, file, path)
+
+
+def _with_archive(recent: StoredPeer, file: LogFile, path: Path) -> StoredPeer:
+    """Return the peer with as much of its archive as connects to its recent history."""
+    beginning, archive = recent.loaded.checkpoint, file.survey()
+    if beginning is None:
+        return recent
+    peer, reached = recent, -1
+    damage: list[str] = []
+    before_gaps = []
+    for start in _starts(recent, path, archive.oldest_seal):
+        if not reached < start.number < beginning.number:
+            continue
+        candidate = StoredPeer(recent.genesis, recent.peer_id, file.read_from(start))
+        damage += [what for what in candidate.loaded.damage if what not in recent.loaded.damage]
+        reached = candidate.replica.sealed.number
+        if reached >= beginning.number:
+            peer = candidate
+            break
+        damage.append(f"the archive has a gap: seal {reached + 1} cannot be replayed")
+        if reached > start.number:
+            before_gaps.append(_sealed_part(candidate))
+    if archive.corrupt_count and not damage and not recent.loaded.damage:
+        damage.append(f"{archive.corrupt_count} archived seals or votes have a wrong checksum")
+    peer.archive_damage = list(dict.fromkeys(damage))
+    peer.loaded.damage = [*recent.loaded.damage, *peer.archive_damage]
+    peer.before_gaps = before_gaps
+    read_count = sum(
+        entry.seq < beginning.begins[entry.author].length
+        for entry in peer.loaded.entries
+        if entry.author in beginning.begins
+    )
+    peer.unread_entries = max(0, archive.entry_count - read_count)
+    return peer
+
+
+def _starts(peer: StoredPeer, path: Path, oldest_seal: int | None) -> list[Checkpoint]:
+    """Return the checkpoints from which the archive may be replayed, oldest first."""
+    if oldest_seal is None:
+        return []
+    genesis = peer.genesis
+    starts = read_bases(path, genesis, peer.peer_id)
+    if genesis.continues is None:
+        starts.insert(0, Checkpoint.of(genesis))
+    elif oldest_seal == genesis.first_seal + 1 and not (
+        starts and starts[0].number == genesis.first_seal
+    ):
+        first = _first_checkpoint(genesis, path)
+        if first is not None:
+            starts.insert(0, first)
+    return [start for start in starts if start.number + 1 >= oldest_seal]
+
+
+def _first_checkpoint(genesis: Genesis, path: Path) -> Checkpoint | None:
+    """Recompute the first checkpoint of a continued network that has no base file for it."""
+    assert genesis.continues is not None
+    for copy in reversed(earlier_copies(path, genesis.first_seal)):
+        with suppress(StoreError), _opened_copy(copy) as (file, before):
+            if before.network_id == genesis.continues.networks[0]:
+                return first_checkpoint(before, file.read(), file.peer_id, genesis)
+    return None
+
+
+def _sealed_part(peer: StoredPeer) -> StoredPeer:
+    """Return the peer as it was at the latest seal that can be replayed."""
+    logs, loaded = peer.replica.logs, peer.loaded
+
+    def sealed(entries: list[Entry]) -> list[Entry]:
+        return [
+            entry
+            for entry in entries
+            if entry.author in logs and entry.seq < logs[entry.author].sealed_length
+        ]
+
+    part = replace(
+        loaded, entries=sealed(loaded.entries), asides=sealed(loaded.asides), proofs=[], damage=[]
+    )
+    return StoredPeer(peer.genesis, peer.peer_id, part)
+
+
+@contextmanager
+def _opened_copy(path: Path) -> Iterator[tuple[LogFile, Genesis]]:
+    """Lock a store, and open a temporary copy of it."""
     held = lock(path)
     try:
         with _temporary_folder(path.parent) as folder:
-            copy = Path(folder, "store")
+            copy = absolute(Path(folder, "store"))
             for suffix in ("", "-wal"):
                 if Path(f"{path}{suffix}").exists():
                     shutil.copyfile(f"{path}{suffix}", f"{copy}{suffix}")
             try:
                 genesis, peer_id = owner_of(copy)
                 with closing(LogFile(copy, genesis, peer_id)) as file:
-                    return StoredPeer(genesis, peer_id, file.read(archive=True))
+                    yield file, genesis
             except StoreError as error:
                 raise StoreError(str(error).replace(str(copy), str(path))) from error
     finally:
