@@ -94,8 +94,9 @@ from gossipbook.storage.memory import MemoryStore
 from gossipbook.transport.link_model import Link
 from gossipbook.transport.memory import MemoryNetwork, MemoryTransport
 
-__version__ = "0.3.0"
-"""Raised with each change of a format: `tests/test_formats.py` says which version has which."""
+__version__ = "0.4.0"
+"""The formats of a released version never change, so changing one requires a new version. A new
+version may keep the formats of its predecessor. `tests/test_formats.py` lists them by version."""
 
 if TYPE_CHECKING:
     from gossipbook import aio as aio

@@ -1,4 +1,4 @@
-"""Each version has its own formats, so that its number tells who can read what."""
+"""A version number determines the formats, and so which peers and files are compatible."""
 
 from __future__ import annotations
 
@@ -21,15 +21,23 @@ class Formats(NamedTuple):
     key_file: str
 
 
-FORMATS = {
+RELEASED = {
     "0.1.0": Formats(3, 1, 4, "2", "1", "1"),
     "0.2.0": Formats(3, 3, 6, "2", "2", "1"),
     "0.3.0": Formats(3, 4, 6, "2", "2", "1"),
 }
+"""These lines never change."""
+
+UNRELEASED = {
+    "0.4.0": Formats(3, 4, 6, "2", "2", "1"),
+}
+"""The version under development. Its line follows the code, and moves up at the release."""
+
+FORMATS = UNRELEASED | RELEASED
 
 
-def test_a_change_of_a_format_comes_with_a_new_version() -> None:
-    """Raise ``gossipbook.__version__`` then, and add a line; the others stay as they are."""
+def test_code_writes_the_formats_listed_for_its_version() -> None:
+    """If the version is released, raise ``gossipbook.__version__`` and add a line for it."""
     assert Formats(
         genesis.RULES,
         max(LINK_VERSIONS),
@@ -38,4 +46,18 @@ def test_a_change_of_a_format_comes_with_a_new_version() -> None:
         genesis._FILE_HEADS[-1].split()[-1],
         identity._KEY_FILE_HEAD.split()[-1],
     ) == FORMATS.get(gb.__version__)
-    assert len(set(FORMATS.values())) == len(FORMATS)
+
+
+def test_current_version_is_the_newest_and_the_only_unreleased_one() -> None:
+    assert gb.__version__ == max(FORMATS, key=parse_version)
+    assert UNRELEASED.keys() == {gb.__version__} - RELEASED.keys()
+
+
+def test_patch_versions_share_their_formats() -> None:
+    by_minor_version = dict[tuple[int, ...], Formats]()
+    for version, formats in FORMATS.items():
+        assert by_minor_version.setdefault(parse_version(version)[:2], formats) == formats, version
+
+
+def parse_version(version: str) -> tuple[int, ...]:
+    return tuple(map(int, version.split(".")))
