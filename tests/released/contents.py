@@ -1,7 +1,8 @@
 """What a peer says it holds, as JSON; and whether a later version says the same.
 
-Only public names of the first release are used here: a release writes its stores and this side by
-side (``write.py``), and every later version is asked again (``test_stored_data.py``).
+Only public names are used here, and ``contents`` uses those of the first release: a release writes
+its stores and this side by side (``write.py``), and every later version is asked again
+(``test_stored_data.py``).
 """
 
 from __future__ import annotations
@@ -49,6 +50,21 @@ def _market(peer: Any, symbol: str) -> dict[str, Any]:
         "commands": plain(peer.commands(symbol)),
         "final_position": peer.history(symbol).final_position,
     }
+
+
+def holdings(peer: Any) -> dict[str, Any]:
+    """Return markets, books, positions and own open orders: no ids or roots of the network."""
+    members = sorted(peer.membership.members)
+    markets = [
+        {
+            "market": plain(market),
+            "resting": plain(peer.book(market.symbol).orders),
+            "depth": plain(peer.depth(market.symbol)),
+            "positions": [plain(peer.position(market.symbol, member)) for member in members],
+        }
+        for market in peer.genesis.markets
+    ]
+    return {"markets": markets, "own_open_orders": plain(peer.orders())}
 
 
 async def placed(peer: gb.Peer, client_ids: Iterable[int]) -> dict[str, list[str]]:

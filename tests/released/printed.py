@@ -1,30 +1,29 @@
 """What programs read from the command line: the keys of the JSON that it prints, and their types.
 
-``printed`` has two peers trade, gives their prompts every command, runs the commands for stores,
-and describes each kind of answer: ``{"> buy": {"order.price": "string", ...}, ...}``.
-
-For a release, with its own code::
-
-    PYTHONPATH=/tmp/release:tests .venv/bin/python -P -m released.printed tests/released/RELEASE
+``printed`` has two peers trade, gives their prompts every command, runs every command that prints
+JSON, and describes each kind of answer: ``{"> buy": {"order.price": "string", ...}, ...}``.
 """
 
 from __future__ import annotations
 
 import io
 import json
-import sys
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
-from contextlib import redirect_stdout
+from contextlib import chdir, redirect_stdout
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
 import trio
 from click.testing import CliRunner
-from trio.testing import MockClock
+from released.examples import peer_events
+from released.write import command, run
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
+from gossipbook.cli.ask import answer_clients
 from gossipbook.cli.peer import Pipe
 from gossipbook.cli.prompt import Session
 
@@ -39,6 +38,7 @@ GENESIS = gb.Genesis(
     witnesses=[ALICE.peer_id],
     checkpoint_every=4,
 )
+SIDES = "sell", "buy"
 CASE = """\
 {"op": "case", "name": "two orders"}
 {"op": "limit", "id": 1, "side": "sell", "price": 5, "qty": 3, "tif": "gtc"}
@@ -53,6 +53,7 @@ bob    wait entries 2
 bob    buy 4 51
 alice  wait trades 1
 alice  wait equal
+alice  health
 alice  wait seconds 0.5
 alice  order 1
 alice  orders
@@ -77,58 +78,139 @@ alice  status
 alice  whoami
 alice  help buy
 alice  buy nothing
+alice  name {DAVE.peer_id.hex()} dave
+"""
+AFTER_CONTINUATION = "alice  network current.network"
+TWO_WITNESSES = GENESIS.changed(witnesses=[ALICE.peer_id, BOB.peer_id], checkpoint_every=1_000)
+APPROVALS = f"""\
+bob    wait caught-up
+alice  sell 1 50 ioc
+alice  wait closed 1
+alice  admit {CAROL.peer_id.hex()} no-witness
+alice  list THREE tick 0.5 lot 2
+alice  wait seconds 1
+bob    members
+bob    news
+bob    list THREE tick 0.5 lot 2
+"""
+WITNESS_OFFLINE = """\
+alice  buy 1 40
+alice  wait seconds 20
+alice  status
+alice  members
+alice  health
 """
 
 
 def printed() -> dict[str, Keys]:
     """The keys of each answer of the prompt, each piece of news, and each command's report."""
     found = dict[str, list[Any]]()
-    with TemporaryDirectory() as name:
-        folder = Path(name)
-        store, tape, case = folder / "alice.db", folder / "tape", folder / "case"
-        case.write_text(CASE)
-        for answer in trio.run(_talk, store, clock=MockClock(autojump_threshold=0)):
-            for piece in answer.pop("news", ()):
-                found.setdefault(f"news: {piece['kind']}", []).append(piece)
-            found.setdefault(f"> {answer.get('command', 'what is wrong')}", []).append(answer)
-        _run("record", store, "--output", tape)
-        story = ("--peers", 4, "--orders", 20)
-        found |= {
-            "$ gossipbook audit": [_run("audit", store, "--json")],
-            "$ gossipbook members": [_run("members", store, "--json")],
-            "$ gossipbook replay TAPE": [_run("replay", tape, "--json")],
-            "$ gossipbook replay CASES": [_run("replay", case, "--json", "--peers", 3)],
-            "$ gossipbook simulate": [_run("simulate", "--json", *story)],
-        }
+    with TemporaryDirectory() as folder, chdir(folder):
+        store = Path("alice.db")
+        answers = run(_talk, GENESIS, CONVERSATION, store)
+        found |= _reports(store)
+        continued = gb.continue_network(store, "next.network")
+        answers += run(_talk, continued, AFTER_CONTINUATION, store)
+        answers += run(_talk, TWO_WITNESSES, APPROVALS, Path("approvals.db"))
+        answers += run(_talk_alone)
+        found |= trio.run(_ask)
+    news = [piece for answer in answers for piece in answer.pop("news", ())] + run(_rare_news)
+    for piece in news:
+        found.setdefault(f"news: {piece['kind']}", []).append(piece)
+    for answer in answers:
+        found.setdefault(f"> {answer.get('command', 'what is wrong')}", []).append(answer)
     return {name: keys(answers) for name, answers in found.items()}
 
 
-def _run(*arguments: object) -> Any:
+def _reports(store: Path) -> dict[str, list[Any]]:
+    """Run the commands that need no running peer, in the current folder."""
+    Path("case").write_text(CASE)
+    _run("record", store, "--output", "tape")
+    story = ("--peers", "4", "--orders", "20")
+    # In a subprocess, because it installs signal handlers.
+    demo = command("demo", "--json", "--page", "story.html", *story)
+    return {
+        "$ gossipbook audit": [_run("audit", store, "--json")],
+        "$ gossipbook members": [_run("members", store, "--json")],
+        "$ gossipbook replay TAPE": [_run("replay", "tape", "--json")],
+        "$ gossipbook replay CASES": [_run("replay", "case", "--json", "--peers", 3)],
+        "$ gossipbook simulate": [_run("simulate", "--json", *story)],
+        "$ gossipbook demo": [json.loads(demo)],
+    }
+
+
+def _run(*arguments: object, exit_code: int = 0) -> Any:
     """What a command prints, read as JSON where it is asked for."""
     result = CliRunner().invoke(gossipbook, [str(one) for one in arguments])
-    assert result.exit_code == 0, result.output
+    assert result.exit_code == exit_code, result.output
     return json.loads(result.stdout) if "--json" in arguments else None
 
 
-async def _talk(store: Path) -> list[dict[str, Any]]:
+async def _talk(genesis: gb.Genesis, conversation: str, store: Path) -> list[dict[str, Any]]:
     """Every answer of two peers that trade."""
-    network, answers = gb.MemoryNetwork(), list[dict[str, Any]]()
+    network = gb.MemoryNetwork()
     to_alice, to_bob = network.transport("alice"), network.transport("bob")
     async with (
-        gb.open_peer(GENESIS, ALICE, store=store, transport=to_alice, alone=True) as alice,
-        gb.open_peer(GENESIS, BOB, transport=to_bob, bootstrap=["alice"], alone=True) as bob,
-        trio.open_nursery() as nursery,
+        gb.open_peer(genesis, ALICE, store=store, transport=to_alice, alone=True) as alice,
+        gb.open_peer(genesis, BOB, transport=to_bob, bootstrap=["alice"], alone=True) as bob,
     ):
         prompts = {"alice": Session(alice, str(store)), "bob": Session(bob)}
+        return await _answers(prompts, conversation)
+
+
+async def _talk_alone() -> list[dict[str, Any]]:
+    """Return the answers of a peer whose fellow witness is offline."""
+    async with gb.open_peer(TWO_WITNESSES, ALICE) as alice:
+        return await _answers({"alice": Session(alice)}, WITNESS_OFFLINE)
+
+
+async def _answers(prompts: Mapping[str, Session], conversation: str) -> list[dict[str, Any]]:
+    """Give each line to the prompt that it names, and return the JSON that is printed."""
+    answers = list[dict[str, Any]]()
+    async with trio.open_nursery() as nursery:
         for prompt in prompts.values():
             nursery.start_soon(prompt.news.watch)
-        for line in CONVERSATION.splitlines():
+        for line in conversation.splitlines():
             speaker, _, words = line.partition(" ")
             with redirect_stdout(io.StringIO()) as said:
                 await Pipe(None, as_json=True).answer(prompts[speaker], _one(words.strip()))
             answers.append(json.loads(said.getvalue()))
         nursery.cancel_scope.cancel()
     return answers
+
+
+async def _ask() -> dict[str, list[Any]]:
+    """Return the answers of ``gossipbook ask``. It uses a socket, so this runs in real time."""
+    store = "asked.db"
+    ask = partial(_run, "ask", store, "--json")
+    async with (
+        gb.open_peer(GENESIS, ALICE, store=store, alone=True) as peer,
+        answer_clients(peer, store),
+    ):
+        placed = await trio.to_thread.run_sync(ask, "buy", 1, 40)
+        refused = await trio.to_thread.run_sync(partial(ask, "buy", "nothing", exit_code=1))
+    return {"$ gossipbook ask": [placed], "$ gossipbook ask, failing": [refused]}
+
+
+async def _rare_news() -> list[dict[str, Any]]:
+    """Return the news for events that the conversations do not cause."""
+    async with gb.open_peer(GENESIS, ALICE) as peer:
+        await peer.place([gb.LimitOrder("ONE", side, price=5, quantity=1) for side in SIDES])
+        unknown = await peer.submit(gb.CancelOrder(gb.OrderId("ONE", peer.peer_id, 99, 0)))
+        (trade,) = peer.trades("ONE")
+        pruned_trade = replace(trade, command_id=trade.command_id._replace(index=99))
+        accepted = peer.outcome(trade.maker)
+        updates = [
+            gb.Update("ONE", 0, undone=(trade,), events=()),
+            gb.Update("ONE", 0, undone=(), events=(peer.outcome(unknown.command_id),)),
+            gb.Update("ONE", 0, undone=(), events=(trade,) * 100),
+            gb.Update("ONE", 0, undone=(pruned_trade,), events=()),
+            gb.Update("ONE", 0, undone=(accepted,), events=(accepted,)),
+        ]
+        news = Session(peer).news
+        notices = [notice for update in updates for notice in news.of_market(update)]
+        notices += [notice for event in peer_events(GENESIS) for notice in news.of_peer(event)]
+    return [{"kind": notice.kind, **notice.fields} for notice in notices]
 
 
 async def _one(line: str) -> AsyncIterator[str]:
@@ -173,8 +255,3 @@ def lost(old: Mapping[str, Keys], new: Mapping[str, Keys]) -> Iterator[str]:
                 yield f"{name}: {path} is gone"
             elif now != kind and "null" not in (now, kind):
                 yield f"{name}: {path} was a {kind}, and is a {now}"
-
-
-if __name__ == "__main__":
-    text = json.dumps(printed(), indent=1, sort_keys=True)
-    Path(sys.argv[1], "printed.json").write_text(f"{text}\n")

@@ -4,10 +4,6 @@
 longer carries a program that was written for an earlier one. More may be offered at any time:
 names, methods, arguments with a default, fields with a default at the end of a dataclass. What
 users unpack (named tuples) or write themselves (protocols) may not grow, either.
-
-For a release, with its own code::
-
-    PYTHONPATH=/tmp/release:tests .venv/bin/python -P -m released.surface tests/released/RELEASE
 """
 
 from __future__ import annotations
@@ -16,12 +12,10 @@ import ast
 import inspect
 import json
 import re
-import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import is_dataclass
 from importlib import import_module
-from pathlib import Path
-from types import ModuleType, UnionType
+from types import MethodType, ModuleType, UnionType
 from typing import Any, Literal, NewType, Union, get_args, get_origin
 
 import click
@@ -34,12 +28,19 @@ MODULES = (
     "gossipbook",
     "gossipbook.errors",
     "gossipbook.market_data",
+    "gossipbook.services.web",
     "gossipbook.sim",
     "gossipbook.sim.strategies",
     "gossipbook.storage.interface",
     "gossipbook.transport.interface",
 )
 BESIDES = (
+    "gossipbook.aio.open_peer",
+    "gossipbook.aio.Peer",
+    "gossipbook.aio.Subscription",
+    "gossipbook.services.health.problems",
+    "gossipbook.services.web.server.serve",
+    "gossipbook.services.web.server.load_token",
     "gossipbook.services.metrics.serve",
     "gossipbook.services.lan.announce_and_find",
     "gossipbook.replica.stored.Write",
@@ -49,9 +50,17 @@ BESIDES = (
     "gossipbook.log.seal.Vote",
     "gossipbook.replica.checkpoint.Checkpoint",
     "gossipbook.replica.checkpoint.Vouched",
+    "gossipbook.replica.listing.Listing",
+    "gossipbook.replica.membership.Proposal",
+    "gossipbook.replica.trade_sums.Forgotten",
+    "gossipbook.book.events.CancellationReason",
+    "gossipbook.book.events.OrderState",
+    "gossipbook.book.events.RejectionReason",
+    "gossipbook.gossip.interface.WitnessProblem",
     "gossipbook.gossip.outbox.GossipStatistics",
     "gossipbook.histogram.Distribution",
     "gossipbook.sim.order_flow.OrderFlow",
+    "gossipbook.sim.strategies.resolve",
     "gossipbook.transport.memory.NetworkCounters",
 )
 """What users get in their hands from those modules, or find in the reference."""
@@ -62,6 +71,8 @@ MADE_FOR_USERS = (
     "gossipbook.MemoryTransport",
     "gossipbook.Peer",
     "gossipbook.Subscription",
+    "gossipbook.aio.Peer",
+    "gossipbook.aio.Subscription",
     "gossipbook.log.entry.Entry",
     "gossipbook.sim.SimulatedPeer",
 )
@@ -70,7 +81,10 @@ MADE_FOR_USERS = (
 TUNED = ("gossipbook.GossipConfig", "gossipbook.ReplicaSettings")
 """Defaults that may change: they trade bytes for time, and decide nothing."""
 
-_SPECIAL = ("__aiter__", "__anext__", "__call__", "__getitem__", "__iter__", "__len__")
+_SPECIAL = (
+    *("__aenter__", "__aexit__", "__aiter__", "__anext__", "__call__"),
+    *("__contains__", "__getitem__", "__iter__", "__len__"),
+)
 
 # ------------------------------------------------------------------ describing
 
@@ -181,7 +195,7 @@ def _member(value: Any) -> Description:
     if isinstance(value, staticmethod | classmethod):
         return _function(value.__func__) | {"is": "function of the class"}
     if inspect.isfunction(value):
-        return _function(value)
+        return _function(MethodType(value, object()))  # omits the receiver, whatever its name
     return {"is": "attribute"}  # also a property: both are read in one way
 
 
@@ -193,7 +207,7 @@ def _function(value: Any) -> Description:
         kind = "async context manager"
     elif inner is not value and inspect.isgeneratorfunction(inner):
         kind = "context manager"
-    elif inspect.iscoroutinefunction(inner):
+    elif inspect.iscoroutinefunction(inner) or inspect.iscoroutinefunction(value):
         kind = "async function"
     return {"is": kind, "takes": _arguments(value)}
 
@@ -339,7 +353,3 @@ def one_line_each(described: Mapping[str, Any]) -> str:
     """JSON for people: a line for each name."""
     lines = [f" {json.dumps(name)}: {json.dumps(told)}" for name, told in described.items()]
     return "{\n" + ",\n".join(lines) + "\n}\n"
-
-
-if __name__ == "__main__":
-    Path(sys.argv[1], "surface.json").write_text(one_line_each(surface()))

@@ -6,72 +6,28 @@ looks at the bytes of a store: this version may have changed them into a newer f
 
 from __future__ import annotations
 
-import gzip
 import json
 import shutil
 from pathlib import Path
-from typing import Any, NamedTuple
 
 import pytest
-from click.testing import CliRunner
 from released.contents import contents, described, differences, placed
-from released.users_store import PickledStore
-from released.write import LONG, READ_AT_S, clock_from, limit
+from released.stores import CONTINUED_STORES, RELEASES, STORES, Released, command, load_store, named
+from released.write import LONG, READ_AT_S, limit
 from twins.trio_peers import told_so_far
 from twins.virtual_time import run_in_virtual_time
 
 import gossipbook as gb
-from gossipbook.cli.app import gossipbook
 from gossipbook.storage.stored_peer import read_store
 
-HERE = Path(__file__).parent
-RELEASES = sorted(path.parent for path in HERE.glob("*/keys.json"))
-STORES = [path for release in RELEASES for path in sorted(release.glob("*.db.gz"))]
 OUR_STORES = [path for path in STORES if path.name != "users-store.db.gz"]
+FIRST_NETWORK_STORES = [path for path in OUR_STORES if path not in CONTINUED_STORES]
 DAY_S = 86_400
-
-
-class Released(NamedTuple):
-    """A copy of a store, and what its release says of it."""
-
-    store: Path
-    tape: Path
-    said: dict[str, Any]
-    genesis: gb.Genesis
-    keypair: gb.Keypair
-
-    def opening(self, at_s: float = READ_AT_S) -> Any:
-        """Its peer, with nobody to talk to."""
-        options: dict[str, Any] = {"store": self.store}
-        if self.store.stem == "archive":
-            options["keep"] = "all"
-        elif self.store.stem == "users-store":
-            options["store"] = PickledStore(self.store)
-        clock = clock_from(at_s)
-        return gb.open_peer(self.genesis, self.keypair, alone=True, clock=clock, **options)
-
-
-def named(path: Path) -> str:
-    return f"{path.parent.name}/{path.name.removesuffix('.db.gz')}"
 
 
 @pytest.fixture(params=STORES, ids=named)
 def released(request: pytest.FixtureRequest, tmp_path: Path) -> Released:
-    packed: Path = request.param
-    store = tmp_path / packed.stem
-    store.write_bytes(gzip.decompress(packed.read_bytes()))
-    beside = packed.with_suffix("")
-    said = json.loads(beside.with_suffix(".json").read_text())
-    keypair = gb.Keypair.from_seed(bytes.fromhex(said["seed"]))
-    genesis = gb.Genesis.load(packed.parent / f"{said['peer']['network']}.network")
-    return Released(store, beside.with_suffix(".tape"), said, genesis, keypair)
-
-
-def command(*arguments: object) -> str:
-    """What a command prints on stdout."""
-    result = CliRunner().invoke(gossipbook, [str(one) for one in arguments])
-    assert result.exit_code == 0, result.output
-    return result.stdout
+    return load_store(request.param, tmp_path)
 
 
 # ------------------------------------------------------------------ stores
@@ -140,7 +96,7 @@ def test_a_peer_trades_on_and_finds_that_too(released: Released) -> None:
     run_in_virtual_time(main)
 
 
-@pytest.mark.parametrize("released", OUR_STORES, ids=named, indirect=True)
+@pytest.mark.parametrize("released", FIRST_NETWORK_STORES, ids=named, indirect=True)
 def test_tools_read_the_store_without_its_peer(released: Released, tmp_path: Path) -> None:
     said, before = released.said, released.store.read_bytes()
     assert differences(said["audit"], json.loads(command("audit", released.store, "--json"))) == []

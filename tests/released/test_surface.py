@@ -3,14 +3,24 @@
 from __future__ import annotations
 
 import json
+import re
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 import pytest
+from released.http_api import http_api
+from released.metrics import metrics
 from released.printed import lost, printed
 from released.surface import broken, surface
 
 HERE = Path(__file__).parent
+REFERENCE = HERE.parents[1] / "docs" / "reference"
+
+current_surface = cache(surface)
+current_printed = cache(printed)
+current_http_api = cache(http_api)
+current_metrics = cache(metrics)
 
 
 def releases(file: str) -> Any:
@@ -20,23 +30,71 @@ def releases(file: str) -> Any:
 
 @releases("surface.json")
 def test_what_a_release_offered_is_still_there(path: Path) -> None:
-    lines = broken(json.loads(path.read_text()), surface())
+    lines = broken(json.loads(path.read_text()), current_surface())
     assert not lines, "\n".join(lines)
 
 
 @releases("printed.json")
 def test_what_a_release_printed_for_programs_has_the_same_keys(path: Path) -> None:
-    lines = [*lost(json.loads(path.read_text()), printed())]
+    lines = [*lost(json.loads(path.read_text()), current_printed())]
     assert not lines, "\n".join(lines)
 
 
+@releases("http_api.json")
+def test_http_responses_keep_their_status_and_error_name(path: Path) -> None:
+    for name, released in json.loads(path.read_text()).items():
+        for part in ("status", "error"):
+            assert current_http_api()[name].get(part) == released.get(part), name
+
+
+@releases("http_api.json")
+def test_http_responses_and_stream_messages_keep_their_keys(path: Path) -> None:
+    released, current = (
+        {name: description["keys"] for name, description in api.items()}
+        for api in (json.loads(path.read_text()), current_http_api())
+    )
+    lines = [*lost(released, current)]
+    assert not lines, "\n".join(lines)
+
+
+@releases("metrics.json")
+def test_metrics_keep_their_names_types_and_labels(path: Path) -> None:
+    for name, released in json.loads(path.read_text()).items():
+        assert name in current_metrics(), f"{name} is gone"
+        current = current_metrics()[name]
+        assert (current["type"], current["labels"]) == (released["type"], released["labels"]), name
+        for label, values in released["values"].items():
+            missing = set(values) - set(current["values"][label])
+            assert not missing, f"{name} no longer has {label} = {missing}"
+
+
+def test_surface_includes_every_name_in_the_reference() -> None:
+    """Otherwise the next release would leave it unprotected: add it to ``surface.py``."""
+    documented = set[str]()
+    for page in REFERENCE.glob("*.md"):
+        module = "gossipbook"
+        for directive, name in re.findall(r"^\.\. ([\w:]+):: (\S+)", page.read_text(), re.M):
+            if directive in ("currentmodule", "py:module"):
+                module = name
+            elif directive.startswith("auto"):
+                documented.add(name if name.startswith("gossipbook") else f"{module}.{name}")
+    assert documented and documented - current_surface().keys() == set()
+
+
+def test_conversations_use_every_prompt_command() -> None:
+    """Otherwise the next release would leave its JSON unprotected: add it to ``printed.py``."""
+    commands = {name for name in current_surface() if name.startswith("> ")}
+    assert commands - current_printed().keys() == {"> quit"}
+
+
 def test_services_have_their_first_names_too() -> None:
-    from gossipbook import lan, metrics
+    from gossipbook import lan
+    from gossipbook import metrics as first_metrics
     from gossipbook.services import lan as same_lan
     from gossipbook.services import metrics as same_metrics
 
     assert lan.announce_and_find is same_lan.announce_and_find
-    assert metrics.serve is same_metrics.serve
+    assert first_metrics.serve is same_metrics.serve
 
 
 # ------------------------------------------------------------------ that it would be noticed

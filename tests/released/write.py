@@ -1,11 +1,6 @@
 """Writes what users of a release have on their disks: stores, tapes, network files and key files;
 and beside each, as JSON, what that release reads from it.
 
-Run it once for each release, with the release's own code (``-P`` keeps this checkout's out)::
-
-    git archive RELEASE gossipbook | tar -x -C /tmp/release
-    PYTHONPATH=/tmp/release:tests .venv/bin/python -P -m released.write tests/released/RELEASE
-
 It uses public names only. Time is trio's virtual one, which begins in 2026; keys come from fixed
 seeds. Three networks:
 
@@ -237,11 +232,10 @@ STORES: dict[str, tuple[gb.Genesis, str]] = {
 }
 
 
-async def read_again(folder: Path, name: str, desk: Desk) -> dict[str, Any]:
+async def read_again(path: Path, genesis: gb.Genesis, owner: str, desk: Desk) -> dict[str, Any]:
     """What the release says of a store that it opens, with no other peer there."""
-    genesis, owner = STORES[name]
-    copy = shutil.copy(folder / f"{name}.db", folder / f"{name}.copy")
-    store = PickledStore(copy) if name == "users-store" else copy
+    copy = shutil.copy(path, f"{path}.copy")
+    store = PickledStore(Path(copy)) if path.stem == "users-store" else copy
     clock = clock_from(READ_AT_S)
     async with gb.open_peer(genesis, KEYS[owner], store=store, alone=True, clock=clock) as peer:
         said = contents(peer, desk.order_ids)
@@ -265,10 +259,7 @@ def run(story: Callable[..., Awaitable[Any]], *arguments: Any) -> Any:
     return trio.run(story, *arguments, clock=MockClock(autojump_threshold=0))
 
 
-def write(folder: Path) -> None:
-    folder.mkdir(parents=True, exist_ok=True)
-    scratch = folder / "scratch"
-    scratch.mkdir()
+def write_stores(folder: Path, scratch: Path) -> None:
     for story, names in (
         (club, ["witness", "archive", "users-store"]),
         (board, ["unsealed"]),
@@ -279,16 +270,16 @@ def write(folder: Path) -> None:
             store = scratch / f"{name}.db"
             if name != "users-store":
                 merge_wal(store)
-            said = run(read_again, scratch, name, desk)
+            said = run(read_again, store, *STORES[name], desk)
             if name != "users-store":
                 said |= read_by_tools(store, folder / f"{name}.tape", scratch / "trades.csv")
             write_json(folder / f"{name}.json", said)
-            packed = gzip.compress(store.read_bytes(), mtime=0)
-            (folder / f"{name}.db.gz").write_bytes(packed)
-    write_networks(folder)
+            write_packed(folder / f"{name}.db.gz", store.read_bytes())
+
+
+def write_key(folder: Path) -> None:
     KEYS["alice"].save(folder / "alice.key")
     write_json(folder / "keys.json", {"alice": IDS["alice"].hex()})
-    shutil.rmtree(scratch)
 
 
 def read_by_tools(store: Path, tape: Path, trades: Path) -> dict[str, Any]:
@@ -320,11 +311,11 @@ def write_json(path: Path, value: Any) -> None:
     path.write_text(json.dumps(value, indent=1) + "\n")
 
 
+def write_packed(path: Path, data: bytes) -> None:
+    path.write_bytes(gzip.compress(data, mtime=0))
+
+
 def merge_wal(store: Path) -> None:
     """Have the store in one file."""
     with closing(sqlite3.connect(store)) as connection:
         connection.execute("PRAGMA wal_checkpoint(TRUNCATE)")
-
-
-if __name__ == "__main__":
-    write(Path(sys.argv[1]))

@@ -1,0 +1,46 @@
+"""Writes the folder of a release: its public surface, its JSON, and the data that it stores.
+
+Run it once for each release, with the release's own code (``-P`` keeps this checkout's out)::
+
+    mkdir /tmp/release && git archive RELEASE gossipbook | tar -x -C /tmp/release
+    PYTHONPATH=/tmp/release:tests .venv/bin/python -P -m released.freeze tests/released/RELEASE
+
+The folder never changes afterwards. The tests beside this file find it by its contents.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from released.http_api import http_api
+from released.metrics import metrics
+from released.printed import printed
+from released.surface import one_line_each, surface
+from released.write import write_key, write_networks, write_stores
+from released.write_continued import write_continued_stores
+from released.write_pickles import write_pickles
+
+import gossipbook as gb
+
+CHECKOUT = Path(__file__).resolve().parents[2]
+
+
+def freeze(folder: Path) -> None:
+    if Path(gb.__file__).resolve().is_relative_to(CHECKOUT):
+        raise SystemExit(
+            "gossipbook was imported from this checkout: put the release on PYTHONPATH"
+        )
+    folder.mkdir()
+    for writer in (write_stores, write_continued_stores, write_pickles):
+        with TemporaryDirectory() as scratch:
+            writer(folder, Path(scratch))
+    write_networks(folder)  # also describes the network files of the continued stores
+    write_key(folder)
+    for describe in (surface, printed, http_api, metrics):
+        (folder / f"{describe.__name__}.json").write_text(one_line_each(describe()))
+
+
+if __name__ == "__main__":
+    freeze(Path(sys.argv[1]))

@@ -1,0 +1,69 @@
+"""Finds and unpacks the stores that releases wrote, for the tests that open them."""
+
+from __future__ import annotations
+
+import gzip
+import json
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from click.testing import CliRunner
+from released.users_store import PickledStore
+from released.write import READ_AT_S, clock_from
+
+import gossipbook as gb
+from gossipbook.cli.app import gossipbook
+
+HERE = Path(__file__).parent
+RELEASES = sorted(path.parent for path in HERE.glob("*/keys.json"))
+STORES = [path for release in RELEASES for path in sorted(release.glob("*.db.gz"))]
+CONTINUED_STORES = [path for path in STORES if path.name in ("continued.db.gz", "listed.db.gz")]
+
+
+class Released(NamedTuple):
+    """A copy of a store, and what its release says of it."""
+
+    store: Path
+    tape: Path
+    said: dict[str, Any]
+    genesis: gb.Genesis
+    keypair: gb.Keypair
+
+    def opening(self, at_s: float = READ_AT_S) -> Any:
+        """Its peer, with nobody to talk to."""
+        options: dict[str, Any] = {"store": self.store}
+        if self.store.stem in ("archive", "continued"):
+            options["keep"] = "all"
+        elif self.store.stem == "users-store":
+            options["store"] = PickledStore(self.store)
+        clock = clock_from(at_s)
+        return gb.open_peer(self.genesis, self.keypair, alone=True, clock=clock, **options)
+
+
+def load_store(packed: Path, folder: Path) -> Released:
+    """Unpack a store into ``folder``, and read the files that belong to it."""
+    beside = packed.with_suffix("")
+    said = json.loads(beside.with_suffix(".json").read_text())
+    keypair = gb.Keypair.from_seed(bytes.fromhex(said["seed"]))
+    network_file = said.get("network_file", f"{said['peer']['network']}.network")
+    genesis = gb.Genesis.load(packed.parent / network_file)
+    return Released(unpack(packed, folder), beside.with_suffix(".tape"), said, genesis, keypair)
+
+
+def unpack(packed: Path, folder: Path) -> Path:
+    """Decompress a file into ``folder``, and return its path there."""
+    path = folder / packed.stem
+    path.write_bytes(gzip.decompress(packed.read_bytes()))
+    return path
+
+
+def named(path: Path) -> str:
+    """Return the test id of a fixture: its release and its name."""
+    return f"{path.parent.name}/{path.name.removesuffix('.gz').removesuffix('.db')}"
+
+
+def command(*arguments: object) -> str:
+    """What a command prints on stdout."""
+    result = CliRunner().invoke(gossipbook, [str(argument) for argument in arguments])
+    assert result.exit_code == 0, result.output
+    return result.stdout

@@ -1,0 +1,82 @@
+"""Values that a release pickled load in this version, read the same, and can be used.
+
+A pickle contains the names of modules, classes and attributes, private ones included, and the order
+of fields. To change one of these, keep the old form loadable: with an alias, or ``__setstate__``.
+"""
+
+from __future__ import annotations
+
+import gzip
+import json
+import pickle
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pytest
+from released.contents import differences
+from released.readout import readout, resume
+from released.stores import HERE, named
+from released.write import IDS, KEYS
+from twins.virtual_time import virtual_time
+
+import gossipbook as gb
+
+pytestmark = pytest.mark.parametrize("folder", sorted(HERE.glob("*/pickles")), ids=named)
+
+
+def load(folder: Path, group: str) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the unpickled values by name, and what their release read from them."""
+    values = pickle.loads(gzip.decompress((folder / f"{group}.pickle.gz").read_bytes()))
+    return values, json.loads((folder / f"{group}.json").read_text())
+
+
+@pytest.mark.parametrize("group", ["definitions", "results", "events"])
+def test_values_read_the_same(folder: Path, group: str) -> None:
+    values, expected = load(folder, group)
+    assert differences(expected, {name: readout(value) for name, value in values.items()}) == []
+
+
+@pytest.mark.parametrize("group", ["definitions", "results", "events"])
+def test_values_can_be_printed_compared_and_pickled_again(folder: Path, group: str) -> None:
+    values, _ = load(folder, group)
+    for name, value in values.items():
+        assert str(value) and repr(value), name
+        assert pickle.loads(pickle.dumps(value)) == value, name
+
+
+def test_aggregates_resume_in_the_middle_of_a_stream(folder: Path) -> None:
+    saved, expected = load(folder, "aggregates")
+    found = {name: resume(aggregate, updates) for name, (aggregate, updates) in saved.items()}
+    assert differences(expected, found) == []
+
+
+def test_resumed_aggregates_agree_with_the_pickled_results(folder: Path) -> None:
+    """The peer computed its book and position without aggregates, at the end of the same stream."""
+    (saved, _), (results, _) = load(folder, "aggregates"), load(folder, "results")
+    for aggregate, updates in saved.values():
+        for update in updates:
+            aggregate.feed(update)
+    assert saved["Positions"][0][IDS["alice"]] == results["position"]
+    depth, book = saved["Depth"][0].snapshot(), results["book"]
+    assert depth.bids == {level.price: level.quantity for level in book.bids}
+    assert depth.asks == {level.price: level.quantity for level in book.asks}
+
+
+def test_genesis_equals_the_one_in_its_network_file(folder: Path) -> None:
+    values, _ = load(folder, "definitions")
+    from_file = gb.Genesis.load(folder.parent / "club.network")
+    assert values["genesis"] == from_file and hash(values["genesis"]) == hash(from_file)
+
+
+@virtual_time
+async def test_peer_runs_with_the_pickled_genesis_and_commands(folder: Path) -> None:
+    values, _ = load(folder, "definitions")
+    async with gb.open_peer(values["genesis"], KEYS["alice"], alone=True) as peer:
+        resting = await peer.place(values["limit order"])
+        assert resting.order.order_id == values["order id"]
+        assert (await peer.place(values["market order"])).filled == Decimal("0.1")
+        await peer.submit(values["replacement"])
+        assert peer.depth("BTC-USD")[1] == [gb.PriceLevel(Decimal(64001), Decimal("0.3"), 1)]
+        await peer.submit(values["cancellation"])
+        assert peer.order(values["order id"]).state == "cancelled"
