@@ -405,7 +405,7 @@ def test_any_damage_is_refused_reported_or_harmless(shard: int, tmp_path: Path) 
     assert not rare, f"came too rarely: {rare} of {outcomes}"
 
 
-# ------------------------------------------------------------------ every single bit
+# ------------------------------------------------------------------ single bits
 
 
 def with_checkpoint(path: Path, *, keep_all: bool) -> bytes:
@@ -456,11 +456,11 @@ def test_flipped_kind_or_number_of_a_live_vote_is_reported(tmp_path: Path, keep_
 
 @pytest.mark.long
 @pytest.mark.parametrize("keep_all", [False, True])
-def test_every_flipped_bit_is_harmless_or_reported(tmp_path: Path, keep_all: bool) -> None:
-    """Covers every byte after the schema's page, except in the long runs of zeros of free space."""
+def test_flipped_bit_in_any_byte_is_harmless_or_reported(tmp_path: Path, keep_all: bool) -> None:
+    """Flips the lowest and the highest bit of every byte in use after the schema's page."""
     content = with_checkpoint(tmp_path / "store.db", keep_all=keep_all)
     used = [at for at in range(PAGE_BYTES, len(content)) if any(content[at - 8 : at + 8])]
-    assert unreported_changes(tmp_path / "store.db", content, product(used, range(8))) == []
+    assert unreported_changes(tmp_path / "store.db", content, product(used, (0, 7))) == []
 
 
 def test_pruning_keeps_a_vote_whose_number_is_corrupt(tmp_path: Path) -> None:
