@@ -79,7 +79,8 @@ class Sealing:
     """For which values a quorum has voted: by (number, kind) and view."""
     _first: dict[tuple[int, int, int, PeerId], SealId] = field(default_factory=dict)
     _absent: dict[PeerId, None] = field(default_factory=dict)
-    """Leaders who let their latest view pass, and were not heard since."""
+    """Leaders who let their latest view pass, and were not heard since. Their views time out at
+    once, except for our own: the only witness would skip views for ever."""
 
     def begin(self, number: int, witnesses: Sequence[PeerId], quorum: int) -> None:
         """The seals before this number are final."""
@@ -242,7 +243,8 @@ class Sealing:
         """
         if self.since_us is None:
             return None
-        if self.leader(self.view) in self._absent:
+        leader = self.leader(self.view)
+        if leader in self._absent and leader != self.own_id:
             return self.since_us
         return self.since_us + self.patience_us * max(1 << min(self.view, 2), self.view // 128)
 

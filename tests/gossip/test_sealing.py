@@ -208,6 +208,18 @@ def test_views_stay_short_for_25_minutes_and_are_some_thousands_after_a_day() ->
     assert sealing.view < 7_000, "votes are kept for each"
 
 
+def test_only_witness_gives_itself_time_after_skipping_a_view() -> None:
+    """Its votes count once they are on disk. If it skipped each view at once, none would end."""
+    sealing = Sealing(A, History(X), PATIENCE_US)
+    sealing.begin(1, [A], 1)
+    sealing.count([Vote(1, 0, SKIP, NO_SEAL, A)])
+    proposal = sealing.next_vote(0)
+    assert proposal[1:4] == accept(X, view=1)
+    assert sealing.next_vote(0) is None
+    sealing.count([proposal])
+    assert sealing.next_vote(0)[1:4] == final(X, view=1)
+
+
 def test_an_absent_leader_gets_no_patience_until_it_is_heard() -> None:
     witness = Witness(A)
     witness.votes()
