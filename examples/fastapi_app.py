@@ -23,7 +23,7 @@ async def place(side: gossipbook.Side, price: str, quantity: str) -> str:
     try:
         order = gossipbook.LimitOrder("TEA", side, price=price, quantity=quantity)
         return str(await app.state.peer.place(order))
-    except gossipbook.UsageError as error:
+    except gossipbook.InvalidCommand as error:
         raise HTTPException(422, str(error)) from None
 
 

@@ -460,27 +460,31 @@ class PeerView:
     def orders(
         self, market: str | None = None, *, closed: bool = False, last: int | None = None
     ) -> list[OrderStatus]:
-        """Our own open orders in one market or in all; with ``last``, the newest of them.
+        """Our own open orders in one market or in all; with ``last``, the newest of them. After a
+        start, the list is complete once the peer has ``caught_up``.
 
         With ``closed``, those that were rejected, filled or cancelled, oldest first. At least the
         newest 1,000 are remembered, across checkpoints and restarts.
         """
         if closed:
-            markets = [one.symbol for one in self.genesis.markets] if market is None else [market]
-            return [*self._settled().closed_orders(markets, last)]
+            return [*self._settled().closed_orders(self._symbols(market), last)]
         orders = [order for order in self._own_in_books(market) if order.state == "open"]
         return orders if last is None else [*newest(orders, last)]
 
     def _own_in_books(self, market: str | None) -> list[OrderStatus]:
         """Our own orders in the books, including expired ones that no command has removed yet."""
         replica = self._settled()
-        markets = [one.symbol for one in self.genesis.markets] if market is None else [market]
         return [
             status
-            for symbol in markets
+            for symbol in self._symbols(market)
             for key in replica.market(symbol).engine.resting(self.peer_id)
             if (status := replica.market(symbol).status_of(key))
         ]
+
+    def _symbols(self, market: str | None) -> list[str]:
+        """The symbol of this market, or of all. Raises UnknownMarket."""
+        markets = self.genesis.markets if market is None else [self.genesis.market(market)]
+        return [listed.symbol for listed in markets]
 
     def order(self, order_id: OrderId) -> OrderStatus | None:
         """The status of an order; None if this peer does not know the order.

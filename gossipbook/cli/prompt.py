@@ -331,14 +331,17 @@ async def cancel(session: Session, orders: tuple[str, ...], market: str | None) 
     open orders, in all markets or in one.
     """
     if [word.lower() for word in orders] == ["all"]:
-        order_ids = [order.order_id for order in session.open_orders(market)]
+        order_ids = sorted(
+            await session.peer._orders_to_cancel(market), key=lambda order: order[2:]
+        )
+        shown = {order.order_id for order in session.open_orders(market)}
     elif market is None:
         found: dict[gb.OrderId, None] = {}
         for word in dict.fromkeys(orders):
             found[find_open_order(session, word)] = None
             if len(found) % MOST_AT_ONCE == 0:
                 await trio.sleep(0)  # a line may name thousands, and the peer has links
-        order_ids = list(found)
+        order_ids, shown = list(found), set(found)
     else:
         raise gb.UsageError("an order has its market; write `in` only after `cancel all`")
     told = []
@@ -355,7 +358,7 @@ async def cancel(session: Session, orders: tuple[str, ...], market: str | None) 
                     f"{start:,} of {len(order_ids):,} cancellations were submitted, then the next "
                     f"failed: {error}; `orders` lists what is still open"
                 ) from error
-            told += [session.names.tell_order(order_id) for order_id in batch]
+            told += [session.names.tell_order(order_id) for order_id in batch if order_id in shown]
             session.news.note_answered(receipts)
     lines = [line for line, _ in told] or [Line("no open orders to cancel")]
     return Answer(lines, {"orders": [fields for _, fields in told]})

@@ -22,7 +22,7 @@ from gossipbook.gossip.anti_entropy import AntiEntropy
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.interface import CaughtUp, FellBehind
 from gossipbook.gossip.link import Link, PerLink
-from gossipbook.gossip.may_sign import Permission
+from gossipbook.gossip.own_log import OwnLog
 from gossipbook.gossip.peering import LinkedPart
 from gossipbook.identity import PeerId
 
@@ -47,16 +47,24 @@ class CatchingUp(LinkedPart):
     _fetching: Fetching
     _agreed_sums: AgreedSums
     _anti_entropy: AntiEntropy
-    _permission: Permission
+    _own: OwnLog
     _looked_us: int = 0
 
     def __post_init__(self) -> None:
-        self.is_done = self._permission.is_confirmed and len(self._peering.address_book) == 0
-        """A peer that knows no other has caught up at once."""
+        knows_no_other = self._own.permission.is_confirmed and len(self._peering.address_book) == 0
+        self.is_done = knows_no_other and self._has_own_log
+        """A peer that knows no other has caught up as soon as it has its own log."""
+        self._lacks_only_own_log = knows_no_other and not self.is_done
         self._debts = PerLink(
             lambda link: _Debt(link.opened_us, link.opened_us + self._config.patience_us)
         )
         self._outbox.add_timer("catch up", self.go_on)
+
+    @property
+    def _has_own_log(self) -> bool:
+        """Whether our own orders are all here, as far as they ever will be."""
+        permission = self._own.permission
+        return permission.is_confirmed and (permission.has_ended or not self._own.has_late_entries)
 
     def look(self) -> None:
         """At the end of each step: has the answer changed?"""
@@ -69,11 +77,14 @@ class CatchingUp(LinkedPart):
                 if link.has_told and debt.lengths is None:  # in this step
                     self._owe(link, link.known)
                     debt.until_us = self._outbox.now_us + self._config.patience_us
+            if self._lacks_only_own_log and self._has_own_log:
+                self._lacks_only_own_log = False
+                self._outbox.after("catch up", 0)
             if self._peering.links and self._outbox.due_us("catch up") is None:
                 self._outbox.after("catch up", 0)
         elif self._peering.is_cut_off:
             self._fall_behind("no link is left")
-        elif not self._permission.is_confirmed:
+        elif not self._own.permission.is_confirmed:
             self._fall_behind("a peer knows more of our own log than we do")
         elif self._outbox.now_us >= self._looked_us + self._config.missing_us:
             self._look_for_gaps()
@@ -93,7 +104,7 @@ class CatchingUp(LinkedPart):
         is_through = [self._is_through(link) for link in links]
         is_waiting = is_dialling or self._agreed_sums.is_awaited
         is_late = self._holds_due(self._outbox.clock.skew_us)
-        if all(is_through) and self._permission.is_confirmed and not (is_waiting or is_late):
+        if all(is_through) and self._has_own_log and not (is_waiting or is_late):
             self._settling.settle()
             if not self._replica.needs_settling:
                 self.is_done = True

@@ -36,6 +36,11 @@ class _Queued(NamedTuple):
     approval: bytes
     client_id: int
 
+    @property
+    def is_query(self) -> bool:
+        """Whether it only asks what our log holds."""
+        return not (self.commands or self.approval)
+
 
 @dataclass(slots=True)
 class InFlight:
@@ -73,7 +78,18 @@ class OwnLog:
     @property
     def has_work(self) -> bool:
         """Whether there is something to sign."""
-        return len(self._queue) > 0 or self._late() is not None
+        return len(self._queue) > 0 or self.has_late_entries
+
+    @property
+    def is_recovered(self) -> bool:
+        """Whether our log here holds all that this key has submitted: a peer has confirmed it, and
+        nothing of an earlier network waits to be signed again."""
+        return self.permission.is_log_known and not self.has_late_entries
+
+    @property
+    def has_late_entries(self) -> bool:
+        """Whether entries that an earlier network did not seal wait to be signed again."""
+        return self._late() is not None
 
     def _late(self) -> Late | None:
         """An entry of ours that the network before this one did not seal."""
@@ -95,8 +111,7 @@ class OwnLog:
 
     def submit(self, submit: Submit, now_us: int) -> None:
         token, commands, approval, client_id = submit
-        asks = approval or client_id
-        assert asks or 1 <= len(commands) <= MAX_COMMANDS, "submits are checked before"
+        assert len(commands) <= MAX_COMMANDS, "submits are checked before"
         deadline_us = now_us + self._config.confirm_timeout_us
         self._queue[token] = _Queued(commands, deadline_us, approval, client_id)
 
@@ -123,12 +138,14 @@ class OwnLog:
         return late
 
     def take_repeated(self) -> tuple[list[Submitted], list[Refusal]]:
-        """The answers to calls with an id that are in our log already, or only asked for; and the
-        submits refused on the way. Nothing if it is not known what is in our log."""
+        """The answers to queries, and to calls with an id that are in our log already; and the
+        submits refused on the way. Nothing until our log is recovered."""
         found: list[Submitted] = []
         refusals: list[Refusal] = []
-        if self.permission.is_log_known and self.in_flight is None:
-            for token, queued in [item for item in self._queue.items() if item[1].client_id]:
+        if self.is_recovered and self.in_flight is None:
+            for token, queued in list(self._queue.items()):
+                if not (queued.client_id or queued.is_query):
+                    continue
                 try:
                     answer = self._repeated(token, queued)
                 except GossipbookError as error:
@@ -141,7 +158,7 @@ class OwnLog:
         return found, refusals
 
     def _repeated(self, token: int, queued: _Queued) -> Submitted | None:
-        call = self.calls.find(queued.client_id)
+        call = self.calls.find(queued.client_id) if queued.client_id else None
         if call is None:
             return None if queued.commands else Submitted(token, NO_ENTRY, 0, 0)
         if queued.commands and not self.calls.is_same(call, queued.commands):
@@ -156,16 +173,16 @@ class OwnLog:
         """Sign the next entry, if one may be signed now; and the submits refused on the way."""
         permission = self.permission
         if (error := permission.undecided_error()) is not None:
-            return None, self._refuse_all(error)
+            return None, self.refuse_all(error)
         if not self.has_work or self.in_flight is not None or self.is_over:
             return None, []
         if (refusal := permission.refusal()) is not None:
-            return None, self._refuse_all(refusal)
+            return None, self.refuse_all(refusal)
         if not permission.is_granted:
             return None, []
         clock_error = permission.clock_error(now)
         if clock_error is not None:
-            return None, [] if self._can_wait(now) else self._refuse_all(clock_error)
+            return None, [] if self._can_wait(now) else self.refuse_all(clock_error)
         hlc = permission.next_hlc(now)
         if (late := self._late()) is not None:
             kind, payload, submits = late.kind, late.payload, list[tuple[int, int]]()
@@ -246,14 +263,15 @@ class OwnLog:
             submits, self.in_flight.submits = self.in_flight.submits, []
         error = self.permission.undecided_error()
         assert error is not None
-        return [(token, error) for token, _ in submits] + self._refuse_all(error)
+        return [(token, error) for token, _ in submits] + self.refuse_all(error)
 
     def decided(self) -> None:
         """It is known again what the store holds, with nothing of ours in flight."""
         if self.in_flight is None:
             self.permission.write_decided()
 
-    def _refuse_all(self, error: GossipbookError) -> list[Refusal]:
+    def refuse_all(self, error: GossipbookError) -> list[Refusal]:
+        """Empty the queue, and return a refusal for each submit in it."""
         tokens = list(self._queue)
         self._queue.clear()
         return [(token, error) for token in tokens]

@@ -182,7 +182,7 @@ class GossipProtocol:
             _fetching=fetching,
             _agreed_sums=agreed_sums,
             _anti_entropy=anti_entropy,
-            _permission=permission,
+            _own=own,
         )
         self._ending = Ending(*linked, _own=own, _anti_entropy=anti_entropy)
         self.witnessing.restore(stored, is_new=is_new)

@@ -25,6 +25,7 @@ from gossipbook.gossip.may_sign import IN_USE, Confirmation, YourHead
 from gossipbook.gossip.own_log import OwnLog, Refusal
 from gossipbook.gossip.peering import KeyInUse, LinkedPart
 from gossipbook.gossip.relay import PUSH, PUSH_TO_ALL, Relay
+from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.replica.stored import Write
 
 
@@ -106,6 +107,11 @@ class Signing(LinkedPart):
         for submitted in repeated:
             self._outbox.put(submitted)
         self._refuse(refusals)
+        if self._saver.is_failing and self.own.has_late_entries:
+            # They come first, and signing them again at once would loop until the disk has room.
+            if (error := self._confirmation.obstacle()) is not None:
+                self._refuse(self.own.refuse_all(error))
+            return
         batch, refusals = self.own.take_batch(self._outbox.now)
         self._refuse(refusals)
         if batch is not None:
@@ -118,7 +124,9 @@ class Signing(LinkedPart):
             self.own.decided()
             return
         batch = self.own.landed()
-        added = self._replica.add((batch.entry,), local_ms=self._outbox.local_ms)
+        # An acknowledged order is never held back here, even if our clock was set back since.
+        local_ms = max(self._outbox.local_ms, hlc_milliseconds(batch.entry.hlc) + 1)
+        added = self._replica.add((batch.entry,), local_ms=local_ms)
         self._saver.add(proofs=added.proofs)
         self._forks.announce(added.proofs)
         if self._replica.logs[self._own_id].holds(batch.entry):

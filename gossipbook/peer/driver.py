@@ -144,6 +144,7 @@ class Driver:
         self.commits = Histogram(COMMIT_TIMES_S)
         """The durations of the store's transactions, in seconds."""
         self.log = EventLog(protocol.own_id)
+        self._own = {"own": short(protocol.own_id)}  # for log records
         self.damage = store.stored.damage
         self.started = trio.Event()
         self.sealed = trio.lowlevel.ParkingLot()
@@ -229,14 +230,11 @@ class Driver:
         self.sealed.unpark_all()
         self.updates.end()
         self.events.end()
-        in_flight = self.protocol.own.in_flight
-        taken = {token for token, _ in in_flight.submits} if in_flight is not None else set()
         undecided = "the peer ended while the order was written; if it is in the store, it stands"
         unsigned = "the peer was closed before it signed the order"
         for token in list(self._submits):
-            self._answer(
-                token, WriteUndecided(undecided) if token in taken else PeerClosed(unsigned)
-            )
+            is_unsigned = self.protocol.own.is_queued(token)
+            self._answer(token, PeerClosed(unsigned) if is_unsigned else WriteUndecided(undecided))
 
     def give(self, what: gossip.Input) -> None:
         """Hand the protocol an input, and carry out its outputs.
@@ -421,7 +419,8 @@ class Driver:
                     self.give(gossip.PersistFailed(writes[0].token, failure))
             if self._following is not None:
                 await self._go_on(self._following)
-                continue
+                if self._following is None or not self._said_goodbye:
+                    continue
             if self._said_goodbye:
                 self._written.set()
                 return
@@ -451,7 +450,7 @@ class Driver:
         try:
             await store_goes_on(*following)
         except (WriteRolledBack, WriteUndecided) as error:
-            log.warning("the store cannot begin the next network yet: %s", error)
+            log.warning("the store cannot begin the next network yet: %s", error, extra=self._own)
             await trio.sleep(LOOK_AGAIN_S)
             return
         before, self._following = self.protocol, None
@@ -489,7 +488,7 @@ class Driver:
             "peer's store or transport cannot; open a new peer with the new network file and a new "
             "store"
         )
-        log.error(self._ended_because)
+        log.error(self._ended_because, extra=self._own)
         for token in list(self._submits):
             self._answer(token, PeerClosed(self._ended_because))
 
@@ -556,7 +555,9 @@ class Driver:
         answered."""
         if address not in self._unreachable and self.protocol.address_book.is_bootstrap(address):
             self._unreachable.add(address)
-            log.warning("%s; it is tried again", reason, extra={"address": address.decode()})
+            log.warning(
+                "%s; it is tried again", reason, extra={**self._own, "address": address.decode()}
+            )
 
     def _tell_refusal(self, address: Address, reason: str) -> None:
         refusal = gossip.DialRefused(gossip.shown(address), reason)

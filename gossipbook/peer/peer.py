@@ -22,7 +22,7 @@ from typing import Any, Literal, overload
 
 import trio
 
-from gossipbook.book.commands import CancelOrder, Command
+from gossipbook.book.commands import CancelOrder, Command, OrderId
 from gossipbook.book.events import Carried, OrderStatus
 from gossipbook.book.payload import MAX_COMMANDS, to_instructions
 from gossipbook.clocks import default_clock
@@ -53,6 +53,7 @@ from gossipbook.replica.final_position import is_position
 from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.market import ReplicaSettings, Update
 from gossipbook.replica.membership import MemberChange
+from gossipbook.replica.own_orders import orders_that_may_rest
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState
 from gossipbook.storage.interface import Store
@@ -309,8 +310,8 @@ class Peer(PeerView):
 
         Raises NoFinality in a network without witnesses (``submit`` works there); OrderVoided if
         the order does not count because its author forked its log or was removed; HistoryForgotten
-        if a repeated call was placed so long ago that the peer has forgotten its orders; and all
-        that ``submit`` raises.
+        if the order was placed, but the peer has pruned its result or was offline meanwhile; and
+        all that ``submit`` raises. After PeerClosed, too, the order stands if it was signed.
         """
         receipts = await self.submit(self._to_place(order), client_id=client_id)
         results = []
@@ -332,13 +333,34 @@ class Peer(PeerView):
     async def cancel_orders(self, market: str | None = None) -> list[Receipt]:
         """Cancel all our open orders in one market or in all. Returns a receipt for each.
 
+        After a start it first waits, as ``submit`` would, until our own log is recovered. In a
+        network with witnesses it also cancels, without a receipt, the orders that would rest again
+        if a tentative trade were rolled back.
+
         Raises and is cancelled as ``submit``: of more than 256 orders some may then be cancelled.
         """
-        cancels = [CancelOrder(order.order_id) for order in self._own_in_books(market)]
         receipts: list[Receipt] = []
-        for start in range(0, len(cancels), MAX_COMMANDS):
-            receipts += await self.submit(cancels[start : start + MAX_COMMANDS])
+        await self._cancel_orders(market, receipts)
         return receipts
+
+    async def _cancel_orders(self, market: str | None, receipts: list[Receipt]) -> None:
+        """Do ``cancel_orders``, and add to ``receipts`` batch by batch, for callers that report
+        how far a failed call got."""
+        cancels = [CancelOrder(order_id) for order_id in await self._orders_to_cancel(market)]
+        in_books = {order.order_id for order in self._own_in_books(market)}
+        for start in range(0, len(cancels), MAX_COMMANDS):
+            batch = await self.submit(cancels[start : start + MAX_COMMANDS])
+            receipts += [receipt for receipt in batch if receipt.order_id in in_books]
+
+    async def _orders_to_cancel(self, market: str | None) -> list[OrderId]:
+        """Wait until our log is recovered, and return all our orders that rest or may rest."""
+        symbols = self._symbols(market)
+        if not self.running.own.is_recovered:
+            await self._driver.submit(())
+        order_ids = [order.order_id for order in self._own_in_books(market)]
+        for symbol in symbols if self.genesis.witnesses else ():
+            order_ids += orders_that_may_rest(self.replica, self.peer_id, symbol)
+        return list(dict.fromkeys(order_ids))
 
     async def approve(self, change: MemberChange | ListMarket, *, force: bool = False) -> None:
         """Approve that a member or witness is admitted, removed or replaced: ``Admit(key)``,
@@ -531,7 +553,8 @@ class Peer(PeerView):
                 raise OrderVoided(
                     f"{order_id} does not count: its author forked its log, or was removed"
                 )
-            self._require_open()
+            if self._driver.closed:
+                raise PeerClosed(f"this peer was closed before {order_id} was final; it stands")
             await self._driver.sealed.park()
         return self._settled().market(order_id.market).final_status_of(order_id[1:])
 

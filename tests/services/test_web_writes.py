@@ -200,7 +200,7 @@ async def test_cancel_all_reports_the_batches_before_a_refusal(
         monkeypatch.setattr(peer, "submit", submit_once)
         status, body = await client.send("DELETE", "market=ONE")
         assert (status, body["error"]) == (500, "FailedAfterSubmit")
-        assert "256 of 300" in body["message"] and "the clock has jumped" in body["message"]
+        assert "256 cancellations" in body["message"] and "the clock has jumped" in body["message"]
         assert body["submitted"] == [str(receipt.order_id) for receipt in receipts[:256]]
         assert (await client.send("DELETE", "market=ONE"))[0] == 503
         assert len(peer.orders()) == 44

@@ -5,14 +5,16 @@ After that, the request returns its result, or raises ``FailedAfterSubmit`` or `
 """
 
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Iterator, Sequence
 from contextlib import contextmanager
+from typing import TypeVar
 
 import trio
 
 import gossipbook as gb
-from gossipbook.book.payload import MAX_COMMANDS
 from gossipbook.services.fields import Fields, order_fields
+
+T = TypeVar("T")
 
 FINAL_S = 30.0
 """The longest wait for finality; a client asks again then, with the same client_id."""
@@ -46,30 +48,25 @@ class Writes:
                 f'wait is "final", but {self._peer.genesis.name!r} has no witnesses, so nothing is '
                 "ever final; nothing was placed: leave out wait"
             )
-        (receipt,) = await self._submit_batch([command], client_id)
+        receipt = await self._unless_closed(self._peer.submit(command, client_id=client_id))
         if wait:
             await self._wait_until_final(receipt)
         (result,) = self._results([receipt])
         return result
 
     async def cancel_all(self, market: str) -> list[Fields]:
-        """Cancel all own orders in a market, and return them.
-
-        Unlike ``Peer.cancel_orders``, this keeps the receipts of earlier batches if one fails.
-        """
-        cancels = [gb.CancelOrder(order.order_id) for order in self._peer._own_in_books(market)]
+        """Cancel all own orders in a market, and return them."""
         receipts: list[gb.Receipt] = []
-        for start in range(0, len(cancels), MAX_COMMANDS):
-            try:
-                receipts += await self._submit_batch(cancels[start : start + MAX_COMMANDS])
-            except gb.GossipbookError as error:
-                if not receipts:
-                    raise
-                raise FailedAfterSubmit(
-                    f"{len(receipts):,} of {len(cancels):,} cancellations were submitted, then the "
-                    f"next failed: {error}; repeat the request to cancel the rest",
-                    receipts,
-                ) from error
+        try:
+            await self._unless_closed(self._peer._cancel_orders(market, receipts))
+        except gb.GossipbookError as error:
+            if not receipts:
+                raise
+            raise FailedAfterSubmit(
+                f"{len(receipts):,} cancellations were submitted, then the next failed: {error}; "
+                "repeat the request to cancel the rest",
+                receipts,
+            ) from error
         return self._results(receipts)
 
     def close(self) -> None:
@@ -78,11 +75,9 @@ class Writes:
         for scope in self._scopes:
             scope.cancel()
 
-    async def _submit_batch(
-        self, commands: Sequence[gb.Command], client_id: int | None = None
-    ) -> list[gb.Receipt]:
+    async def _unless_closed(self, submitting: Awaitable[T]) -> T:
         with self._until_closed():
-            return await self._peer.submit(commands, client_id=client_id)
+            return await submitting
         raise gb.PeerClosed("the server stopped before the peer signed; try again after a restart")
 
     async def _wait_until_final(self, receipt: gb.Receipt) -> None:

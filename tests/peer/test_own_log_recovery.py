@@ -1,0 +1,131 @@
+"""``receipts``, ``cancel_orders`` and ``orders`` account for every own order that was submitted."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+from twins.scenario import GENESIS, limit
+from twins.trio_peers import keypair, linked_peers
+from twins.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook import testing
+
+pytestmark = virtual_time
+
+
+async def test_cancel_orders_waits_for_the_log_after_a_start_without_a_store():
+    async with testing.open_cluster(GENESIS, 2, witnesses=1) as cluster:
+        placed = await cluster.peers[1].place(limit())
+        await cluster.crash(1)
+        peer = await cluster.restart(1, "lost")
+        assert [cancel.order_id for cancel in await peer.cancel_orders()] == [placed.order.order_id]
+
+
+async def test_cancel_orders_raises_if_no_peer_confirms_the_log():
+    async with testing.open_cluster(GENESIS, 2) as cluster:
+        await cluster.crash(0)
+        await cluster.crash(1)
+        with pytest.raises(gb.OwnHeadUnconfirmed):
+            await (await cluster.restart(1, "lost")).cancel_orders()
+
+
+async def test_cancel_orders_covers_an_order_whose_fill_is_rolled_back():
+    async with testing.open_cluster(GENESIS, 3, witnesses=1) as cluster:
+        witness, maker, taker = cluster.peers
+        await maker.place(limit("sell", 100))
+        cluster.partition({0})
+        await witness.place(limit("sell", 99))
+        await taker.submit(limit("buy", 100))
+        await trio.sleep(1)
+        assert maker.orders() == [], "filled, for now"
+
+        assert await maker.cancel_orders() == []
+        entry_count = maker.entry_count
+        assert await maker.cancel_orders() == [] and maker.entry_count == entry_count
+        cluster.heal()
+        await cluster.wait_until_converged()
+        assert maker.position("ONE").sold == 0 and witness.book("ONE").orders == ()
+
+
+async def test_acknowledged_order_is_listed_although_the_clock_was_set_back():
+    offset_s = 0.0
+
+    def clock():
+        return 1_800_000_000 + trio.current_time() + offset_s
+
+    async with gb.open_peer(GENESIS, keypair(1), clock=clock) as peer:
+        await peer.submit(limit())
+        offset_s = -0.4
+        await peer.submit(limit())
+        assert len(peer.orders()) == 2
+
+
+@asynccontextmanager
+async def first_start_after_continue(tmp_path):
+    """Yield a member, and its store, with three orders that the old network never sealed."""
+    genesis = GENESIS.changed(witnesses=[keypair(1).peer_id])
+    store = gb.MemoryStore(write_s=0.5)
+    async with linked_peers(2, genesis=genesis, stores=[tmp_path / "witness.db", store]) as peers:
+        await peers[0].place(limit("sell", 200))
+        await trio.sleep(3)
+    async with gb.open_peer(genesis, keypair(2), store=store, alone=True) as member:
+        for client_id in (1, 2, 3):
+            await member.submit(limit(), client_id=client_id)
+    following = gb.continue_network(tmp_path / "witness.db", tmp_path / "next.network")
+    network = gb.MemoryNetwork()
+    witness_options = {"transport": network.transport("witness"), "store": tmp_path / "witness.db"}
+    member_options = {"transport": network.transport(), "store": store, "bootstrap": ["witness"]}
+    async with (
+        gb.open_peer(following, keypair(1), **witness_options),
+        gb.open_peer(following, keypair(2), **member_options) as member,
+    ):
+        yield member, store
+
+
+async def test_receipts_waits_for_orders_that_are_signed_again_after_continue(tmp_path):
+    async with first_start_after_continue(tmp_path) as (member, _):
+        assert len(await member.receipts(3)) == 1
+
+
+async def test_cancel_orders_waits_for_orders_that_are_signed_again_after_continue(tmp_path):
+    async with first_start_after_continue(tmp_path) as (member, _):
+        assert len(await member.cancel_orders()) == 3
+
+
+async def test_orders_is_complete_once_caught_up_after_continue(tmp_path):
+    async with first_start_after_continue(tmp_path) as (member, _):
+        await member.wait_until_caught_up()
+        assert len(member.orders()) == 3
+
+
+async def test_peer_with_a_full_disk_refuses_and_closes_after_continue(tmp_path):
+    with trio.fail_after(60):
+        async with first_start_after_continue(tmp_path) as (member, store):
+            store.failing = True
+            await trio.sleep(5)
+            with pytest.raises(gb.WriteRolledBack):
+                await member.receipts(3)
+
+
+async def test_peer_with_a_full_disk_closes_at_a_listing():
+    genesis, store = GENESIS.changed(witnesses=[keypair(1).peer_id]), gb.MemoryStore()
+    with trio.fail_after(60):
+        async with linked_peers(2, genesis=genesis, stores=[None, store]) as (witness, _):
+            store.failing = True
+            await witness.approve(gb.ListMarket(gb.Market("THREE")))
+            await trio.sleep(5)
+    assert len(witness.genesis.markets) == 3
+
+
+async def test_lone_peer_catches_up_once_its_orders_are_signed_again():
+    genesis = GENESIS.changed(witnesses=[keypair(1).peer_id])
+    async with gb.open_peer(genesis, keypair(1), store=gb.MemoryStore(write_s=0.05)) as peer:
+        await peer.approve(gb.ListMarket(gb.Market("THREE")))
+        submitted = 0
+        while len(peer.genesis.markets) == 2:
+            await peer.submit(limit())
+            submitted += 1
+        with trio.fail_after(10):
+            await peer.wait_until_caught_up()
+        assert len(peer.orders()) == submitted
