@@ -45,6 +45,7 @@ from urllib.parse import urlsplit
 
 import trio
 
+from gossipbook.disk import close_on_fork
 from gossipbook.gossip.interface import WitnessStatus
 from gossipbook.histogram import Distribution
 from gossipbook.peer.peer import Peer
@@ -102,6 +103,7 @@ async def serve(peer: Peer, host: str, port: int) -> AsyncIterator[str]:
         server = await trio.to_thread.run_sync(Server, host, port, registry, find_problems)
     except (OSError, OverflowError) as error:
         raise not_available("metrics", error, host, port) from None
+    close_on_fork(server.socket)
     threading.Thread(target=server.serve_forever, name="metrics", daemon=True).start()
     named = f"[{host}]" if ":" in host else host
     try:

@@ -23,6 +23,7 @@ from anyio.from_thread import BlockingPortal
 from uvicorn import Config, Server
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
+from gossipbook.disk import close_on_fork
 from gossipbook.errors import UsageError
 from gossipbook.peer.peer import Peer
 from gossipbook.services.ports import not_available
@@ -103,6 +104,7 @@ def listen(host: str, port: int) -> socket.socket:
     found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     family, _, _, _, address = found[0]
     listener = socket.create_server(address[:2], family=family, backlog=MOST_CONNECTIONS)
+    close_on_fork(listener)
     # Connections inherit both.
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UNREAD_BYTES)
     if hasattr(socket, "TCP_USER_TIMEOUT"):
@@ -166,8 +168,10 @@ class Served:
         self._end = partial(asyncio.get_running_loop().call_soon_threadsafe, end)
         if self._is_over.is_set():
             return
+        listener = self._listener.dup()  # uvicorn closes it
+        close_on_fork(listener)
         try:
-            await server.serve([self._listener.dup()])
+            await server.serve([listener])
         finally:
             api.close()
 
