@@ -39,6 +39,7 @@ MADE_BY_THE_LIBRARY = {
     "gossipbook.Receipt",
     "gossipbook.Subscription",
     "gossipbook.sim.SimulatedPeer",
+    "gossipbook.testing.LiveCluster",
     "gossipbook.gossip.outbox.GossipStatistics",
     "gossipbook.transport.memory.NetworkCounters",
 }

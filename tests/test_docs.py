@@ -15,8 +15,6 @@ from pathlib import Path
 import pytest
 from twins.programs import run_python
 
-import gossipbook
-
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs"
 PAGES = sorted(
@@ -62,7 +60,7 @@ def test_links_lead_to_a_file_and_a_heading(page: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "module", ["gossipbook", "gossipbook.sim", "gossipbook.sim.strategies"], ids=str
+    "module", ["gossipbook", "gossipbook.sim", "gossipbook.sim.strategies", "gossipbook.testing"]
 )
 def test_the_reference_lists_every_public_name(module: str) -> None:
     listed = names_in_the_reference()
@@ -70,7 +68,7 @@ def test_the_reference_lists_every_public_name(module: str) -> None:
     missing = [
         name
         for name in public.__all__
-        if f"{module}.{name}" not in listed and not is_listed_as_gossipbook(public, name, listed)
+        if f"{module}.{name}" not in listed and not is_listed_elsewhere(public, name, listed)
     ]
     assert not missing, f"docs/reference/ does not list {', '.join(missing)} of {module}"
 
@@ -154,7 +152,10 @@ def names_in_the_reference() -> set[str]:
     return names
 
 
-def is_listed_as_gossipbook(module: object, name: str, listed: set[str]) -> bool:
-    """Whether it is another name for what ``gossipbook`` has, such as ``sim.Link``."""
-    same = getattr(module, name) is getattr(gossipbook, name, None)
-    return same and f"gossipbook.{name}" in listed
+def is_listed_elsewhere(module: object, name: str, listed: set[str]) -> bool:
+    """Whether it is another name for something that is listed, such as ``sim.Link``."""
+    return any(
+        getattr(module, name) is getattr(importlib.import_module(home), name, None)
+        and f"{home}.{name}" in listed
+        for home in ("gossipbook", "gossipbook.sim.strategies")
+    )

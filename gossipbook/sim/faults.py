@@ -11,14 +11,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from gossipbook.book.commands import CancelOrder, OrderId
-from gossipbook.book.payload import MAX_COMMANDS
 from gossipbook.errors import GossipbookError, UsageError
-from gossipbook.genesis import Genesis, Market
-from gossipbook.identity import PeerId
+from gossipbook.genesis import Market
 from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.membership import Admit, Remove
-from gossipbook.sim import adversaries
+from gossipbook.sim import adversaries, filler
 from gossipbook.transport.link_model import Link
 
 if TYPE_CHECKING:
@@ -139,25 +136,12 @@ class Leave(Fault):
 class Absence(Fault):
     """The peer leaves, and returns after the others have pruned what it missed.
 
-    Before it returns, another peer fills two checkpoint intervals with cancels that have no effect.
+    Before it returns, another peer fills checkpoint intervals with cancels that have no effect.
     That prunes nothing while finality is stalled.
     """
 
     words = ("{who} leaves for a long time", "{who} returns after a long absence")
     peer: int
-
-    ROUNDS: ClassVar[int] = 2
-    """Peers keep the history since the last checkpoint but one."""
-    ROUND_S: ClassVar[float] = 1.5
-    """The time that a round gets to be sealed, and its checkpoint to be certified."""
-
-    @staticmethod
-    def filler(genesis: Genesis, author: PeerId) -> list[list[CancelOrder]]:
-        """Return batches of cancels that fill one checkpoint interval."""
-        never_placed = OrderId(genesis.markets[0].symbol, author, 1 << 40, 0)
-        full, rest = divmod(genesis.checkpoint_every, MAX_COMMANDS)
-        sizes = [MAX_COMMANDS] * full + [rest]
-        return [[CancelOrder(never_placed)] * size for size in sizes if size]
 
     def begin(self, cluster: Cluster) -> None:
         cluster.leave(self.peer)
@@ -165,11 +149,11 @@ class Absence(Fault):
     def end(self, cluster: Cluster) -> None:
         author = next((peer for peer in cluster.correct_peers if peer.can_submit), None)
         if author is not None and author.genesis.witnesses:
-            for _ in range(self.ROUNDS):
+            for _ in range(filler.ROUNDS):
                 with suppress(GossipbookError):  # another fault has struck the author
-                    for batch in self.filler(author.genesis, author.peer_id):
+                    for batch in filler.batches(author.genesis, author.peer_id):
                         cluster.submit(author.index, batch)
-                cluster.run_for(self.ROUND_S)
+                cluster.run_for(filler.ROUND_S)
         cluster.restart(self.peer)
 
 
@@ -184,13 +168,13 @@ class Admission(Fault):
     peer: int
     witness: bool = False
 
-    def check_index(self, peer_count: int) -> None:
+    def _check_index(self, peer_count: int) -> None:
         """Raise UsageError unless ``peer`` is the index of the next peer."""
         if self.peer != peer_count:
             raise UsageError(f"{self!r}: the next new peer has index {peer_count}; name that one")
 
     def begin(self, cluster: Cluster) -> None:
-        self.check_index(len(cluster.peers))
+        self._check_index(len(cluster.peers))
         guest = cluster.peers[cluster.join()]
         cluster.propose(Admit(guest.peer_id, self.witness))
 

@@ -43,11 +43,12 @@ from gossipbook.errors import (
 )
 from gossipbook.genesis import SELF_TRADE_POLICIES, Genesis, Market
 from gossipbook.log.clock import hlc_milliseconds
-from gossipbook.sim import faults
 from gossipbook.sim.checkers import check_all
 from gossipbook.sim.cluster import Cluster
 from gossipbook.sim.faults import (
     ADVERSARIES,
+    Absence,
+    Admission,
     Adversary,
     ClockOffset,
     Corrupt,
@@ -56,8 +57,10 @@ from gossipbook.sim.faults import (
     Equivocate,
     Fault,
     Join,
+    KeyLoss,
     Leave,
     LinkQuality,
+    MarketListing,
     Partition,
 )
 from gossipbook.sim.schedule import (
@@ -80,11 +83,27 @@ from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.transport.link_model import Link, link_between
 
 __all__ = [
+    "ADVERSARIES",
+    "Absence",
+    "Admission",
+    "Adversary",
     "Begin",
     "CancelNth",
+    "ClockOffset",
     "ClusterMachine",
+    "Corrupt",
+    "Crash",
+    "DiskFull",
     "End",
+    "Equivocate",
+    "Fault",
     "Intent",
+    "Join",
+    "KeyLoss",
+    "Leave",
+    "LinkQuality",
+    "MarketListing",
+    "Partition",
     "ReplaceNth",
     "RunFor",
     "Schedule",
@@ -99,7 +118,6 @@ __all__ = [
     "orders",
     "run_schedule",
 ]
-__all__ += faults.__all__
 
 NEVER_MS = 86_400_000
 """Nothing waits for entries dated more than a day ahead: only cheats write them."""

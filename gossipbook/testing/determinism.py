@@ -11,42 +11,39 @@ import trio
 from trio.testing import MockClock
 
 
-class TimeLimitExceeded(Exception):
-    """Virtual time has passed its limit. The tasks were abandoned, as some may be shielded."""
-
-
 def run_deterministically(
     main: Callable[[], Awaitable[None]], *, seed: int, limit_s: float
-) -> None:
-    """Run ``main`` in virtual time. Raises what it raises, or TimeLimitExceeded."""
+) -> bool:
+    """Run ``main`` in virtual time, and cancel it after ``limit_s``, shielded tasks included.
+    Returns whether it finished in time."""
 
-    async def run_with_deadline_ahead() -> None:
-        # Without any deadline, the clock would not jump and a deadlock would take real time.
-        trio.lowlevel.spawn_system_task(trio.sleep, 2 * limit_s)
-        await main()
+    async def run_within_limit() -> bool:
+        with trio.CancelScope(deadline=limit_s) as scope:
+            trio.lowlevel.spawn_system_task(_break_shields, trio.lowlevel.current_task(), limit_s)
+            await main()
+        return not scope.cancel_called
 
-    try:
-        with _seeded(seed):
-            trio.run(run_with_deadline_ahead, clock=_limited_clock(limit_s))
-    except trio.TrioInternalError as error:
-        if isinstance(error.__cause__, TimeLimitExceeded):
-            raise error.__cause__ from None
-        raise
+    with _seeded(seed):
+        return trio.run(run_within_limit, clock=MockClock(autojump_threshold=0))
 
 
-def _limited_clock(limit_s: float) -> MockClock:
-    """Return an autojumping clock that aborts the run loop at the limit, which no cancellation
-    could do for a shielded task."""
-    clock = MockClock(autojump_threshold=0)
-    jump = clock.jump
+async def _break_shields(main_task: trio.lowlevel.Task, limit_s: float) -> None:
+    """From the limit on, let cancellation reach all tasks, so that a deadlock fails the test."""
+    await trio.sleep_until(limit_s)
+    while True:
+        for task in _with_descendants(main_task):
+            status: Any = task._cancel_status  # trio does not expose the scopes of a task
+            while status is not None:
+                status._scope.shield = False
+                status = status.parent
+        await trio.sleep(1)  # cleanup may enter new shields
 
-    def jump_within_limit(seconds: float) -> None:
-        jump(seconds)
-        if clock.current_time() > limit_s:
-            raise TimeLimitExceeded
 
-    clock.jump = jump_within_limit  # type: ignore[method-assign]
-    return clock
+def _with_descendants(task: trio.lowlevel.Task) -> Iterator[trio.lowlevel.Task]:
+    yield task
+    for nursery in task.child_nurseries:
+        for child in nursery.child_tasks:
+            yield from _with_descendants(child)
 
 
 @contextmanager

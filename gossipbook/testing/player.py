@@ -13,6 +13,7 @@ from gossipbook.errors import GossipbookError, InvalidCommand, UnknownMarket, Us
 from gossipbook.identity import PeerId
 from gossipbook.peer.peer import Peer
 from gossipbook.replica.listing import ListMarket
+from gossipbook.sim import filler
 from gossipbook.sim.faults import (
     Absence,
     Admission,
@@ -100,7 +101,7 @@ class Player:
             case Join():
                 await cluster.join()
             case Admission(_, witness):
-                fault.check_index(len(cluster.peers))
+                fault._check_index(len(cluster.peers))
                 await cluster.join(witness=witness)
             case MarketListing(market):
                 cluster.propose(ListMarket(market))
@@ -143,11 +144,11 @@ class Player:
         ]
         if not (authors and cluster.genesis.witnesses):
             return
-        for _ in range(Absence.ROUNDS):
+        for _ in range(filler.ROUNDS):
             with suppress(GossipbookError):  # another fault has struck the author
-                for batch in Absence.filler(cluster.genesis, authors[0].peer_id):
+                for batch in filler.batches(cluster.genesis, authors[0].peer_id):
                     await authors[0].submit(batch)
-            await trio.sleep(Absence.ROUND_S)
+            await trio.sleep(filler.ROUND_S)
 
     # ---------------------------------------------------------------- orders
 

@@ -18,7 +18,7 @@ from gossipbook.peer.peer import Peer
 from gossipbook.sim.faults import Absence
 from gossipbook.sim.schedule import RunFor, Schedule
 from gossipbook.testing.cluster import StoreKind, open_cluster
-from gossipbook.testing.determinism import TimeLimitExceeded, run_deterministically
+from gossipbook.testing.determinism import run_deterministically
 from gossipbook.testing.host import Program
 from gossipbook.testing.player import Player
 from gossipbook.testing.timeline import Timeline
@@ -103,13 +103,11 @@ def run_programs(
     pauses_s = sum(step.milliseconds for step in schedule.steps if isinstance(step, RunFor)) / 1000
     limit_s = pauses_s + grace + 2 * deadline + SPARE_TIME_S
     try:
-        try:
-            run_deterministically(main, seed=seed, limit_s=limit_s)
-        except TimeLimitExceeded:
+        if not run_deterministically(main, seed=seed, limit_s=limit_s):
             raise NotConverged(
                 f"still running after {limit_s:.0f} virtual seconds: a peer does not close, a "
                 "program ignores its cancellation, or the check waits for ever; see the timeline"
-            ) from None
+            )
     except BaseException as error:
         error.add_note(f"\nTimeline:\n{timeline}")
         error.add_note(

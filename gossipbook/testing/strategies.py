@@ -70,6 +70,7 @@ FAULT_KINDS = (
 DEFAULT_FAULTS = tuple(kind for kind in FAULT_KINDS if kind != "listing")
 """The kinds that ``schedules`` draws by default: all but "listing"."""
 
+_NEED_OTHER_PEERS = ("partition", "loss", "absence", "membership")
 _NEED_WITNESSES = ("absence", "membership", "listing")
 
 # Values are weighted by repetition. The simplest stands first, so that failures shrink towards it.
@@ -82,7 +83,7 @@ _RECOVERIES_MS = (2_000, 2_000, 2_000, 2_500, 3_000, 300)
 """A restarted peer may need a second to catch up, and only then does its program act."""
 _DOWNTIMES_MS = (0, 0, 100, 500, 2_000)
 _OFFSETS_S = (1, -1, 10, -10, 45, -45, 90, -90)
-_LINKS = (Link(), Link(latency=(0.0005, 0.002)), Link(latency=(0.05, 0.15)))
+_LINKS = (Link(), Link(latency=(0.0001, 0.0005)), Link(latency=(0.05, 0.15)))
 _LOSSY_LINKS = (
     Link(loss=0.2),
     Link(loss=0.5),
@@ -198,8 +199,8 @@ class _Network:
         return self.witnesses - quorum_of(self.witnesses, majority=is_majority)
 
     def allows(self, kind: str) -> bool:
-        if kind == "partition":
-            return self.peers > 1
+        if self.peers == 1 and kind in _NEED_OTHER_PEERS:
+            return False
         return self.witnesses > 0 or kind not in _NEED_WITNESSES
 
     def faults(self, kind: str) -> st.SearchStrategy[list[Fault]]:

@@ -32,6 +32,7 @@ MODULES = (
     "gossipbook.sim",
     "gossipbook.sim.strategies",
     "gossipbook.storage.interface",
+    "gossipbook.testing",
     "gossipbook.transport.interface",
 )
 BESIDES = (
@@ -75,6 +76,7 @@ MADE_FOR_USERS = (
     "gossipbook.aio.Subscription",
     "gossipbook.log.entry.Entry",
     "gossipbook.sim.SimulatedPeer",
+    "gossipbook.testing.LiveCluster",
 )
 """Users get these from functions; what makes them may take other arguments."""
 

@@ -1,11 +1,13 @@
 """Each fault bites while it lasts, and the cluster comes to agree once it has ended."""
 
 import pytest
-from twins.scenario import cluster_of, trade
+from twins.scenario import GENESIS, cluster_of, limit, trade
 
 import gossipbook as gb
 from gossipbook.sim.faults import (
     ADVERSARIES,
+    Absence,
+    Admission,
     Adversary,
     ClockOffset,
     Corrupt,
@@ -13,8 +15,10 @@ from gossipbook.sim.faults import (
     DiskFull,
     Equivocate,
     Join,
+    KeyLoss,
     Leave,
     LinkQuality,
+    MarketListing,
     Partition,
 )
 
@@ -65,3 +69,41 @@ def test_joins_forks_and_damage_do_not_end():
     assert len(cluster.peers) == 4
     assert not cluster.peers[2].correct
     assert cluster.peers[0].corrupted
+
+
+def test_absent_peer_returns_by_state_sync():
+    cluster = gb.sim.Cluster(GENESIS.changed(checkpoint_every=300), peers=3, witnesses=1)
+    Absence(2).begin(cluster)
+    cluster.submit(0, [limit("sell"), limit("buy")])
+    Absence(2).end(cluster)
+    cluster.run_until_converged()
+    assert cluster.peers[2].replica.trade_count() == 1 and cluster.peers[2].trades("ONE") == []
+
+
+def test_admitted_witness_is_removed_when_the_fault_ends():
+    cluster = gb.sim.Cluster(GENESIS, peers=2, witnesses=1)
+    fault = Admission(2, witness=True)
+    for step, witnesses in ((fault.begin, 2), (fault.end, 1)):
+        step(cluster)
+        cluster.run_until_converged()
+        assert len(cluster.peers[1].membership.witnesses) == witnesses
+
+
+def test_lost_key_is_replaced_once_enough_witnesses_are_up():
+    cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4)
+    old_id = cluster.peers[3].peer_id
+    cluster.crash(2)
+    KeyLoss(3).begin(cluster)
+    KeyLoss(3).end(cluster)
+    cluster.run_for(5)
+    assert old_id in cluster.peers[0].membership.witnesses
+    cluster.restart(2)
+    cluster.run_until_converged()
+    assert set(cluster.peers[0].membership.witnesses) == {peer.peer_id for peer in cluster.peers}
+
+
+def test_listing_adds_its_market():
+    cluster = gb.sim.Cluster(GENESIS, peers=2, witnesses=2)
+    MarketListing(gb.Market("THREE")).begin(cluster)
+    cluster.run_for(5)
+    assert {peer.genesis.markets[-1].symbol for peer in cluster.peers} == {"THREE"}

@@ -1,0 +1,224 @@
+"""``run_programs``: the life of programs, the steps, failure reports, and determinism."""
+
+import random
+
+import pytest
+import trio
+from twins.programs import run_python
+from twins.scenario import GENESIS, limit
+
+import gossipbook as gb
+from gossipbook import testing
+from gossipbook.sim.faults import Equivocate
+from gossipbook.testing import (
+    Absence,
+    Admission,
+    Begin,
+    CancelNth,
+    Crash,
+    End,
+    Join,
+    KeyLoss,
+    Leave,
+    MarketListing,
+    Partition,
+    RunFor,
+    Schedule,
+    Submit,
+)
+
+
+def schedule_of(*steps, peers=3, witnesses=1, spare_programs=False):
+    return Schedule(peers, gb.Link(), (0.001, 0.001), (0, 0), steps, witnesses, spare_programs)
+
+
+def converged_peers(schedule, programs=None, **options):
+    checked = []
+    testing.run_programs(schedule, GENESIS, programs or {}, check=checked.extend, **options)
+    return checked
+
+
+def test_program_is_called_at_each_start_and_cancelled_before_the_check():
+    log = []
+
+    async def program(peer):
+        log.append(peer)
+        try:
+            await trio.sleep_forever()
+        finally:
+            log.append("ended")
+
+    async def check(peers):
+        await peers[1].place(limit())  # the peers still run
+        assert log[1::2] == ["ended"] * 3
+        assert len(set(log[::2])) == 3 and log[4] is peers[1]
+        log.append("checked")
+
+    steps = RunFor(100), Begin(Crash(1)), End(0), RunFor(100), Begin(Leave(1))
+    testing.run_programs(schedule_of(*steps), GENESIS, {1: program}, check=check)
+    assert log[-1] == "checked"
+
+
+def test_program_that_trades_for_ever_lets_the_peers_converge():
+    async def trader(peer):
+        while True:
+            await peer.submit([limit("sell"), limit("buy")])
+            await trio.sleep(0.06)
+
+    peers = converged_peers(schedule_of(Begin(Partition((2,))), RunFor(500)), {2: trader}, grace=1)
+    assert len({peer.root for peer in peers}) == 1
+    assert len(peers[0].trades("ONE", final=True)) == peers[2].entry_count > 20
+
+
+def test_schedule_places_no_order_under_the_key_of_a_program():
+    steps = Submit(0, (limit(), limit())), Submit(1, (limit(),)), Submit(0, (CancelNth(0),))
+    peers = converged_peers(schedule_of(*steps), {1: lambda _: trio.sleep(0)})
+    assert [len(peer.orders()) for peer in peers] == [1, 0, 0]
+
+
+@pytest.mark.parametrize("fault", [Crash(1, "lost"), KeyLoss(1)], ids=repr)
+@pytest.mark.parametrize(("spare_programs", "entries_at_restart"), [(True, 1), (False, 0)])
+def test_spared_program_keeps_its_store_and_key(fault, spare_programs, entries_at_restart):
+    entry_counts = []
+
+    async def program(peer):
+        entry_counts.append(peer.entry_count)
+        if len(entry_counts) == 1:
+            await peer.place(limit())
+
+    schedule = schedule_of(RunFor(1000), Begin(fault), spare_programs=spare_programs)
+    converged_peers(schedule, {1: program})
+    assert entry_counts == [0, entries_at_restart]
+
+
+def test_absent_peer_returns_by_state_sync():
+    steps = Begin(Absence(2)), Submit(0, (limit("sell"), limit("buy")))
+    peers = converged_peers(schedule_of(*steps))
+    assert peers[2].trades("ONE") == [], "the trade was pruned before it came back"
+    assert peers[2].position("ONE", peers[0].peer_id).bought == 1
+    assert peers[0].genesis.checkpoint_every == 256
+
+
+def test_check_gets_newcomers_but_no_removed_peer():
+    steps = Begin(Join()), Begin(Admission(4, witness=True)), RunFor(2000), Submit(4, (limit(),))
+    peers = converged_peers(schedule_of(*steps, RunFor(1000)))
+    assert len(peers) == 4 and len(peers[0].membership.witnesses) == 1
+    assert len(peers[0].commands("ONE")) == 2 and not peers[0].book("ONE").orders
+
+
+def test_listing_reaches_all_peers():
+    peers = converged_peers(schedule_of(Begin(MarketListing(gb.Market("THREE")))))
+    assert {peer.genesis.markets[-1].symbol for peer in peers} == {"THREE"}
+
+
+def test_failure_has_a_timeline_and_a_schedule_that_repeats_it():
+    async def program(peer):
+        if peer.entry_count:
+            raise KeyError("restarted")
+        await peer.submit(limit(), client_id=7)
+
+    steps = RunFor(1500), Begin(MarketListing(gb.Market("THREE", "0.5"))), Begin(Crash(1)), End(1)
+    schedule = schedule_of(Submit(0, (limit(),)), *steps, spare_programs=True)
+    with pytest.raises(KeyError, match="restarted") as failure:
+        testing.run_programs(schedule, GENESIS, {1: program}, seed=5)
+
+    timeline, advice = failure.value.__notes__
+    for line in ("client_id=7): stored", "peer 1: crashes", "peer 1: the program raises KeyError"):
+        assert line in timeline
+    assert "seed=5" in advice
+    pasted = {}
+    exec(advice.split(":\n", 1)[1], pasted)
+    assert pasted["schedule"] == schedule
+    with pytest.raises(KeyError) as again:
+        testing.run_programs(pasted["schedule"], GENESIS, {1: program}, seed=5)
+    assert again.value.__notes__ == failure.value.__notes__
+
+
+def test_program_that_ignores_its_cancellation_fails_the_test():
+    async def stubborn(peer):
+        with trio.CancelScope(shield=True):
+            await trio.sleep_forever()
+
+    with pytest.raises(gb.NotConverged, match="a program ignores its cancellation"):
+        testing.run_programs(schedule_of(peers=1), GENESIS, {0: stubborn}, deadline=1)
+
+
+def test_peers_that_cannot_converge_are_described():
+    steps = Submit(0, (limit(),)), RunFor(1000), Begin(KeyLoss(0))  # the only witness
+    with pytest.raises(gb.NotConverged, match=r"(?s)peer 1: network .* yet to replace"):
+        testing.run_programs(schedule_of(*steps), GENESIS, {}, deadline=5)
+
+
+@pytest.mark.parametrize(
+    ("schedule", "message"),
+    [
+        (GENESIS, "the first argument is a Schedule"),
+        (schedule_of(End(0)), r"cannot play End\(number=0\)"),
+        (schedule_of(Begin(Equivocate(1))), "cannot be injected into real peers"),
+        (schedule_of(Begin(Admission(7))), "the next new peer has index 3"),
+        (schedule_of(Submit(0, (limit(market="NONE"),))), "NONE"),
+    ],
+    ids=["no schedule", "no such fault", "simulator only", "wrong index", "other genesis"],
+)
+def test_schedule_that_cannot_be_played_is_refused(schedule, message):
+    with pytest.raises(gb.UsageError, match=message):
+        testing.run_programs(schedule, GENESIS, {})
+
+
+def test_call_under_trio_is_refused():
+    async def main():
+        testing.run_programs(schedule_of(), GENESIS, {})
+
+    with pytest.raises(gb.UsageError, match="call it from a plain def"):
+        trio.run(main)
+
+
+def test_run_leaves_the_random_module_as_it_was():
+    state = random.getstate()
+    converged_peers(schedule_of(peers=1), grace=0)
+    assert random.getstate() == state
+
+
+RACING_TASKS = """
+import os, random, sys
+import trio
+import gossipbook as gb
+from gossipbook.testing import *
+
+ballast = [trio.CancelScope() for _ in range(int(os.environ["PYTHONHASHSEED"]) * 1001)][::2]
+
+async def racer(peer, price):
+    for _ in range(5):
+        await trio.sleep(0.25)  # all wake in the same tick
+        order = gb.LimitOrder("TEA", random.choice(("buy", "sell")), price=price, quantity=1)
+        try:
+            await peer.submit(order)
+        except gb.OwnHeadUnconfirmed:
+            pass
+
+async def program(peer):
+    async with trio.open_nursery() as nursery:
+        for price in range(95, 105):
+            nursery.start_soon(racer, peer, price)
+
+steps = RunFor(600), Begin(Crash(0)), Begin(Partition((2,))), RunFor(300), End(0), RunFor(900)
+schedule = Schedule(3, gb.Link(loss=0.1), (0.001, 0.01), (0, 0), steps, witnesses=3)
+genesis = gb.Genesis("races", [gb.Market("TEA")])
+check = lambda peers: print(peers[0].root.hex())
+for seed in (1, 2):
+    programs = {0: program, 2: program}
+    print(run_programs(schedule, genesis, programs, check=check, seed=seed, grace=2))
+    print("---")
+"""
+
+
+def test_same_seed_gives_the_same_run_in_every_process():
+    """The processes differ in hashes and memory addresses, and load no plugin that seeds trio."""
+    runs = [
+        run_python("-c", RACING_TASKS, PYTHONHASHSEED=hash_seed, HYPOTHESIS_NO_PLUGINS="1")
+        for hash_seed in ("1", "2")
+    ]
+    assert runs[0].returncode == 0, runs[0].stderr
+    assert runs[0].stdout == runs[1].stdout
+    first_seed, second_seed, _ = runs[0].stdout.split("---\n")
+    assert first_seed.count("stored") > 50 and first_seed != second_seed

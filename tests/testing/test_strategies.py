@@ -1,0 +1,187 @@
+"""``schedules`` draws the kinds that were chosen, stays within the fault model, and finds bugs."""
+
+from collections import Counter
+from contextlib import suppress
+from functools import partial
+
+import pytest
+import trio
+from hypothesis import HealthCheck, Phase, given, seed, settings
+from twins.scenario import GENESIS
+
+import gossipbook as gb
+from gossipbook import testing
+from gossipbook.sim.schedule import Downtime, FaultState
+from gossipbook.sim.strategies import run_schedule
+from gossipbook.testing import Begin, End, RunFor
+
+SEARCH = settings(max_examples=100, suppress_health_check=list(HealthCheck))
+
+
+def drawn(count, genesis=GENESIS, **options):
+    schedules = []
+
+    @settings(SEARCH, max_examples=count)
+    @given(schedule=testing.schedules(genesis, **options))
+    def collect(schedule):
+        schedules.append(schedule)
+
+    collect()
+    return schedules
+
+
+def wipes(fault):
+    return isinstance(fault, testing.KeyLoss) or getattr(fault, "store", "kept") != "kept"
+
+
+@pytest.mark.parametrize(
+    ("kind", "types"),
+    [
+        ("partition", {"Partition"}),
+        ("loss", {"LinkQuality"}),
+        ("crash", {"Crash"}),
+        ("restart", {"Leave"}),
+        ("lost_store", {"Crash"}),
+        ("disk_full", {"DiskFull"}),
+        ("clock", {"ClockOffset"}),
+        ("absence", {"Absence"}),
+        ("membership", {"Admission", "KeyLoss"}),
+        ("listing", {"MarketListing"}),
+    ],
+)
+def test_only_the_chosen_kind_is_drawn(kind, types):
+    schedules = drawn(15, witnesses=4, faults=[kind], orders=False)
+    faults = [fault for schedule in schedules for fault in schedule.faults]
+    assert {type(fault).__name__ for fault in faults} == types
+    assert any(map(wipes, faults)) == (kind in ("lost_store", "membership"))
+    assert not any(schedule.order_count for schedule in schedules)
+
+
+@pytest.mark.parametrize(
+    ("witnesses", "quorum", "tolerated"),
+    [(1, "two-thirds", 0), (3, "two-thirds", 0), (4, "two-thirds", 1), (5, "majority", 2)],
+)
+def test_no_more_witnesses_are_wiped_than_consensus_tolerates(witnesses, quorum, tolerated):
+    genesis, kinds = GENESIS.changed(quorum=quorum), ["lost_store", "membership"]
+    counts = [
+        len({fault.peer for fault in schedule.faults if wipes(fault) and fault.peer < witnesses})
+        for schedule in drawn(40, genesis, peers=5, witnesses=witnesses, faults=kinds, orders=False)
+    ]
+    assert max(counts) == tolerated
+
+
+def test_default_schedules_end_every_fault_and_spare_programs():
+    for schedule in drawn(50, witnesses=4):
+        state = FaultState(schedule.peers)
+        for step in schedule.steps:
+            if isinstance(step, Begin):
+                assert not (isinstance(step.fault, Downtime) and step.fault.peer in state.down)
+                assert not isinstance(step.fault, testing.MarketListing)
+                state.begin(step.fault)
+            elif isinstance(step, End):
+                state.end(step.number)
+        assert not state.open_faults and schedule.spare_programs
+
+
+def test_kinds_that_need_witnesses_are_left_out_without_them():
+    schedules = drawn(10, faults=["absence", "membership", "listing"])
+    assert all(
+        isinstance(step, RunFor | testing.SubmitNowait) for s in schedules for step in s.steps
+    )
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"faults": "crash"}, "give a list with some of partition"),
+        ({"faults": ["fire"]}, "give a list with some of partition"),
+        ({"peers": 0}, "give a number of peers"),
+        ({"witnesses": 5}, "witnesses=5 of 4 peers"),
+        ({"max_episodes": 0}, "max_episodes=0"),
+    ],
+)
+def test_wrong_argument_is_named(options, message):
+    with pytest.raises(gb.UsageError, match=message):
+        testing.schedules(GENESIS, **options)
+
+
+@pytest.mark.long
+def test_simulator_plays_the_same_schedules():
+    genesis, kinds = GENESIS.changed(checkpoint_every=64), Counter()
+    for faults in (testing.DEFAULT_FAULTS, ["absence", "membership", "crash"]):
+        for schedule in drawn(40, genesis, peers=5, witnesses=4, faults=faults):
+            cluster = run_schedule(schedule, genesis)
+            assert len(cluster.correct_peers) == 5
+            kinds.update(type(fault) for fault in schedule.faults)
+    assert kinds[testing.Absence] and kinds[testing.Admission] and kinds[testing.KeyLoss]
+
+
+# ------------------------------------------------------------------ a bot with planted bugs
+
+TEA = gb.Genesis("tea", [gb.Market("TEA")])
+BUDGET = 5
+RETRY_ON = (gb.OwnHeadUnconfirmed, gb.ClockError, gb.WriteRolledBack)
+
+
+async def seller(peer):
+    while True:
+        with suppress(*RETRY_ON):
+            await peer.submit(gb.LimitOrder("TEA", "sell", price=100, quantity=50), client_id=1)
+            return
+        await trio.sleep(0.5)
+
+
+async def buyer(peer, bug):
+    """Buy BUDGET lots. With the bug "restart" it overlooks its orders of before a restart, and with
+    "timeout" it also takes a timeout for a refusal."""
+    await peer.wait_until_caught_up()
+    patience_s = 3 if bug == "timeout" else float("inf")
+    while True:
+        await trio.sleep(0.5)
+        has_tentative = any(not order.final for order in peer.orders("TEA", closed=True))
+        missing = BUDGET - peer.position("TEA", final=True).quantity
+        if missing > 0 and (bug or not has_tentative):
+            order = gb.LimitOrder(
+                "TEA", "buy", price=100, quantity=min(2, missing), time_in_force="ioc"
+            )
+            with suppress(*RETRY_ON), trio.move_on_after(patience_s):
+                await peer.place(order)
+
+
+def failing_schedule(bug, draw_seed, *, shrinks=False):
+    """Return the last schedule under which the buyer bought too much; None if there was none."""
+    failures = []
+    phases = [Phase.generate, Phase.shrink] if shrinks else [Phase.generate]
+
+    @seed(draw_seed)
+    @settings(SEARCH, phases=phases)
+    @given(schedule=testing.schedules(TEA, peers=4, witnesses=4))
+    def never_overbuys(schedule):
+        def check(peers):
+            if peers[0].position("TEA").quantity > BUDGET:
+                failures.append(schedule)
+                raise OverflowError
+
+        testing.run_programs(schedule, TEA, {0: partial(buyer, bug=bug), 1: seller}, check=check)
+
+    with suppress(OverflowError):
+        never_overbuys()
+    return failures[-1] if failures else None
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("bug", ["restart", "timeout"])
+def test_planted_bug_is_found_with_nine_seeds_of_ten(bug):
+    assert sum(failing_schedule(bug, draw_seed) is not None for draw_seed in range(10)) >= 9
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("bug", ["restart", "timeout"])
+def test_planted_bug_shrinks_to_three_faults(bug):
+    shrunken = (failing_schedule(bug, draw_seed, shrinks=True) for draw_seed in range(10))
+    assert len(next(filter(None, shrunken)).faults) <= 3
+
+
+@pytest.mark.long
+def test_correct_bot_passes():
+    assert failing_schedule(None, 0) is None
