@@ -1,7 +1,8 @@
 """Fault schedules by the hour: ``python -m tests.soak --hours 8``, or ``make soak``.
 
 Each round is one seed for Hypothesis and a hundred schedules, half of them with witnesses, and
-twenty stories in which some witnesses lie; in half of these, members and witnesses change. The
+twenty stories in which some witnesses lie; in half of these, members and witnesses change. Then
+the black-box checker draws a hundred schedules for real peers; ``--only`` runs one of the two. The
 state file remembers what was done, so a soak that was interrupted goes on where it stopped. It
 stops at the first failure, with the shrunken schedule, the seed of the round and exit code 1.
 """
@@ -17,6 +18,7 @@ from secrets import randbits
 
 sys.path.insert(0, str(Path(__file__).parent))  # the slow twins
 
+from blackbox.run import cases, check_cases
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
 from twins.schedules import check_shape, play_and_check, what_bit
@@ -29,9 +31,16 @@ SCHEDULES_PER_STORY = 10
 GENESIS = make_genesis(2)
 
 
-def run_round(round_seed: int, schedules: int, counts: Counter[str]) -> None:
+def run_round(round_seed: int, schedules: int, counts: Counter[str], only: str | None) -> None:
     """Play the schedules of one seed. Raises what the first failing one raised, shrunken."""
+    if only != "black-box":
+        simulate(round_seed, schedules, counts)
+    if only != "simulator":
+        checked = check_cases(cases(), draws=schedules, draw_seed=round_seed)
+        counts.update({f"black-box {name}": count for name, count in checked.items()})
 
+
+def simulate(round_seed: int, schedules: int, counts: Counter[str]) -> None:
     @seed(round_seed)
     @settings(
         max_examples=schedules,
@@ -68,11 +77,12 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--state", type=Path, default=Path("soak-state.json"))
     parser.add_argument("--round", type=int, default=SCHEDULES_PER_ROUND, dest="schedules")
     parser.add_argument("--seed", type=int, help="play one round with this seed, and stop")
+    parser.add_argument("--only", choices=("simulator", "black-box"), help="default: both")
     options = parser.parse_args(arguments)
 
     if options.seed is not None:
         counts: Counter[str] = Counter()
-        run_round(options.seed, options.schedules, counts)
+        run_round(options.seed, options.schedules, counts, options.only)
         print(_describe(counts))
         return 0
     state = _load(options.state)
@@ -85,7 +95,7 @@ def main(arguments: list[str] | None = None) -> int:
         started = time.monotonic()
         before = counts.copy()
         try:
-            run_round(round_seed, options.schedules, counts)
+            run_round(round_seed, options.schedules, counts, options.only)
         except KeyboardInterrupt:
             print(f"interrupted; {options.state} holds what was finished")
             return 130
@@ -94,15 +104,17 @@ def main(arguments: list[str] | None = None) -> int:
             print(f"FAILED with seed {round_seed}, after {_describe(counts)}")
             print(
                 f"again: python -m tests.soak --seed {round_seed} --round {options.schedules}\n"
-                "then make the schedule above a test in tests/properties/test_regressions.py"
+                "then make the schedule above a test in tests/properties/test_regressions.py; "
+                "check_case(Case(...)) plays a black-box case"
             )
             return 1
         state["next_seed"] = round_seed + 1
         state["seconds"] += time.monotonic() - started
         state["counts"] = dict(counts)
         _save(options.state, state)
-        rate = (counts - before)["schedules"] / (time.monotonic() - started)
-        print(f"seed {round_seed}: {rate:.0f} schedules/s; {_describe(counts)}", flush=True)
+        played = counts - before
+        rate = (played["schedules"] + played["black-box schedules"]) / (time.monotonic() - started)
+        print(f"seed {round_seed}: {rate:.1f} schedules/s; {_describe(counts)}", flush=True)
     print(f"no failure in {state['seconds'] / 3600:.2f} hours: {_describe(counts)}")
     return 0
 

@@ -5,7 +5,7 @@ say what comes first. Effective timestamps, order and commands are computed here
 and witnesses signed; the markets are the slow twins.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 import cbor2
 from twins.matching import NaiveMarket
@@ -68,9 +68,12 @@ def naive_replay(
     until_ms: int,
     seals: Iterable[Seal] = (),
     forks: Mapping[bytes, int] = {},
+    after_seal: Callable[[Mapping[bytes, int], list[NaiveMarket]], None] = lambda *_: None,
 ) -> dict[str, NaiveMarket]:
     """The markets after all that is sealed, and after what else is dated up to ``until_ms`` and
-    answers nothing that is missing; what an author said beyond its fork is not missed."""
+    answers nothing that is missing; what an author said beyond its fork is not missed.
+
+    ``after_seal`` is called with the sealed length of each log, and the markets."""
     markets = [NaiveMarket(market) for market in genesis.markets]
     logs = naive_logs(entries)
     read = dict.fromkeys(logs, 0)
@@ -102,6 +105,7 @@ def naive_replay(
                 market.forget()
             resting = sum(len(market.resting) for market in markets)
             steps_left = max(genesis.checkpoint_every, resting)
+        after_seal(read, markets)
     _apply(markets, _unsealed(logs, read, ended, until_ms=until_ms, forks=forks))
     return {market.symbol: naive for market, naive in zip(genesis.markets, markets, strict=True)}
 

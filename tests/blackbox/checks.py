@@ -1,0 +1,204 @@
+"""The guarantees, checked on a recorded history against the reference replay.
+
+One excuse runs through them. A peer that lost its store learns its own log from its links, so it
+may deny an entry that some peer did not hold at that time (``_may_have_forgotten``).
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from blackbox.history import Attempt, History, Intent, require
+from blackbox.readers import book_rows
+from blackbox.reference import Logged, Reference
+from blackbox.tap import Tap
+
+import gossipbook as gb
+from gossipbook.book.payload import Placement, dated, to_instructions
+from gossipbook.genesis import ms_at
+
+
+class Checker:
+    def __init__(self, history: History, tap: Tap, peers: list[gb.Peer]) -> None:
+        self._history = history
+        self._tap = tap
+        self._peers = peers
+        self.reference = Reference(tap, peers[0])
+
+    def check_all(self) -> None:
+        self._check_end_state()
+        self._check_forks()
+        for intent in self._history.intents:
+            self._check_intent(intent)
+        if self.reference.genesis.witnesses:
+            self._check_cancels()
+            self._check_deliveries()
+            self._check_polls()
+            self._check_samples()
+
+    # ---------------------------------------------------------------- the end
+
+    def _check_end_state(self) -> None:
+        for peer in self._peers:
+            for market, naive in self.reference.markets.items():
+                rows = book_rows(peer.book(market))
+                require(rows == naive.orders(), "books equal the replay", f"{peer!r} in {market}")
+                for author in list(self.reference.commands):
+                    shown = peer.position(market, author)
+                    summed = self.reference.position(market, author)
+                    require(
+                        shown == summed,
+                        "positions equal the sum of fills",
+                        f"{peer!r} shows {shown} in {market}, not {summed}",
+                    )
+
+    def _check_forks(self) -> None:
+        for author in self.reference.forked:
+            was_wiped = self._tap.wiped_s(author, after_s=0) < inf
+            require(was_wiped, "only a lost store forks a log", author.hex())
+
+    # ---------------------------------------------------------------- orders
+
+    def _check_intent(self, intent: Intent) -> None:
+        logged = self._logged(intent)
+        require(len(logged) <= 1, "a retry acts once", f"{intent.command} is at {logged}")
+        for attempt in intent.attempts:
+            if attempt.outcome == "stored":
+                self._check_acknowledged(intent, attempt, logged)
+        for command in logged:
+            is_refused = all(attempt.outcome == "not placed" for attempt in intent.attempts)
+            require(not is_refused, '"not placed" is true', f"{intent} is at {command.command_id}")
+            for denied_s in intent.denied_s:
+                require(
+                    not self._must_know(command, denied_s),
+                    "receipts knows every submitted call",
+                    f"it denied {command.command_id} at {denied_s:.3f} s",
+                )
+
+    def _logged(self, intent: Intent) -> list[Logged]:
+        commands = self.reference.commands[intent.author]
+        if intent.client_id is not None:
+            return [command for command in commands if command.client_id == intent.client_id]
+        return [
+            command
+            for command in commands
+            if isinstance(command.instruction, Placement)
+            and command.instruction.expires_ms == ms_at(intent.command.expires)
+        ]
+
+    def _check_acknowledged(self, intent: Intent, attempt: Attempt, logged: list[Logged]) -> None:
+        rule, receipt = "every acknowledged order is accounted for", attempt.receipt
+        if [command.command_id for command in logged] != [receipt.command_id]:
+            is_excused = attempt.result is None and self._may_be_lost(intent.author, attempt)
+            require(is_excused, rule, f"{intent.command} got {receipt}, and is at {logged}")
+            return
+        (command,) = logged
+        wanted = to_instructions(intent.command, self.reference.genesis, intent.author)
+        (signed,) = dated(wanted, command.entry.hlc >> 16)
+        require(command.instruction == signed, rule, f"{intent.command} became {command}")
+        if (result := attempt.result) is not None:
+            order_id = receipt.order_id
+            fills = self.reference.fills(order_id.market, intent.author)
+            fills = [fill for fill in fills if fill.order_id == order_id]
+            is_true = set(result.fills) <= set(fills) and result.filled <= sum(
+                fill.quantity for fill in fills
+            )
+            require(is_true, "a final result stands", f"{result}, but its fills are {fills}")
+
+    def _may_be_lost(self, author: gb.PeerId, attempt: Attempt) -> bool:
+        """Return whether the author's key ended, or the only store with the entry was lost."""
+        if author in self.reference.ended:
+            return True
+        holders = self._tap.holders(attempt.receipt.entry_id, before_s=inf, at_s=inf)
+        was_wiped = self._tap.wiped_s(author, after_s=attempt.ended_s) < inf
+        return was_wiped and not any(holders[peer.peer_id] for peer in self._peers)
+
+    def _must_know(self, command: Logged, time_s: float) -> bool:
+        """Return whether its author, once its log is confirmed, knows the command at this time."""
+        signed_s = self._tap.signed_s[command.entry.id]
+        return signed_s < time_s and not self._may_have_forgotten(command, time_s)
+
+    def _may_have_forgotten(self, command: Logged, time_s: float) -> bool:
+        entry = command.entry
+        wiped_s = self._tap.wiped_s(entry.author, after_s=self._tap.signed_s[entry.id])
+        holders = self._tap.holders(entry.id, before_s=wiped_s, at_s=time_s)
+        del holders[entry.author]
+        return wiped_s <= time_s and not all(holders.values())
+
+    def _check_cancels(self) -> None:
+        """Once all that was signed by the end of the call is final, none of the orders rests."""
+        for call in self._history.cancels:
+            if call.author in self.reference.ended:
+                continue  # the end of a key cancels its orders
+            if self._tap.wiped_s(call.author, after_s=call.ended_s) < inf:
+                continue  # the cancels may have been lost with the store
+            signed = [
+                command
+                for command in self.reference.commands[call.author]
+                if self._tap.signed_s[command.entry.id] <= call.ended_s
+            ]
+            if signed:
+                seal = max(call.seal, self.reference.seal_covering(signed[-1].entry))
+                resting = self.reference.resting_after(seal)
+                left = [
+                    command.command_id
+                    for command in signed
+                    if command.command_id in resting
+                    and call.market in (None, command.command_id.market)
+                    and self._must_know(command, call.ended_s)
+                ]
+                require(not left, "cancel_orders leaves nothing", f"{left} at {call.ended_s:.3f} s")
+
+    # ---------------------------------------------------------------- readers
+
+    def _check_deliveries(self) -> None:
+        rule = "each final trade reaches a subscriber once"
+        for (index, market), deliveries in self._history.deliveries.items():
+            cursor = 0
+            for delivery in deliveries:
+                expected = self.reference.trades(market, cursor, delivery.cursor)
+                if delivery.signals_gap:
+                    expected = expected[len(expected) - len(delivery.trades) :]
+                require(
+                    delivery.trades == expected,
+                    rule,
+                    f"peer {index} got {[trade.id for trade in delivery.trades]} in {market} from "
+                    f"{cursor} to {delivery.cursor}, not {[trade.id for trade in expected]}",
+                )
+                require(
+                    not self.reference.trades(market, delivery.cursor, cursor),
+                    rule,
+                    f"peer {index}: the cursor of {market} fell from {cursor} to {delivery.cursor}",
+                )
+                cursor = delivery.cursor
+            author = self._peers[index].peer_id
+            polls = [poll for poll in self._history.polls[::-1] if poll.author == author]
+            polls = [poll for poll in polls if poll.market == market]
+            newest = polls[1].until if len(polls) > 1 else 0  # the last may be of the same instant
+            missed = self.reference.trades(market, cursor, newest)
+            require(not missed, rule, f"peer {index} never got {missed}")
+
+    def _check_polls(self) -> None:
+        for poll in self._history.polls:
+            expected = self.reference.fills(poll.market, poll.author, poll.since, poll.until)
+            require(poll.fills == expected, "fills(since=) is complete", f"{poll}, not {expected}")
+
+    def _check_samples(self) -> None:
+        for sample in self._history.samples:
+            state, when = self.reference.seals[sample.seal], f"at {sample.time_s:.3f} s"
+            require(sample.books == state.books, "books equal the replay", when)
+            for market, shown in sample.positions.items():
+                summed = self.reference.position(
+                    market, sample.author, state.command_counts[market]
+                )
+                require(shown == summed, "positions equal the sum of fills", f"{shown} {when}")
+            for command in self.reference.commands[sample.author] if sample.caught_up else ():
+                if command.command_id in sample.known_orders:
+                    continue
+                seal = max(sample.seal, self.reference.seal_covering(command.entry))
+                require(
+                    command.command_id not in self.reference.resting_after(seal)
+                    or not self._must_know(command, sample.time_s),
+                    "orders is complete once caught_up",
+                    f"{command.command_id} is missing {when}",
+                )

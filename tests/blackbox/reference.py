@@ -1,0 +1,134 @@
+"""The true history of a run: the tapped entries and seals, replayed by the reference matcher.
+
+The converged peer names the last seal and the head of each log. All else follows from hashes.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import NamedTuple
+
+from blackbox.tap import Tap
+from twins.replay import naive_replay
+
+import gossipbook as gb
+from gossipbook.book.payload import Instruction, decode_calls
+from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry
+from gossipbook.log.seal import NO_SEAL
+from gossipbook.market_data import Position
+from gossipbook.replica.final_position import unpack_position
+
+END_OF_TIME_MS = 1 << 46
+
+
+class Logged(NamedTuple):
+    """A command that counts, and where it stands."""
+
+    command_id: gb.CommandId
+    instruction: Instruction
+    client_id: int
+    entry: Entry
+
+
+class AfterSeal(NamedTuple):
+    log_lengths: dict[gb.PeerId, int]
+    command_counts: dict[str, int]
+    books: dict[str, list[tuple]]
+
+
+class Reference:
+    def __init__(self, tap: Tap, peer: gb.Peer) -> None:
+        self.genesis = genesis = peer.genesis
+        entries = _entries_up_to(tap, [head.head_id for head in peer.replica.frontier.heads()])
+        self.forked = {proof.author: proof.seq for proof in peer.proofs()}
+        self.ended = {author for author in peer.replica.logs if peer.replica.is_closed(author)}
+        self.ended |= set(self.forked)
+        self.commands: dict[gb.PeerId, list[Logged]] = defaultdict(list)
+        for entry in sorted(entries, key=lambda entry: entry.seq):
+            self.commands[entry.author] += _commands_in(entry, genesis)
+        symbols = [market.symbol for market in genesis.markets]
+        self.seals = [AfterSeal({}, dict.fromkeys(symbols, 0), {symbol: [] for symbol in symbols})]
+        """The state after each seal, by its number."""
+        self.markets = naive_replay(
+            genesis,
+            entries,
+            until_ms=END_OF_TIME_MS,
+            seals=_seals_up_to(tap, peer.replica.sealed.id),
+            forks=self.forked,
+            after_seal=self._note_seal,
+        )
+
+    def _note_seal(self, log_lengths, markets) -> None:
+        counts = {naive.market.symbol: len(naive.events) for naive in markets}
+        books = {naive.market.symbol: naive.orders() for naive in markets}
+        self.seals.append(AfterSeal(dict(log_lengths), counts, books))
+
+    def seal_covering(self, entry: Entry) -> int:
+        """Return the number of the seal that made this entry final."""
+        return next(
+            number
+            for number, state in enumerate(self.seals)
+            if state.log_lengths.get(entry.author, 0) > entry.seq
+        )
+
+    def resting_after(self, seal: int) -> set[gb.OrderId]:
+        return {row[0] for book in self.seals[seal].books.values() for row in book}
+
+    def trades(self, market: str, since: int = 0, until: int | None = None) -> list[gb.Trade]:
+        """Return the trades between two cursors; a count of commands is one."""
+        start, _ = unpack_position(since)
+        end = None if until is None else unpack_position(until)[0]
+        commands = self.markets[market].events[start:end]
+        return [event for events in commands for event in events if isinstance(event, gb.Trade)]
+
+    def fills(
+        self, market: str, author: gb.PeerId, since: int = 0, until: int | None = None
+    ) -> list[gb.Fill]:
+        fills = [fill for trade in self.trades(market, since, until) for fill in trade.fills]
+        return [fill for fill in fills if fill.order_id.author == author]
+
+    def position(self, market: str, author: gb.PeerId, until: int | None = None) -> Position:
+        """Return the sum of the author's fills."""
+        fills = self.fills(market, author, until=until)
+        buys = [fill for fill in fills if fill.side == "buy"]
+        sells = [fill for fill in fills if fill.side == "sell"]
+        return Position(
+            bought=sum(fill.quantity for fill in buys),
+            sold=sum(fill.quantity for fill in sells),
+            spent=sum(fill.quantity * fill.price for fill in buys),
+            received=sum(fill.quantity * fill.price for fill in sells),
+        )
+
+
+def _entries_up_to(tap: Tap, head_ids: list[bytes]) -> list[Entry]:
+    entries = []
+    for entry_id in head_ids:
+        while entry_id != NO_ENTRY:
+            entries.append(tap.entries[entry_id])
+            entry_id = entries[-1].prev
+    return entries
+
+
+def _seals_up_to(tap: Tap, seal_id: bytes) -> list:
+    seals = []
+    while seal_id != NO_SEAL:
+        seals.append(tap.seals[seal_id])
+        seal_id = seals[-1].parent
+    return seals[::-1]
+
+
+def _commands_in(entry: Entry, genesis: gb.Genesis) -> list[Logged]:
+    if entry.kind != KIND_COMMANDS:
+        return []
+    instructions, client_ids = decode_calls(entry.payload, len(genesis.markets))
+    return [
+        Logged(
+            gb.CommandId(
+                genesis.markets[instruction.market].symbol, entry.author, entry.seq, index
+            ),
+            instruction,
+            client_ids[index] if client_ids else 0,
+            entry,
+        )
+        for index, instruction in enumerate(instructions)
+    ]

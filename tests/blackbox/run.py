@@ -1,0 +1,183 @@
+"""The black-box checker: traders, subscribers and recorders on real peers under generated faults.
+
+The programs use the public API only, and record what it returned. At the end that history is
+checked against an independent replay. Every feature of the library belongs in these programs, and
+every kind of fault in these schedules.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+import trio
+from blackbox.checks import Checker
+from blackbox.history import History
+from blackbox.readers import Recorder, subscriber
+from blackbox.tap import Tap
+from blackbox.trader import Trader
+from hypothesis import HealthCheck, Phase, given, seed, settings
+from hypothesis import strategies as st
+
+import gossipbook as gb
+from gossipbook import testing
+
+MARKETS = (gb.Market("TEA"), gb.Market("RICE", self_trade="cancel-resting"))
+SYMBOLS = [market.symbol for market in MARKETS]
+SOMEBODY = gb.Keypair.from_seed(bytes(32)).peer_id
+
+NETWORKS = ((4, 4), (5, 4), (5, 4), (3, 1), (4, 1), (4, 3), (2, 1), (1, 1), (3, 0))
+"""Peers, and witnesses among them."""
+
+TRADING_AFTER_STEPS_S = 3.0
+
+SETTINGS = settings(
+    deadline=None,
+    database=None,
+    report_multiple_bugs=False,
+    suppress_health_check=list(HealthCheck),
+)
+
+
+class Case(NamedTuple):
+    """All that decides a run. The last of several peers places the schedule's orders."""
+
+    schedule: testing.Schedule
+    seed: int = 0
+    checkpoint_every: int = 16_384
+    is_open: bool = False
+    store: str = "memory"
+
+    @property
+    def genesis(self) -> gb.Genesis:
+        return _genesis(self.checkpoint_every, is_open=self.is_open)
+
+
+def _genesis(checkpoint_every: int, *, is_open: bool) -> gb.Genesis:
+    members = None if is_open else [SOMEBODY]
+    return gb.Genesis(
+        "black box", MARKETS, members, witnesses=[], checkpoint_every=checkpoint_every
+    )
+
+
+@st.composite
+def cases(draw, faults=testing.DEFAULT_FAULTS) -> Case:
+    """Draw a network and a schedule for it, with all these kinds of faults or with a few: that
+    makes rare kinds meet."""
+    peers, witnesses = draw(st.sampled_from(NETWORKS))
+    few = st.lists(st.sampled_from(faults), min_size=min(2, len(faults)), max_size=4, unique=True)
+    kinds = draw(st.just(faults) | few)
+    genesis = _genesis(16_384, is_open=False)
+    schedule = draw(
+        testing.schedules(
+            genesis, peers=peers, witnesses=witnesses, faults=kinds, spare_programs=False
+        )
+    )
+    return Case(
+        schedule,
+        seed=draw(st.integers(0, 65_535)),
+        checkpoint_every=draw(st.sampled_from((16_384, 48, 12))),
+        is_open=draw(st.booleans()),
+        store=draw(st.sampled_from(("memory",) * 7 + ("sqlite",))),
+    )
+
+
+def check_cases(strategy: st.SearchStrategy[Case], *, draws: int, draw_seed: int) -> Counter[str]:
+    """Check the cases of so many draws, each schedule once. Returns the sums of their counts."""
+    counts: Counter[str] = Counter()
+    passed: set[testing.Schedule] = set()
+
+    @seed(draw_seed)
+    @settings(SETTINGS, max_examples=draws, phases=[Phase.generate, Phase.shrink])
+    @given(case=strategy)
+    def check(case: Case) -> None:
+        if case.schedule not in passed:  # Hypothesis often varies only the seed
+            counts.update(check_case(case))
+            passed.add(case.schedule)
+
+    check()
+    return counts
+
+
+def search(faults: tuple[str, ...], is_wanted: Callable[[Exception], bool]) -> None:
+    """Draw cases with these kinds of faults, and raise the first failure that is wanted."""
+
+    @seed(0)
+    @settings(SETTINGS, max_examples=400, phases=[Phase.generate])
+    @given(case=cases(faults))
+    def check(case: Case) -> None:
+        try:
+            check_case(case)
+        except Exception as error:
+            if is_wanted(error):
+                raise
+
+    check()
+
+
+def check_case(case: Case) -> Counter[str]:
+    """Run the case. Returns counts of what happened; raises Violation or NotConverged."""
+    schedule = case.schedule
+    history = _empty_history(schedule)
+    indices = range(max(1, schedule.peers - 1))
+    programs = {index: partial(_program, history, index) for index in indices}
+    counts = Counter(type(fault).__name__ for fault in schedule.faults)
+    counts["wipes"] = sum(getattr(fault, "store", "") == "lost" for fault in schedule.faults)
+
+    def check(peers: list[gb.Peer]) -> None:
+        if peers[0].genesis.continues is not None:
+            return  # a listing began another network, which the reference cannot follow
+        checker = Checker(history, tap, peers)
+        checker.check_all()
+        counts.update(_counts(history, checker))
+
+    with TemporaryDirectory() as folder:
+        paths = (Path(folder, f"{number}.db") for number in count())
+        is_on_disk = case.store == "sqlite"
+        tap = Tap(lambda: gb.SqliteStore(next(paths)) if is_on_disk else gb.MemoryStore())
+        testing.run_programs(
+            schedule, case.genesis, programs, check=check, seed=case.seed, store=tap.new_store
+        )
+    return counts
+
+
+def _empty_history(schedule: testing.Schedule) -> History:
+    faults_s, time_s = [], 0.0
+    for step in schedule.steps:
+        if isinstance(step, testing.RunFor):
+            time_s += step.milliseconds / 1000
+        elif isinstance(step, testing.Begin):
+            faults_s.append(time_s)
+    return History(faults_s, trading_ends_s=time_s + TRADING_AFTER_STEPS_S)
+
+
+async def _program(history: History, index: int, peer: gb.Peer) -> None:
+    history.running[peer.peer_id] = peer
+    subscribes = index != 1
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(partial(Recorder(peer, history, SYMBOLS).run, subscribes=subscribes))
+        if subscribes and peer.genesis.witnesses:
+            for market in SYMBOLS:
+                nursery.start_soon(subscriber, peer, market, history, index)
+        await Trader(peer, history, SYMBOLS).run()
+
+
+def _counts(history: History, checker: Checker) -> dict[str, int]:
+    attempts = [attempt for intent in history.intents for attempt in intent.attempts]
+    deliveries = [delivery for stream in history.deliveries.values() for delivery in stream]
+    return {
+        "schedules": 1,
+        "trades": sum(naive.trades for naive in checker.reference.markets.values()),
+        "retries": len(attempts) - len(history.intents),
+        "refusals": sum(attempt.outcome == "not placed" for attempt in attempts),
+        "unknown outcomes": sum(attempt.outcome == "unknown" for attempt in attempts),
+        "cancel_orders": len(history.cancels),
+        "gaps": sum(delivery.signals_gap for delivery in deliveries),
+        "forks": len(checker.reference.forked),
+        "ended keys": len(checker.reference.ended),
+    }

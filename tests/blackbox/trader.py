@@ -1,0 +1,206 @@
+"""A trader that uses every way to submit, retries with client ids, and records each outcome."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+
+import trio
+from blackbox.history import Attempt, CancelAll, History, Intent, require
+
+import gossipbook as gb
+
+NOT_PLACED = (
+    gb.UsageError,
+    gb.OwnHeadUnconfirmed,
+    gb.ClientIdTooOld,
+    gb.ClockError,
+    gb.IdentityForked,
+    gb.WriteRolledBack,
+)
+"""The errors after which, by the documentation of ``submit``, nothing was submitted."""
+
+FAR_FUTURE = datetime(2100, 1, 1, tzinfo=UTC)
+
+BURST_LEAD_S = 0.015
+
+
+class Trader:
+    """One run of the trader of one peer. The history is its journal."""
+
+    def __init__(self, peer: gb.Peer, history: History, markets: list[str]) -> None:
+        self._peer = peer
+        self._history = history
+        self._markets = markets
+
+    async def run(self) -> None:
+        await self._recover()
+        actions = {
+            self._submit_new: 6,
+            self._place_new: 3,
+            self._submit_without_id: 2,
+            self._amend: 2,
+            self._retry_earlier: 2,
+            self._reuse_id: 1,
+            self._ask_for_receipts: 1,
+            self._cancel_all: 1,
+        }
+        while self._history.elapsed_s() < self._history.trading_ends_s:
+            (action,) = random.choices(list(actions), list(actions.values()))
+            await action()
+            await self._pause()
+
+    async def _pause(self) -> None:
+        """Wait for the next action; or for the next fault, so that it strikes amid a burst."""
+        pause_s, now_s = random.choice((0.004, 0.05, 0.4, 0.8, 1.6)), self._history.elapsed_s()
+        waits_s = [fault_s - BURST_LEAD_S - now_s for fault_s in self._history.faults_s]
+        waits_s = [wait_s for wait_s in waits_s if 0 < wait_s < pause_s]
+        if waits_s and random.random() < 0.35:
+            await trio.sleep(waits_s[0])
+            await self._burst()
+        else:
+            await trio.sleep(pause_s)
+
+    async def _recover(self) -> None:
+        """Do at once what programs do after a restart, without waiting to catch up."""
+        steps = [self._ask_for_receipts, self._cancel_all, self._retry_latest]
+        for step in random.sample(steps, random.randint(0, len(steps))):
+            await step()
+
+    # ---------------------------------------------------------------- actions
+
+    async def _submit_new(self) -> None:
+        await self._submit(self._new_intent(self._order()))
+
+    async def _burst(self) -> None:
+        """Trade with whoever is there, or with ourselves, as fast as we can."""
+        market = random.choice(self._markets)
+        for side in ("sell", "buy") * 8:
+            await self._submit(self._new_intent(gb.LimitOrder(market, side, price=100, quantity=1)))
+            await trio.sleep(0.002)
+
+    async def _place_new(self) -> None:
+        if self._peer.genesis.witnesses:
+            await self._place(self._new_intent(self._order()))
+
+    async def _submit_without_id(self) -> None:
+        tag = FAR_FUTURE + timedelta(milliseconds=len(self._history.intents))
+        intent = Intent(self._peer.peer_id, self._limit_order(expires=tag), None)
+        self._history.intents.append(intent)
+        await self._submit(intent)
+
+    async def _amend(self) -> None:
+        if orders := self._peer.orders():
+            target = random.choice(orders).order_id
+            command = random.choice(
+                (
+                    gb.CancelOrder(target),
+                    gb.ReplaceOrder(target, price=random.randint(98, 102)),
+                    gb.ReplaceOrder(target, reduce_by=1),
+                )
+            )
+            await self._submit(self._new_intent(command))
+
+    async def _retry_latest(self) -> None:
+        for intent in self._intents_with_id()[-1:]:
+            await self._submit(intent)
+
+    async def _retry_earlier(self) -> None:
+        if intents := self._intents_with_id():
+            intent = random.choice(intents[-12:])
+            is_order = isinstance(intent.command, gb.LimitOrder | gb.MarketOrder)
+            await (self._place if is_order and self._peer.genesis.witnesses else self._submit)(
+                intent
+            )
+
+    async def _reuse_id(self) -> None:
+        """Give the id of an open order to one of the other side, which has to be refused."""
+        peer = self._peer
+        open_ids = {order.order_id for order in peer.orders() if order.final}
+        for intent in self._intents_with_id():
+            results = [attempt.result for attempt in intent.attempts if attempt.result]
+            if results and results[0].order.order_id in open_ids and peer.can_submit:
+                side = "buy" if intent.command.side == "sell" else "sell"
+                other = gb.LimitOrder(intent.command.market, side, price=100, quantity=1)
+                with suppress(*NOT_PLACED):
+                    receipt = await peer.submit(other, client_id=intent.client_id)
+                    require(False, "a reused client id is refused", f"{other} got {receipt}")
+                return
+
+    async def _ask_for_receipts(self) -> None:
+        for intent in self._intents_with_id()[-1:]:
+            with suppress(*NOT_PLACED):
+                if not await self._peer.receipts(intent.client_id):
+                    intent.denied_s.append(trio.current_time())
+
+    async def _cancel_all(self) -> None:
+        market = random.choice((None, *self._markets))
+        with suppress(*NOT_PLACED):
+            await self._peer.cancel_orders(market)
+            seal = self._peer.finality.seal if self._peer.finality else 0
+            call = CancelAll(self._peer.peer_id, market, trio.current_time(), seal)
+            self._history.cancels.append(call)
+
+    # ---------------------------------------------------------------- calls
+
+    async def _submit(self, intent: Intent) -> None:
+        with self._attempt(intent) as attempt:
+            with trio.move_on_after(random.choice((0.001, 1, 10))):
+                attempt.receipt = await self._peer.submit(
+                    intent.command, client_id=intent.client_id
+                )
+            attempt.outcome = "stored" if attempt.receipt else "not placed"
+
+    async def _place(self, intent: Intent) -> None:
+        with self._attempt(intent) as attempt, trio.move_on_after(2):
+            attempt.result = await self._peer.place(intent.command, client_id=intent.client_id)
+            attempt.receipt, attempt.outcome = attempt.result.receipt, "stored"
+
+    @contextmanager
+    def _attempt(self, intent: Intent) -> Iterator[Attempt]:
+        intent.attempts.append(attempt := Attempt())
+        try:
+            yield attempt
+        except (gb.OrderVoided, gb.HistoryForgotten):
+            pass  # it was signed, and its result is not available
+        except NOT_PLACED as error:
+            is_called_wrong = type(error) in (gb.UsageError, gb.InvalidCommand)
+            require(not is_called_wrong, "a true retry is accepted", f"{intent.command}: {error}")
+            attempt.outcome = "not placed"
+        attempt.ended_s = trio.current_time()
+
+    # ---------------------------------------------------------------- commands
+
+    def _intents_with_id(self) -> list[Intent]:
+        own_id = self._peer.peer_id
+        return [
+            intent
+            for intent in self._history.intents
+            if intent.author == own_id and intent.client_id is not None
+        ]
+
+    def _new_intent(self, command: gb.Command) -> Intent:
+        intent = Intent(self._peer.peer_id, command, len(self._history.intents) + 1)
+        self._history.intents.append(intent)
+        return intent
+
+    def _order(self) -> gb.LimitOrder | gb.MarketOrder:
+        if random.random() < 0.1:
+            side = random.choice(("buy", "sell"))
+            return gb.MarketOrder(random.choice(self._markets), side, quantity=random.randint(1, 5))
+        options = random.choice(
+            (
+                *[{}] * 5,
+                {"time_in_force": "ioc"},
+                {"post_only": True},
+                {"expires": timedelta(seconds=random.choice((0.3, 3)))},
+            )
+        )
+        return self._limit_order(**options)
+
+    def _limit_order(self, **options) -> gb.LimitOrder:
+        market, side = random.choice(self._markets), random.choice(("buy", "sell"))
+        price, quantity = random.randint(98, 102), random.randint(1, 5)
+        return gb.LimitOrder(market, side, price=price, quantity=quantity, **options)
