@@ -66,7 +66,8 @@ async def measure_rival(settings: dict[str, Any], folder: Path) -> Measures:
     write = _write_pycrdt if system == "pycrdt" else partial(_write_pysyncobj, settings, folder)
     measures: Measures = {}
     if share := settings["orders"]:
-        wall_s, processor_s, *_ = await write(nodes, Load(share, settings["their_batch"]))
+        batch = settings["their_batch"] or settings["batch"]
+        wall_s, processor_s, *_ = await write(nodes, Load(share, batch))
         measures["orders_per_s"] = nodes * share / wall_s
         measures["cpu_us_per_order"] = 1e6 * processor_s / (nodes * nodes * share)
     if seconds := settings["steady.seconds"]:

@@ -54,7 +54,7 @@ SETTINGS: dict[str, Any] = {
     "orders": 0,  # of each peer
     "batch": 16,  # orders an entry
     "steady": {"orders_per_s": 200.0, "seconds": 0.0},
-    "their_batch": 1,  # records a command of another system
+    "their_batch": 0,  # records a command of another system; 0 for as many as ``batch``
 }
 
 
