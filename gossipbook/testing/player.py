@@ -9,7 +9,13 @@ from contextlib import suppress
 import trio
 
 from gossipbook.book.commands import OrderId
-from gossipbook.errors import GossipbookError, InvalidCommand, UnknownMarket, UsageError
+from gossipbook.errors import (
+    GossipbookError,
+    InvalidCommand,
+    NotConverged,
+    UnknownMarket,
+    UsageError,
+)
 from gossipbook.identity import PeerId
 from gossipbook.peer.peer import Peer
 from gossipbook.replica.listing import ListMarket
@@ -40,6 +46,9 @@ from gossipbook.sim.schedule import (
     resolve,
 )
 from gossipbook.testing.cluster import LiveCluster
+
+RELINK_S = 10.0
+"""The longest wait for the running peers to catch up after an earlier fault."""
 
 
 class Player:
@@ -137,6 +146,8 @@ class Player:
     async def _force_pruning(self) -> None:
         """Make the running peers pass enough checkpoints to prune all that has happened so far."""
         cluster = self._cluster
+        with suppress(NotConverged):  # another fault is in force
+            await cluster.wait_until_recovered(RELINK_S)
         authors = [
             peer
             for index, peer in enumerate(cluster.peers)

@@ -111,7 +111,8 @@ def schedules(
       genesis.
     - ``faults``: the kinds to draw, of ``FAULT_KINDS``. Absences, membership changes and listings
       occur only in a network with witnesses.
-    - ``spare_programs``: whether peers that run a program keep their stores and keys.
+    - ``spare_programs``: whether peers that run a program keep their stores and keys, and are not
+      left behind by pruning while they run.
     - ``max_episodes``: the most faults, one after another, within which others occur.
     - ``orders``: whether the peers without a program place, cancel and replace orders, with prices
       and quantities between ``ticks`` and ``lots``, in those units.
@@ -151,7 +152,7 @@ def schedules(
     @st.composite
     def schedule(draw: st.DrawFn) -> Schedule:
         link, store_delay = draw(st.sampled_from(_LINKS)), draw(st.sampled_from(_STORE_DELAYS_S))
-        builder = _Builder(network)
+        builder = _Builder(network, spare_programs=spare_programs)
         for drawn in draw(st.lists(episode, min_size=1, max_size=max_episodes)):
             builder.add_episode(drawn)
         steps = tuple(builder.steps)
@@ -255,8 +256,9 @@ def _first_of(peers: Sequence[int], count: int) -> tuple[int, ...]:
 class _Builder:
     """Turns episodes into steps, without the faults that cannot or must not occur at their time."""
 
-    def __init__(self, network: _Network) -> None:
+    def __init__(self, network: _Network, *, spare_programs: bool) -> None:
         self.steps: list[Step] = []
+        self._spare_programs = spare_programs
         self._network = network
         self._state = FaultState(network.peers)
         self._wiped_witnesses: set[int] = set()
@@ -300,6 +302,9 @@ class _Builder:
 
     def _allows(self, fault: Fault) -> bool:
         state = self._state
+        is_lagging_possible = state.has(Partition) or state.has(LinkQuality)
+        if isinstance(fault, Absence) and self._spare_programs and is_lagging_possible:
+            return False  # a running program could be left behind, too
         if isinstance(fault, Downtime):
             wiped = self._wiped_witnesses | self._witnesses_wiped_by(fault)
             return fault.peer in state.up and len(wiped) <= self._network.tolerated
