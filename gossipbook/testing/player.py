@@ -12,7 +12,6 @@ from gossipbook.book.commands import OrderId
 from gossipbook.errors import (
     GossipbookError,
     InvalidCommand,
-    NotConverged,
     UnknownMarket,
     UsageError,
 )
@@ -45,7 +44,7 @@ from gossipbook.sim.schedule import (
     SubmitNowait,
     resolve,
 )
-from gossipbook.testing.cluster import LiveCluster
+from gossipbook.testing.cluster import POLL_S, LiveCluster
 
 RELINK_S = 10.0
 """The longest wait for the running peers to catch up after an earlier fault."""
@@ -140,14 +139,15 @@ class Player:
                 cluster.set_clock_offset(index, 0)
             case DiskFull(index):
                 cluster.set_store_failing(index, False)
-            case Admission(index):
+            case Admission(index, witness):
+                if witness:
+                    await self._wait_for_spared_peers()
                 cluster.remove(index)
 
     async def _force_pruning(self) -> None:
         """Make the running peers pass enough checkpoints to prune all that has happened so far."""
         cluster = self._cluster
-        with suppress(NotConverged):  # another fault is in force
-            await cluster.wait_until_recovered(RELINK_S)
+        await self._wait_for_spared_peers()
         authors = [
             peer
             for index, peer in enumerate(cluster.peers)
@@ -160,6 +160,15 @@ class Player:
                 for batch in filler.batches(cluster.genesis, authors[0].peer_id):
                     await authors[0].submit(batch)
             await trio.sleep(filler.ROUND_S)
+
+    async def _wait_for_spared_peers(self) -> None:
+        """If programs are spared, let all peers get the latest seal before history is pruned."""
+        cluster = self._cluster
+        with trio.move_on_after(RELINK_S if self._schedule.spare_programs else 0):
+            await cluster.wait_until_recovered()
+            latest = max((peer.replica.sealed.number for peer in cluster.members), default=0)
+            while any(peer.replica.sealed.number < latest for peer in cluster.members):
+                await trio.sleep(POLL_S)
 
     # ---------------------------------------------------------------- orders
 

@@ -155,7 +155,7 @@ def schedules(
         builder = _Builder(network, spare_programs=spare_programs)
         for drawn in draw(st.lists(episode, min_size=1, max_size=max_episodes)):
             builder.add_episode(drawn)
-        steps = tuple(builder.steps)
+        steps = builder.finish()
         return Schedule(peers, link, store_delay, (0.0, 0.0), steps, witnesses, spare_programs)
 
     return schedule()
@@ -257,7 +257,7 @@ class _Builder:
     """Turns episodes into steps, without the faults that cannot or must not occur at their time."""
 
     def __init__(self, network: _Network, *, spare_programs: bool) -> None:
-        self.steps: list[Step] = []
+        self._steps: list[Step] = []
         self._spare_programs = spare_programs
         self._network = network
         self._state = FaultState(network.peers)
@@ -274,31 +274,42 @@ class _Builder:
                 self._pause(after)
         self._end(outer)
 
+    def finish(self) -> tuple[Step, ...]:
+        """End the faults that are left, and return all steps."""
+        return *self._steps, *map(End, self._state.open_faults)
+
     def _pause(self, pause: _Pause) -> None:
         for peer, intent in pause.orders:
             if peer in self._state.up:
-                self.steps.append(SubmitNowait(peer, (intent,)))
+                self._steps.append(SubmitNowait(peer, (intent,)))
         if pause.milliseconds:
-            self.steps.append(RunFor(pause.milliseconds))
+            self._steps.append(RunFor(pause.milliseconds))
 
     def _begin(self, faults: Iterable[Fault]) -> list[int]:
         """Begin those faults that are allowed now, and return their numbers."""
         numbers = []
         for fault in faults:
             if isinstance(fault, Admission):
-                fault = Admission(self._state.count, fault.witness)
+                has_guest = any(map(self._lasts_until_finish, self._state.open_faults.values()))
+                fault = Admission(self._state.count, fault.witness and not has_guest)
             if self._allows(fault):
                 self._wiped_witnesses |= self._witnesses_wiped_by(fault)
                 numbers.append(self._state.begun)
                 self._state.begin(fault)
-                self.steps.append(Begin(fault))
+                self._steps.append(Begin(fault))
         return numbers
 
     def _end(self, numbers: Iterable[int]) -> None:
         for number in numbers:
-            if number in self._state.open_faults:
+            fault = self._state.open_faults.get(number)
+            if fault is not None and not self._lasts_until_finish(fault):
                 self._state.end(number)
-                self.steps.append(End(number))
+                self._steps.append(End(number))
+
+    def _lasts_until_finish(self, fault: Fault) -> bool:
+        """Each change of witnesses makes a checkpoint, and two in a row prune history. So a spared
+        schedule admits one witness at most, and removes it last."""
+        return self._spare_programs and isinstance(fault, Admission) and fault.witness
 
     def _allows(self, fault: Fault) -> bool:
         state = self._state
@@ -309,7 +320,7 @@ class _Builder:
             wiped = self._wiped_witnesses | self._witnesses_wiped_by(fault)
             return fault.peer in state.up and len(wiped) <= self._network.tolerated
         if isinstance(fault, MarketListing):
-            return Begin(fault) not in self.steps
+            return Begin(fault) not in self._steps
         return not state.has(type(fault), getattr(fault, "peer", None))
 
     def _witnesses_wiped_by(self, fault: Fault) -> set[int]:
