@@ -41,6 +41,8 @@ def test_tools_find_the_same_book_and_at_least_the_same_trades(
     """0339918 reads only the tail of such a store, so its counts are lower bounds."""
     released = load_store(packed, tmp_path)
     said, before = released.said, released.store.read_bytes()
+    for earlier in packed.parent.glob(f"{packed.stem}.until-*.gz"):
+        unpack(earlier, tmp_path)  # the archive is replayed from the state at its end
 
     audit = json.loads(command("audit", released.store, "--json"))
     for key in ("sound", "problems", "network_id", "peer_id", "frontier_root", "book_root"):
