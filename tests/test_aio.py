@@ -146,6 +146,7 @@ async def wrong(peer: aio.Peer) -> None:
 """
 
 
+@pytest.mark.long
 def test_mypy_knows_arguments_and_results(tmp_path: Path) -> None:
     program = tmp_path / "typed.py"
     program.write_text(TYPED)
@@ -444,6 +445,7 @@ async def test_the_loop_goes_on_while_a_peer_closes(clock: MockClock) -> None:
     assert not trio_threads()
 
 
+@pytest.mark.long
 @asyncio_test
 async def test_a_task_that_is_cancelled_at_any_moment_of_opening_leaves_no_peer() -> None:
     async def trade() -> None:

@@ -32,6 +32,7 @@ def test_only_the_pages_that_are_run_hold_python() -> None:
     assert [page for page in PAGES if "```python\n" in text_of(page)] == PAGES_WITH_CODE
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("page", PAGES_WITH_CODE)
 def test_the_code_of_a_page_runs_and_prints_what_the_page_says(page: str, tmp_path: Path) -> None:
     file = tmp_path / f"test_{page.removesuffix('.md')}.py"

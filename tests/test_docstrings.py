@@ -47,6 +47,7 @@ def test_a_name_that_nothing_has_is_noticed(name: str) -> None:
     assert not exists(name, PACKAGE / "log/fork.py")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("file", FILES, ids=lambda file: str(file.relative_to(PACKAGE)))
 def test_docstrings_begin_with_a_name_or_a_verb(file: Path) -> None:
     nodes = [node for node in ast.walk(ast.parse(file.read_text())) if isinstance(node, DOCUMENTED)]

@@ -19,6 +19,7 @@ for _ in range(4):
     items = st.one_of(scalars, st.lists(items, max_size=30))
 
 
+@pytest.mark.long
 @given(items)
 @settings(max_examples=300)
 def test_what_is_encoded_decodes_to_the_same_and_is_plain_cbor(item) -> None:
@@ -48,6 +49,7 @@ heads = st.sampled_from(
 pieces = st.one_of(heads, st.just(b"\x00"), st.just(b"\xff"), st.binary(min_size=1, max_size=9))
 
 
+@pytest.mark.long
 @given(st.lists(pieces, max_size=12).map(b"".join))
 @settings(max_examples=1000)
 def test_any_row_of_heads_is_refused_or_is_the_only_encoding_of_its_value(data) -> None:

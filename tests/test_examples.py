@@ -143,6 +143,7 @@ def test_every_example_is_known_here_and_in_its_readme() -> None:
     assert sorted(listed) == sorted([*EXAMPLES, NOTEBOOK.name])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", TALES)
 def test_the_example_tells_its_tale(name: str, tmp_path: Path) -> None:
     program = ROOT / "examples" / name
@@ -153,6 +154,7 @@ def test_the_example_tells_its_tale(name: str, tmp_path: Path) -> None:
     check_tale(name, done.stdout)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("example", IN_VIRTUAL_TIME, ids=NAMES)
 def test_the_tale_is_the_same_in_virtual_time(
     example: ModuleType, capsys: pytest.CaptureFixture[str]
@@ -162,6 +164,7 @@ def test_the_tale_is_the_same_in_virtual_time(
         check_tale(Path(str(example.__file__)).name, capsys.readouterr().out)
 
 
+@pytest.mark.long
 def test_a_bot_that_forgets_its_open_orders_is_found() -> None:
     class Forgetful(own_invariant.Exchange):  # type: ignore[name-defined, misc]
         def bot_turn(self) -> None:

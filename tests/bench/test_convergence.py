@@ -9,6 +9,7 @@ from bench import __main__ as command_line
 from bench import convergence
 
 
+@pytest.mark.long
 def test_one_question_follows_orders_among_so_many_peers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

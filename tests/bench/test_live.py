@@ -85,6 +85,7 @@ def test_system_that_is_unknown_or_not_installed_is_named(monkeypatch: pytest.Mo
         live.run(settings | {"system": "pycrdt"}, 1)
 
 
+@pytest.mark.long
 def test_process_that_errs_is_silent_or_ends_is_told(tmp_path: Path) -> None:
     async def ask() -> None:
         async with open_processes(tmp_path, GENESIS) as processes:

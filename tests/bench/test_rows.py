@@ -60,6 +60,7 @@ def table(capsys: pytest.CaptureFixture[str]) -> str:
     return capsys.readouterr().out.partition("figure:")[0]
 
 
+@pytest.mark.long
 def test_interrupted_sweep_goes_on_and_ends_as_an_unbroken_one(
     laboratory: Laboratory, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -78,6 +79,7 @@ def test_interrupted_sweep_goes_on_and_ends_as_an_unbroken_one(
     assert len(laboratory.asked) == len(whole)
 
 
+@pytest.mark.long
 def test_row_that_was_cut_short_is_measured_again(laboratory: Laboratory, tmp_path: Path) -> None:
     assert ask(tmp_path) == 0
     file = tmp_path / "mine.jsonl"
@@ -89,6 +91,7 @@ def test_row_that_was_cut_short_is_measured_again(laboratory: Laboratory, tmp_pa
     assert len(Rows(file).by_run) == 12
 
 
+@pytest.mark.long
 def test_question_of_ones_own_measures_only_what_is_new_and_has_its_own_figure(
     laboratory: Laboratory, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -132,6 +135,7 @@ def test_run_is_the_same_only_with_equal_settings_seed_and_code() -> None:
     assert len({run.id, *(other.id for other in others)}) == 4
 
 
+@pytest.mark.long
 def test_run_happens_in_a_process_of_its_own_and_tells_what_went_wrong(tmp_path: Path) -> None:
     own = tmp_path / "own.py"
     own.write_text("import os\ndef play(cluster, random): return {'process': os.getpid()}\n")
@@ -142,6 +146,7 @@ def test_run_happens_in_a_process_of_its_own_and_tells_what_went_wrong(tmp_path:
     assert "KeyError" in answer["error"]  # settings are missing
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not HAS_HISTORY, reason="no git history")
 def test_other_commit_brings_its_package_and_todays_worlds(tmp_path: Path) -> None:
     assert ask(tmp_path, "--set", "peers=2", "--seeds", "1", "--against", "HEAD") == 0

@@ -9,6 +9,7 @@ from bench import scenario
 from bench.measures import MEANINGS
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", scenario.names())
 def test_scenario_measures_what_it_shows(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     asked = scenario.load(name, small=True)

@@ -48,6 +48,7 @@ def test_in_a_full_mesh_an_order_takes_one_hop_and_the_sum_of_its_delays(
     ]
 
 
+@pytest.mark.long
 def test_older_simulators_tell_the_same_arrivals_as_todays() -> None:
     found = []
     for kind, options in KINDS:
@@ -72,6 +73,7 @@ def test_same_seed_gives_the_same_figures_and_another_seed_others() -> None:
     assert one == same != other
 
 
+@pytest.mark.long
 def test_two_sides_of_a_partition_hold_two_books_and_one_after_the_heal() -> None:
     at = [{"s": 5, "do": "split"}, {"s": 15, "do": "heal"}]
     load = {"seconds": 20.0, "rest_s": 5.0}

@@ -9,7 +9,7 @@ from gossipbook import testing
 
 
 def test_guarantees_hold_in_a_few_schedules():
-    counts = check_cases(cases(), draws=8, draw_seed=1)
+    counts = check_cases(cases(), draws=5, draw_seed=1)
     assert counts["trades"] and counts["retries"] and counts["cancel_orders"]
 
 

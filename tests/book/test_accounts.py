@@ -42,6 +42,7 @@ def fills_of(author: bytes, events: Iterable[list[Event]]) -> list[Fill]:
     return [fill for trade in trades for fill in trade.fills if fill.order_id.author == author]
 
 
+@pytest.mark.long
 @settings(max_examples=60)
 @given(
     seed=st.integers(0, 2**32),

@@ -25,6 +25,7 @@ def market(self_trade: str = "allow") -> Market:
     return Market("X-Y", tick_size="0.5", lot_size="0.1", self_trade=self_trade)  # type: ignore[arg-type]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", SELF_TRADE_POLICIES)
 @settings(max_examples=25)
 @given(seed=st.integers(0, 1 << 32), places=st.lists(st.integers(1, 120), max_size=3))

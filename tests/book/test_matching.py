@@ -116,6 +116,7 @@ def test_the_streams_reach_every_outcome_and_reason():
     }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("self_trade", SELF_TRADES)
 @pytest.mark.parametrize("farthest", [1, 16, 250])
 def test_rewinding_anywhere_and_replaying_leaves_no_trace(self_trade, farthest):
@@ -187,6 +188,7 @@ def test_late_commands_give_the_book_of_those_who_had_them_in_time(count, seed, 
     assert [list(engine.events(p)) for p in range(engine.position)] == twin.events
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(4)))
 def test_long_queues_hash_as_their_content_says(seed):
     random = SeededRandom(1000 + seed)

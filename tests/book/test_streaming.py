@@ -51,6 +51,7 @@ STEPS = st.tuples(st.sampled_from(AUTHORS), INSTRUCTIONS)
 FLOWS = st.integers(0, 60).flatmap(lambda size: st.lists(STEPS, min_size=size, max_size=size))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", SELF_TRADE_POLICIES)
 @settings(max_examples=60)
 @given(flow=FLOWS, stretch=st.integers(1, 12))

@@ -170,6 +170,7 @@ def started():
         process.kill()
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.name != "posix", reason="signals as POSIX has them")
 def test_an_interrupt_ends_it_at_once_and_cleanly(started):
     started.send_signal(signal.SIGINT)
@@ -178,6 +179,7 @@ def test_an_interrupt_ends_it_at_once_and_cleanly(started):
     assert errors == "gossipbook demo: interrupted\n"
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.name != "posix", reason="pipes as POSIX has them")
 def test_a_reader_that_has_seen_enough_gets_no_traceback(started):
     started.stdout.close()

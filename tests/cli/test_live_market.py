@@ -46,6 +46,7 @@ def started():
         process.kill()
 
 
+@pytest.mark.long
 def test_two_pages_show_one_market_until_an_interrupt(started):
     process, pages = started
     assert all(re.fullmatch(r"http://127\.0\.0\.1:\d+/#token=[\w-]+", page) for page in pages)
@@ -68,6 +69,7 @@ def test_two_pages_show_one_market_until_an_interrupt(started):
     assert errors == "gossipbook demo: interrupted\n"
 
 
+@pytest.mark.long
 def test_a_signal_that_ends_it_is_what_it_dies_of(started):
     process, _ = started
     process.send_signal(signal.SIGTERM)
@@ -87,6 +89,7 @@ def test_a_closed_pipe_ends_it_with_the_error_that_click_knows():
         market.run()
 
 
+@pytest.mark.long
 def test_trades_at_the_second_peer_are_decided_once_the_network_is_whole_again(monkeypatch):
     """Real time passes, a few seconds: the pages are served by a thread."""
     monkeypatch.setattr(live_market, "TOGETHER_S", 1.0)

@@ -309,6 +309,7 @@ def status_after(number: int, started: PeerProcess) -> int:
     return started.process.wait(SOON_S)
 
 
+@pytest.mark.long
 def test_a_newcomer_is_admitted_and_goes_on_from_a_checkpoint(files: Files) -> None:
     witnesses = [keypair(1).peer_id]
     members = [*witnesses, keypair(3).peer_id]
@@ -362,6 +363,7 @@ def test_two_processes_trade_through_pipes_and_agree(files: Files) -> None:
         assert alice.process.returncode == 1 and "line 5: price 0.001" in alice.logged()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("number", "status"), [(signal.SIGTERM, 143), (signal.SIGINT, 130)])
 def test_the_exit_status_names_the_signal_that_came_before_the_end_of_the_pipe(
     files: Files, number: int, status: int
@@ -371,6 +373,7 @@ def test_the_exit_status_names_the_signal_that_came_before_the_end_of_the_pipe(
         assert status_after(number, alice) == status
 
 
+@pytest.mark.long
 def test_a_peer_ends_if_its_answers_are_not_read(files: Files) -> None:
     with process(files, "alice", 1) as alice:
         alice.process.stdout.close()
@@ -385,6 +388,7 @@ def wait_for(file: Path) -> None:
         time.sleep(0.01)
 
 
+@pytest.mark.long
 def test_a_service_runs_without_a_terminal_and_is_asked(files: Files) -> None:
     """As service managers start it: nothing to read, and the log in a file that is moved away."""
     store, log = files.folder / "alice.db", files.folder / "log"

@@ -34,6 +34,7 @@ def played(tmp_path_factory):
     return run_python(*COMMAND[1:], *options), folder
 
 
+@pytest.mark.long
 def test_the_acts_come_in_order_and_it_ends_well(played):
     result, folder = played
     assert result.returncode == 0, result.stderr
@@ -73,6 +74,7 @@ def test_a_trade_that_a_prompt_calls_busted_is_taken_back_once(tmp_path):
     assert peer.taken_back == ({("early",) * 5}, {("late",) * 5})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["alice", "bob", "dave"])
 def test_the_stores_that_stay_are_sound(played, name):
     result = CliRunner().invoke(gossipbook, ["audit", "--json", str(played[1] / f"{name}.db")])
@@ -134,6 +136,7 @@ def frozen(tmp_path):
         process.kill()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("number", "status"),
     [
@@ -161,6 +164,7 @@ def test_no_process_stays_after_any_signal(frozen, tmp_path, number, status):
         assert errors == "gossipbook demo: interrupted\n"
 
 
+@pytest.mark.long
 def test_a_process_that_ends_by_itself_is_a_bad_end_with_its_last_words(frozen, tmp_path):
     os.kill(min(children_of(frozen.pid)), signal.SIGABRT)
     _, errors = frozen.communicate(timeout=60)

@@ -173,6 +173,7 @@ async def test_a_wrong_line_is_refused_with_a_way_to_the_right_one(line: str, wo
         assert alice.peer.entry_count == 1
 
 
+@pytest.mark.long
 @given(
     st.lists(
         st.one_of(

@@ -71,6 +71,7 @@ def test_a_shared_case_comes_out_as_demanded(case):
     assert differences == []
 
 
+@pytest.mark.long
 @needs_cases
 @pytest.mark.parametrize("path", repeated(FILES, first=3), ids=lambda path: path.stem)
 def test_five_peers_reach_what_every_case_of_a_shared_file_demands(path):

@@ -17,6 +17,7 @@ def run(*options):
     return CliRunner().invoke(gossipbook, [*SMALL, *options])
 
 
+@pytest.mark.long
 def test_all_correct_peers_end_equal_and_the_same_seed_gives_the_same_words():
     first, second = run("--seed", "3"), run("--seed", "3")
     assert first.exit_code == 0, first.stderr
@@ -52,12 +53,14 @@ def test_json_tells_the_ending_and_the_story_goes_to_stderr():
     }  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", OTHER_WORLDS)
 def test_small_large_and_lossy_worlds_end_well(options):
     result = run(*options)
     assert result.exit_code == 0, result.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("what", ["book", "trades"])
 def test_memory_that_rots_once_all_agree_is_a_bad_end(monkeypatch, what):
     """Nothing has hashed the damage yet: equal roots alone would let it pass."""

@@ -88,6 +88,7 @@ def played():
     return story, recorder, ending, truth
 
 
+@pytest.mark.long
 def test_each_frame_has_the_counts_and_the_faults_of_the_cluster(played):
     _, recorder, _, truth = played
     assert len(truth) > 50
@@ -239,6 +240,7 @@ def test_a_story_that_ends_badly_says_so(played):
 # ---------------------------------------------------------------- the command
 
 
+@pytest.mark.long
 def test_the_same_seed_gives_the_same_bytes_and_the_same_story_as_without_a_page(tmp_path):
     first, second = tmp_path / "one.html", tmp_path / "two.html"
     told = [run(*SMALL, "--json", "--page", str(file)) for file in (first, second)]
@@ -252,6 +254,7 @@ def test_the_same_seed_gives_the_same_bytes_and_the_same_story_as_without_a_page
     assert sorted(tmp_path.iterdir()) == [first, second]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("found", [True, False])
 def test_demo_writes_a_page_without_playing_first_and_opens_it(tmp_path, monkeypatch, found):
     opened = []

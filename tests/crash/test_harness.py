@@ -28,6 +28,7 @@ TRIES = 60
 """A promise may hold by chance: so many cases are tried, until one shows that it is broken."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("broken", repeated([*SABOTAGES]), ids=lambda broken: broken.name)
 def test_a_broken_promise_is_noticed(
     library: Path, folder: Path, tmp_path: Path, broken: Sabotage

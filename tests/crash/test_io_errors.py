@@ -18,6 +18,7 @@ from crash.scripted import Stage
 from twins.repetition import repeated
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("share", repeated([11, 2]))
 @pytest.mark.parametrize(
     ("script", "every"),
@@ -44,6 +45,7 @@ def test_nothing_acknowledged_is_lost_whichever_call_fails(
     assert counts.orders["rolled_back"] > 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("at", [1, 2, 3, 20])
 def test_a_peer_recovers_from_a_full_disk_without_being_opened_anew(
     server: ForkServer, folder: Path, tmp_path: Path, at: int
@@ -61,6 +63,7 @@ def test_a_peer_recovers_from_a_full_disk_without_being_opened_anew(
     assert result.balance.undecided_gone == result.balance.undecided_stood == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kinds", repeated([WRITE, SYNC | READ]))
 def test_a_disk_may_fail_until_memory_has_dropped_what_was_to_be_written(
     server: ForkServer, folder: Path, tmp_path: Path, kinds: int
@@ -78,6 +81,7 @@ def test_a_disk_may_fail_until_memory_has_dropped_what_was_to_be_written(
     assert result.history_begins > 10
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("kinds", "first"), [(SYNC, 16), (SYNC | READ, 46)])
 def test_while_nobody_can_tell_what_is_on_the_disk_submits_fail_and_reading_goes_on(
     server: ForkServer, folder: Path, tmp_path: Path, kinds: int, first: int
@@ -97,6 +101,7 @@ def test_while_nobody_can_tell_what_is_on_the_disk_submits_fail_and_reading_goes
     assert counts.orders["entries"] >= 12 * 12, "and trading goes on"
 
 
+@pytest.mark.long
 def test_what_follows_a_failed_sync_does_not_rest_on_it(
     server: ForkServer, stage: Stage, folder: Path, tmp_path: Path
 ) -> None:

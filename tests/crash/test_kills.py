@@ -39,6 +39,7 @@ def missing(counts: Counts, kills: int) -> list[str]:
     return [what for what, has_happened in enough.items() if not has_happened]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kills", repeated([26, 100]))
 def test_each_order_stands_once_whenever_its_peer_is_killed(
     server: ForkServer, folder: Path, tmp_path: Path, kills: int
@@ -65,6 +66,7 @@ def test_a_witness_that_is_killed_at_any_time_forgets_and_contradicts_nothing(
     assert counts.orders["unanswered"] == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("share", repeated([11, 2]))
 @pytest.mark.parametrize(
     ("script", "every"),
@@ -96,6 +98,7 @@ def test_acknowledged_orders_outlive_a_kill_at_any_call(
     assert counts.events["power losses"] >= len(cases) // 4
 
 
+@pytest.mark.long
 def test_what_was_written_and_not_synced_is_shown_to_nobody(
     server: ForkServer, folder: Path, tmp_path: Path
 ) -> None:
@@ -113,6 +116,7 @@ def test_what_was_written_and_not_synced_is_shown_to_nobody(
     assert seen_count > 20
 
 
+@pytest.mark.long
 def test_a_store_is_made_whole_or_not_at_all(stage: Stage, tmp_path: Path) -> None:
     """Killed at each call until it stands under its name, the next start makes it again."""
     script = stage.script("starting")
@@ -126,6 +130,7 @@ def test_a_store_is_made_whole_or_not_at_all(stage: Stage, tmp_path: Path) -> No
     assert counts.events["killed"] >= 12
 
 
+@pytest.mark.long
 def test_errors_once_are_survived_together_with_kills(
     server: ForkServer, folder: Path, tmp_path: Path
 ) -> None:

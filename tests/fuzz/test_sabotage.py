@@ -10,6 +10,7 @@ from fuzz.seeds import seeds
 from fuzz.targets import TARGETS
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("broken", PROTOCOL)
 def test_the_protocol_target_misses_a_rule(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
     sabotage, says = PROTOCOL[broken]

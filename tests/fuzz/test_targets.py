@@ -37,6 +37,7 @@ DECODERS = [name for name in TARGETS if name != "protocol"]
 EXAMPLES = 200
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", TARGETS)
 def test_every_seed_passes_and_may_be_as_long_as_it_is(name: str) -> None:
     found = seeds(name)
@@ -169,6 +170,7 @@ def test_bytes_of_any_kind_keep_the_promises_of_a_target(name: str) -> None:
     run()
 
 
+@pytest.mark.long
 @settings(max_examples=EXAMPLES // 2)
 @given(st.one_of(damaged("protocol"), st.binary(min_size=2, max_size=120)))
 def test_no_script_of_strangers_breaks_a_promise_of_the_protocol(data: bytes) -> None:

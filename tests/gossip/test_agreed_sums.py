@@ -59,6 +59,7 @@ def wait_until_agreed(cluster: gb.sim.Cluster, within_s: float = 30) -> None:
         cluster.run_for(0.1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_positions_outlast_checkpoints_absences_and_lost_stores(seed: int) -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=5, seed=seed, witnesses=4, watched=True)
@@ -158,6 +159,7 @@ def is_no_sum_vote(data: bytes) -> bool:
     return not isinstance(decode_message(data, max_size=1 << 20), SumVotes)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_a_quorum_that_is_updated_together_and_the_others_settle_on_one_beginning(
     seed: int,
@@ -231,6 +233,7 @@ class HoldingCluster(gb.sim.Cluster):
             super()._give(peer, what)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2])
 def test_sums_that_come_when_their_checkpoint_is_forgotten_are_asked_for_anew(seed: int) -> None:
     cluster = HoldingCluster(4, seed)

@@ -45,6 +45,7 @@ def everybody_goes_on(cluster: Cluster) -> bool:
     } and cluster.genesis.continues is not None
 
 
+@pytest.mark.long
 def test_under_load_each_order_is_there_once_and_sol_is_traded() -> None:
     cluster = cluster_of(6)
     list_market(cluster, SOL)
@@ -103,6 +104,7 @@ def test_two_of_four_are_not_enough() -> None:
     assert (listing.market, len(listing.approved_by), listing.missing) == (SOL, 2, 1)
 
 
+@pytest.mark.long
 def test_approvals_outlive_checkpoints() -> None:
     cluster = cluster_of(4, every=20)
     for index in range(3):

@@ -4,6 +4,7 @@ import gc
 from collections.abc import Iterator
 from types import CodeType, FunctionType, ModuleType
 
+import pytest
 from twins.scenario import cluster_of, limit
 
 import gossipbook as gb
@@ -40,6 +41,7 @@ def links_kept(protocol: GossipProtocol) -> set[int]:
     return kept
 
 
+@pytest.mark.long
 def test_no_part_keeps_anything_of_links_that_have_ended() -> None:
     cluster = cluster_of(5, seed=3, witnesses=4, link=gb.Link(loss=0.1))
     stays = cluster.peers[0]

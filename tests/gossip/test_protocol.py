@@ -208,6 +208,7 @@ def chat(peer: Peer, link: LinkId, seconds: int) -> list[Output]:
     return outputs
 
 
+@pytest.mark.long
 def test_a_silent_link_is_given_up_within_five_seconds() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=False)
@@ -450,6 +451,7 @@ def test_a_banned_address_does_not_keep_the_timer_firing() -> None:
     assert peer.now_us > until_us and 0 < fired < 200
 
 
+@pytest.mark.long
 def test_a_market_does_not_wait_for_the_pause_of_another() -> None:
     peer = Peer()
     peer.now_us = 100_000_000

@@ -2,6 +2,7 @@
 
 from itertools import pairwise
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -111,6 +112,7 @@ def test_an_author_whose_links_are_all_busy_is_asked_for_later() -> None:
     assert world.plan(2 * BUSY_US) == []
 
 
+@pytest.mark.long
 @settings(max_examples=150)
 @given(st.data())
 def test_asks_stay_within_claims_and_limits_and_in_the_end_everything_came(
@@ -176,6 +178,7 @@ def entry_id(branch: str, seq: int) -> EntryId:
     return EntryId(f"{branch}{seq}".encode().ljust(32))
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(st.integers(1, 10**7), st.data())
 def test_bisection_finds_the_least_differing_seq_in_log_16_rounds(

@@ -337,6 +337,7 @@ ENDS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name",
     [
@@ -494,6 +495,7 @@ MUTANTS: dict[str, tuple[Callable[[pytest.MonkeyPatch], None], Network, str]] = 
 SLOW = ("two accepts in a view",)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name",
     [pytest.param(name, marks=[pytest.mark.long] if name in SLOW else []) for name in MUTANTS],

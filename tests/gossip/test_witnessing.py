@@ -87,6 +87,7 @@ def test_who_forgot_its_votes_knows_that_after_one_more_restart() -> None:
     assert cluster.peers[0].replica.oldest_unsealed_ms() is None
 
 
+@pytest.mark.long
 def test_a_witness_that_returns_after_a_thousand_votes_on_one_seal_is_told_them_all() -> None:
     """They were told from the oldest on, as many as fit a frame: it never came to the latest."""
     cluster = cluster_of(4, witnesses=4)

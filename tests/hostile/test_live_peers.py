@@ -195,6 +195,7 @@ async def test_a_long_frame_before_the_proof_is_refused(attacked: Attack, comes_
         await one.logged("127.0.0.1: a frame of 1,025 bytes where 1,024 are allowed")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stage", ["silence", "one byte at a time", "a hello"])
 async def test_a_dialler_that_does_not_go_on_to_the_proof_is_turned_away(
     attacked: Attack, stage: str, monkeypatch: pytest.MonkeyPatch
@@ -276,6 +277,7 @@ async def test_broken_rules_cost_their_source_connections(attacked: Attack, fram
 # ==================================================================== floods
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("flood", "reason"),
     [
@@ -295,6 +297,7 @@ async def test_a_flood_keeps_neither_submits_nor_newcomers_waiting(
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 async def test_a_peer_that_writes_as_fast_as_it_can_is_heard_and_delays_no_submit(
     attacked: Attack,
 ) -> None:

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from twins.authors import TestAuthor, at, buy, naive_effective
@@ -63,6 +64,7 @@ def expected(entries: list[Entry], sealed: Sequence[Entry] = ()) -> list[tuple[E
     return [(one, index) for one in ordered for index in range(SIZES[id(one)])]
 
 
+@pytest.mark.long
 @settings(max_examples=200)
 @given(st.permutations(ENTRIES), st.data())
 def test_any_arrival_and_any_batching_reads_like_the_sorted_list(
@@ -85,6 +87,7 @@ def test_any_arrival_and_any_batching_reads_like_the_sorted_list(
     assert reader.applied == expected(held)
 
 
+@pytest.mark.long
 @settings(max_examples=150)
 @given(st.permutations(ENTRIES), st.data())
 def test_what_is_sealed_comes_first_seal_by_seal_and_the_rest_is_sorted(

@@ -88,6 +88,7 @@ def check_followed(peer: gb.sim.SimulatedPeer) -> int:
     return sum(isinstance(event, gb.Trade) for update in peer.updates for event in update.undone)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shard", repeated(range(7)))
 def test_an_aggregate_of_updates_equals_one_of_the_final_history(shard: int) -> None:
     busted = 0

@@ -39,6 +39,7 @@ async def until_more_orders(club: Club, count: int) -> None:
             await trio.sleep(0.1)
 
 
+@pytest.mark.long
 @real_time
 @pytest.mark.parametrize(
     ("loss", "has_witnesses"),
@@ -78,6 +79,7 @@ async def test_a_lost_peer_is_dropped_and_taken_back(
         await club.end(LIMIT_S)
 
 
+@pytest.mark.long
 @real_time
 async def test_a_peer_that_is_killed_while_it_fetches_goes_on_from_its_store(
     tmp_path: Path,

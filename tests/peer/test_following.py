@@ -53,6 +53,7 @@ async def record(peer: gb.Peer, rows: Rows, *, saves: bool) -> None:
             rows.saved = pickle.dumps(candles), changes.final_position
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(8), first=2))
 async def test_a_recorder_never_overwrites_a_good_row(seed: int, tmp_path: Path) -> None:
     random, network = Random(seed), gb.MemoryNetwork()

@@ -26,6 +26,7 @@ async def list_market(peers: list[gb.Peer], market: gb.Market) -> None:
         await peer.approve(gb.ListMarket(market))
 
 
+@pytest.mark.long
 async def test_bots_and_readers_do_not_notice_that_a_market_is_listed() -> None:
     told, waits = list[gb.CommandId](), list[float]()
 
@@ -57,6 +58,7 @@ async def test_bots_and_readers_do_not_notice_that_a_market_is_listed() -> None:
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 async def test_the_old_network_file_opens_the_store_where_it_is_now(tmp_path: Path) -> None:
     stores = [tmp_path / f"{index}.db" for index in range(5)]
     async with linked_peers(5, genesis=CLUB, stores=stores) as peers:

@@ -22,6 +22,7 @@ CLUB = gb.Genesis(
 )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [1, 2, 9, 25])
 async def test_they_are_linked_and_have_caught_up(count: int) -> None:
     async with open_peers(OPEN, count) as peers:

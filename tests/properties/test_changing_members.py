@@ -31,6 +31,7 @@ CLUB = gb.Genesis("club", MARKETS, members=FIRST, checkpoint_every=60)
 OPEN = gb.Genesis("open", MARKETS, witnesses=FIRST, checkpoint_every=60)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", repeated(range(0, 40, STORIES)))
 def test_all_hold_the_same_state_whoever_came_or_left_or_lied(first: int) -> None:
     bites: Counter[str] = Counter()
@@ -46,6 +47,7 @@ def test_the_last_newcomer_of_a_story_knows_a_member() -> None:
     assert play_changing_story(5_708_833_984_773)["joined"]
 
 
+@pytest.mark.long
 def test_a_network_outlives_all_its_first_members() -> None:
     cluster = new_cluster(CLUB, seed=2)
     members = replace_all(cluster, [0, 1, 2, 3], loss=0.1)
@@ -63,6 +65,7 @@ def test_a_network_outlives_all_its_first_members() -> None:
     assert newcomer.membership == cluster.peers[4].membership
 
 
+@pytest.mark.long
 def test_keys_of_former_witnesses_do_not_fool_who_was_told_a_checkpoint() -> None:
     cluster, forged = new_cluster(OPEN), new_cluster(OPEN, seed=2)
     former = [1, 2, 3]
@@ -89,6 +92,7 @@ def test_keys_of_former_witnesses_do_not_fool_who_was_told_a_checkpoint() -> Non
     check_all(cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", repeated(range(0, 60, 12)))
 def test_a_witness_that_lost_its_votes_does_not_contradict_them(first: int) -> None:
     # Among three witnesses it may vote at once, for all have to. It went on so among four.

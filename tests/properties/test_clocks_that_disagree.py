@@ -113,6 +113,7 @@ STEPS = (
 )
 
 
+@pytest.mark.long
 @given(clocks(), st.integers(0, 999))
 @example(Clocks((0.0, 0.0), (0.6,), STEPS), 883)  # it moves a right clock by 1.18 s
 def test_right_clocks_outvote_wrong_ones_that_jump_drift_and_come_and_go(
@@ -126,6 +127,7 @@ def test_right_clocks_outvote_wrong_ones_that_jump_drift_and_come_and_go(
         world.check()
 
 
+@pytest.mark.long
 @given(st.integers(-8_000, 8_000), st.integers(0, 999))
 def test_two_peers_meet_in_the_middle_if_they_are_a_second_apart(apart_ms: int, seed: int) -> None:
     cluster = cluster_of(2, seed=seed, link=gb.sim.Link(latency=(0.005, 0.005)))

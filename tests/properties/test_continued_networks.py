@@ -10,11 +10,13 @@ from twins.listing_stories import play_listing_story
 from twins.repetition import repeated
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", repeated(range(0, 30, 3)))
 def test_any_witnesses_that_are_in_each_quorum_can_continue_the_network(first: int) -> None:
     assert sum(play_with_last_words(seed) for seed in range(first, first + 3)) > 50
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", repeated(range(0, 60, 6)))
 def test_whatever_fails_while_markets_are_listed_each_order_rests_once(first: int) -> None:
     tally: Counter[str] = Counter()

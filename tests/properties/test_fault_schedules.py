@@ -19,6 +19,7 @@ SCHEDULES_PER_SHARD = 100
 GENESIS = make_genesis(2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("witnesses", "shard"),
     repeated(

@@ -20,6 +20,7 @@ SCHEDULES_PER_SHARD = 20
 GENESIS = make_genesis(2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shard", repeated(range(SHARDS)))
 def test_final_trades_have_one_past_under_any_fault_schedule(shard: int) -> None:
     counts: list[int] = []

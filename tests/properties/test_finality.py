@@ -20,6 +20,7 @@ GENESIS = make_genesis(2)
 STORIES = 5
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", repeated(range(0, 40, STORIES)))
 def test_seals_agree_and_all_is_final_soon_with_liars_among_the_witnesses(first: int) -> None:
     bites: Counter[str] = Counter()
@@ -31,6 +32,7 @@ def test_seals_agree_and_all_is_final_soon_with_liars_among_the_witnesses(first:
     assert bites["LyingWitness"] + bites["Equivocator"] > 0, f"nobody lied in {bites}"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", repeated(range(8, 104, 12)))
 def test_a_witness_that_forgets_again_and_again_never_contradicts_itself(first: int) -> None:
     assert sum(play_forgetful_story(number) for number in range(first, first + 12)) > 30

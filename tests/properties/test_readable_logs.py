@@ -11,6 +11,7 @@ from datetime import timedelta
 from decimal import Context, localcontext
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -57,6 +58,7 @@ entries = st.tuples(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=40)
 @given(st.lists(entries, min_size=1, max_size=8))
 def test_what_any_payload_says_can_be_read_everywhere(

@@ -24,6 +24,7 @@ def genesis(checkpoint_every: int) -> Genesis:
     return Genesis(schedules.name, schedules.markets, checkpoint_every=checkpoint_every)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shard", repeated(range(7), first=1))
 @pytest.mark.parametrize(
     ("witnesses", "checkpoint_every"), [(0, 16_384), (4, 16_384), (4, 40)], ids=str
@@ -51,6 +52,7 @@ def test_readers_have_the_book_under_any_fault_schedule(
     assert web["changes"] and web["busted"] and bool(web["final"]) == bool(witnesses), web
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shard", repeated(range(8), first=2))
 def test_what_is_shown_as_final_stands_under_any_fault_schedule(shard: int) -> None:
     ended = 0

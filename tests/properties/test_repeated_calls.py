@@ -220,6 +220,7 @@ STEPS = (
 STEPS += ("heal", "fill_disk", "lose_store")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(100), first=8))
 @pytest.mark.parametrize("sealed", [True, False], ids=["sealed", "open"])
 def test_each_order_is_placed_exactly_once(seed: int, sealed: bool) -> None:
@@ -228,6 +229,7 @@ def test_each_order_is_placed_exactly_once(seed: int, sealed: bool) -> None:
     story.check()
 
 
+@pytest.mark.long
 def test_the_stories_repeat_and_lose_much() -> None:
     tally = Counter[str]()
     for seed in range(6):

@@ -19,6 +19,7 @@ from gossipbook.sim.strategies import Schedule, ScheduleRun, fault_schedules, ma
 GENESIS = make_genesis(1)
 
 
+@pytest.mark.long
 def test_no_store_ever_has_a_gap_in_any_fault_schedule() -> None:
     """A failed write takes the later ones with it: nothing is written after what is missing."""
     bites: Counter[str] = Counter()
@@ -41,6 +42,7 @@ def test_no_store_ever_has_a_gap_in_any_fault_schedule() -> None:
     assert bites["failed"] >= 3 and bites["lost"] >= 5, bites
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", repeated(range(20), first=4))
 def test_no_store_has_a_gap_where_disks_fail_all_the_time(number: int) -> None:
     """Disks that are slow and full now and then, power that fails now and then."""

@@ -89,6 +89,7 @@ class TwoWorldsMachine(ClusterMachine):
                 assert peer.commands(market.symbol) == simulated.commands(market.symbol)
 
 
+@pytest.mark.long
 def test_the_cluster_machine_gives_the_same_roots_on_trio_peers() -> None:
     TwoWorldsMachine.tally.clear()
     run_state_machine_as_test(
@@ -193,6 +194,7 @@ def test_orders_that_a_disk_should_still_hold_are_missed(monkeypatch: pytest.Mon
     play_power_failure("kept", judge)
 
 
+@pytest.mark.long
 def test_fault_schedules_end_equal_and_right_on_trio_peers() -> None:
     tally: Counter[str] = Counter()
 

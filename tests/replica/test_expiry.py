@@ -97,6 +97,7 @@ class Story:
         assert orders == naive.orders()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(100), first=6))
 @pytest.mark.parametrize("sealed", [True, False], ids=["sealed", "open"])
 def test_whatever_comes_late_orders_end_as_if_all_had_come_in_order(

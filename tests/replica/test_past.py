@@ -24,6 +24,7 @@ def stop(cluster: gb.sim.Cluster) -> None:
     cluster.leave(3)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("away", [stay, cut_off, stop])
 @pytest.mark.parametrize("seed", repeated(range(8)))
 def test_a_peer_knows_how_its_newest_orders_ended(

@@ -172,6 +172,7 @@ def test_any_order_and_batching_equals_a_naive_replay_of_the_set(
     assert answers(replica) == answers(filled(reversed(entries)))
 
 
+@pytest.mark.long
 @settings(max_examples=40)
 @given(st.integers(0, 7), st.randoms(use_true_random=False), st.data())
 def test_digests_at_every_cut_equal_a_naive_replay_of_the_entries_below(

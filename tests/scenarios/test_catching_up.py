@@ -24,6 +24,7 @@ def trade_until_caught_up(cluster: gb.sim.Cluster, newcomer: int, within_s: floa
     return cluster.now - started_s
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("seed", "loss"),
     repeated([(seed, loss) for seed in range(4) for loss in (0, 0.1, 0.3)], first=3),
@@ -63,6 +64,7 @@ def test_who_knows_nobody_has_caught_up_at_once_and_who_is_cut_off_has_not() -> 
     assert cluster.peers[0].caught_up
 
 
+@pytest.mark.long
 def test_a_long_partition_that_heals_is_noticed_where_it_takes_long_to_fetch() -> None:
     """The link carries 20 kB a second, and the other side has written 200 kB."""
     slow = gb.sim.Link(latency=(0.01, 0.02), bandwidth=20_000)
@@ -85,6 +87,7 @@ def test_a_long_partition_that_heals_is_noticed_where_it_takes_long_to_fetch() -
     assert cluster.peers[0].entry_count == 400
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("liar", [Claimer, Withholder, FarFuture])
 def test_no_liar_keeps_anybody_from_catching_up(liar: type) -> None:
     cluster = cluster_of(4, seed=2)

@@ -74,6 +74,7 @@ trio.run(main, clock=MockClock(autojump_threshold=0))
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("program", [SIMULATED, ON_TRIO], ids=["simulated", "on trio"])
 def test_fresh_processes_with_any_hash_seed_do_the_same(program: str) -> None:
     first, *others = [

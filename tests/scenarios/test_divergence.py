@@ -47,6 +47,7 @@ def second_of_cut(cluster: gb.sim.Cluster, number: int) -> int:
     return seal.time_ms // 1000 + 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(3)))
 def test_a_rotten_book_is_noticed_located_healed_and_reported_under_load(seed: int) -> None:
     cluster = cluster_of(4, seed=seed, settled_s=1.2)
@@ -74,6 +75,7 @@ def test_a_rotten_book_is_noticed_located_healed_and_reported_under_load(seed: i
     check_all(cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(3)))
 def test_a_rotten_trade_history_is_noticed_and_healed_under_load(seed: int) -> None:
     cluster = cluster_of(4, seed=seed, settled_s=1.2)
@@ -91,6 +93,7 @@ def test_a_rotten_trade_history_is_noticed_and_healed_under_load(seed: int) -> N
     check_all(cluster)
 
 
+@pytest.mark.long
 def test_nobody_reports_a_divergence_while_all_is_well() -> None:
     cluster = cluster_of(4, link=gb.sim.Link(loss=0.2, reordering=0.2))
     trade(cluster, 500, at=[0, 1, 2, 3])
@@ -100,6 +103,7 @@ def test_nobody_reports_a_divergence_while_all_is_well() -> None:
         assert cluster.peers[index].statistics().gossip.audits == 0
 
 
+@pytest.mark.long
 def test_a_liars_claim_costs_one_audit_and_is_reported_as_its_claim() -> None:
     cluster = cluster_of(4)
     trade(cluster, 100, at=[0, 1, 2, 3])
@@ -118,6 +122,7 @@ def test_a_liars_claim_costs_one_audit_and_is_reported_as_its_claim() -> None:
     check_all(cluster)
 
 
+@pytest.mark.long
 def test_a_liar_does_not_keep_a_real_divergence_from_being_healed() -> None:
     cluster = cluster_of(5, settled_s=1.2)
     rest_far_away(cluster)

@@ -18,6 +18,7 @@ def all_correct_hold_the_proof(cluster: gb.sim.Cluster, *cheats: int) -> None:
         assert told == set(guilty), "its user was told"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", [0, 1])
 @pytest.mark.parametrize("lengths", [(1, 1), (1, 3), (3, 1), (2, 2)])
 def test_all_hold_the_proof_and_are_equal_whichever_branch_came_first(

@@ -37,6 +37,7 @@ def latencies_ms(joins: int, seed: int) -> list[float]:
     return sorted(found)
 
 
+@pytest.mark.long
 def test_a_joiner_stops_nobody_and_slows_nobody() -> None:
     alone = latencies_ms(0, seed=5)
     joined = latencies_ms(2, seed=5)
@@ -75,6 +76,7 @@ def test_who_leaves_is_not_waited_for_and_may_come_back() -> None:
     check_all(cluster)
 
 
+@pytest.mark.long
 def test_churn_under_load_loses_nothing() -> None:
     cluster = cluster_of(5, seed=8, link=gb.sim.Link(loss=0.1))
     for round_ in range(4):

@@ -309,6 +309,7 @@ def folder(tmp_path: Path) -> Iterator[Path]:
         yield Path(folder)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("seed", "minutes", "pause_s"),
     repeated([(1, 10, 12), (2, 120, 40), (4, 120, 80)]),

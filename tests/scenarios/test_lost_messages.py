@@ -19,6 +19,7 @@ class DropNth:
         return self.left != 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("loser", repeated([0, 1]))
 def test_any_one_message_may_be_lost(loser: int) -> None:
     for n in range(1, 61):
@@ -53,6 +54,7 @@ def test_half_of_all_messages_may_be_lost_doubled_and_reordered() -> None:
     check_all(cluster)
 
 
+@pytest.mark.long
 def test_a_narrow_link_drops_pushes_and_still_catches_up() -> None:
     cluster = cluster_of(3, seed=1, link=gb.sim.Link(bandwidth=20_000))
     for _ in range(60):
@@ -62,6 +64,7 @@ def test_a_narrow_link_drops_pushes_and_still_catches_up() -> None:
     check_all(cluster)
 
 
+@pytest.mark.long
 def test_a_peer_that_was_alone_for_a_quarter_of_an_hour_catches_up() -> None:
     cluster = cluster_of(3)
     trade(cluster, 20, at=[0, 1, 2])

@@ -126,6 +126,7 @@ async def is_refused(peer: gb.Peer) -> None:
         await peer.submit(limit())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 async def test_no_key_is_burnt_whenever_processes_with_it_come_and_go(
     tmp_path: Path, seed: int

@@ -104,6 +104,7 @@ def rows(store: Path, table: str) -> int:
 # ------------------------------------------------------------------ others' logs
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("damage", DAMAGE)
 async def test_what_is_damaged_of_others_comes_back_and_is_written_again(
     tmp_path: Path, damage: Damage
@@ -163,6 +164,7 @@ async def test_a_damaged_address_is_learned_again(tmp_path: Path) -> None:
 # ------------------------------------------------------------------ our own log
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("damage", OWN_DAMAGE)
 @pytest.mark.parametrize("alone", [False, True], ids=["", "alone"])
 async def test_a_damaged_own_log_is_given_back_before_it_goes_on(
@@ -438,6 +440,7 @@ def happen_to(store: Path, author: gb.PeerId, random: SeededRandom) -> str:
     return what
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", range(10))
 async def test_whatever_happens_to_stores_no_log_forks_and_nothing_is_lost(
     tmp_path: Path, number: int

@@ -60,6 +60,7 @@ WAN = gb.sim.Link(latency=(0.05, 0.15))
 LOSSY = gb.sim.Link(latency=(0.05, 0.15), loss=0.3)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("peers", "link"), [(2, LOSSY), (3, LOSSY), (2, WAN)])
 @pytest.mark.parametrize("seed", repeated(range(4)))
 def test_a_lost_store_never_forks_the_log(peers: int, link: gb.sim.Link, seed: int) -> None:

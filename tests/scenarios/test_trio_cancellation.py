@@ -323,6 +323,7 @@ async def cancel_a_reader(
     return attempt
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("watched_besides", [False, True])
 @pytest.mark.parametrize("read", [read_updates, read_events])
 async def test_a_cancelled_reader_leaves_nothing_behind(
@@ -406,6 +407,7 @@ async def cancel_a_life(step_count: int, store: Store) -> Attempt[None]:
     return attempt
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["memory", "disk"])
 async def test_a_cancelled_life_leaves_store_and_address_to_the_next_one(
     kind: str, tmp_path: Path

@@ -76,6 +76,7 @@ def opened(
 # ------------------------------------------------------------------ over multicast
 
 
+@pytest.mark.long
 @needs_multicast
 @real_time
 async def test_two_peers_without_addresses_find_each_other_and_no_other_network() -> None:
@@ -95,6 +96,7 @@ async def test_two_peers_without_addresses_find_each_other_and_no_other_network(
         assert len(alice.running.address_book) == 1, "Eve's address was not even noted"
 
 
+@pytest.mark.long
 @needs_multicast
 @real_time
 async def test_an_announcement_after_closing_is_ignored(
@@ -131,6 +133,7 @@ class Listener(ServiceListener):
         self.names.remove(name)
 
 
+@pytest.mark.long
 @needs_multicast
 @real_time
 async def test_the_announcement_is_withdrawn_at_the_end() -> None:
@@ -157,6 +160,7 @@ async def test_an_interface_that_is_not_there_is_the_callers_mistake() -> None:
                 pass
 
 
+@pytest.mark.long
 @needs_multicast
 @real_time
 @pytest.mark.parametrize("address", ["127.0.0.1:7001", "localhost:7001", "[::1]:7001"])

@@ -199,6 +199,7 @@ def health(address: str, method: str = "GET") -> tuple[int, Any]:
     return status, json.loads(body) if body else None
 
 
+@pytest.mark.long
 @real_time
 async def test_health_is_a_status_for_machines_and_a_reason_for_people() -> None:
     async with linked_peers(1) as (alice,), metrics.serve(alice, "127.0.0.1", 0) as address:
@@ -220,6 +221,7 @@ async def test_health_is_a_status_for_machines_and_a_reason_for_people() -> None
         assert await ask("HEAD") == (503, None)
 
 
+@pytest.mark.long
 @real_time
 async def test_silent_clients_cannot_block_others(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(metrics, "MOST_CONNECTIONS", 3)

@@ -260,6 +260,7 @@ async def test_an_address_that_is_taken_is_told_before_anything_runs() -> None:
 # ---------------------------------------------------------------- the stream
 
 
+@pytest.mark.long
 @real_time
 async def test_the_stream_and_the_socket_tell_the_same_until_the_peer_closes() -> None:
     """And the four rules give the book, also to those who come later."""
@@ -376,6 +377,7 @@ def be_rough(site: Site, seed: int) -> None:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
 
 
+@pytest.mark.long
 @real_time
 async def test_rough_clients_harm_neither_the_peer_nor_its_readers() -> None:
     numbers: list[int] = []
@@ -396,6 +398,7 @@ async def test_rough_clients_harm_neither_the_peer_nor_its_readers() -> None:
     assert numbers == list(range(numbers[0], numbers[0] + len(numbers))), "it missed nothing"
 
 
+@pytest.mark.long
 @real_time
 async def test_a_reader_that_does_not_read_is_let_go(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(channels, "MOST_BEHIND", 3)
@@ -444,6 +447,7 @@ async def test_the_peer_trades_on_and_the_server_comes_back_if_it_fails(
     assert "out of luck" in caplog.text
 
 
+@pytest.mark.long
 @real_time
 async def test_more_connections_than_allowed_do_not_lock_others_out(
     monkeypatch: pytest.MonkeyPatch,
@@ -463,6 +467,7 @@ async def test_more_connections_than_allowed_do_not_lock_others_out(
 STORY = ["the order is open", "the best bid is 7", "and it is final"]
 
 
+@pytest.mark.long
 @real_time
 @pytest.mark.parametrize("program", ["client.mjs", "client.py"])
 async def test_programs_in_other_languages_place_an_order_and_follow_it(program: str) -> None:

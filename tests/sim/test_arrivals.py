@@ -43,6 +43,7 @@ class Witness:
                     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_arrivals_match_the_growth_of_logs_and_all_others_are_copies(seed: int) -> None:
     link = gb.Link(loss=0.2, duplication=0.1, reordering=0.2)

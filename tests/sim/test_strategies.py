@@ -70,6 +70,7 @@ def commands_of(drawn: object) -> list[object]:
     return [intent for _, intent in drawn] if isinstance(drawn, list) else [drawn]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "strategy",
     [orders, lambda *given, **named: flows(*given, peers=2, **named), fault_schedules],
@@ -173,6 +174,7 @@ class Watched(ClusterMachine):
 short = settings(max_examples=40, stateful_step_count=20, database=None, derandomize=True)
 
 
+@pytest.mark.long
 def test_stories_trade_and_are_checked_again_when_all_peers_agree() -> None:
     class Quiet(Watched):
         pass
@@ -218,6 +220,7 @@ def test_links_of_a_story_can_differ() -> None:
     assert any(story.counted for story in Regions.stories)
 
 
+@pytest.mark.long
 def test_witnesses_of_a_story_make_its_orders_final() -> None:
     class Sealed(Watched):
         witnesses = 2
@@ -237,6 +240,7 @@ def test_a_failure_is_not_hidden_by_the_errors_that_follow() -> None:
         run_state_machine_as_test(Hopeless, settings=settings(short, deadline=None))
 
 
+@pytest.mark.long
 def test_only_the_bot_submits_at_its_peer() -> None:
     class WithBot(Watched):
         bot_peers = (1,)
@@ -256,6 +260,7 @@ def test_only_the_bot_submits_at_its_peer() -> None:
         assert bot.incarnation == 0
 
 
+@pytest.mark.long
 def test_a_failing_story_shows_the_calls_of_the_bot_in_order() -> None:
     class Bot(ClusterMachine):
         bot_peers = (1,)
@@ -283,6 +288,7 @@ def test_a_failing_story_shows_the_calls_of_the_bot_in_order() -> None:
     ]
 
 
+@pytest.mark.long
 def test_hypothesis_statistics_show_the_events(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(
         "from gossipbook.sim.strategies import ClusterMachine\n"

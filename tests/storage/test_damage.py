@@ -394,6 +394,7 @@ def test_damage_that_was_once_overlooked_is_noticed(number: int, tmp_path: Path)
     assert run_trial(number, tmp_path)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shard", repeated(range(SHARDS)))
 def test_any_damage_is_refused_reported_or_harmless(shard: int, tmp_path: Path) -> None:
     outcomes: Counter[str] = Counter()

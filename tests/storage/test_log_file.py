@@ -339,6 +339,7 @@ ROWS = [
 VALUES = ["NULL", "3.5", "77", "x'80'", "'sell everything'"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("table", "where", "words", "left"), ROWS)
 def test_any_other_value_in_a_row_is_harmless_or_reported_and_costs_no_other_row(
     path: Path, whole: Contents, table: str, where: str, words: str, left: dict[str, int]

@@ -99,6 +99,7 @@ async def test_a_frame_travels_as_long_as_the_link_says() -> None:
     assert arrived == [(at_s + 0.25, frame) for at_s, frame in enumerate(numbered(3))]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("link", "lost", "doubled", "overtaken"),
     [

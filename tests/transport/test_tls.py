@@ -139,6 +139,7 @@ def has_ipv6() -> bool:
 needs_ipv6 = pytest.mark.skipif(not has_ipv6(), reason="no IPv6 here")
 
 
+@pytest.mark.long
 @needs_ipv6
 @pytest.mark.parametrize("listen", ["[::]:0", ":0"])
 async def test_a_peer_at_all_addresses_answers_over_ipv4_and_ipv6(listen: str) -> None:

@@ -150,6 +150,7 @@ async def test_new_keys_while_much_is_under_way_both_ways(role: str) -> None:
         assert await receive_theirs(ends, len(MUCH)) == MUCH
 
 
+@pytest.mark.long
 async def test_an_end_that_asks_for_new_keys_for_ever_and_reads_nothing_is_cut_off(
     role: str,
 ) -> None:
