@@ -44,10 +44,10 @@ $(STAMP): $(DEMO)
 demo: $(DEMO)  ## watch peers trade through a partition, a kill and a cheat, and end up equal
 	@$(BIN)/gossipbook demo
 
-test: $(STAMP)  ## the tests (five minutes on two cores)
+test: $(STAMP)  ## the tests (under two minutes on two cores)
 	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m "not long"
 
-test-long: $(VENV)/.long-installed  ## more draws, seeds and sizes of the same, long stories, the page in a browser
+test-long: $(VENV)/.long-installed  ## the slow tests: fault schedules, processes, benchmarks, docs, the page in a browser
 	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m long
 
 $(VENV)/.long-installed: $(STAMP)
@@ -90,7 +90,7 @@ $(VENV)/.docs-installed: $(STAMP)
 	@$(PIP) --editable '.[docs]'
 	@touch $@
 
-soak: $(STAMP)  ## fault schedules by the hour; resumable (SOAK_HOURS=1)
+soak: $(STAMP)  ## fault schedules by the hour, simulated and on real peers; resumable (SOAK_HOURS=1)
 	$(BIN)/python -m tests.soak --hours $(or $(SOAK_HOURS),1)
 
 soak-crash: $(STAMP)  ## kill a submitting peer, over and over; resumable (CRASH_KILLS=1000 CRASH_SCRIPTS=)
