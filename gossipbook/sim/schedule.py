@@ -126,7 +126,7 @@ class Begin(_Step):
 
 @dataclass(frozen=True, slots=True)
 class End(_Step):
-    """The fault with this number ends."""
+    """The fault with this number ends. Faults count from 0, in the order of their ``Begin``."""
 
     number: int
 

@@ -78,8 +78,7 @@ async def open_cluster(
     """
     check_peer_counts(genesis, peers, witnesses, function="open_cluster")
     _check_programs(programs or {}, peers)
-    if unknown := [name for name in options if name not in OPEN_PEER_OPTIONS]:
-        raise UsageError(f"unknown argument {unknown[0]}=; of open_peer's, give config or settings")
+    check_peer_options(options)
     timeline = timeline or Timeline()
     with unwrapping_groups(), timeline.capturing_logs(), _stores(store) as new_store:
         async with trio.open_nursery() as nursery:
@@ -427,6 +426,12 @@ def _state_of(peer: Peer) -> str:
     if obstacle := peer.submit_obstacle:
         facts.append(f"cannot submit: {obstacle}")
     return ", ".join(facts)
+
+
+def check_peer_options(options: Mapping[str, Any]) -> None:
+    """Raise UsageError for an argument that a test cannot pass on to ``open_peer``."""
+    if unknown := [name for name in options if name not in OPEN_PEER_OPTIONS]:
+        raise UsageError(f"unknown argument {unknown[0]}=; of open_peer's, give config or settings")
 
 
 def _check_programs(programs: Mapping[int, Program], peers: int) -> None:

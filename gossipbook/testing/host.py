@@ -6,6 +6,7 @@ cancels it after the power is cut, so nothing that it does afterwards has an eff
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, field
@@ -13,7 +14,7 @@ from typing import Any, TypeAlias
 
 import trio
 
-from gossipbook.errors import GossipbookError, PeerClosed, SubscriberLagged
+from gossipbook.errors import GossipbookError, PeerClosed, SubscriberLagged, UsageError
 from gossipbook.gossip.interface import DialRefused, PeerDown, PeerUp
 from gossipbook.identity import Keypair
 from gossipbook.peer.peer import Peer
@@ -127,7 +128,7 @@ class Host:
             with process.program_scope:
                 await trio.lowlevel.checkpoint_if_cancelled()
                 self._log("the program starts")
-                await program(process.peer)
+                await self._call(program, process.peer)
                 self._log("the program returns")
         except* Exception as errors:
             if not process.is_killed:  # a real crash would not have run its cleanup at all
@@ -135,6 +136,15 @@ class Host:
                 raise
         finally:
             ended.set()
+
+    def _call(self, program: Program, peer: Peer) -> Awaitable[object]:
+        running = program(peer)
+        if not inspect.isawaitable(running):
+            raise UsageError(
+                f"the program for peer {self.index}, {program!r}, is not async; define it with "
+                "`async def program(peer)`"
+            )
+        return running
 
     # ---------------------------------------------------------------- the timeline
 

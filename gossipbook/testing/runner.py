@@ -17,7 +17,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.peer.peer import Peer
 from gossipbook.sim.faults import Absence
 from gossipbook.sim.schedule import RunFor, Schedule
-from gossipbook.testing.cluster import StoreKind, open_cluster
+from gossipbook.testing.cluster import StoreKind, check_peer_options, open_cluster
 from gossipbook.testing.determinism import run_deterministically
 from gossipbook.testing.host import Program
 from gossipbook.testing.player import Player
@@ -56,21 +56,19 @@ def run_programs(
       and is called again at each restart. It may return or run for ever. The schedule's orders for
       these peers are skipped.
     - ``check``: called, and awaited if it is async, with the list of peers by index, after all
-      faults have ended, the programs were cancelled, and the peers have converged.
+      faults have ended, the programs were cancelled, and the peers have converged. It fails the
+      test by raising, or by returning False.
     - ``seed``: decides keys, message delays, gossip, the order of trio's tasks and ``random``.
     - ``grace``: the seconds for which programs keep running once the peers have recovered.
-    - ``deadline``: the seconds that the peers have to recover, and then to converge.
-    - ``genesis``, ``store`` and ``options``: as for ``open_cluster``. If the schedule has an
-      ``Absence``, checkpoints come at least every 256 commands.
+    - ``deadline``: the virtual seconds that the peers have to recover, and then to converge.
+    - ``genesis``, ``store`` and the ``options`` (``config``, ``settings``): as for
+      ``open_cluster``. If the schedule has an ``Absence``, checkpoints come at least every 256
+      commands.
 
     Returns the timeline. Raises the exception of a program or of the check, or NotConverged, with
     the timeline and the schedule to paste as notes. Call it from a test that is not async.
     """
-    if not isinstance(schedule, Schedule):
-        raise UsageError(
-            f"run_programs({schedule!r:.80}, ...): the first argument is a Schedule; draw one with "
-            "@given(testing.schedules(genesis))"
-        )
+    _check_arguments(schedule, grace, deadline, options)
     if trio.lowlevel.in_trio_task():
         raise UsageError(
             "run_programs starts trio itself; call it from a plain def, or use open_cluster here"
@@ -97,8 +95,8 @@ def run_programs(
             await cluster.stop_programs()
             await cluster.wait_until_converged(deadline)
             timeline.add("the peers have converged")
-            if check is not None and inspect.isawaitable(result := check(cluster.members)):
-                await result
+            if check is not None:
+                await _run_check(check, cluster.members)
 
     pauses_s = sum(step.milliseconds for step in schedule.steps if isinstance(step, RunFor)) / 1000
     limit_s = pauses_s + grace + 2 * deadline + SPARE_TIME_S
@@ -115,6 +113,31 @@ def run_programs(
         )
         raise
     return str(timeline)
+
+
+def _check_arguments(
+    schedule: Schedule, grace: float, deadline: float, options: Mapping[str, Any]
+) -> None:
+    if not isinstance(schedule, Schedule):
+        raise UsageError(
+            f"run_programs({schedule!r:.80}, ...): the first argument is a Schedule; draw one with "
+            "@given(testing.schedules(genesis))"
+        )
+    for name, seconds in (("grace", grace), ("deadline", deadline)):
+        if not isinstance(seconds, int | float) or not seconds >= 0:
+            raise UsageError(f"{name}={seconds!r}; give a number of seconds, 0 or more")
+    for name in ("peers", "witnesses", "link", "store_delay"):
+        if name in options:
+            raise UsageError(f"{name}={options[name]!r} is part of the schedule; set it there")
+    check_peer_options(options)
+
+
+async def _run_check(check: Callable[[list[Peer]], object], peers: list[Peer]) -> None:
+    result = check(peers)
+    if inspect.isawaitable(result):
+        result = await result
+    if result is False:  # a predicate must not pass silently
+        raise AssertionError("the check returned False")
 
 
 def _fitted(genesis: Genesis, schedule: Schedule) -> Genesis:

@@ -125,6 +125,8 @@ def schedules(
         raise UsageError(f"faults={faults!r}; give a list with some of {', '.join(FAULT_KINDS)}")
     if type(max_episodes) is not int or max_episodes < 1:
         raise UsageError(f"max_episodes={max_episodes!r}; give a whole number, 1 or more")
+    _check_range("ticks", ticks)
+    _check_range("lots", lots)
     network = _Network(genesis, peers, witnesses or min(peers, len(genesis.witnesses)))
     kinds = [kind for kind in faults if network.allows(kind)]
     submits = st.lists(
@@ -159,6 +161,15 @@ def schedules(
         return Schedule(peers, link, store_delay, (0.0, 0.0), steps, witnesses, spare_programs)
 
     return schedule()
+
+
+def _check_range(name: str, bounds: tuple[int, int]) -> None:
+    match bounds:
+        case (int(least), int(greatest)) if 1 <= least <= greatest:
+            return
+    raise UsageError(
+        f"{name}={bounds!r}; give the least and the greatest whole number of {name}, from 1"
+    )
 
 
 class _Pause(NamedTuple):

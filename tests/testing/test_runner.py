@@ -165,6 +165,31 @@ def test_schedule_that_cannot_be_played_is_refused(schedule, message):
         testing.run_programs(schedule, GENESIS, {})
 
 
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"witnesses": 3}, "witnesses=3 is part of the schedule"),
+        ({"timeline": None}, "unknown argument timeline="),
+        ({"grace": -1}, "grace=-1; give a number of seconds"),
+        ({"deadline": None}, "deadline=None; give a number of seconds"),
+        ({"programs": {1: lambda peer: None}}, "the program for peer 1, .* is not async"),
+    ],
+)
+def test_wrong_argument_is_named(options, message):
+    with pytest.raises(gb.UsageError, match=message):
+        converged_peers(schedule_of(), **options)
+
+
+async def async_predicate(peers):
+    return False
+
+
+@pytest.mark.parametrize("check", [lambda peers: False, async_predicate], ids=["sync", "async"])
+def test_check_that_returns_false_fails(check):
+    with pytest.raises(AssertionError, match="the check returned False"):
+        testing.run_programs(schedule_of(peers=1), GENESIS, {}, check=check, grace=0)
+
+
 def test_call_under_trio_is_refused():
     async def main():
         testing.run_programs(schedule_of(), GENESIS, {})

@@ -98,6 +98,8 @@ def test_kinds_that_need_witnesses_are_left_out_without_them():
         ({"peers": 0}, "give a number of peers"),
         ({"witnesses": 5}, "witnesses=5 of 4 peers"),
         ({"max_episodes": 0}, "max_episodes=0"),
+        ({"ticks": (103, 97)}, r"ticks=\(103, 97\); give the least and the greatest"),
+        ({"lots": (0.5, 2)}, "whole number of lots"),
     ],
 )
 def test_wrong_argument_is_named(options, message):
