@@ -388,7 +388,16 @@ def wait_for(file: Path) -> None:
         time.sleep(0.01)
 
 
+@pytest.fixture
+def without_nohup() -> Iterator[None]:
+    """Children inherit an ignored SIGHUP, and a peer leaves it ignored."""
+    before = signal.signal(signal.SIGHUP, signal.SIG_DFL)
+    yield
+    signal.signal(signal.SIGHUP, before)
+
+
 @pytest.mark.long
+@pytest.mark.usefixtures("without_nohup")
 def test_a_service_runs_without_a_terminal_and_is_asked(files: Files) -> None:
     """As service managers start it: nothing to read, and the log in a file that is moved away."""
     store, log = files.folder / "alice.db", files.folder / "log"

@@ -145,7 +145,7 @@ SABOTAGES = (
     Sabotage(
         "places a call again that is repeated",
         "gossip/own_log.py",
-        "        call = self.calls.find(queued.client_id)\n",
+        "        call = self.calls.find(queued.client_id) if queued.client_id else None\n",
         "        call = None\n",
         killed_after_commit,
         "stands 2 times in the log",
