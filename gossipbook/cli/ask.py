@@ -27,7 +27,7 @@ import gossipbook as gb
 from gossipbook.cli.answers import STYLES, Line, printable, say
 from gossipbook.cli.news import News
 from gossipbook.cli.prompt import Session
-from gossipbook.disk import close_on_fork
+from gossipbook.descriptors import close_on_fork
 from gossipbook.services.fields import Fields
 
 MOST_CLIENTS = 32

@@ -45,7 +45,7 @@ from urllib.parse import urlsplit
 
 import trio
 
-from gossipbook.disk import close_on_fork
+from gossipbook.descriptors import close_on_fork
 from gossipbook.gossip.interface import WitnessStatus
 from gossipbook.histogram import Distribution
 from gossipbook.peer.peer import Peer

@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Any, Literal
 from weakref import WeakSet
 
-from gossipbook.disk import FORK_GUARD, close_on_fork, sync_descriptor, sync_folder
+from gossipbook.descriptors import FORK_GUARD, close_on_fork
+from gossipbook.disk import sync_descriptor, sync_folder
 from gossipbook.errors import StoreError
 from gossipbook.storage.schema import (
     APPLICATION_ID,

@@ -17,7 +17,7 @@ from typing import TypeVar
 import trio
 
 from gossipbook.clocks import is_virtual_time
-from gossipbook.disk import close_on_fork
+from gossipbook.descriptors import close_on_fork
 from gossipbook.errors import StoreError
 
 T = TypeVar("T")

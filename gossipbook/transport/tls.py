@@ -28,7 +28,7 @@ from ssl import SSLContext, SSLError
 
 import trio
 
-from gossipbook.disk import close_on_fork
+from gossipbook.descriptors import close_on_fork
 from gossipbook.errors import (
     ConnectionLost,
     ProtocolViolation,

@@ -23,7 +23,7 @@ from anyio.from_thread import BlockingPortal
 from uvicorn import Config, Server
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from gossipbook.disk import close_on_fork
+from gossipbook.descriptors import close_on_fork
 from gossipbook.errors import UsageError
 from gossipbook.peer.peer import Peer
 from gossipbook.services.ports import not_available
