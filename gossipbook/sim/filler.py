@@ -13,9 +13,14 @@ ROUND_S = 1.5
 """The time that an interval gets to be sealed, and its checkpoint to be certified."""
 
 
+def never_placed(genesis: Genesis, author: PeerId) -> OrderId:
+    """Return the id of an order that the author's log never reaches."""
+    return OrderId(genesis.markets[0].symbol, author, 1 << 40, 0)
+
+
 def batches(genesis: Genesis, author: PeerId) -> list[list[CancelOrder]]:
     """Return cancels of an order that was never placed, enough to fill one checkpoint interval."""
-    never_placed = OrderId(genesis.markets[0].symbol, author, 1 << 40, 0)
+    cancel = CancelOrder(never_placed(genesis, author))
     full, rest = divmod(genesis.checkpoint_every, MAX_COMMANDS)
     sizes = [MAX_COMMANDS] * full + [rest]
-    return [[CancelOrder(never_placed)] * size for size in sizes if size]
+    return [[cancel] * size for size in sizes if size]

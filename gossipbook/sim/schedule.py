@@ -30,6 +30,7 @@ from gossipbook.sim.faults import (
     KeyLoss,
     Leave,
 )
+from gossipbook.sim.filler import never_placed
 from gossipbook.transport.link_model import Link
 
 # ---------------------------------------------------------------- orders
@@ -66,10 +67,7 @@ def resolve(
     """
     if isinstance(intent, LimitOrder | MarketOrder):
         return intent
-    if placed:
-        target = placed[intent.nth % len(placed)]
-    else:
-        target = OrderId(genesis.markets[0].symbol, author, 1 << 40, 0)
+    target = placed[intent.nth % len(placed)] if placed else never_placed(genesis, author)
     if isinstance(intent, CancelNth):
         return CancelOrder(target)
     market = genesis.markets[genesis.market_index(target.market)]
