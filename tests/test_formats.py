@@ -7,7 +7,7 @@ from typing import NamedTuple
 import gossipbook as gb
 from gossipbook import genesis, identity
 from gossipbook.gossip.interface import LINK_VERSIONS
-from gossipbook.storage import log_file, tape
+from gossipbook.storage import schema, tape
 
 
 class Formats(NamedTuple):
@@ -41,7 +41,7 @@ def test_code_writes_the_formats_listed_for_its_version() -> None:
     assert Formats(
         genesis.RULES,
         max(LINK_VERSIONS),
-        log_file.SCHEMA_VERSION,
+        schema.SCHEMA_VERSION,
         tape.MAGIC.decode().split()[-1],
         genesis._FILE_HEADS[-1].split()[-1],
         identity._KEY_FILE_HEAD.split()[-1],

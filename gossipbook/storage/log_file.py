@@ -56,7 +56,7 @@ from gossipbook.storage.files import (
     set_aside,
     unlock,
 )
-from gossipbook.storage.reader import OtherNetwork, Reader, owner_of
+from gossipbook.storage.reader import Reader
 from gossipbook.storage.schema import (
     APPLICATION_ID,
     NEW_META,
@@ -73,8 +73,6 @@ from gossipbook.storage.schema import (
     sealed_before,
     sealing_rows,
 )
-
-__all__ = ["SCHEMA_VERSION", "LogFile", "OtherNetwork", "owner_of"]
 
 MAX_PEERS = 1_024
 """The number of addresses that are kept: the latest."""
@@ -165,13 +163,9 @@ class LogFile:
         except sqlite3.Error as error:
             raise StoreError(f"{self.path} cannot be written: {error}; see to the disk") from error
 
-    def read(self, *, archive: bool = False) -> StoredState:
-        """Read everything that is sound, and describe the damage; changes nothing in the file.
-        ``archive``: read from the genesis, if the archive reaches back to it."""
-        loaded = self._read(None)
-        if archive and self.survey().oldest_seal == 1:
-            return self.read_from(Checkpoint.of(self._genesis))
-        return loaded
+    def read(self) -> StoredState:
+        """Read everything that is sound, and describe the damage; changes nothing in the file."""
+        return self._read(None)
 
     def read_from(self, start: Checkpoint) -> StoredState:
         """Read the archive from an earlier checkpoint on. Call ``load`` again before writing."""

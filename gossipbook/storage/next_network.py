@@ -19,7 +19,8 @@ from gossipbook.replica.going_on import continue_store, last_word_in
 from gossipbook.replica.last_word import SAID, SAID_AND_LOST, LastWord
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.files import absolute
-from gossipbook.storage.log_file import LogFile, owner_of
+from gossipbook.storage.log_file import LogFile
+from gossipbook.storage.reader import owner_of
 
 
 def last_word(store: str | os.PathLike[str], keypair: Keypair) -> str:

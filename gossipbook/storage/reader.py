@@ -87,10 +87,7 @@ class Reader:
         self._peer_id = peer_id
         self.authors: dict[PeerId, AuthorRow] = {}
 
-    def read_all(
-        self,
-        versions: bytes,
-    ) -> StoredState:
+    def read_all(self, versions: bytes) -> StoredState:
         """Read a file that SQLite can traverse. ``versions``: see ``header_versions``."""
         loaded = StoredState(damage=self._misbuilt(versions))
         self._read_meta(loaded)

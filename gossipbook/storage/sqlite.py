@@ -39,7 +39,8 @@ from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.going_on import follow, is_same_market
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.files import absolute
-from gossipbook.storage.log_file import LogFile, OtherNetwork
+from gossipbook.storage.log_file import LogFile
+from gossipbook.storage.reader import OtherNetwork
 from gossipbook.storage.worker import Worker
 
 log = logging.getLogger("gossipbook.storage")

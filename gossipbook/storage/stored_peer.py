@@ -28,7 +28,8 @@ from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState, restored
 from gossipbook.storage.archive import earlier_copies, read_bases
 from gossipbook.storage.files import absolute, lock, unlock
-from gossipbook.storage.log_file import LogFile, owner_of
+from gossipbook.storage.log_file import LogFile
+from gossipbook.storage.reader import owner_of
 
 
 class StoredPeer(PeerView):

@@ -40,7 +40,7 @@ import gossipbook as gb
 from gossipbook.book.payload import Cancellation, decode_payload
 from gossipbook.log.entry import decode_run
 from gossipbook.log.seal import STATE
-from gossipbook.storage.log_file import owner_of
+from gossipbook.storage.reader import owner_of
 from gossipbook.storage.stored_peer import read_store
 
 SCENARIOS = ("prepare", "continuing", "following", "listing", "last-word")

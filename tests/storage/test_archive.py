@@ -28,7 +28,8 @@ from twins.trio_peers import at_address, keypair
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.replica.stored import StoredState, Write
-from gossipbook.storage.log_file import LogFile, owner_of
+from gossipbook.storage.log_file import LogFile
+from gossipbook.storage.reader import owner_of
 
 KEY = keypair(1)
 NETWORK = gb.Genesis("archived", [gb.Market("TEA")], witnesses=[KEY.peer_id], checkpoint_every=4)

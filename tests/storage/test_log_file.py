@@ -45,8 +45,9 @@ from twins.store_files import (
 import gossipbook as gb
 from gossipbook.errors import StoreError
 from gossipbook.log.entry import Entry
+from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.stored import NEVER, StoredState, Write
-from gossipbook.storage import files, log_file
+from gossipbook.storage import files, reader
 from gossipbook.storage.log_file import LogFile
 
 OTHER = TestAuthor(2).author
@@ -482,9 +483,9 @@ def test_a_damaged_genesis_is_mended(path: Path, whole: Contents) -> None:
     elsewhere = gb.Genesis("elsewhere", GENESIS.markets).encode()
     tamper(path, "UPDATE genesis SET encoded = ?", elsewhere)
     with pytest.raises(StoreError, match="does not say any more whose it is"):
-        log_file.owner_of(path)
+        reader.owner_of(path)
     reported(opened(path), "the genesis is damaged")
-    assert log_file.owner_of(path) == (GENESIS, OWNER)
+    assert reader.owner_of(path) == (GENESIS, OWNER)
 
 
 # ------------------------------------------------------------------ what is kept of it
@@ -670,7 +671,9 @@ def test_an_archive_is_read_whole_on_request_until_something_was_deleted(
     everything = whole.after(sealing=LATER)
     for checkpoint, expected in ((None, everything), (CHECKPOINT, archive)):
         with closing(in_use(path)) as file:
-            found = file.read(archive=True)
+            found = file.read()
+            if file.survey().oldest_seal == 1:
+                found = file.read_from(Checkpoint.of(GENESIS))
         assert (found.checkpoint, found.damage) == (checkpoint, [])
         assert contents_of(found) == expected
         write(path, Write(checkpoint=CHECKPOINT))  # deletes
