@@ -127,17 +127,28 @@ def code_of(thing: griffe.Object) -> str:
     """The signature of a function or class, or an attribute with its type and default."""
     if thing.is_attribute:
         code = thing.name + (f": {thing.annotation}" if thing.annotation else "")
-        is_default = thing.value is not None and "class-attribute" in thing.labels
+        is_in_class_body = "class-attribute" in thing.labels or (
+            "dataclass" in thing.parent.labels and "property" not in thing.labels
+        )
+        is_default = thing.value is not None and is_in_class_body
         if is_default and not str(thing.value).startswith("field("):
             code += f" = {thing.value}"
     else:
-        code = thing.signature().replace("draw: st.DrawFn, ", "")  # Hypothesis passes it
+        code = signature_of(thing).replace("draw: st.DrawFn, ", "")  # Hypothesis passes it
         if any("contextmanager" in str(decorator.value) for decorator in thing.decorators):
             code = "async with " + re.sub(r"AsyncIterator\[(.*)\]$", r"\1", code)
         elif "async" in thing.labels:
             code = "await " + code
     constants = importlib.import_module(thing.module.path)
     return re.sub(r"(?<== )[A-Z_]{3,}\b", lambda name: repr(getattr(constants, name[0])), code)
+
+
+def signature_of(thing: griffe.Object) -> str:
+    """The signature, also of a class that inherits its constructor: griffe 2.4 omits that."""
+    if thing.is_class and "__init__" in thing.inherited_members:
+        constructor = thing.inherited_members["__init__"].final_target
+        return constructor.signature(return_type=False, name=thing.name)
+    return thing.signature()
 
 
 def text_of(thing: griffe.Object) -> str:
