@@ -78,16 +78,18 @@ from gossipbook.gossip.interface import (
     PeerDown,
     PeerEvent,
     PeerUp,
+    UpgradeStatus,
     WitnessStatus,
 )
 from gossipbook.identity import Keypair, PeerId
+from gossipbook.ledger.query import LedgerPage
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.verification import Verifier
 from gossipbook.peer.open_peers import open_peers
 from gossipbook.peer.peer import Peer, open_peer, wait_until_equal
 from gossipbook.peer.subscriptions import Subscription
 from gossipbook.peer_view import LinkStatus, OrderResult, PeerStatistics, Receipt
-from gossipbook.replica.listing import ListMarket
+from gossipbook.replica.listing import ListMarket, Upgrade
 from gossipbook.replica.market import ReplicaSettings, Update
 from gossipbook.replica.membership import Admit, Membership, Remove, Replace
 from gossipbook.storage.memory import MemoryStore
@@ -161,6 +163,7 @@ __all__ = [
     "InvalidEntry",
     "InvalidGenesis",
     "Keypair",
+    "LedgerPage",
     "LimitOrder",
     "Link",
     "LinkStatus",
@@ -208,6 +211,8 @@ __all__ = [
     "Trade",
     "UnknownMarket",
     "Update",
+    "Upgrade",
+    "UpgradeStatus",
     "UsageError",
     "Verifier",
     "WitnessStatus",

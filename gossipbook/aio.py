@@ -271,6 +271,7 @@ class Peer:
     place = _awaited(on_trio.Peer.place)
     receipts = _awaited(on_trio.Peer.receipts)
     cancel_orders = _awaited(on_trio.Peer.cancel_orders)
+    ledger = _awaited(on_trio.Peer.ledger)
     approve = _awaited(on_trio.Peer.approve)
     subscribe = _subscribed(on_trio.Peer.subscribe)
     events = _subscribed(on_trio.Peer.events)
@@ -290,6 +291,7 @@ class Peer:
     position_since = _awaited(on_trio.Peer.position_since)
     orders = _awaited(on_trio.Peer.orders)
     order = _awaited(on_trio.Peer.order)
+    why_pending = _awaited(on_trio.Peer.why_pending)
     is_final = _awaited(on_trio.Peer.is_final)
     proofs = _awaited(on_trio.Peer.proofs)
     peers = _awaited(on_trio.Peer.peers)
@@ -311,6 +313,7 @@ class Peer:
     witnesses = _value(lambda peer: peer.witnesses)
     membership = _value(lambda peer: peer.membership)
     checkpoint = _value(lambda peer: peer.checkpoint)
+    upgrade = _value(lambda peer: peer.upgrade)
     listings = _value(lambda peer: peer.listings)
 
     @overload

@@ -1,6 +1,6 @@
 """A network's definition, on which all its peers agree: its name, markets, members and start.
 
-Two peers are in the same network if their `Genesis` values, and so their `network_id`s, are equal.
+Two peers are in the same network if their `network_id`s are equal.
 `Market` fixes the units, and converts between the decimal prices and quantities that people write
 and the whole ticks and lots that the library counts in. The conversion is exact integer arithmetic:
 it never rounds, and ignores the caller's decimal context.
@@ -12,6 +12,7 @@ The names of members are for people, and the id does not depend on them::
     # demo: BTC-USD
     id <64 hex digits>
     member <64 hex digits> alice
+    # revision ETH-USD 0.01 0.001 allow      a market that the witnesses have listed since
     genesis
     hQFEZGVtb...
     end <16 hex digits: a checksum over the lines before>
@@ -23,6 +24,7 @@ import warnings
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from copy import copy
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -43,6 +45,7 @@ from gossipbook.errors import (
 )
 from gossipbook.identity import PeerId, is_valid_peer_id
 from gossipbook.merkle import hash_bytes
+from gossipbook.pickles import with_defaults_for_old_pickles
 from gossipbook.text import decode_text
 
 RULES: Final = 3
@@ -50,6 +53,7 @@ RULES: Final = 3
 
 SELF_TRADE_POLICIES: Final = ("allow", "cancel-resting", "cancel-incoming", "cancel-both")
 MAX_MARKETS: Final = 1024
+MAX_REVISIONS: Final = 65_536
 MAX_MEMBERS: Final = 65_536
 MAX_WITNESSES: Final = 31
 CHECKPOINT_EVERY: Final = 16_384
@@ -133,6 +137,18 @@ class Market:
                 return Market(symbol.decode(), *sizes, SELF_TRADE_POLICIES[policy])
         raise EncodingError("a market is an array of symbol, tick, lot, self-trade policy (0 to 3)")
 
+    @staticmethod
+    def read_strictly(fields: object) -> "Market":
+        """The market with these encoded fields, with sizes in their lowest form. Raises
+        EncodingError for anything else."""
+        try:
+            market = Market.read(fields)
+        except (UsageError, UnicodeDecodeError) as error:
+            raise EncodingError(f"not a valid market: {error}") from None
+        if market.fields() != fields:
+            raise EncodingError("a market has its sizes in their lowest form")
+        return market
+
     def price_to_ticks(self, price: DecimalLike) -> int:
         """The price in ticks: 1 to 2^63-1. Raises InvalidCommand for any other price."""
         return self._tick.whole_units(price, "price", "tick", self.symbol)
@@ -186,11 +202,21 @@ class Continued(NamedTuple):
     traded; the digest is empty if the witnesses have yet to sign it."""
 
 
+class _Revised(NamedTuple):
+    """How a genesis with market revisions came about."""
+
+    origin: "Genesis"
+    revisions: tuple[Market, ...]
+    latest: dict[str, int]
+
+
+@with_defaults_for_old_pickles(_revised=None)
 @dataclass(frozen=True, slots=True, init=False)
 class Genesis:
-    """A network's definition: peers can talk to each other only if theirs are equal.
+    """A network's definition: peers can talk to each other only if their `network_id` is equal.
 
-    - `markets`: a market's position in the list is its number in every order.
+    - `markets`: the markets with which it begins. A peer's `genesis` shows the present ones, under
+      the same `network_id`, after witnesses have listed more (`ListMarket`).
     - `members`: the keys that may connect and write; None lets anyone do both. A dict such as
       `{"alice": key}` gives them `names` for people to read, which do not change the network.
     - `start`: no entry may be dated before it. Milliseconds since 1970, or a datetime with a time
@@ -222,6 +248,7 @@ class Genesis:
     network_id: bytes = field(init=False, repr=False, compare=False)
     _positions: dict[str, int] = field(init=False, repr=False, compare=False)
     _member_set: frozenset[bytes] | None = field(init=False, repr=False, compare=False)
+    _revised: _Revised | None = field(init=False, repr=False, compare=False)
 
     def __init__(
         self,
@@ -242,6 +269,7 @@ class Genesis:
                 "a network with other rules needs the version of the library made for it"
             )
         _check_name(name)
+        _put(self, "_revised", None)
         _put(self, "rules", rules)
         _put(self, "name", name)
         _put(self, "markets", _checked_markets(markets))
@@ -277,17 +305,55 @@ class Genesis:
         """The seal after which the network begins: 0, or the last of the network before it."""
         return 0 if self.continues is None else self.continues.number
 
+    @property
+    def origin(self) -> "Genesis":
+        """The network as it began, without the markets that were listed or revised since."""
+        return self if self._revised is None else self._revised.origin
+
+    @property
+    def revisions(self) -> tuple[Market, ...]:
+        """Every revision of every market, oldest first. A signed command names its market by the
+        position here."""
+        return self.markets if self._revised is None else self._revised.revisions
+
+    @property
+    def later_revisions(self) -> tuple[Market, ...]:
+        """The `revisions` after the markets with which the network began."""
+        return self.revisions[len(self.origin.markets) :]
+
+    def revision_of(self, symbol: str) -> int:
+        """The position of a market's latest revision in `revisions`. Raises UnknownMarket."""
+        position = self.market_index(symbol)
+        return position if self._revised is None else self._revised.latest[symbol]
+
+    def with_revisions(self, later: Sequence[Market]) -> "Genesis":
+        """The same network, with these `later_revisions`. Raises InvalidGenesis."""
+        origin = self.origin
+        if not later:
+            return origin
+        revisions, made = (*origin.markets, *later), copy(origin)
+        latest = {market.symbol: number for number, market in enumerate(revisions)}
+        _put(made, "markets", _checked_markets(revisions[number] for number in latest.values()))
+        _put(made, "_positions", {symbol: position for position, symbol in enumerate(latest)})
+        _put(made, "_revised", _Revised(origin, revisions, latest))
+        return made
+
+    def lists(self, symbol: str) -> bool:
+        """Whether there is a market with this symbol."""
+        return type(symbol) is str and symbol in self._positions
+
     def changed(self, **fields: Any) -> "Genesis":
-        """A copy with other values in these fields. Members keep their names."""
+        """A new network with other values in these fields, which begins with the present markets.
+        Members keep their names."""
         made = replace(self, **fields)
         return made if made.names else made.named_like(self)
 
     def named_like(self, other: "Genesis") -> "Genesis":
         """The same network, with the names that its members have in another."""
-        made = replace(self)
+        made = copy(self.origin)
         names = {key: name for key, name in other.names.items() if made.is_member(key)}
         _put(made, "names", names)
-        return made
+        return made.with_revisions(self.later_revisions)
 
     def follows(self, network_id: bytes) -> bool:
         """Whether this network continues the one with this id, directly or through others."""
@@ -320,6 +386,7 @@ class Genesis:
         lines = [head, f"# {self.name}: {_listing(tuple(self._positions))}"]
         lines.append(f"id {self.network_id.hex()}")
         lines += sorted(f"member {key.hex()} {name}" for key, name in self.names.items())
+        lines += map(_revision_line, self.later_revisions)
         lines += ["genesis", *wrap(b64encode(self.encode()).decode(), _FILE_LINE_WIDTH)]
         text = "\n".join([*lines, f"end {_checksum(lines)}"]) + "\n"
         try:
@@ -355,7 +422,7 @@ class Genesis:
                 "an attachment"
             ) from None
         try:
-            genesis = Genesis.decode(encoded)
+            genesis = Genesis.decode(encoded).with_revisions(_read_revisions(lines))
             if members:  # those that were admitted later have no names
                 genesis = genesis.named_like(Genesis(genesis.name, genesis.markets, members))
         except (EncodingError, UsageError) as error:
@@ -366,7 +433,7 @@ class Genesis:
 
     def encode(self) -> bytes:
         """The bytes that `decode` reads. Their hash is the `network_id`."""
-        markets: list[Encodable] = [market.fields() for market in self.markets]
+        markets: list[Encodable] = [market.fields() for market in self.origin.markets]
         members: Sequence[Encodable] = self.members or ()
         continues: list[Encodable] = []
         if (before := self.continues) is not None:
@@ -804,6 +871,22 @@ def _parse(lines: list[str]) -> tuple[bytes, dict[str, bytes], bytes]:
             case _:
                 raise ValueError(f"nothing in it may read {line[:40]!r}")
     return network_id, members, b64decode("".join(body[genesis_at + 1 :]), validate=True)
+
+
+def _revision_line(market: Market) -> str:
+    """A comment, so that 0.3 reads the file, too."""
+    sizes = f"{market.tick_size:f} {market.lot_size:f}"
+    return f"# revision {market.symbol} {sizes} {market.self_trade}"
+
+
+def _read_revisions(lines: list[str]) -> list[Market]:
+    """Raises InvalidGenesis."""
+    revisions = []
+    for line in lines[2:]:  # the second line begins with the network's name, which may be anything
+        match line.split():
+            case ["#", "revision", symbol, tick_size, lot_size, self_trade]:
+                revisions.append(Market(symbol, tick_size, lot_size, self_trade))
+    return revisions
 
 
 def _checksum(lines: list[str]) -> str:

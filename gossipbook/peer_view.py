@@ -7,7 +7,7 @@ counts every entry that has arrived. Nothing here waits.
 
 from collections.abc import Callable, Iterable, Sequence
 from copy import deepcopy
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from decimal import Decimal
 from functools import cached_property
@@ -21,19 +21,29 @@ from gossipbook.book.reports import CommandRecord
 from gossipbook.encoding import MAX_INTEGER
 from gossipbook.errors import ClientIdTooOld, HistoryForgotten, NoFinality, UsageError
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.interface import Address, Finality, LinkId, Submitted, WitnessStatus, shown
+from gossipbook.gossip.interface import (
+    Address,
+    Finality,
+    LinkId,
+    Submitted,
+    UpgradeStatus,
+    WitnessStatus,
+    shown,
+)
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.outbox import GossipStatistics
 from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.histogram import Distribution, Histogram
 from gossipbook.identity import PeerId, short
+from gossipbook.ledger.query import Query, Reading
 from gossipbook.log.entry import NO_ENTRY, EntryId
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.seal import FinalSeal
 from gossipbook.market_data.exact import ZERO, add, average, multiply
 from gossipbook.market_data.positions import Position, position_of
-from gossipbook.replica.final_position import is_position
-from gossipbook.replica.listing import Listing, ListMarket, encode_listing
+from gossipbook.replica.approving import approval_of, pending_listings, require_room, why_pending
+from gossipbook.replica.final_position import is_position, unpack_position
+from gossipbook.replica.listing import UPGRADE_APPROVAL, Listing, ListMarket, Upgrade
 from gossipbook.replica.market import Update
 from gossipbook.replica.membership import (
     MemberChange,
@@ -234,7 +244,7 @@ class PeerView:
 
     @property
     def genesis(self) -> Genesis:
-        """The network that this peer belongs to."""
+        """The network that this peer belongs to, with its present markets."""
         return self.running.genesis
 
     @cached_property
@@ -309,16 +319,28 @@ class PeerView:
 
     @property
     def listings(self) -> list[Listing]:
-        """The markets that some witnesses have approved for listing, but not enough."""
-        sealed = self.replica.sealed
-        return sealed.listings.pending(sealed.membership.witnesses, sealed.membership.quorum)
+        """The markets that witnesses have approved and that are not listed yet; ``why_pending``
+        gives the reason."""
+        return pending_listings(self._settled())
 
-    def _approval(self, change: MemberChange | ListMarket, *, force: bool) -> bytes:
+    def why_pending(self, listing: Listing) -> str:
+        """The reason why one of the ``listings`` has not taken effect, and what to do."""
+        return why_pending(listing, self._settled())
+
+    @property
+    def upgrade(self) -> UpgradeStatus | None:
+        """The state of the network's upgrade from 0.3; None in a network without witnesses, which
+        needs none."""
+        return self.running.activation.status() if self.replica.has_witnesses else None
+
+    def _approval(self, change: MemberChange | ListMarket | Upgrade, *, force: bool) -> bytes:
         """The change, encoded to be signed. Raises NoFinality, and UsageError if our approval would
         not count or would change nothing."""
         self._require_witnesses()
         if isinstance(change, ListMarket):
-            data = encode_listing(change, self.genesis)
+            data = approval_of(change.market, self._settled())
+        elif isinstance(change, Upgrade):
+            data = UPGRADE_APPROVAL
         else:
             data = encode_change(change, self.genesis)
         if self.peer_id not in self.membership.witnesses:
@@ -326,7 +348,14 @@ class PeerView:
                 f"{short(self.peer_id)} is no witness: its approval counts for nothing; the "
                 "witnesses have to approve it"
             )
-        if isinstance(change, ListMarket):
+        if isinstance(change, ListMarket) and not force:
+            waiting = self.running.own.waiting_approvals
+            require_room(change.market, self.replica, self.peer_id, waiting)
+        if isinstance(change, Upgrade) and self.replica.is_upgraded:
+            raise UsageError(
+                f"{self.genesis.name!r} is upgraded already; there is nothing to approve"
+            )
+        if isinstance(change, ListMarket | Upgrade):
             return data
         change, is_closed = decode_change(data), self.replica.is_closed
         new = new_key(change)
@@ -388,8 +417,8 @@ class PeerView:
         return self._settled().market(market).engine.depth(levels, self._local_ms())
 
     def trades(self, market: str, last: int | None = None, *, final: bool = False) -> list[Trade]:
-        """The newest ``last`` trades of a market (all if None), oldest first, in merge order. The
-        cost grows with the result, not with the history.
+        """The newest ``last`` of a market's recent trades (all if None), oldest first, in merge
+        order. The cost grows with the result, not with the history. ``ledger`` has the older ones.
 
         With ``final``, only final trades. Of two such lists, from any peers at any time, one is the
         beginning of the other.
@@ -415,6 +444,15 @@ class PeerView:
             raise UsageError(f"since={since!r}; give the final_position of an update")
         replica, own_id = self._settled(), self.peer_id
         return replica.market(market).fills(own_id, last, since=since, final=final)
+
+    def _read_ledger(self, market: str, since: int | None, query: Query) -> Reading:
+        """Begin a reading of the ledger, with the arguments of ``Peer.ledger``."""
+        self._require_witnesses()
+        if since is not None:
+            if not is_position(since):
+                raise UsageError(f"since={since!r}; give the final_position of an update")
+            query = replace(query, position=unpack_position(since)[0])
+        return Reading(self._settled().ledger(market), query)
 
     def final_position(self, market: str) -> int:
         """The end of final history at present. Keep it, and pass it as ``since=`` later: ``fills``
@@ -447,9 +485,9 @@ class PeerView:
         history. Raises PositionUnknown while the sums of forgotten trades are not here yet;
         ``Peer.wait_until_caught_up`` waits for them.
         """
-        replica, index = self._settled(), self.genesis.market_index(market)
-        author = self.peer_id if author is None else author
-        return position_of(self.genesis.markets[index], replica.traded(index, author, final=final))
+        replica, author = self._settled(), self.peer_id if author is None else author
+        listed = replica.market(market)
+        return position_of(listed.revision.market, replica.traded(listed, author, final=final))
 
     def position_since(self, market: str) -> datetime:
         """The time since which ``position`` counts: the network's beginning, or later if all peers
@@ -528,12 +566,16 @@ class PeerView:
                 raise UsageError(f"place({one!r}): place limit and market orders; submit the rest")
         return orders
 
+    def _final_status(self, order_id: OrderId) -> OrderStatus | None:
+        """The status after the latest seal of an order that is sealed."""
+        replica = self._settled()
+        status = replica.market(order_id.market).final_status_of(order_id[1:])
+        return status or replica.closed_order(order_id)
+
     def _result_of(self, receipt: Receipt) -> OrderResult:
         """The result of an order that is final. Raises HistoryForgotten."""
         order_id = receipt.order_id
-        replica = self._settled()
-        market = replica.market(order_id.market)
-        status = market.final_status_of(order_id[1:]) or replica.order(order_id)
+        status, market = self._final_status(order_id), self.replica.market(order_id.market)
         if status is None:
             raise HistoryForgotten(
                 f"{order_id} was placed long ago and is not open any more; this peer has forgotten "
@@ -665,7 +707,7 @@ def make_receipts(
     """A receipt for each command of one submit."""
     receipts = []
     for index, instruction in enumerate(instructions, submitted.first_index):
-        symbol = genesis.markets[instruction.market].symbol
+        symbol = genesis.revisions[instruction.market].symbol
         command_id = order_id = CommandId(symbol, author, submitted.seq, index)
         if not isinstance(instruction, Placement):
             order_id = CommandId(symbol, author, instruction.target_seq, instruction.target_index)

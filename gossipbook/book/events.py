@@ -28,6 +28,7 @@ RejectionReason: TypeAlias = Literal[
     "already-cancelled",
     "unknown-order",
     "expired",
+    "out-of-range",
 ]
 CancellationReason: TypeAlias = Literal[
     "requested", "ioc-remainder", "market-remainder", "self-trade", "reduced-to-zero", "expired"
@@ -39,6 +40,7 @@ REASONS: dict[str, str] = {
     "already-filled": "the order was filled already",
     "already-cancelled": "the order was cancelled already",
     "unknown-order": "there is no such order",
+    "out-of-range": "its price or quantity is too large for the market's finer units",
     "requested": "",
     "ioc-remainder": "nobody else trades at that price now",
     "market-remainder": "the book offers no more",

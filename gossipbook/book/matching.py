@@ -93,8 +93,6 @@ class MatchingEngine(Reports):
         # A heap of when orders end. What has left the book or ends later may still stand here.
         self._ends: list[tuple[int, Key]] = []
         self._most_ends = 0
-        self.is_timed = False
-        """Whether a command so far depends on when it counts as given."""
         # The matching loop's own names for the history's lists, which are never replaced.
         self._record_keys = history.keys
         self._record_codes = history.codes
@@ -246,7 +244,7 @@ class MatchingEngine(Reports):
 
     def closing(self, author: PeerId, market: int = 0) -> tuple[tuple[Key, Cancellation], ...]:
         """Cancels of all that rests of an author's orders, for when a seal closes the log; under
-        ids that no entry has. ``market`` is the position in the genesis."""
+        ids that no entry has. ``market`` is the number that the cancels carry."""
         return tuple(
             (
                 (author, MAX_INTEGER - place // MAX_COMMANDS, place % MAX_COMMANDS),
@@ -361,8 +359,10 @@ class MatchingEngine(Reports):
             outcome = self._place(key, instruction, now_ms)  # type: ignore[arg-type]
         elif kind is Cancellation:
             outcome = self._cancel(key, instruction)  # type: ignore[arg-type]
-        else:
+        elif kind is Replacement:
             outcome = self._replace(key, instruction, now_ms)  # type: ignore[arg-type]
+        else:  # see `in_finer_units`
+            outcome = outcomes.OUT_OF_RANGE
         for order in over:
             code = pack_code(outcomes.EXPIRED, order.level.side, order.price)
             self._record(order.key, code, order.remaining)

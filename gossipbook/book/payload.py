@@ -9,7 +9,7 @@ another author's order cannot even be written.
     [2, market, seq, index]                                         cancel
     [3, market, seq, index, price, quantity, reduce_by(, expires)]  replace (0 = leave as it is)
 
-Prices are ticks, quantities are lots, markets are positions in the genesis; an order expires at a
+Prices are ticks, quantities are lots, markets are numbers of revisions; an order expires at a
 time in milliseconds since 1970. A number between the commands is the id that the author gave to the
 call with which the following ones were submitted; 0 ends it.
 """
@@ -82,6 +82,18 @@ class Replacement(NamedTuple):
     expires_ms: int = 0
 
 
+class OversizedPlacement(Placement):
+    """A placement that exceeds 2^63 - 1 ticks or lots in its market's finer units."""
+
+    __slots__ = ()
+
+
+class OversizedReplacement(Replacement):
+    """A replacement that exceeds 2^63 - 1 ticks or lots in its market's finer units."""
+
+    __slots__ = ()
+
+
 Instruction: TypeAlias = Placement | Cancellation | Replacement
 
 
@@ -97,17 +109,31 @@ def dated(instructions: Iterable[Instruction], time_ms: int) -> tuple[Instructio
     )
 
 
-def in_units(instruction: Instruction, market: int, ticks: int, lots: int) -> Instruction:
-    """The command in another network, in which this is the market's number, and so many ticks and
-    lots make one of here. What would be more than there can be is the most there can be."""
+def in_finer_units(instruction: Instruction, market: int, ticks: int, lots: int) -> Instruction:
+    """Return the command for revision `market`, in which so many ticks and lots make one of the
+    command's. If it becomes too large, it gets a type that the engine rejects."""
     if isinstance(instruction, Cancellation):
         return instruction._replace(market=market)
-    price = min(instruction.price * ticks, MAX_INTEGER)
-    quantity = min(instruction.quantity * lots, MAX_INTEGER)
-    moved = instruction._replace(market=market, price=price, quantity=quantity)
-    if isinstance(moved, Replacement):
-        return moved._replace(reduce_by=min(moved.reduce_by * lots, MAX_INTEGER))
-    return moved
+    price, quantity = instruction.price * ticks, instruction.quantity * lots
+    scaled = instruction._replace(market=market, price=price, quantity=quantity)
+    if isinstance(scaled, Replacement):
+        scaled = scaled._replace(reduce_by=min(scaled.reduce_by * lots, MAX_INTEGER))
+    if max(price, quantity) <= MAX_INTEGER:
+        return scaled
+    if isinstance(scaled, Replacement):
+        return OversizedReplacement(*scaled)
+    return OversizedPlacement(*scaled)
+
+
+def in_units(instruction: Instruction, market: int, ticks: int, lots: int) -> Instruction:
+    """As `in_finer_units`, for a command that is signed again in a continued network. It has to be
+    encodable, so price and quantity are capped."""
+    scaled = in_finer_units(instruction, market, ticks, lots)
+    if isinstance(scaled, Cancellation):
+        return scaled
+    assert not isinstance(instruction, Cancellation)
+    price, quantity = min(scaled.price, MAX_INTEGER), min(scaled.quantity, MAX_INTEGER)
+    return type(instruction)._make(scaled._replace(price=price, quantity=quantity))
 
 
 def encode_payload(
@@ -197,8 +223,8 @@ def to_integers(command: Command, genesis: Genesis, author: PeerId) -> Instructi
     at another author's order.
     """
     if isinstance(command, LimitOrder):
-        index = genesis.market_index(command.market)
-        market = genesis.markets[index]
+        index = genesis.revision_of(command.market)
+        market = genesis.revisions[index]
         return Placement(
             index,
             SIDES.index(command.side),
@@ -208,15 +234,15 @@ def to_integers(command: Command, genesis: Genesis, author: PeerId) -> Instructi
             _expires_ms(command.expires),
         )
     if isinstance(command, MarketOrder):
-        index = genesis.market_index(command.market)
-        lots = genesis.markets[index].quantity_to_lots(command.quantity)
+        index = genesis.revision_of(command.market)
+        lots = genesis.revisions[index].quantity_to_lots(command.quantity)
         return Placement(index, SIDES.index(command.side), 0, lots, IOC)
     if isinstance(command, CancelOrder):
         index = _target_market(command.order_id, genesis, author)
         return Cancellation(index, command.order_id.seq, command.order_id.index)
     if isinstance(command, ReplaceOrder):
         index = _target_market(command.order_id, genesis, author)
-        market = genesis.markets[index]
+        market = genesis.revisions[index]
         return Replacement(
             index,
             command.order_id.seq,
@@ -272,7 +298,7 @@ def _expires_ms(expires: Expiry | None) -> int:
 
 
 def _target_market(order_id: CommandId, genesis: Genesis, author: PeerId) -> int:
-    index = genesis.market_index(order_id.market)
+    index = genesis.revision_of(order_id.market)
     if order_id.author != author:
         raise InvalidCommand(
             f"order {order_id} belongs to {short(order_id.author)}, not to {short(author)}; "

@@ -2,7 +2,7 @@
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from decimal import Decimal
 from typing import NamedTuple, final
@@ -37,6 +37,7 @@ from gossipbook.book.outcomes import (
 )
 from gossipbook.book.payload import Cancellation, Placement, Replacement, expiry, user_command
 from gossipbook.book.tentative import TentativeRecords
+from gossipbook.book.trade_columns import TradeColumns, trade_columns
 from gossipbook.genesis import Market, time_at
 from gossipbook.identity import PeerId
 
@@ -62,6 +63,8 @@ class Reports:
         self._index = Index(history)
         self._tentative = TentativeRecords(history)
         self.accounts = Accounts(history)
+        self.is_timed = False
+        """Whether a command so far depends on when it counts as given. The engine sets it."""
 
     def events(self, position: int) -> tuple[Event, ...]:
         """The events of the command at a position, its outcome first."""
@@ -139,6 +142,18 @@ class Reports:
         end = len(records) - (self.tentative_trade_count if final else 0)
         wanted = records[0 if last is None else max(0, end - last) : end]
         return [self._trade(self._position_at(record), record) for record in wanted]
+
+    def trade_records(self, start: int, end: int) -> list[int]:
+        """Return the records of the trades that the commands between two positions made."""
+        history = self._history
+        first = history.first_record(start)
+        codes = history.codes[first : history.first_record(end)]
+        return [record for record, code in enumerate(codes, first) if code > 0]
+
+    def trade_columns(self, records: Sequence[int], *, offset: int) -> TradeColumns:
+        """Return the trades with these records. `offset` is added to their positions."""
+        expires_ms = self._index.expires_ms if self.is_timed else None
+        return trade_columns(self._history, records, offset=offset, expires_ms=expires_ms)
 
     def fills(
         self, author: PeerId, start: int = 0, end: int | None = None, last: int | None = None

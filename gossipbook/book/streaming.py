@@ -74,6 +74,18 @@ class StreamingMarket:
         self._past.clear()
         self._outcomes.clear()
 
+    def carried(self) -> bytes:
+        """Return the market as a checkpoint would hold it."""
+        return self._engine.carried()
+
+    def revise(self, market: Market, begin: bytes) -> None:
+        """After `forget`: resume in other units, with what `carried` gave converted to them."""
+        self._market, self._engine = market, MatchingEngine(market, begin=begin)
+
+    @property
+    def market(self) -> Market:
+        return self._market
+
     @property
     def resting_count(self) -> int:
         return self._engine.resting_count

@@ -12,7 +12,6 @@ import click
 import gossipbook as gb
 from gossipbook.book.payload import Placement
 from gossipbook.peer_view import PeerView
-from gossipbook.replica.market import decode_commands
 from gossipbook.services.fields import (
     Fields,
     exact,
@@ -61,7 +60,7 @@ class Names:
         older = [*peer.orders(), *peer.orders(closed=True, last=1_000)]  # entries may be forgotten
         known = {order.order_id for order in older}
         for entry in log.entries if log else ():
-            for index, commands in entry.decoded or decode_commands(entry, len(markets)):
+            for index, commands in peer.replica.commands_in(entry):
                 placed = [key for key, command in commands if isinstance(command, Placement)]
                 known.update(gb.OrderId(markets[index].symbol, *key) for key in placed)
         by_age = sorted(known, key=lambda order_id: order_id[2:])
@@ -76,7 +75,7 @@ class Names:
         seq, index = int(numbers[1]) - 1, int(numbers[2] or 1) - 1
         log = peer.replica.logs.get(peer.peer_id)
         for entry in log.between(seq, seq + 1) if log else ():
-            for market, commands in entry.decoded or decode_commands(entry, len(markets)):
+            for market, commands in peer.replica.commands_in(entry):
                 for key, command in commands:
                     if key[2] == index and isinstance(command, Placement):
                         return gb.OrderId(markets[market].symbol, *key)

@@ -17,20 +17,18 @@ import gossipbook as gb
 from gossipbook.book.carried import decode_market
 from gossipbook.book.digest import book_root
 from gossipbook.book.level import Key
-from gossipbook.book.streaming import StreamingMarket
 from gossipbook.cli.answers import say, table
 from gossipbook.cli.members import tell_members
 from gossipbook.cli.terminal import progress
 from gossipbook.identity import short
 from gossipbook.log.entry import signature_is_good
 from gossipbook.replica.checkpoint import Checkpoint, Vouched, proven
-from gossipbook.replica.market import decode_commands
-from gossipbook.replica.sealed import Stretch
 from gossipbook.services.fields import exact, pick
 from gossipbook.storage.archive import earlier_copies
 from gossipbook.storage.files import absolute, connect
 from gossipbook.storage.stored_peer import StoredPeer, read_store
 from gossipbook.storage.tape import TapeReader, TapeSeal, is_tape, write_tape
+from gossipbook.storage.tape_markets import TapeMarkets
 
 TRADE_COLUMNS = "time", "market", "taker", "maker", "price", "quantity", "taker_side"
 STORE = click.Path(exists=True, dir_okay=False, readable=True)
@@ -179,7 +177,7 @@ def _beginning(
     """The checkpoint that a history begins with; None if it begins with the network."""
     if checkpoint.number == 0:
         return None
-    markets = [decode_market(part) for part in checkpoint.parts[1:] if part]
+    markets = [decode_market(part) for part in checkpoint.market_parts if part]
     forgotten = sum(market.totals.commands for market in markets)
     name = checkpoint.vouched.name(genesis.network_id)
     return {"checkpoint": name, "forgotten_commands": forgotten, "on_trust": on_trust}
@@ -347,17 +345,8 @@ def replay_tape(path: str, *, check_signatures: bool, trades: TextIO | None, as_
         tape = TapeReader(file)
         if trades is not None:
             csv.writer(trades, lineterminator="\n").writerow(TRADE_COLUMNS)
-        markets = [
-            StreamingMarket(
-                market,
-                _ClosedOrders(database, index),
-                None if trades is None else partial(_write_trades, trades),
-                begin=tape.checkpoint.parts[1 + index],
-            )
-            for index, market in enumerate(tape.genesis.markets)
-        ]
-        stretch = _stretch(tape, markets)
-        counts: list[int] = []  # commands in each entry that the next seal covers
+        on_trades = None if trades is None else partial(_write_trades, trades)
+        markets = TapeMarkets(tape, partial(_ClosedOrders, database), on_trades)
         seal_count = 0
         for entry in progress(tape.read(), "replay"):
             if isinstance(entry, TapeSeal):
@@ -366,23 +355,13 @@ def replay_tape(path: str, *, check_signatures: bool, trades: TextIO | None, as_
                     raise gb.StoreError(
                         f"{path}: seal {entry.seal.number} lacks the votes of a quorum"
                     )
-                for market in markets if entry.closed else ():
-                    market.close(entry.closed, entry.seal.time_ms)
-                if stretch.add(counts) or entry.has_new_witnesses:
-                    for market in markets:
-                        market.forget()
-                    stretch = _stretch(tape, markets)
-                counts.clear()
+                markets.seal(entry)
                 continue
             if check_signatures and not signature_is_good(entry.author, entry.id, entry.signature):
                 name = f"{short(entry.author)}:{entry.seq}"
                 raise gb.StoreError(f"{path}: {name} has a bad signature")
-            commands = decode_commands(entry, len(markets))
-            counts.append(sum(len(keyed) for _, keyed in commands))
-            for index, keyed in commands:
-                for key, instruction in keyed:
-                    markets[index].apply(key, instruction, entry.time_ms, tape.not_before_ms)
-        digests = [market.finish() for market in markets]
+            markets.apply(entry)
+        digests = markets.finish()
     assert tape.end is not None
     root, recorded = book_root(digests), tape.end.book_root
     report: dict[str, Any] = {
@@ -420,10 +399,6 @@ def replay_tape(path: str, *, check_signatures: bool, trades: TextIO | None, as_
     if root != recorded:
         click.echo(f"{path}: the root differs from the one recorded", err=True)
     return root == recorded
-
-
-def _stretch(tape: TapeReader, markets: list[StreamingMarket]) -> Stretch:
-    return Stretch(tape.genesis.checkpoint_every, sum(market.resting_count for market in markets))
 
 
 def _temporary_database() -> Literal["", ":memory:"]:

@@ -13,6 +13,9 @@ If no sums are known to enough witnesses, counting begins anew: after an update 
 kept none, or if too many of them lost their stores. A witness that has looked for sums in vain
 signs that nothing is counted yet at this checkpoint. Once a quorum says so, these are the sums of
 all.
+
+All this ends with the upgrade seal, after which checkpoints hold the sums. That seal names the sums
+at the checkpoint before it by their digest, and a peer that lacks them fetches them first.
 """
 
 from collections.abc import Iterable
@@ -29,7 +32,7 @@ from gossipbook.gossip.link import Link
 from gossipbook.gossip.peering import LinkedPart
 from gossipbook.identity import Keypair, PeerId, verify
 from gossipbook.limits import drop_oldest
-from gossipbook.log.seal import votes_needed
+from gossipbook.log.seal import UpgradeSeal, votes_needed
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.trade_sums import TradeSums, digest_of, most_bytes
 
@@ -164,6 +167,8 @@ class AgreedSums(LinkedPart):
     _votes: dict[int, dict[SumVote, SumVote]] = field(default_factory=dict)  # by checkpoint
     _refused: dict[bytes, None] = field(default_factory=dict)
     _download: _Download | None = None
+    _required: tuple[int, int, bytes] | None = None  # number, since, digest: by an upgrade seal
+    _pinned_at: int = 0  # the number of an upgrade seal that we voted for
     _seen: object = None
     _gap_us: int = 0  # until it looks again; 0 once it has seen enough
     _looking_since_us: int = 0
@@ -203,6 +208,13 @@ class AgreedSums(LinkedPart):
     def go_on(self) -> None:
         """Sign our sums, compare them with what others signed, and ask on."""
         past, number = self._replica.past, self._checkpoints.number
+        if self._replica.is_upgraded:
+            self._download = self._required = None
+            return
+        if self._required is not None:
+            self._download = self._download or _Download(*self._required, link=-1, until_us=0)
+            self._go_on_fetching(self._download)
+            return
         if past.is_agreed:
             self._lacking_since_us = None
         elif self._lacking_since_us is None:
@@ -224,6 +236,32 @@ class AgreedSums(LinkedPart):
     def _ask(self, number: int, links: Iterable[LinkId]) -> None:
         for link_id in links if number else ():
             self._outbox.send(link_id, GetSumVotes(number))
+
+    # ---------------------------------------------------------------- the upgrade seal
+
+    def pin(self, seal: UpgradeSeal) -> None:
+        """Keep our sums while this seal, which we vote for, may become final: others may need
+        them."""
+        self._pinned_at = seal.number
+
+    def obtain(self, seal: UpgradeSeal) -> bool:
+        """Return whether the sums that this final seal names are here. If not, fetch them."""
+        past, number = self._replica.past, self._replica.checkpoints[-1].number
+        required = number, seal.sums_since, seal.sums_digest
+        if required == self._required:
+            return False
+        if (sums := self._replica.sums_named_by(seal)) is None:
+            self._required, self._download = required, None
+            self._outbox.after("sums", 0)
+            return False
+        if not past.is_agreed or sums != past.sums_at(number):
+            self._take_over(number, sums)
+        return True
+
+    @property
+    def _is_decided_by_seal(self) -> bool:
+        is_pinned = self._pinned_at == self._replica.sealed.number + 1
+        return self._replica.is_upgraded or self._required is not None or is_pinned
 
     # ---------------------------------------------------------------- what witnesses sign
 
@@ -248,6 +286,8 @@ class AgreedSums(LinkedPart):
 
     def _has_looked_in_vain(self) -> bool:
         now_us, since_us = self._outbox.now_us, self._lacking_since_us
+        if self._is_decided_by_seal:
+            return False
         if self._replica.past.is_agreed:
             return self._gap_us > 0 and now_us >= self._looking_since_us + 3 * BEGIN_ANEW_US
         if len(self._peering.address_book) == 0:
@@ -310,7 +350,7 @@ class AgreedSums(LinkedPart):
         """Have enough witnesses signed the same sums? Are they ours?"""
         found = self._signed_by_enough(number)
         ours, past = self._replica.past.sums_at(number), self._replica.past
-        if not found or ours is None:
+        if not found or ours is None or self._is_decided_by_seal:
             return
         known = ours.since, self._encode(number, ours)[1]
         if past.is_agreed and (known in found or known[0] < found[0][0]):
@@ -360,6 +400,8 @@ class AgreedSums(LinkedPart):
                 Divergence("healed", None, number, None, None, None, ours, theirs, detail)
             )
         past.take_over(number, sums)
+        self._required = None
+        self._replica.change_count += 1  # an upgrade seal may have waited for them
         for update in self._replica.late_sums():
             self._outbox.emit(update)
         self._lacking_since_us = None
@@ -375,7 +417,7 @@ class AgreedSums(LinkedPart):
     def _go_on_fetching(self, download: _Download) -> None:
         """Ask one link for the parts that are missing; if it is too slow, begin with another."""
         if self._kept(download.number) is None:
-            self._download = None
+            self._download = self._required = None
             self._outbox.after("sums", 0)
             return
         now_us = self._outbox.now_us
@@ -411,6 +453,8 @@ class AgreedSums(LinkedPart):
         download = self._download
         if download is None or (link.id, part.digest) != (download.link, download.digest):
             return
+        if self._replica.is_upgraded:
+            return
         checkpoint = self._kept(download.number)
         if checkpoint is None:
             self._go_on_fetching(download)
@@ -437,7 +481,8 @@ class AgreedSums(LinkedPart):
         except EncodingError:
             is_right = False
         if is_right:
-            self._take_over(download.number, sums)
+            if self._required is not None or not self._is_decided_by_seal:
+                self._take_over(download.number, sums)
         else:  # the witnesses lie, or run another program
             self._refused[download.digest] = None
             drop_oldest(self._refused, MAX_VOTES)

@@ -1,8 +1,8 @@
 """Lets the past be forgotten once the witnesses have signed what it came to.
 
 Every peer sums up history after the same seals (``replica/checkpoint.py``). The witnesses sign the
-root of such a checkpoint. With the signatures of a quorum it is *vouched for*, and what came before
-the checkpoint before it is dropped, from memory and disk. So a peer that was away for a moment
+root of such a checkpoint. With the signatures of a quorum it is *vouched for*, and what came a
+checkpoint interval before it is pruned, from memory and disk. So a peer that was away for a moment
 still gets entries; one that lacks what all others have dropped takes over a checkpoint
 (``joining``).
 
@@ -12,7 +12,7 @@ again from the one before. If that comes out otherwise, it goes on from there.
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import Any, NamedTuple
 
 from gossipbook.errors import BadSignature
@@ -179,8 +179,7 @@ class Checkpoints(LinkedPart):
                 self._notice_damage(checkpoint, signed[0])
 
     def _vouch(self, vouched: Vouched) -> None:
-        """A checkpoint is right; so are those before it, on whose roots it rests. Forget what came
-        before the latest two."""
+        """A checkpoint is right; so are those before it, on whose roots it rests."""
         news = [vouched]
         checkpoints = self._replica.checkpoints
         news += [
@@ -191,17 +190,24 @@ class Checkpoints(LinkedPart):
             and earlier.witnesses == earlier.signers
         ]
         self.keep(news)
-        begin = checkpoints[0]
-        while len(checkpoints) > 2 and all(c.number in self.vouched for c in checkpoints[1:3]):
-            self._replica.forget_before(checkpoints[1])
-        if checkpoints[0] is not begin:
-            self.save_beginning()
+        self.prune()
         for link in list(self._peering.links.values()):
             if self.latest_of[link] < vouched.number:
                 self._tell_votes(link)
         if self.unsigned_count == 0:
             self._peering.still_need(())
             self._peering.part_with_strangers()
+
+    def prune(self) -> None:
+        """Drop the history that certified checkpoints replace, once its trades are in the
+        ledger."""
+        replica = self._replica
+        first, *later = replica.checkpoints
+        certified = takewhile(lambda checkpoint: checkpoint.number in self.vouched, later)
+        begin = replica.history_begin([first, *certified])
+        if begin is not first and not replica.unwritten.until(begin.number):
+            replica.forget_before(begin)
+            self.save_beginning()
 
     def save_beginning(self) -> None:
         """Our history begins with another checkpoint, or we remember more beside it."""

@@ -15,6 +15,8 @@ The driver's duties (``peer/driver.py`` with trio, ``sim/cluster.py`` with a hea
    ``SetTimer`` replaces an earlier one.
 7. ``Dial``: connect, and answer with ``LinkUp`` or ``DialFailed``. ``DropLink``: close; no
    ``LinkDown`` is wanted for it.
+8. ``ReadBlock``, ``WriteBlocks``: use the ledger's store, independently of ``Persist``, and answer
+   with ``BlockRead`` and ``BlocksWritten``. A block that does not have its hash counts as missing.
 """
 
 from collections.abc import Callable, Iterable
@@ -26,9 +28,9 @@ from gossipbook.book.payload import Instruction
 from gossipbook.errors import GossipbookError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId, short
+from gossipbook.ledger.tree import LedgerBlock, Reference
 from gossipbook.log.entry import Entry, EntryId
 from gossipbook.log.fork import ForkProof
-from gossipbook.replica.going_on import NextNetwork
 from gossipbook.replica.market import Update
 from gossipbook.replica.stored import Write
 
@@ -144,6 +146,29 @@ class Verified(NamedTuple):
     entries: list[Entry | None]
 
 
+class BlockRead(NamedTuple):
+    """Answers ``ReadBlock``; ``data`` is None if the store has no valid copy."""
+
+    id: bytes
+    data: bytes | None
+
+
+class BlocksWritten(NamedTuple):
+    """Answers ``WriteBlocks``. A write that failed is repeated later."""
+
+    is_durable: bool
+
+
+class LedgerDamaged(NamedTuple):
+    """The ledger's store has lost blocks."""
+
+
+class LoadBlock(NamedTuple):
+    """A reader needs this block, from the store or from another peer. ``BlockLoaded`` follows."""
+
+    reference: Reference
+
+
 class Leave(NamedTuple):
     """Say goodbye to everyone."""
 
@@ -161,6 +186,10 @@ Input = (
     | PersistFailed
     | PersistUndecided
     | Verified
+    | BlockRead
+    | BlocksWritten
+    | LedgerDamaged
+    | LoadBlock
     | Leave
 )
 
@@ -215,18 +244,42 @@ class Refused(NamedTuple):
     error: GossipbookError
 
 
-class GoOn(NamedTuple):
-    """The network has ended, and continues as another. The driver writes the first state of that
-    network to the store, and runs a new protocol object on it. It writes no later output."""
+class ReadBlock(NamedTuple):
+    id: bytes
 
-    network: NextNetwork
+
+class WriteBlocks(NamedTuple):
+    """Add these to the ledger's store, and delete the blocks with a time before ``horizon_ms``."""
+
+    blocks: tuple[LedgerBlock, ...]
+    horizon_ms: int
+
+
+class BlockLoaded(NamedTuple):
+    """Answers ``LoadBlock``; ``data`` is None if neither this peer nor a linked one has it."""
+
+    id: bytes
+    data: bytes | None
 
 
 class Emit(NamedTuple):
     event: "Event"
 
 
-Output = Persist | Verify | Send | SetTimer | Dial | DropLink | Submitted | Refused | GoOn | Emit
+Output = (
+    Persist
+    | Verify
+    | Send
+    | SetTimer
+    | Dial
+    | DropLink
+    | Submitted
+    | Refused
+    | ReadBlock
+    | WriteBlocks
+    | BlockLoaded
+    | Emit
+)
 
 # ------------------------------------------------------------------ events for the user
 
@@ -493,21 +546,31 @@ class MembersChanged(_Told):
 
 @dataclass(frozen=True, slots=True)
 class NetworkContinued(_Told):
-    """The witnesses have listed a market: the network goes on with it, as this one.
+    """The witnesses have listed a market, or revised one. ``genesis`` has the present markets.
 
-    The peer has gone along. Orders, their ids and positions are as before.
+    The network keeps its id, links, orders and history.
     """
 
     genesis: Genesis
 
     def tell(self, name_of: Callable[[PeerId], str]) -> str:
         markets = ", ".join(market.symbol for market in self.genesis.markets)
-        digits = self.genesis.network_id.hex()[:16]
-        return (
-            f"{self.genesis.name!r} goes on as network {digits}, with the markets {markets}. New "
-            "peers, and those with an empty store, need the network file of today (type `network "
-            "FILE`)"
-        )
+        return f"the markets of {self.genesis.name!r} have changed, and are now {markets}"
+
+
+@dataclass(frozen=True, slots=True)
+class UpgradeStatus:
+    """The state of a network's upgrade from 0.3, as one peer sees it.
+
+    - ``is_active``: whether the upgrade seal is final, so that the ledger is kept and markets
+      change in-band. A new network activates with its first seal.
+    - ``outdated``: the linked peers that run 0.3. After activation they receive no more seals.
+    - ``ready``: before activation, the linked witnesses that would vote for it now.
+    """
+
+    is_active: bool
+    outdated: tuple[PeerId, ...]
+    ready: tuple[PeerId, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from gossipbook.errors import BadSignature, ProtocolViolation, RemoteError
+from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.checkpoints import Checkpoints
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.fields import read_bytes, read_int, require
@@ -141,6 +142,8 @@ class Joining(LinkedPart):
 
     def on_get_handovers(self, link: Link, question: GetHandovers) -> None:
         latest, chain = self._checkpoints.number, list[Vouched]()
+        if not link.has(Capability.LEDGER) and self._is_extended(latest):
+            return  # 0.3 cannot read it
         size_bytes = 0
         known = proven(self._checkpoints.vouched.values(), self._replica.genesis)
         if question.number < known[0].number:
@@ -161,6 +164,10 @@ class Joining(LinkedPart):
         if len(chain) > 1 and size_bytes + len(contents) > MAX_HANDOVER_BYTES:
             contents = b""  # it asks for them next
         self._outbox.send(link.id, Handovers(contents, tuple(chain)))
+
+    def _is_extended(self, number: int) -> bool:
+        checkpoints = self._replica.checkpoints
+        return any(kept.extension is not None for kept in checkpoints if kept.number <= number)
 
     def on_get_chunk(self, link: Link, question: GetChunk) -> None:
         for checkpoint in self._replica.checkpoints:
@@ -316,6 +323,8 @@ class Joining(LinkedPart):
             # A quorum signed it: the witnesses run another program, or too many of them lie.
             self._checkpoints.tell_unreadable(checkpoint, str(error))
             return None
+        if checkpoint.number > self._replica.sealed.number:
+            self._settling.settle(at_once=True)  # so that all that is final here counts as known
         updates = self._replica.go_on_from(checkpoint, local_ms=self._outbox.local_ms)
         self._note_progress()
         entries = [entry for log in self._replica.logs.values() for entry in log.entries]

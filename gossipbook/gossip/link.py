@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import InitVar, dataclass, field
 from typing import Any, Generic, TypeVar
 
+from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Address, LinkId
 from gossipbook.identity import PeerId
@@ -100,12 +101,23 @@ class Link:
     """Its latest seal; -1 until it has told. Only ``witnessing`` writes it."""
     has_told: bool = False
     """Whether it has told all that it holds, at least once. Only ``anti_entropy`` writes it."""
+    flags: int | None = None
+    """The capabilities in its latest ping; None before the first. Only ``peering`` writes it."""
     states: "dict[PerLink[Any], Any]" = field(default_factory=dict, repr=False)
 
     def __post_init__(self, config: GossipConfig) -> None:
         self.detector = FailureDetector(self.opened_us, expected_interval_us=config.ping_us // 2)
         self.serving = TokenBucket(config.serve_bytes_per_s)
         self.requests = TokenBucket(config.requests_per_s)
+
+    def has(self, capability: Capability) -> bool:
+        """Return whether the peer has announced this capability."""
+        return bool((self.flags or 0) & capability.value)
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the peer is known to run 0.3."""
+        return self.flags is not None and not self.has(Capability.LEDGER)
 
     def known_length(self, author: PeerId) -> int:
         return self.known.get(author, 0)

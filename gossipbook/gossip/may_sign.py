@@ -24,6 +24,7 @@ from gossipbook.errors import (
     IdentityForked,
     NotAMember,
     OwnHeadUnconfirmed,
+    PeerClosed,
     ProtocolViolation,
     WriteRolledBack,
     WriteUndecided,
@@ -174,6 +175,11 @@ class Permission:
         """Why this process never signs again, and what to do; None if it may."""
         if self.has_ended:
             return self._ended_error()
+        if self._replica.sealed.listed:
+            return PeerClosed(
+                "witnesses that run 0.3 have listed a market, which has ended this network; "
+                "restart this peer with the same store and network file, and it follows them"
+            )
         return self._shared_error() if self._standing is Standing.SHARED else None
 
     def undecided_error(self) -> WriteUndecided | None:

@@ -17,6 +17,7 @@ from gossipbook.errors import ProtocolViolation
 from gossipbook.gossip.agreed_sums import GetSums, GetSumVotes, SumsPart, SumVotes
 from gossipbook.gossip.anti_entropy import AllHeads, Compare, GetHeads
 from gossipbook.gossip.attendance import CannotVote
+from gossipbook.gossip.block_exchange import Block, GetBlock
 from gossipbook.gossip.checkpoints import StateVotes
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.gossip.fields import read_int
@@ -55,9 +56,11 @@ KINDS: tuple[Any, ...] = (
     SumsPart,
     KeyInUse,
     CannotVote,
+    GetBlock,
+    Block,
 )
 """A kind's place here is its number: another order is another version of the links. `Rule` in
-``protocol`` says how each is taken."""
+``protocol`` says how each is taken. The kinds from ``GetBlock`` on need a capability."""
 
 _NUMBERS = {kind: number for number, kind in enumerate(KINDS)}
 

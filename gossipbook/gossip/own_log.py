@@ -17,14 +17,12 @@ from gossipbook.book.payload import (
     encode_payload,
 )
 from gossipbook.errors import GossipbookError, UsageError, WriteRolledBack
-from gossipbook.genesis import Genesis
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Submit, Submitted
 from gossipbook.gossip.may_sign import Permission
 from gossipbook.identity import Keypair
 from gossipbook.log.clock import Instant, NetworkClock, hlc_milliseconds
 from gossipbook.log.entry import KIND_APPROVAL, KIND_COMMANDS, NO_ENTRY, Entry, sign_entry
-from gossipbook.replica.continued import moved_commands
 from gossipbook.replica.own_calls import OwnCalls
 from gossipbook.replica.past import Late
 from gossipbook.replica.replica import Replica
@@ -65,8 +63,6 @@ class OwnLog:
     in_flight: InFlight | None = None
     _queue: dict[int, _Queued] = field(default_factory=dict)
     calls: OwnCalls = field(init=False)
-    is_over: bool = False
-    """Whether the network has ended: nothing more is signed in it."""
 
     def __post_init__(self) -> None:
         self.calls = OwnCalls(self._replica, self._keypair.peer_id)
@@ -95,19 +91,13 @@ class OwnLog:
         """An entry of ours that the network before this one did not seal."""
         return self._replica.past.next_late(self._replica.head(self._keypair.peer_id).length)
 
-    def end(self) -> None:
-        """The network has ended."""
-        self.is_over = True
-
-    def take_unsigned(self, following: Genesis) -> list[Submit]:
-        """The submits that are not signed yet, to be given to the network that goes on from this
-        one. They leave the queue."""
-        queue, self._queue = self._queue, {}
-        submits = []
-        for token, (commands, _, approval, client_id) in queue.items():
-            moved = moved_commands(commands, self._replica.genesis, following)
-            submits.append(Submit(token, moved, approval, client_id))
-        return submits
+    @property
+    def waiting_approvals(self) -> list[bytes]:
+        """The approvals that were submitted and are not in our log yet."""
+        approvals = [queued.approval for queued in self._queue.values() if queued.approval]
+        if self.in_flight is not None and self.in_flight.entry.kind == KIND_APPROVAL:
+            approvals.append(self.in_flight.entry.payload)
+        return approvals
 
     def submit(self, submit: Submit, now_us: int) -> None:
         token, commands, approval, client_id = submit
@@ -174,7 +164,7 @@ class OwnLog:
         permission = self.permission
         if (error := permission.undecided_error()) is not None:
             return None, self.refuse_all(error)
-        if not self.has_work or self.in_flight is not None or self.is_over:
+        if not self.has_work or self.in_flight is not None:
             return None, []
         if (refusal := permission.refusal()) is not None:
             return None, self.refuse_all(refusal)

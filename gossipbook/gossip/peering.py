@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from gossipbook.gossip.address_book import AddressBook
+from gossipbook.gossip.capabilities import Capability, flags_in, ping_token
 from gossipbook.gossip.fields import read_bytes, read_peer_id, require
 from gossipbook.gossip.interface import (
     MAX_ADDRESS_BYTES,
@@ -50,6 +51,8 @@ MAX_PEERS = 64
 
 
 class Ping(NamedTuple):
+    """Asks for a ``Pong``. The token also announces the sender's ``capabilities``."""
+
     token: int
     wall_us: int
 
@@ -107,6 +110,7 @@ class Peering(Part):
     """Called when a link is gone, for what other parts keep of it."""
     when_pinged: list[Callable[[Link], None]] = field(default_factory=list)
     """Called about once a second for each link, for what may have to be asked again."""
+    _capabilities: Capability = Capability.LEDGER
     _has_changed: bool = False
     _remembered: dict[PeerId, Address] = field(default_factory=dict)  # as they stand in the store
     _is_catching_up: bool = True
@@ -472,11 +476,20 @@ class Peering(Part):
                 ask(link)
 
     def _send_ping(self, link: Link) -> None:
-        link.ping_token = self._outbox.next_token()
+        link.ping_token = ping_token(self._capabilities, self._outbox.next_token())
         link.ping_sent_us = self._outbox.now_us
         self._outbox.send(link.id, Ping(link.ping_token, self._outbox.now.wall_us))
 
+    def announce(self, capability: Capability, is_set: bool, *, at_once: bool) -> None:
+        """Set or clear a flag of our pings."""
+        self._capabilities &= ~capability
+        if is_set:
+            self._capabilities |= capability
+        for link in self.links.values() if at_once else ():
+            self._send_ping(link)
+
     def on_ping(self, link: Link, ping: Ping) -> None:
+        link.flags = flags_in(ping.token)
         self._outbox.send(link.id, Pong(ping.token, self._outbox.now.wall_us))
 
     def on_pong(self, link: Link, pong: Pong) -> None:

@@ -23,8 +23,9 @@ timers and state of one idea, and uses only the parts above it:
     may_sign      whether this peer may sign, and why not
     signing       what becomes of submits                                    (own_log)
     catching_up   whether all that the others held is here
+    backfill      this peer's copy of the ledger             (local_blocks, block_exchange)
+    activation    the upgrade from 0.3                                       (capabilities)
     witnessing    votes and seals: what is final                             (sealing)
-    ending        the way to the next network, once this one has ended
 
 It never asks for the time and never waits. Whatever takes time (writing, checking signatures) is an
 output with a token, and comes back as an input. ``interface`` lists both.
@@ -36,18 +37,21 @@ from typing import Any, NamedTuple
 from gossipbook.errors import GossipbookError, RemoteError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip import interface
+from gossipbook.gossip.activation import Activation
 from gossipbook.gossip.agreed_sums import AgreedSums, GetSums, GetSumVotes, SumsPart, SumVotes
 from gossipbook.gossip.anti_entropy import AllHeads, AntiEntropy, Compare, GetHeads
 from gossipbook.gossip.attendance import CannotVote
+from gossipbook.gossip.backfill import Backfill
+from gossipbook.gossip.block_exchange import Block, BlockExchange, GetBlock
 from gossipbook.gossip.catching_up import CatchingUp
 from gossipbook.gossip.checkpoints import Checkpoints, StateVotes
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.divergence import Divergences
-from gossipbook.gossip.ending import Ending
 from gossipbook.gossip.fetching import Fetching, GetEntries, News
 from gossipbook.gossip.forks import ForkProofs, Forks, GetIds, Ids
 from gossipbook.gossip.joining import Chunk, GetChunk, GetHandovers, Handovers, Joining
 from gossipbook.gossip.link import Link
+from gossipbook.gossip.local_blocks import LocalBlocks
 from gossipbook.gossip.may_sign import Confirmation, Permission, Standing, YourHead
 from gossipbook.gossip.messages import decode_message, encode_message
 from gossipbook.gossip.outbox import Outbox, Saver
@@ -105,10 +109,12 @@ class GossipProtocol:
         config: GossipConfig | None = None,
         settings: ReplicaSettings | None = None,
         trusted: tuple[int, bytes] | None = None,
+        keep_trades_ms: int | None = None,
+        backfill_bytes: int | None = None,
     ) -> None:
-        """``trusted``: number and root of a checkpoint that the user vouches for."""
+        """``trusted``: number and root of a checkpoint that the user vouches for.
+        ``keep_trades_ms`` and ``backfill_bytes`` limit this peer's copy of the ledger."""
         stored = stored or StoredState()
-        self.genesis = genesis
         self.own_id = own_id = keypair.peer_id
         self.config = config = config or GossipConfig()
         # Nothing that was applied before is held back again: the clock's floor is persisted.
@@ -116,6 +122,7 @@ class GossipProtocol:
         self.replica = replica = restored(
             genesis, stored, settings, local_ms=local_ms, owner=own_id
         )
+        self._reported = replica.expected_genesis
         self._random = random
         self._outbox = outbox = Outbox(encode_message)
         self.statistics, self.clock = outbox.statistics, outbox.clock
@@ -165,8 +172,14 @@ class GossipProtocol:
             _forks=forks,
             _relay=relay,
         )
+        self.activation = Activation(*linked, _own=own)
         self.witnessing = witnessing = Witnessing(
-            *linked, _keypair=keypair, _permission=permission, _joining=joining
+            *linked,
+            _keypair=keypair,
+            _permission=permission,
+            _joining=joining,
+            _activation=self.activation,
+            _agreed_sums=agreed_sums,
         )
         self._anti_entropy = anti_entropy = AntiEntropy(
             *linked,
@@ -184,7 +197,18 @@ class GossipProtocol:
             _anti_entropy=anti_entropy,
             _own=own,
         )
-        self._ending = Ending(*linked, _own=own, _anti_entropy=anti_entropy)
+        self._blocks = blocks = LocalBlocks(
+            *common, _checkpoints=checkpoints, _keep_ms=keep_trades_ms
+        )
+        exchange = BlockExchange(*linked, _local=blocks)
+        self.backfill = backfill = Backfill(
+            *common,
+            _local=blocks,
+            _exchange=exchange,
+            _checkpoints=checkpoints,
+            _catching_up=self._catching_up,
+            _max_bytes=backfill_bytes,
+        )
         self.witnessing.restore(stored, is_new=is_new)
         self._on_input: dict[type, Callable[[Any], object]] = {
             interface.Received: self._on_received,
@@ -199,6 +223,10 @@ class GossipProtocol:
             interface.LinkDown: peering.on_link_down,
             interface.DialFailed: peering.on_dial_failed,
             interface.Learn: self._on_learn,
+            interface.BlockRead: blocks.on_read,
+            interface.BlocksWritten: blocks.on_written,
+            interface.LedgerDamaged: lambda _: backfill.restart(),
+            interface.LoadBlock: backfill.on_load,
             interface.Leave: self._on_leave,
         }
         may_read = peering.may_read
@@ -230,6 +258,8 @@ class GossipProtocol:
             SumVotes: Rule(agreed_sums.on_votes),
             GetSums: Rule(agreed_sums.on_get_sums, one),
             SumsPart: Rule(self._on_sums_part),
+            GetBlock: Rule(exchange.on_get_block, sender=may_read),  # it has a budget of its own
+            Block: Rule(exchange.on_block),
         }
 
     # ---------------------------------------------------------------- what the driver calls
@@ -271,19 +301,30 @@ class GossipProtocol:
         """One look at the end of each step, instead of many on the way."""
         if has_witnesses := self.replica.has_witnesses:
             self._look_for_checkpoint()
+            self.activation.look()
         self._signing.look()
         if has_witnesses:
             self.checkpoints.look()
             self.agreed_sums.look()
             self.witnessing.look()
-            self._ending.look()
+            self._blocks.look()
+            self._report_markets()
         self._catching_up.look()
+        self.backfill.look()
         return self._outbox.take()
+
+    def _report_markets(self) -> None:
+        genesis = self.genesis
+        if genesis is not self._reported:
+            before, self._reported = self._reported, genesis
+            if genesis.markets != before.markets:
+                self._outbox.emit(interface.NetworkContinued(genesis))
 
     def _look_for_checkpoint(self) -> None:
         own_length = self._joining.go_on_if_ready()
         if own_length is not None:  # we have gone on from a checkpoint
             self.witnessing.begin()
+            self.backfill.restart()
             if self.replica.head(self.own_id).length > own_length:
                 self._signing.came_back(None, own_length)
                 self.witnessing.forget()
@@ -294,6 +335,11 @@ class GossipProtocol:
         return self._peering.may_link(peer_id, dialled=dialled)
 
     # ---------------------------------------------------------------- what can be read
+
+    @property
+    def genesis(self) -> Genesis:
+        """The network, with its present markets."""
+        return self.replica.expected_genesis
 
     @property
     def links(self) -> list[Link]:
@@ -359,6 +405,7 @@ class GossipProtocol:
             self._anti_entropy.compare(link)
             if self.replica.has_witnesses:
                 self.agreed_sums.greet(link)
+                self.backfill.on_link_up()
             self._outbox.after("dial", 0)
 
     def _on_learn(self, learn: interface.Learn) -> None:
@@ -394,7 +441,6 @@ class GossipProtocol:
             self.checkpoints.on_number(link, compare.checkpoint)
             self._joining.on_history(link, compare.history_begins)
             self.witnessing.on_number(link, compare.seal_number, compare.view)
-            self._ending.on_number(link, compare.seal_number)
         self._anti_entropy.on_compare(link, compare)
 
     def _on_verified(self, verified: interface.Verified) -> None:

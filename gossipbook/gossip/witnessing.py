@@ -12,7 +12,10 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from gossipbook.errors import BadSignature, ProtocolViolation
+from gossipbook.gossip.activation import Activation
+from gossipbook.gossip.agreed_sums import AgreedSums
 from gossipbook.gossip.attendance import Attendance
+from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.fetching import GetEntries
 from gossipbook.gossip.fields import read_bytes, read_int, require
 from gossipbook.gossip.interface import (
@@ -39,6 +42,7 @@ from gossipbook.log.seal import (
     VOTE_BYTES,
     FinalSeal,
     Seal,
+    UpgradeSeal,
     Vote,
     pack_votes,
     unpack_votes,
@@ -114,6 +118,8 @@ class Witnessing(LinkedPart):
     _keypair: Keypair
     _permission: Permission
     _joining: Joining
+    _activation: Activation
+    _agreed_sums: AgreedSums
     is_stalled: bool = False
     _can_recover: bool = True  # as the user was told in this stall
     _has_news: bool = False
@@ -176,6 +182,9 @@ class Witnessing(LinkedPart):
         for vote in votes:
             if vote.witness == self._own_id:
                 self.sealing.signed[vote.number, vote.view, vote.kind] = vote.value
+        for seal in self.sealing.seals.values():
+            if isinstance(seal, UpgradeSeal):
+                self._agreed_sums.pin(seal)
         self.sealing.count(votes)
         self.sealing.votes_from = stored.votes_from
         if is_new and stored.votes_from == NEVER and self._replica.has_witnesses:
@@ -199,10 +208,17 @@ class Witnessing(LinkedPart):
         if self._outbox.now_us < self._not_before_us:
             return None
         may_be_empty = self._hurries or self._seals_an_end
-        return self._next_seal.draft(self._outbox.local_ms, may_be_empty=may_be_empty)
+        seal = self._next_seal.draft(self._outbox.local_ms, may_be_empty=may_be_empty)
+        if seal is None or self._replica.is_upgraded:
+            return seal
+        return self._activation.upgraded(seal, self.sealing.view)
 
     def might_propose(self, seal: Seal) -> bool:
         may_be_empty = self._hurries or self._next_seal.ends_order_by(seal.time_ms)
+        if isinstance(seal, UpgradeSeal):
+            if self._replica.is_upgraded or not self._activation.accepts(seal):
+                return False
+            may_be_empty = True
         local_ms = self._outbox.local_ms
         return self._next_seal.objection(seal, local_ms, may_be_empty=may_be_empty) is None
 
@@ -236,6 +252,8 @@ class Witnessing(LinkedPart):
             return
         if self._began_us == NEVER:
             self._began_us = self._outbox.now_us
+        if not self._hurries and not replica.is_upgraded and self._activation.is_due:
+            self._hurry_until, self._has_news = replica.sealed.number + 1, True
         if replica.change_count != self._seen_changes:
             self._seen_changes = replica.change_count
             self._has_news |= self.sealing.since_us is not None or bool(self.sealing.votes)
@@ -314,6 +332,8 @@ class Witnessing(LinkedPart):
         """Write a vote with all that it rests on; then send it."""
         signed = vote.signed_by(self._keypair, self._replica.genesis.network_id)
         seal = self.sealing.seals.get(vote.value)
+        if isinstance(seal, UpgradeSeal):
+            self._agreed_sums.pin(seal)
         rests_on: list[Vote] = []
         if vote.kind == FINAL:
             accepted = self.sealing.votes[vote.number][vote.view, ACCEPT, vote.value]
@@ -343,7 +363,7 @@ class Witnessing(LinkedPart):
         seals = (seal.encode(),) if proposes and seal is not None else ()
         if vote.number == self.sealing.number:
             for link in self._witness_links():
-                self._outbox.send(link.id, Votes((vote,), seals))
+                self._outbox.send(link.id, Votes((vote,), seals if _can_read(link, seal) else ()))
 
     def _witness_links(self) -> list[Link]:
         by_peer = self._peering.by_peer
@@ -366,6 +386,8 @@ class Witnessing(LinkedPart):
             self._fetch(seal)
             return False
         self._settling.settle_for_seal()
+        if isinstance(seal, UpgradeSeal) and not self._agreed_sums.obtain(seal):
+            return False
         asides, began_us = self._asides(seal), self.sealing.since_us
         self._replica.seal(seal, certificate)
         self._saver.add_write(Write(asides=asides, seals=[seal], votes=certificate))
@@ -506,6 +528,8 @@ class Witnessing(LinkedPart):
         shown: list[tuple[bytes, bytes]] = []
         size_bytes = 0
         for seal, certificate in lacking:
+            if not _can_read(link, seal):
+                break
             data, votes = seal.encode(), pack_votes(certificate)
             size_bytes += len(data) + len(votes)
             if shown and size_bytes > self._config.chunk_bytes:
@@ -548,7 +572,9 @@ class Witnessing(LinkedPart):
         sealing = self.sealing
         known = sealing.lacking(sealing.view - 1 if view is None else view)[:MAX_VOTES]
         values, ours = {vote.value for vote in known}, set(sealing.signed.values())
-        named = [seal for seal in sealing.seals.values() if seal.id in values]
+        named = [
+            seal for seal in sealing.seals.values() if seal.id in values and _can_read(link, seal)
+        ]
         seals: list[bytes] = []
         size_bytes = 0
         for seal in sorted(named, key=lambda seal: seal.id not in ours):
@@ -624,3 +650,8 @@ class Witnessing(LinkedPart):
             needed=self.quorum,
             witnesses=len(self.witnesses),
         )
+
+
+def _can_read(link: Link, seal: Seal | None) -> bool:
+    """Return whether the link may be sent this seal. 0.3 would ban us for an upgrade seal."""
+    return not isinstance(seal, UpgradeSeal) or link.has(Capability.LEDGER)

@@ -10,7 +10,7 @@ the witnesses has voted ``FINAL`` for it, and with it every trade of the orders 
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from struct import Struct
 from struct import error as StructError
@@ -34,6 +34,10 @@ ACCEPT, FINAL, SKIP, STATE = range(4)
 
 MAX_BACKDATING_MS: Final = 2_000
 """The most by which a command's time may lie before its seal's."""
+
+LEVEL: Final = 1
+"""The level of replicated state that an upgrade seal activates. 0.3 has level 0. Level 1 adds the
+market table, the positions and the ledger to checkpoints."""
 
 MAX_LOGS: Final = 1_024
 MAX_PROOFS: Final = 64
@@ -95,6 +99,10 @@ class Seal:
     def decode(data: bytes, network_id: bytes) -> "Seal":
         """The seal in ``data``. Raises EncodingError or ProtocolViolation."""
         fields: Any = decode(data, max_size=MAX_SEAL_BYTES)
+        upgrade = None
+        match fields:
+            case [*fields, [level, int(since), bytes(digest)]] if level == LEVEL:
+                upgrade = since, digest
         match fields:
             case [int(number), bytes(parent), int(time_ms), bytes(packed), *proofs]:
                 pass
@@ -113,7 +121,36 @@ class Seal:
             raise ProtocolViolation("logs and proofs of a seal are sorted, each once")
         if len(logs) > MAX_LOGS or len(proofs) > MAX_PROOFS:
             raise ProtocolViolation(f"a seal names up to {MAX_LOGS} logs and {MAX_PROOFS} proofs")
-        return Seal(number, SealId(parent), time_ms, logs, tuple(proofs), _id_of(network_id, data))
+        seal = Seal(number, SealId(parent), time_ms, logs, tuple(proofs), _id_of(network_id, data))
+        if upgrade is None:
+            return seal
+        if len(upgrade[1]) != 32:
+            raise ProtocolViolation("an upgrade seal ends with [level, since, a 32-byte digest]")
+        return UpgradeSeal.of(seal, network_id, *upgrade)
+
+
+@dataclass(frozen=True, slots=True)
+class UpgradeSeal(Seal):
+    """A seal that also activates ``LEVEL``. 0.3 cannot decode it, and so stops finalizing here.
+
+    It names the positions at the latest checkpoint before it, which later checkpoints build on:
+    their digest, and the checkpoint since which they count. It is a subclass because user-written
+    stores pickle seals.
+    """
+
+    sums_since: int
+    sums_digest: bytes
+
+    def encode(self) -> bytes:
+        fields: Any = decode(Seal.encode(self), max_size=MAX_SEAL_BYTES)
+        return encode([*fields, [LEVEL, self.sums_since, self.sums_digest]])
+
+    @staticmethod
+    def of(seal: Seal, network_id: bytes, sums_since: int, sums_digest: bytes) -> "UpgradeSeal":
+        """Return the upgrade seal that covers the same as ``seal``."""
+        covers = seal.number, seal.parent, seal.time_ms, seal.logs, seal.proofs
+        unnamed = UpgradeSeal(*covers, NO_SEAL, sums_since, sums_digest)
+        return replace(unnamed, id=_id_of(network_id, unnamed.encode()))
 
 
 def _encode(

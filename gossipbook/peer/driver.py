@@ -8,6 +8,7 @@ in order. Work that takes time is done by a task, and its result comes back as a
     handle(input) <--+-- writer task       Persisted, PersistFailed   one transaction after another
          |           +-- a task per dial   LinkUp, DialFailed
       outputs        +-- two per link      Received, LinkDown         reading, and sending the rest
+         |           +-- a task per block  BlockRead, BlocksWritten   the ledger (``ledger_io``)
          v           '-- a task per bulk   Verified                   signatures in a worker thread
      carry out
 
@@ -44,7 +45,7 @@ from gossipbook.errors import (
     WriteRolledBack,
     WriteUndecided,
 )
-from gossipbook.genesis import Genesis, time_at
+from gossipbook.genesis import time_at
 from gossipbook.gossip import interface as gossip
 from gossipbook.gossip.interface import Address, LinkId
 from gossipbook.gossip.protocol import GossipProtocol
@@ -55,19 +56,15 @@ from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry
 from gossipbook.log.verification import Verifier
 from gossipbook.peer.event_log import EventLog
+from gossipbook.peer.ledger_io import LedgerIo
 from gossipbook.peer.subscriptions import Audience
 from gossipbook.peer_view import COMMIT_TIMES_S
-from gossipbook.replica.going_on import NextNetwork
 from gossipbook.replica.market import Update
-from gossipbook.replica.stored import StoredState, Write
-from gossipbook.storage.interface import OpenStore
+from gossipbook.replica.stored import Write
+from gossipbook.storage.interface import LedgerStore, OpenStore
 from gossipbook.transport.interface import Connection, Endpoint
 
 log = logging.getLogger("gossipbook.links")
-
-Successor = Callable[[GossipProtocol, Genesis, StoredState], GossipProtocol]
-"""Makes the next network's protocol object from the present one, the genesis and the store's
-state."""
 
 DROP_PUSHES_ABOVE_BYTES = 1024 * 1024
 GIVE_UP_ABOVE_BYTES = 16 * 1024 * 1024
@@ -88,10 +85,6 @@ FLUSH_POLL_S = 0.005
 
 LOOK_AGAIN_S = 1.0
 """The pause before a failed store is tried again."""
-
-ALL_ARE_HERE_S = 5.0
-"""The time in which the other peers follow this one into the next network. Until then they refuse
-links, which is not reported."""
 
 FAREWELL_S = 1.0
 """The time for which a closing link may still send its queue."""
@@ -133,11 +126,10 @@ class Driver:
         endpoint: Endpoint | None,
         clock: Callable[[], float],
         verifier: Verifier,
-        successor: Successor,
+        ledger: LedgerStore,
     ) -> None:
-        """``successor`` makes the protocol object of the network that goes on from this one."""
         self.protocol = protocol
-        self._successor = successor
+        self.ledger = LedgerIo(ledger, self.give)
         self.updates: Audience[Update] = Audience()
         self.events: Audience[gossip.PeerEvent] = Audience()
         self.queue_drops = 0
@@ -166,16 +158,12 @@ class Driver:
         self._next_submit = 1
         self._submits: dict[int, PendingSubmit] = {}
         self._writes: list[gossip.Persist] = []
-        self._following: NextNetwork | None = None
-        """The next network, once this one has ended and until the store has begun it."""
-        self._ended_because = "this peer is closed; submit inside its `async with` block"
         self._writer = trio.lowlevel.ParkingLot()
         self._timer = trio.CancelScope()
         self._timer_s: float = inf
         self.refusals: dict[Address, gossip.DialRefused] = {}
         """The latest refusal by address, until a dial there succeeds."""
         self._unreachable: set[Address] = set()  # among the addresses that the user named
-        self._tell_refusals_s = -inf
         self._inputs: deque[gossip.Input] = deque()
         self._handling = False
         self._nursery: trio.Nursery | None = None
@@ -228,6 +216,7 @@ class Driver:
         self.closed = self.closing = True
         self._written.set()
         self.sealed.unpark_all()
+        self.ledger.close()
         self.updates.end()
         self.events.end()
         undecided = "the peer ended while the order was written; if it is in the store, it stands"
@@ -282,7 +271,7 @@ class Driver:
         submitted: once an entry holds the commands, the call waits for the store and returns."""
         await trio.lowlevel.checkpoint_if_cancelled()
         if self.closing:
-            raise PeerClosed(self._ended_because)
+            raise PeerClosed("this peer is closed; submit inside its `async with` block")
         token = self._next_submit
         self._next_submit += 1
         pending = self._submits[token] = PendingSubmit()
@@ -321,11 +310,7 @@ class Driver:
             case gossip.Verify():
                 self._verify(output)
             case gossip.Persist():
-                if self._following is None:
-                    self._writes.append(output)
-                    self._writer.unpark_all()
-            case gossip.GoOn(following):
-                self._following = following
+                self._writes.append(output)
                 self._writer.unpark_all()
             case gossip.Emit(event):
                 self._emit(event)
@@ -337,6 +322,12 @@ class Driver:
                 self._nursery.start_soon(self._dial, output)
             case gossip.DropLink(link, reason, violation):
                 self._drop(link, reason, violation)
+            case gossip.ReadBlock():
+                self._nursery.start_soon(self.ledger.read, output)
+            case gossip.WriteBlocks():
+                self._nursery.start_soon(self.ledger.write, output)
+            case gossip.BlockLoaded():
+                self.ledger.on_loaded(output)
             case _:
                 raise AssertionError(f"the driver does not know {output!r}")
 
@@ -417,10 +408,6 @@ class Driver:
                 else:
                     self._writes.clear()
                     self.give(gossip.PersistFailed(writes[0].token, failure))
-            if self._following is not None:
-                await self._go_on(self._following)
-                if self._following is None or not self._said_goodbye:
-                    continue
             if self._said_goodbye:
                 self._written.set()
                 return
@@ -440,58 +427,6 @@ class Driver:
         self.commits.add(trio.current_time() - started_s)
         return None
 
-    async def _go_on(self, following: NextNetwork) -> None:
-        """Have the store begin the next network, and run on in it."""
-        store_goes_on = getattr(self._store, "go_on", None)
-        endpoint_goes_on = getattr(self.endpoint, "go_on", lambda genesis: None)
-        if store_goes_on is None or (self.endpoint is not None and endpoint_goes_on is None):
-            self._end_with_network(following.genesis)
-            return
-        try:
-            await store_goes_on(*following)
-        except (WriteRolledBack, WriteUndecided) as error:
-            log.warning("the store cannot begin the next network yet: %s", error, extra=self._own)
-            await trio.sleep(LOOK_AGAIN_S)
-            return
-        before, self._following = self.protocol, None
-        self._tell_refusals_s = trio.current_time() + ALL_ARE_HERE_S
-        self._carry_out(before.settle_now(self.now()))
-        submits = before.own.take_unsigned(following.genesis)
-        for link_id, link in list(self._links.items()):
-            del self._links[link_id]
-            link.scope.cancel()
-            self._tell_of(
-                before.handle(gossip.LinkDown(link_id, "the network goes on"), self.now())
-            )
-        endpoint_goes_on(following.genesis)
-        self.refusals.clear()
-        self.protocol = self._successor(before, following.genesis, self._store.stored)
-        if self.endpoint is not None:
-            self.endpoint.admits = self.protocol.may_link
-        self._carry_out(self.protocol.start(self.now()))
-        self._emit(gossip.NetworkContinued(following.genesis))
-        for update in self.protocol.replica.changed_since(before.replica):
-            self._emit(update)
-        for submit in submits:
-            self.give(submit)
-        self.sealed.unpark_all()
-
-    def _tell_of(self, outputs: list[gossip.Output]) -> None:
-        """Carry out only the events among these outputs."""
-        self._carry_out([output for output in outputs if isinstance(output, gossip.Emit)])
-
-    def _end_with_network(self, following: Genesis) -> None:
-        """End the peer, for the user's own store or transport cannot go on in another network."""
-        self._following, self.closing = None, True
-        self._ended_because = (
-            f"{following.name!r} goes on as network {following.network_id.hex()[:16]}, and this "
-            "peer's store or transport cannot; open a new peer with the new network file and a new "
-            "store"
-        )
-        log.error(self._ended_because, extra=self._own)
-        for token in list(self._submits):
-            self._answer(token, PeerClosed(self._ended_because))
-
     async def _find_out(self, entries: Sequence[Entry], reason: str) -> str | None:
         """Read the store until it shows whether it holds a write. Returns the reason if it does
         not.
@@ -509,12 +444,10 @@ class Driver:
         raise AssertionError("the driver has ended")
 
     async def _verify_in_thread(self, verify: gossip.Verify) -> None:
-        check, protocol = self._verifier.check, self.protocol
         verified = await trio.to_thread.run_sync(
-            check, verify.entries, abandon_on_cancel=True, limiter=self._checkers
+            self._verifier.check, verify.entries, abandon_on_cancel=True, limiter=self._checkers
         )
-        if self.protocol is protocol:
-            self.give(gossip.Verified(verify.token, verified))
+        self.give(gossip.Verified(verify.token, verified))
         self._verified.unpark_all()
 
     async def _accept(self, endpoint: Endpoint) -> None:
@@ -525,7 +458,7 @@ class Driver:
 
     async def _dial(self, dial: gossip.Dial) -> None:
         connection: Connection | None = None
-        where, problem, protocol = gossip.shown(dial.address), "", self.protocol
+        where, problem = gossip.shown(dial.address), ""
         if self.endpoint is not None:
             try:
                 with trio.move_on_after(self.protocol.config.dial_timeout_us / 1e6) as patience:
@@ -538,12 +471,8 @@ class Driver:
                 self._tell_unreachable(dial.address, problem)
             except RemoteError as error:
                 problem = f"no link to {where}: {error}"
-                if trio.current_time() >= self._tell_refusals_s:
-                    self._tell_refusal(dial.address, str(error))
-        if self.protocol is not protocol:  # it was dialled for the previous network
-            if connection is not None:
-                await connection.aclose()
-        elif connection is None:
+                self._tell_refusal(dial.address, str(error))
+        if connection is None:
             self.give(gossip.DialFailed(dial.address, problem))
         else:
             self.refusals.pop(dial.address, None)

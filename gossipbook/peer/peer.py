@@ -14,7 +14,7 @@ import secrets
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from math import inf
 from threading import get_ident
@@ -24,15 +24,24 @@ import trio
 
 from gossipbook.book.commands import CancelOrder, Command, OrderId
 from gossipbook.book.events import Carried, OrderStatus
-from gossipbook.book.payload import MAX_COMMANDS, to_instructions
+from gossipbook.book.payload import MAX_COMMANDS, Instruction, to_instructions
 from gossipbook.clocks import default_clock
-from gossipbook.errors import NotAMember, OrderVoided, PeerClosed, UsageError
+from gossipbook.errors import (
+    InvalidCommand,
+    NotAMember,
+    OrderVoided,
+    PeerClosed,
+    StoreError,
+    UnknownMarket,
+    UsageError,
+)
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Address, CaughtUp, Learn, LinkId, PeerEvent, PeerUp
 from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.histogram import Distribution
 from gossipbook.identity import Keypair, PeerId, short
+from gossipbook.ledger.query import LedgerPage, Query
 from gossipbook.log.verification import Verifier
 from gossipbook.market_data.aggregate import Aggregate, Change
 from gossipbook.peer.driver import Driver
@@ -50,14 +59,16 @@ from gossipbook.peer_view import (
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.replica.final_position import is_position
-from gossipbook.replica.listing import ListMarket
+from gossipbook.replica.going_on import listed_network
+from gossipbook.replica.listing import ListMarket, Upgrade
 from gossipbook.replica.market import ReplicaSettings, Update
 from gossipbook.replica.membership import MemberChange
 from gossipbook.replica.own_orders import orders_that_may_rest
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState
-from gossipbook.storage.interface import Store
+from gossipbook.storage.interface import LedgerStore, OpenStore, Store
 from gossipbook.storage.memory import MemoryStore
+from gossipbook.storage.memory_ledger import MemoryLedger
 from gossipbook.transport.interface import Transport
 
 POLL_S = 0.02
@@ -83,6 +94,7 @@ async def open_peer(
     settings: ReplicaSettings | None = None,
     seed: int | None = None,
     verifier: Verifier | None = None,
+    keep_trades: timedelta | None = None,
 ) -> AsyncIterator[Peer]:
     """A running peer, for the length of the ``async with`` block.
 
@@ -99,6 +111,8 @@ async def open_peer(
       (``join``, a LAN) or will dial this one.
     - ``keep="all"`` has the store at this path keep what came before the latest checkpoints, for
       audits and tapes.
+    - ``keep_trades`` limits how long this peer keeps final trades in its ledger; by default for
+      ever. Older ones can still be read while a linked peer keeps them.
     - ``checkpoint`` is the ``peer.checkpoint`` of a person you trust: a newcomer then believes no
       other history, even if keys of former witnesses were stolen.
     - ``clock`` gives seconds since 1970: by default the machine's, and trio's under a MockClock.
@@ -130,49 +144,44 @@ async def open_peer(
             f"{short(keypair.peer_id)} is not a member of {genesis.name!r}; open the peer with a "
             "member's key, or make a genesis that lists this one"
         )
-    addresses = _addresses(transport, bootstrap)
+    addresses, keep_trades_ms = _addresses(transport, bootstrap), _retention_ms(keep_trades)
     failure: BaseException | None = None
     async with AsyncExitStack() as stack:
         place = _store(store, keep, checkpoint)
-        opened = await stack.enter_async_context(place.open(genesis, keypair.peer_id))
-        if (held := getattr(opened, "genesis", genesis)) != genesis:
-            genesis = held.named_like(genesis)  # the network has gone on since
+        opened = await stack.enter_async_context(place.open(genesis.origin, keypair.peer_id))
+        if (held := getattr(opened, "genesis", genesis)).network_id != genesis.network_id:
+            genesis = held.named_like(genesis)  # the network was continued since
+        ledger = getattr(opened, "ledger", None)
+        if not isinstance(ledger, LedgerStore):
+            ledger = MemoryLedger()
         if alone is None and _may_have_a_past(keypair.peer_id, genesis, opened.stored, place):
             alone = False
+        make_protocol = partial(
+            GossipProtocol,
+            keypair=keypair,
+            random=SeededRandom(secrets.token_bytes(32) if seed is None else seed),
+            bootstrap=addresses,
+            alone=alone,
+            config=config,
+            settings=settings,
+            trusted=None if checkpoint is None else parse_checkpoint(checkpoint),
+            keep_trades_ms=keep_trades_ms,
+            backfill_bytes=getattr(ledger, "max_bytes", None),
+        )
+        protocol = make_protocol(genesis, stored=opened.stored)
+        if protocol.replica.sealed.listed:
+            genesis = await _follow_legacy_listing(protocol.replica, opened)
+            protocol = make_protocol(genesis, stored=opened.stored, trusted=None)
         endpoint = None
         if transport is not None:
-            endpoint = await stack.enter_async_context(transport.open(genesis, keypair))
-        random = SeededRandom(secrets.token_bytes(32) if seed is None else seed)
-        make_protocol = partial(
-            GossipProtocol, keypair=keypair, random=random, config=config, settings=settings
-        )
-        protocol = make_protocol(
-            genesis,
-            bootstrap=addresses,
-            stored=opened.stored,
-            alone=alone,
-            trusted=None if checkpoint is None else parse_checkpoint(checkpoint),
-        )
-
-        def successor(
-            before: GossipProtocol, genesis: Genesis, stored: StoredState
-        ) -> GossipProtocol:
-            following = make_protocol(
-                genesis,
-                bootstrap=before.address_book.bootstrap,
-                stored=stored,
-                alone=before.own.permission.is_confirmed,
-            )
-            following.replica.watched = before.replica.watched
-            return following
-
+            endpoint = await stack.enter_async_context(transport.open(genesis.origin, keypair))
         driver = Driver(
             protocol,
             store=opened,
+            ledger=ledger,
             endpoint=endpoint,
             clock=clock or default_clock(),
             verifier=verifier or Verifier(),
-            successor=successor,
         )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(driver.run)
@@ -225,9 +234,10 @@ class Peer(PeerView):
 
     @property
     def damage(self) -> tuple[str, ...]:
-        """The damage found in the store when it was opened, in words. Other peers send lost entries
-        again; if our own log is damaged, ``submit`` waits until they have."""
-        return tuple(self._driver.damage)
+        """The damage found in the store when it was opened, and in the ledger since, in words.
+        Other peers send what is lost again; if our own log is damaged, ``submit`` waits until they
+        have."""
+        return (*self._driver.damage, *self._driver.ledger.damage)
 
     def __repr__(self) -> str:
         protocol = self._runner.protocol  # from any thread: notebooks print a peer
@@ -275,7 +285,7 @@ class Peer(PeerView):
         If the call ends as cancelled, nothing was submitted. Once the commands are in an entry, the
         call ignores its cancellation until the store has answered, and returns the receipt.
         """
-        instructions = to_instructions(command, self.genesis, self.peer_id)
+        instructions = await self._instructions(command)
         client_id = checked_client_id(client_id)
         receipts = make_receipts(
             instructions,
@@ -285,6 +295,27 @@ class Peer(PeerView):
             seen_by=self.running.seen_by,
         )
         return receipts if isinstance(command, list | tuple) else receipts[0]
+
+    async def _instructions(self, command: Command | Sequence[Command]) -> tuple[Instruction, ...]:
+        """Convert commands by the sealed market table. If they need a revision that only the
+        network file announces so far, wait for its seal."""
+        deadline = inf
+        while True:
+            try:
+                return to_instructions(command, self.replica.genesis, self.peer_id)
+            except (UnknownMarket, InvalidCommand) as error:
+                if self.genesis is self.replica.genesis:
+                    raise
+                to_instructions(command, self.genesis, self.peer_id)  # raises if it is wrong anyway
+                self._require_open()
+                deadline = min(deadline, trio.current_time() + CATCH_UP_S)
+                if trio.current_time() >= deadline:
+                    raise type(error)(
+                        f"{error}. The network file announces a listing that this peer has not "
+                        "received yet; submit again once it has caught up"
+                    ) from None
+            with trio.move_on_at(deadline):
+                await self._driver.sealed.park()
 
     @overload
     async def place(self, order: Order, *, client_id: int | None = None) -> OrderResult: ...
@@ -310,7 +341,7 @@ class Peer(PeerView):
 
         Raises NoFinality in a network without witnesses (``submit`` works there); OrderVoided if
         the order does not count because its author forked its log or was removed; HistoryForgotten
-        if the order was placed, but the peer has pruned its result or was offline meanwhile; and
+        if the order was placed, but the peer has pruned its result or cannot recover it; and
         all that ``submit`` raises. After PeerClosed, too, the order stands if it was signed.
         """
         receipts = await self.submit(self._to_place(order), client_id=client_id)
@@ -362,18 +393,59 @@ class Peer(PeerView):
             order_ids += orders_that_may_rest(self.replica, self.peer_id, symbol)
         return list(dict.fromkeys(order_ids))
 
-    async def approve(self, change: MemberChange | ListMarket, *, force: bool = False) -> None:
+    async def ledger(
+        self,
+        market: str,
+        start: int | None = None,
+        *,
+        limit: int | None = None,
+        author: PeerId | None = None,
+        after: datetime | None = None,
+        before: datetime | None = None,
+        since: int | None = None,
+    ) -> LedgerPage:
+        """The final trades of a market, oldest first, up to the latest seal that this peer has::
+
+            page = await peer.ledger("TEA", limit=1_000)
+            page = await peer.ledger("TEA", page.next, limit=1_000)
+
+        - ``start``: the number of the first trade to consider, such as the ``next`` of a page. By
+          default the ledger's beginning, which in a network upgraded from 0.3 is the checkpoint
+          before activation: ``page.first`` and ``page.begins`` say so.
+        - ``limit``: the most trades to return.
+        - ``author``: only trades in which this key bought or sold.
+        - ``after``, ``before``: only trades with ``after <= trade.time < before``.
+        - ``since``: only trades after this ``final_position`` of an update.
+
+        What this peer lacks is fetched from linked peers, and verified. The call never skips a
+        trade: it raises HistoryForgotten, naming the gap, if no linked peer sends a block within
+        20 s, or if the range reaches back before the ledger. Raises NoFinality in a network without
+        witnesses, UnknownMarket, and PeerClosed. Cancelling it changes nothing.
+        """
+        query = Query(start=start, limit=limit, author=author, after=after, before=before)
+        await trio.lowlevel.checkpoint()
+        reading = self._read_ledger(market, since, query)
+        while (reference := reading.advance()) is not None:
+            reading.supply(await self._driver.ledger.load(reference))
+        return reading.page
+
+    async def approve(
+        self, change: MemberChange | ListMarket | Upgrade, *, force: bool = False
+    ) -> None:
         """Approve that a member or witness is admitted, removed or replaced: ``Admit(key)``,
-        ``Remove(key)``, ``Replace(old, new)``; or that a market is listed: ``ListMarket(market)``.
+        ``Remove(key)``, ``Replace(old, new)``; that a market is listed or gets finer units:
+        ``ListMarket(market)``; or that the upgrade from 0.3 is activated now: ``Upgrade()``.
 
         Returns when the store holds the approval. The change takes effect when a quorum of the
         witnesses has approved it, usually a third of a second after the last of them;
         ``membership`` shows it, and a ``MembersChanged`` event reports it. The orders of a key that
-        is removed or replaced are cancelled, and it never writes again.
+        is removed or replaced are cancelled, and it never writes again. A listing shows in
+        ``listings`` until ``genesis.markets`` has it, which ``NetworkContinued`` reports.
 
         Raises NoFinality in a network without witnesses, and UsageError if our approval would not
         count, or if too few witnesses would be linked afterwards to decide anything; ``force=True``
-        approves the change in spite of that. Raises and is cancelled as ``submit``.
+        approves the change in spite of that. A witness may have 64 listings pending; with ``force``
+        one more withdraws the oldest. Raises and is cancelled as ``submit``.
         """
         await self._driver.submit((), self._approval(change, force=force))
 
@@ -505,7 +577,7 @@ class Peer(PeerView):
     async def events(self, *, buffer: int = 256) -> AsyncIterator[Subscription[PeerEvent]]:
         """This peer's events besides trading, from now on: PeerUp and DialRefused (first those that
         hold already), PeerDown, CaughtUp, FellBehind, ForkProven, ClockSkew, Divergence,
-        FinalityStalled, FinalityResumed, MembersChanged.
+        FinalityStalled, FinalityResumed, MembersChanged, NetworkContinued.
 
         Ends, lags and is cancelled as ``subscribe``. Raises PeerClosed.
         """
@@ -555,8 +627,17 @@ class Peer(PeerView):
                 )
             if self._driver.closed:
                 raise PeerClosed(f"this peer was closed before {order_id} was final; it stands")
+            if self.replica.sealed.listed:
+                raise PeerClosed(f"{order_id} stands, but is not final: {self.submit_obstacle}")
             await self._driver.sealed.park()
-        return self._settled().market(order_id.market).final_status_of(order_id[1:])
+        while self._is_being_recovered(order_id) and not self._driver.closed:
+            await trio.sleep(POLL_S)
+        return self._final_status(order_id)
+
+    def _is_being_recovered(self, order_id: OrderId) -> bool:
+        """Return whether the order closed during an absence, and backfill may still show how."""
+        is_missed = any(missed.includes(order_id) for missed in self.replica.past.missed)
+        return is_missed and self.running.backfill.is_running
 
     @property
     def can_dial(self) -> bool:
@@ -667,6 +748,30 @@ def _store(
             f"keep={keep!r})"
         )
     return MemoryStore() if store is None else store
+
+
+def _retention_ms(keep_trades: timedelta | None) -> int | None:
+    if keep_trades is None:
+        return None
+    if not isinstance(keep_trades, timedelta) or keep_trades < timedelta(0):
+        raise UsageError(
+            f"invalid keep_trades={keep_trades!r}: give a duration such as timedelta(days=90), or "
+            "None to keep all trades"
+        )
+    return keep_trades // timedelta(milliseconds=1)
+
+
+async def _follow_legacy_listing(replica: Replica, opened: OpenStore) -> Genesis:
+    """Move a store whose network witnesses running 0.3 have ended into the next network."""
+    genesis, write, _ = listed_network(replica, opened.stored.peers)
+    if not hasattr(opened, "go_on"):
+        raise StoreError(
+            f"witnesses that run 0.3 have listed a market, so {genesis.name!r} continues as "
+            f"network {genesis.network_id.hex()[:16]}, and this store cannot follow; open a peer "
+            "with that network's file and a new store"
+        )
+    await opened.go_on(genesis, write)
+    return genesis
 
 
 def _may_have_a_past(peer_id: PeerId, genesis: Genesis, stored: StoredState, store: Store) -> bool:

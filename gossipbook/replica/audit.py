@@ -11,7 +11,8 @@ from gossipbook.book.digest import MarketDigest
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.log.entry import MAX_SEQ, Entry, EntryId
 from gossipbook.merkle import MerkleTree
-from gossipbook.replica.market import KeyedCommands, MarketReplica
+from gossipbook.replica.market import MarketReplica
+from gossipbook.replica.market_table import KeyedCommands
 
 
 class Damage(NamedTuple):
@@ -32,7 +33,7 @@ class Audit:
     ) -> None:
         self.market: Final = market
         self.entries: Final = entries
-        self._begin = market.begin
+        self._begin, self._revision = market.begin, market.revision
         self.closings: Final[dict[EntryId, KeyedCommands]] = {}
         """What the closings of logs cancel, found anew: damage may have cancelled other orders."""
         self._suspect = suspect
@@ -42,7 +43,7 @@ class Audit:
     @cached_property
     def engine(self) -> MatchingEngine:
         """The engine that replays."""
-        return self.market.new_engine(self._begin)
+        return MatchingEngine(self._revision.market, begin=self._begin)
 
     def step(self, command_count: int) -> bool:
         """Replay about so many commands; True once the audit is done."""
@@ -54,7 +55,7 @@ class Audit:
                 commands = self.engine.closing(entry.author, self.market.index)
                 self.closings[entry.id] = commands
             else:
-                commands = self.market.commands_in(entry)
+                commands = self._revision.commands_in(entry.decoded)
             for key, command in commands:
                 self.engine.apply(key, command, entry.time_ms, self._not_before_ms[self._next])
             self._next += 1

@@ -3,8 +3,9 @@
 Every peer makes a checkpoint after the same seals, and forgets the same things there. The witnesses
 sign its root, so a newcomer can take it from any peer. It travels and is checked in chunks::
 
-    contents = sizes of the parts, hash of each chunk     parts: logs and members; then each market
+    contents = sizes of the parts, hash of each chunk
     root     = BLAKE3(number, witnesses, hash of the contents)
+    parts    = logs and members; each market; from the upgrade seal on, ``extension.py``
 
 The chain of those checkpoints at which the witnesses changed leads from the genesis, which is
 checkpoint 0, to the latest one: each is signed by the witnesses that the one before names.
@@ -19,11 +20,13 @@ from typing import Any, Final, NamedTuple
 
 from gossipbook.book.carried import decode_market
 from gossipbook.book.digest import decode_totals
+from gossipbook.book.outcomes import NO_TOTALS, Totals
 from gossipbook.encoding import Encodable, decode, encode
 from gossipbook.errors import EncodingError, ProtocolViolation, UsageError
-from gossipbook.genesis import Genesis
+from gossipbook.genesis import MAX_REVISIONS, Genesis, Market
 from gossipbook.identity import PeerId
 from gossipbook.log.author_log import LogBegin
+from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.entry import EntryId
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.seal import (
@@ -38,7 +41,10 @@ from gossipbook.log.seal import (
 )
 from gossipbook.merkle import hash_bytes
 from gossipbook.replica.calls import Call, pack_calls, unpack_calls
+from gossipbook.replica.extension import MARKER, Extension
 from gossipbook.replica.membership import Membership, decode_change
+from gossipbook.replica.trade_sums import TradeSums
+from gossipbook.replica.units import Units
 
 CHUNK_BYTES: Final = 32_768
 """On a link of 16 kB/s one takes 2 s, in which nothing else is heard of it."""
@@ -253,7 +259,8 @@ class Checkpoint:
     def of(genesis: Genesis) -> "Checkpoint":
         """As a network begins that continues no other: checkpoint 0."""
         state = CarriedState(NO_SEAL, 0, bytes(32), Membership.of(genesis), (), (), ())
-        return Checkpoint(0, genesis.witnesses, (state.encode(), *[b""] * len(genesis.markets)))
+        markets = [b""] * len(genesis.origin.markets)
+        return Checkpoint(0, genesis.witnesses, (state.encode(), *markets))
 
     def state(self, genesis: Genesis) -> CarriedState:
         """Raises RemoteError if the parts are none."""
@@ -262,10 +269,45 @@ class Checkpoint:
     def check(self, genesis: Genesis) -> None:
         """Whether all parts can be read. Raises RemoteError."""
         self.state(genesis)
-        if len(self.parts) != 1 + len(genesis.markets):
-            raise EncodingError(f"a checkpoint of {len(self.parts) - 1} markets")
-        for part in filter(None, self.parts[1:]):
+        network = self.network(genesis)
+        if len(self.market_parts) != len(network.markets):
+            raise EncodingError(f"a checkpoint of {len(self.market_parts)} markets")
+        for part in filter(None, self.market_parts):
             decode_market(part)
+        if (extension := self.extension) is not None:
+            TradeSums.decode(extension.sums, network)
+            ends = [roots[-1].span.end if roots else first for first, _, roots in extension.ledgers]
+            if ends != [totals.trades for totals in self.totals]:
+                raise EncodingError("a checkpoint whose ledger does not end with its last trade")
+
+    @cached_property
+    def extension(self) -> Extension | None:
+        """None before the upgrade seal. Raises EncodingError."""
+        return Extension.decode(self.parts[-1]) if self._is_extended else None
+
+    @property
+    def _is_extended(self) -> bool:
+        return len(self.parts) > 1 and self.parts[-1].startswith(MARKER)
+
+    @property
+    def market_parts(self) -> tuple[bytes, ...]:
+        """The part of each market, empty for one that has had no command."""
+        return self.parts[1:-1] if self._is_extended else self.parts[1:]
+
+    def network(self, genesis: Genesis) -> Genesis:
+        """Return the network with the markets of this checkpoint. Raises EncodingError."""
+        later = self.extension.revisions if self.extension else ()
+        try:
+            network = genesis.with_revisions(later)
+            latest: dict[str, Market] = {}
+            for market in network.revisions if later else ():
+                Units.between(latest.get(market.symbol, market), market)
+                latest[market.symbol] = market
+        except UsageError as error:
+            raise EncodingError(f"a checkpoint with invalid market revisions: {error}") from None
+        if len(network.revisions) > MAX_REVISIONS:
+            raise EncodingError(f"a checkpoint with more than {MAX_REVISIONS} market revisions")
+        return network
 
     @cached_property
     def begins(self) -> dict[PeerId, LogBegin]:
@@ -280,13 +322,23 @@ class Checkpoint:
         return unpack_calls(fields[7])
 
     @cached_property
+    def totals(self) -> list[Totals]:
+        """The totals of each market since it began."""
+        totals = []
+        for part in self.market_parts:
+            fields: Any = decode(part, max_size=len(part)) if part else None
+            totals.append(decode_totals(fields[0]) if fields else NO_TOTALS)
+        return totals
+
+    @property
     def traded(self) -> list[tuple[int, int]]:
         """(lots, price x lots) that were traded in each market since it began."""
-        totals = []
-        for part in self.parts[1:]:
-            fields: Any = decode(part, max_size=len(part)) if part else None
-            totals.append(decode_totals(fields[0])[3:5] if fields else (0, 0))
-        return totals
+        return [(totals.lots, totals.notional) for totals in self.totals]
+
+    @cached_property
+    def latest_entry_ms(self) -> int:
+        """The time of the newest entry that it covers."""
+        return hlc_milliseconds(max([begin.hlc for begin in self.begins.values()] + [0]))
 
     @cached_property
     def contents(self) -> Contents:

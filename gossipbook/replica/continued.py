@@ -1,40 +1,39 @@
 """The last state of one network becomes the first of the next.
 
-A genesis cannot change. So new markets, finer ticks and other witnesses make another network, and
-that one *continues* the old one: its first checkpoint is the state at the old one's end::
+If too few witnesses remember their votes, people end the network with the last words of the others
+(``end_by_words``). Another network *continues* it: its first checkpoint is the state at that end::
 
     old network   ... 811 --- 812 --- 813          812: the latest that witnesses made final
                                        |           813: takes in all that was still open
     new network                       813 --- 814 ...
 
-Two things can end a network. If too few witnesses remember their votes, people end it, with the
-last words of the others (``end_by_words``). Or enough witnesses approve the new terms; then it ends
-with the seal that covers the last of these approvals (``replica/sealed.py``).
+Witnesses that run 0.3 also end a network when they list a market (``legacy_listing.py``).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
-from gossipbook.book.carried import decode_market, encode_market
-from gossipbook.book.order_book import DumpedOrder
 from gossipbook.book.payload import Instruction, decode_calls, encode_payload, in_units
-from gossipbook.encoding import MAX_INTEGER
-from gossipbook.errors import UsageError
-from gossipbook.genesis import Continued, Genesis, Market
+from gossipbook.encoding import encode
+from gossipbook.errors import EncodingError, UsageError
+from gossipbook.genesis import Continued, Genesis
 from gossipbook.identity import PeerId, short
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.entry import KIND_COMMANDS
 from gossipbook.log.seal import NO_SEAL, Seal, SealId
 from gossipbook.replica.checkpoint import CarriedState, Checkpoint
+from gossipbook.replica.extension import Extension, MarketLedger
 from gossipbook.replica.last_word import LastWord, words_needed
+from gossipbook.replica.listing import decode_listing, encode_listing
 from gossipbook.replica.membership import Membership
 from gossipbook.replica.next_seal import MIN_AGE_MS, NextSeal
 from gossipbook.replica.past import Late
 from gossipbook.replica.trade_sums import TradeSums, first_digest
-from gossipbook.replica.units import Units, units_between
+from gossipbook.replica.units import Units, converted, units_between
 
 if TYPE_CHECKING:
     from gossipbook.replica.replica import Replica
@@ -67,7 +66,7 @@ def end_by_words(
         _require_enough(sealed.membership, words, accept_loss=accept_loss)
     if latest is not None and latest.number == sealed.number and latest.value != NO_SEAL:
         seal = next((seal for seal in stored.seals if seal.id == latest.value), None)
-        if seal is None or not replica.holds(seal):
+        if seal is None or not replica.holds(seal) or replica.lacks_sums_for(seal):
             # A witness that found a seal final need not hold what it covers. Of those that accepted
             # it, which do, one has given its word.
             up_to_date = [word.witness for word in words if word.number == latest.number]
@@ -102,7 +101,7 @@ def take(replica: Replica, seal: Seal) -> None:
 def last_checkpoint(replica: Replica) -> Checkpoint:
     """The checkpoint of all history up to the latest seal."""
     if replica.checkpoints[-1].number < replica.sealed.number:
-        replica.sealed.checkpoint_is_due = True
+        replica.sealed.require_checkpoint()
         replica.settle(now_us=0, local_ms=replica.sealed.time_ms, at_once=True)
     return replica.checkpoints[-1]
 
@@ -134,7 +133,8 @@ def _require_enough(
 
 
 def current_terms(replica: Replica) -> Genesis:
-    """The markets, members and witnesses of a network as they are now."""
+    """The markets, members and witnesses with which a network has ended."""
+    last_checkpoint(replica)  # which may revise a market
     membership = replica.sealed.membership
     return replica.genesis.changed(
         members=membership.members, witnesses=membership.witnesses, continues=None
@@ -150,7 +150,8 @@ def continued(
     not, as their sums may differ: the witnesses sign theirs. Raises UsageError for terms that do
     not fit.
     """
-    old, last = replica.genesis, last_checkpoint(replica)
+    last = last_checkpoint(replica)
+    old = replica.genesis
     for key in dict.fromkeys([*(terms.members or ()), *terms.witnesses]):
         if replica.is_closed(key):
             raise UsageError(
@@ -170,15 +171,17 @@ def continued(
         proofs=(),
     )
     parts = [
-        b"" if place is None else _converted(last.parts[1 + place], units[place], market)
+        b"" if place is None else converted(last.market_parts[place], units[place], market)
         for market, place in zip(terms.markets, places, strict=True)
     ]
-    checkpoint = Checkpoint(last.number, terms.witnesses, (first.encode(), *parts))
     past, sums = replica.past, replica.past.sums_at(last.number)
     assert sums is not None, "a checkpoint is kept without its sums"
     if names_sums and not past.is_agreed:
         sums = TradeSums.beginning(old, last.number, state.time_ms)
     sums = sums.in_units(places, units)
+    if last.extension is not None:
+        parts.append(_moved_extension(last.extension, terms, places, sums).encode())
+    checkpoint = Checkpoint(last.number, terms.witnesses, (first.encode(), *parts))
     named = (sums.since, first_digest(sums.encode())) if names_sums else (0, b"")
     before = old.continues.networks if old.continues else ()
     ids, contents = (old.network_id, *before), checkpoint.vouched.contents_hash
@@ -188,7 +191,21 @@ def continued(
     )
     past.late = late_entries(replica, genesis)
     moved = past.moved(genesis, sums, at=last.number, is_agreed=names_sums or past.is_agreed)
-    return genesis, replace(checkpoint, beside=moved.beside(last.number))
+    beside = moved.beside(last.number, has_sums=last.extension is not None)
+    return genesis, replace(checkpoint, beside=beside)
+
+
+def _moved_extension(
+    extension: Extension, terms: Genesis, places: Sequence[int | None], sums: TradeSums
+) -> Extension:
+    """Carry the ledger and the pending listings over. The new genesis has the present markets."""
+    approvals = [
+        approval
+        for approval in extension.approvals
+        if approval.witness in terms.witnesses and approval.market not in terms.markets
+    ]
+    ledgers = [MarketLedger() if place is None else extension.ledgers[place] for place in places]
+    return Extension((), tuple(approvals), sums.encode(), extension.origin, tuple(ledgers))
 
 
 def late_entries(replica: Replica, genesis: Genesis) -> list[Late]:
@@ -207,8 +224,15 @@ def late_entries(replica: Replica, genesis: Genesis) -> list[Late]:
 
 def _moved(late: Late, old: Genesis, new: Genesis) -> Late:
     if late.kind != KIND_COMMANDS:
+        with suppress(EncodingError):  # otherwise it approves no market
+            listing = decode_listing(late.payload)
+            if not listing.is_legacy:
+                return late._replace(payload=encode_listing(listing.market, new))
         return late
-    commands, client_ids = decode_calls(late.payload, len(old.markets))
+    try:
+        commands, client_ids = decode_calls(late.payload, len(old.revisions))
+    except EncodingError:  # its market is unknown here, and must not become another one there
+        return late._replace(payload=encode([]))
     moved = moved_commands(commands, old, new)
     return late._replace(payload=encode_payload(moved, client_ids or None))
 
@@ -217,8 +241,9 @@ def moved_commands(
     commands: Iterable[Instruction], old: Genesis, new: Genesis
 ) -> tuple[Instruction, ...]:
     """Commands of one network, as they are given in the one that goes on from it."""
-    units = units_between(old, new.markets)
-    indexes = [new.market_index(market.symbol) for market in old.markets]
+    units_between(old, new.markets)
+    units = [Units.between(market, new.market(market.symbol)) for market in old.revisions]
+    indexes = [new.revision_of(market.symbol) for market in old.revisions]
     return tuple([in_units(of, indexes[of.market], *units[of.market]) for of in commands])
 
 
@@ -226,34 +251,3 @@ def _places(old: Genesis, new: Genesis) -> list[int | None]:
     """The former place of each new market."""
     before = {market.symbol: place for place, market in enumerate(old.markets)}
     return [before.get(market.symbol) for market in new.markets]
-
-
-def _converted(part: bytes, units: Units, market: Market) -> bytes:
-    """The orders that rest in a market, in its new units."""
-    ticks, lots = units
-    if not part or ticks == lots == 1:
-        return part
-    totals, next_ticket, dump, times = decode_market(part)
-    totals = totals._replace(
-        lots=totals.lots * lots,
-        cancelled=totals.cancelled * lots,
-        notional=totals.notional * lots * ticks,
-    )
-    bids, asks = (tuple([_in_units(order, units, market) for order in orders]) for orders in dump)
-    time_of = {
-        order[0]: time_ms
-        for orders, signed in zip(dump, times, strict=True)
-        for order, time_ms in zip(orders, signed, strict=True)
-    }
-    return encode_market(totals, next_ticket, (bids, asks), time_of.__getitem__)
-
-
-def _in_units(order: DumpedOrder, units: Units, market: Market) -> DumpedOrder:
-    key, price, quantity, remaining, ticket, order_type, expires_ms = order
-    price, remaining = price * units.ticks, remaining * units.lots
-    if max(price, remaining) > MAX_INTEGER:
-        raise UsageError(
-            f"an order in {market.symbol} would have more than 2^63 ticks or lots; give larger "
-            "sizes, or have it cancelled first"
-        )
-    return key, price, quantity * units.lots, remaining, ticket, order_type, expires_ms

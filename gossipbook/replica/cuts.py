@@ -72,11 +72,11 @@ class Cuts:
         return None if noted is None else Cut(number, noted.entries, book_root(noted.digests))
 
     def audits(self, number: int) -> list[Audit]:
-        """A check of each market at a cut that is kept."""
+        """A check of each market that there was at a cut that is kept."""
         _, digests, counts = self._noted[number]
         return [
             Audit(market, market.order.applied_first(count), digest)
-            for market, count, digest in zip(self._markets, counts, digests, strict=True)
+            for market, count, digest in zip(self._markets, counts, digests, strict=False)
         ]
 
     def forget(self, *, above: int = -1) -> None:

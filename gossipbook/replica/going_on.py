@@ -12,6 +12,7 @@ from typing import NamedTuple
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId, short
+from gossipbook.ledger.tree import LedgerBlock
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.seal import SealId, quorum_of
 from gossipbook.replica.checkpoint import Checkpoint
@@ -25,16 +26,18 @@ from gossipbook.replica.continued import (
     take_what_is_open,
 )
 from gossipbook.replica.last_word import LastWord, last_word
-from gossipbook.replica.listing import with_markets
+from gossipbook.replica.legacy_listing import with_markets
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState, Write, restored
 
 
 class NextNetwork(NamedTuple):
-    """A network that goes on from another, and what the store of its first peer begins with."""
+    """A network that goes on from another, and what a peer's store begins with there."""
 
     genesis: Genesis
     write: Write
+    blocks: tuple[LedgerBlock, ...] = ()
+    """To be added to the ledger before that write, which drops the logs that they come from."""
 
 
 def is_same_market(one: Genesis, other: Genesis) -> bool:
@@ -93,7 +96,7 @@ def continue_store(
         said.append(last_word(replica, stored, owner))
     end = end_by_words(replica, stored, said, accept_loss=accept_loss)
     made = continued(replica, end, terms or current_terms(replica), names_sums=True)
-    return NextNetwork(made[0], _beginning(replica, made[1], stored.peers))
+    return NextNetwork(made[0], _beginning(replica, made[1], stored.peers), (*replica.unwritten,))
 
 
 def follow(
@@ -103,7 +106,7 @@ def follow(
     following: Genesis,
     *,
     is_vouched: bool = False,
-) -> Write:
+) -> NextNetwork:
     """The beginning of the owner's store in the network that follows. The state comes from peers,
     unless it can be made here.
 
@@ -114,10 +117,12 @@ def follow(
     _check_nothing_is_lost(replica, following)
     if not is_vouched:
         _check_witnesses_are_known(replica, following)
-    if (state := _made_here(replica_of(genesis, stored, owner), stored, following)) is not None:
-        return _beginning(replica, state, stored.peers)
+    following, ended = following.origin, replica_of(genesis, stored, owner)
+    if (state := _made_here(ended, stored, following)) is not None:
+        return NextNetwork(following, _beginning(replica, state, stored.peers), (*ended.unwritten,))
     beside = replica.remembered_for(following, late_entries(replica, following))
-    return _beginning(replica, replace(Checkpoint.of(following), beside=beside), stored.peers)
+    write = _beginning(replica, replace(Checkpoint.of(following), beside=beside), stored.peers)
+    return NextNetwork(following, write, (*replica.unwritten,))
 
 
 def first_checkpoint(
@@ -128,7 +133,7 @@ def first_checkpoint(
     replica = replica_of(genesis, stored, owner)
     if replica.sealed.listed:
         listed = listed_network(replica, {})
-        if listed.genesis == following:
+        if listed.genesis == following.origin:
             return listed.write.checkpoint
         replica = replica_of(genesis, stored, owner)
     return _made_here(replica, stored, following)
@@ -140,17 +145,19 @@ def _made_here(replica: Replica, stored: StoredState, following: Genesis) -> Che
     end, sealed = following.continues, replica.sealed
     assert end is not None, "it goes on from another network"
     for seal in stored.seals:
-        if seal.id == end.final_id and seal.parent == sealed.id and replica.holds(seal):
+        is_next = seal.id == end.final_id and seal.parent == sealed.id
+        if is_next and replica.holds(seal) and not replica.lacks_sums_for(seal):
             take(replica, seal)  # it is final, but no certificate has come here
     if end.networks[0] != replica.genesis.network_id or sealed.id != end.final_id:
         return None
     take_what_is_open(replica)
     final = End(end.final_number, SealId(end.final_id))
+    terms = following.origin.changed(continues=None)
     try:
-        made, state = continued(replica, final, following.changed(continues=None), names_sums=True)
+        made, state = continued(replica, final, terms, names_sums=True)
     except UsageError:
         return None  # an author has forked since
-    return state if made == following else None
+    return state if made == following.origin else None
 
 
 def _beginning(replica: Replica, checkpoint: Checkpoint, peers: Mapping[PeerId, bytes]) -> Write:
@@ -194,8 +201,8 @@ def _check_witnesses_are_known(replica: Replica, following: Genesis) -> None:
 
 
 def listed_network(replica: Replica, peers: Mapping[PeerId, bytes]) -> NextNetwork:
-    """The network that goes on from this one, which has ended, with the markets that its witnesses
-    have listed. Every peer makes the same, and has the state.
+    """The network that goes on from this one, which has ended, with the markets that witnesses
+    running 0.3 have listed. Every peer makes the same, and has the state.
 
     ``peers``: the addresses to remember.
     """

@@ -1,38 +1,46 @@
-"""Markets that the witnesses list, or give finer units.
+"""Approvals of market changes and of the upgrade from 0.3, as witnesses sign them.
 
-They approve it like a change of members, in entries of their own logs. Once enough approvals of the
-same market are sealed, the network ends with that seal, and goes on with the market
-(``continued.py``). Approvals count until the next checkpoint, which says nothing of them; a witness
-repeats its own then (``gossip/ending.py``). So versions that do not know this make the same
-checkpoints.
+    [3, market]          a listing by 0.3, which ends the network (``legacy_listing.py``)
+    [4, market, base]    a listing; ``base`` is 1 + the revision that it replaces, or 0
+    [5, level]           a request to activate a level without waiting for peers that run 0.3
+
+0.3 ignores the last two. ``market_table.py`` counts listings.
 """
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from gossipbook.encoding import decode, encode
-from gossipbook.errors import EncodingError, UsageError
+from gossipbook.errors import EncodingError
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import PeerId
-from gossipbook.log.entry import Entry
-from gossipbook.replica.membership import approvals_in
-from gossipbook.replica.units import units_between
+from gossipbook.log.entry import KIND_APPROVAL, Entry
+from gossipbook.log.seal import LEVEL
 
 MAX_LISTING_BYTES = 256
-MAX_APPROVALS = 16
-"""Markets that one witness may approve between two checkpoints."""
+
+UPGRADE_APPROVAL = encode([5, LEVEL])
 
 
 @dataclass(frozen=True, slots=True)
 class ListMarket:
-    """Trade in this market, too; or in one that there is with a finer tick or lot size."""
+    """List a new market, or give an existing one a finer tick or lot size."""
 
     market: Market
 
     def __str__(self) -> str:
         return f"list {self.market.symbol}"
+
+
+@dataclass(frozen=True, slots=True)
+class Upgrade:
+    """Activate the ledger and in-band market changes in a network that began with 0.3, without
+    waiting for peers that still run it. These receive no more seals until they are upgraded."""
+
+    def __str__(self) -> str:
+        return "upgrade"
 
 
 class Listing(NamedTuple):
@@ -43,73 +51,34 @@ class Listing(NamedTuple):
     missing: int
 
 
-def encode_listing(change: ListMarket, genesis: Genesis) -> bytes:
-    """The change as it stands in an entry. Raises UsageError if it does not fit the network."""
-    market = change.market
-    if not isinstance(market, Market):
-        raise UsageError(f"{market!r:.80} is no market; write ListMarket(Market(symbol))")
-    if market in genesis.markets:
-        raise UsageError(f"{market.symbol} is listed like this already")
-    with_markets(genesis, [market])
-    return encode([3, market.fields()])
+class SignedListing(NamedTuple):
+    """A decoded approval of a market."""
+
+    market: Market
+    base: int | None
+    """The number of the revision that it replaces; None for a new symbol."""
+    is_legacy: bool = False
 
 
-def decode_listing(data: bytes) -> Market:
-    """The market in an approval. Raises EncodingError."""
+def encode_listing(market: Market, genesis: Genesis) -> bytes:
+    """Return the approval of a market, by a witness who knows these revisions."""
+    base = genesis.revision_of(market.symbol) + 1 if genesis.lists(market.symbol) else 0
+    return encode([4, market.fields(), base])
+
+
+def decode_listing(data: bytes) -> SignedListing:
+    """Decode the approval of a market. Raises EncodingError."""
     match decode(data, max_size=MAX_LISTING_BYTES):
         case [3, fields]:
-            try:
-                market = Market.read(fields)
-            except (UsageError, UnicodeDecodeError) as error:
-                raise EncodingError(f"not a valid market: {error}") from None
-            if market.fields() == fields:
-                return market
-    raise EncodingError("a market to list is [3, market], with sizes in their lowest form")
+            return SignedListing(Market.read_strictly(fields), None, is_legacy=True)
+        case [4, fields, int(base)]:
+            return SignedListing(Market.read_strictly(fields), base - 1 if base else None)
+    raise EncodingError("the approval of a market is [4, market, base]")
 
 
-def with_markets(genesis: Genesis, new: Iterable[Market]) -> Genesis:
-    """The network with these markets, too, behind the others. Raises UsageError for too many, and
-    for sizes that orders which rest do not fit."""
-    markets = {market.symbol: market for market in (*genesis.markets, *new)}
-    units_between(genesis, markets.values())
-    return genesis.changed(markets=markets.values())
-
-
-class Listings:
-    """The approvals that a network has seen since its latest checkpoint."""
-
-    def __init__(self, genesis: Genesis) -> None:
-        self._genesis = genesis
-        self._approved_by: dict[Market, list[PeerId]] = {}
-
-    def add(self, entries: Iterable[Entry], witnesses: Collection[PeerId]) -> None:
-        """A seal covers these entries. Of one witness a few markets count."""
-        for author, market in approvals_of_markets(entries):
-            of_author = sum(author in authors for authors in self._approved_by.values())
-            authors = self._approved_by.get(market, [])
-            if author in witnesses and author not in authors and of_author < MAX_APPROVALS:
-                self._approved_by[market] = [*authors, author]
-
-    def pending(self, witnesses: Collection[PeerId], quorum: int) -> list[Listing]:
-        """The markets that some witnesses want to list, in the order of the first approvals."""
-        return [
-            Listing(market, by, max(0, quorum - len(by)))
-            for market, authors in self._approved_by.items()
-            if (by := tuple([author for author in authors if author in witnesses]))
-        ]
-
-    def approved(self, witnesses: Collection[PeerId], quorum: int) -> tuple[Market, ...]:
-        """The markets that enough witnesses want to list, as far as they fit the network."""
-        enough: list[Market] = []
-        for market, _, missing in self.pending(witnesses, quorum):
-            if not missing and market not in self._genesis.markets:
-                with suppress(UsageError):
-                    with_markets(self._genesis, [*enough, market])
-                    enough.append(market)
-        return tuple(enough)
-
-
-def approvals_of_markets(entries: Iterable[Entry]) -> Iterator[tuple[PeerId, Market]]:
-    """The markets that entries approve, with their authors."""
-    approvals = approvals_in(entries, decode_listing)
-    return ((author, decode_listing(data)) for author, data in approvals)
+def listings_in(entries: Iterable[Entry]) -> Iterator[tuple[Entry, SignedListing]]:
+    """Yield the entries that approve a market, each with its approval."""
+    for entry in entries:
+        if entry.kind == KIND_APPROVAL:
+            with suppress(EncodingError):
+                yield entry, decode_listing(entry.payload)

@@ -9,34 +9,36 @@ settling undoes the engine to the first place that changed, and replays from the
 When matching passes a whole second, the digest of the market there is noted, if peers compare such
 `cuts`. An engine whose memory turns out to be damaged is replaced.
 
-At a checkpoint a new engine goes on that knows the resting orders only. The old one is kept, to be
-read, until the next checkpoint::
+At a checkpoint a new engine takes over that knows the resting orders only. The old one is retired,
+and can be read until the replica prunes it::
 
-    past                | engine                            positions count on
+    retired             | engine                            positions count on
     ... all is final ...| what rested, then new commands
 """
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Final, TypeGuard, TypeVar
+from typing import Final, NamedTuple, TypeGuard, TypeVar
 
 from gossipbook.book.accounts import Sums
 from gossipbook.book.digest import MarketDigest
 from gossipbook.book.events import Cancelled, Carried, Event, Fill, OrderStatus, Trade, net_change
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
-from gossipbook.book.payload import Instruction, decode_calls
 from gossipbook.book.reports import CommandRecord
-from gossipbook.errors import EncodingError, HistoryForgotten
-from gossipbook.genesis import Market
+from gossipbook.errors import HistoryForgotten
 from gossipbook.identity import PeerId
+from gossipbook.ledger.builder import SegmentBuilder
+from gossipbook.ledger.tree import Segment
 from gossipbook.log.clock import DEFAULT_TOLERANCE_MS, hlc_at, hlc_second
-from gossipbook.log.entry import KIND_COMMANDS, MAX_SEQ, Entry, EntryId
+from gossipbook.log.entry import MAX_SEQ, Entry, EntryId
 from gossipbook.log.merge import MergeOrder, merge_key
 from gossipbook.log.seal import Seal
 from gossipbook.replica.final_position import pack_position, unpack_position
+from gossipbook.replica.market_table import KeyedCommands, Revision
 from gossipbook.replica.trade_sums import Forgotten
+from gossipbook.replica.units import Units, converted
 
 REPLAY_COST_US = 2
 """What undoing and replaying one command, or what it did to one order, is reckoned to cost; fixed,
@@ -54,12 +56,6 @@ T = TypeVar("T")
 
 NEVER = 1 << 62
 """A time that no clock reaches."""
-
-KeyedCommands = tuple[tuple[Key, Instruction], ...]
-"""Commands in order, each with its key."""
-
-CommandsByMarket = tuple[tuple[int, KeyedCommands], ...]
-"""What an entry says to each market that it concerns, by market index."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +94,7 @@ class Update:
     Then, and only then, an update has ``Carried`` events: ``undone`` has what rested before and
     what was not final, and ``events`` what rests now. The trades in between are not delivered, and
     ``forgotten`` is set in that same update to signal the gap. So a trade that is taken back here
-    may have become final all the same.
+    may have become final all the same; ``forgotten.trades`` says where the ledger has the gap.
     """
 
     market: str
@@ -110,6 +106,16 @@ class Update:
     forgotten: Forgotten | None = None
 
 
+class _Retired(NamedTuple):
+    """An engine whose commands a checkpoint has summed up."""
+
+    until: int
+    """The number of that checkpoint."""
+    engine: MatchingEngine
+    offset: int
+    """What to add to its positions, to count from the beginning of the market."""
+
+
 class MarketReplica:
     """Merge order, engine and noted digests of one market.
 
@@ -118,20 +124,19 @@ class MarketReplica:
 
     def __init__(
         self,
-        market: Market,
+        revision: Revision,
         index: int,
         settings: ReplicaSettings,
         *,
         begin: bytes = b"",
     ) -> None:
         """``begin``: what a checkpoint says of the market."""
-        self.symbol: Final = market.symbol
+        self.symbol: Final = revision.market.symbol
         self.index: Final = index
-        self._market = market
+        self.revision = revision
         self._settings = settings
         self.begin = begin
-        self.past: MatchingEngine | None = None
-        """What happened between the latest two checkpoints."""
+        self._retired: list[_Retired] = []  # oldest first
         self._applied_before = 0
         self._undone_before = 0
         self._ended: list[Cancelled] = []  # orders that readers know as ended, and the log not yet
@@ -153,10 +158,9 @@ class MarketReplica:
         self._settled_from = 0  # the position to which the latest settling went back
         self._replaying: tuple[int, Sequence[Entry]] = (0, ())  # for an engine that fails in it
 
-    def new_engine(self, begin: bytes | None = None) -> MatchingEngine:
-        """An engine for this market that has read nothing since the latest checkpoint, or since
-        another ``begin``."""
-        return MatchingEngine(self._market, begin=self.begin if begin is None else begin)
+    def new_engine(self) -> MatchingEngine:
+        """An engine for this market that has read nothing since the latest checkpoint."""
+        return MatchingEngine(self.revision.market, begin=self.begin)
 
     def _start(self, engine: MatchingEngine) -> None:
         """Go on with an engine that has read nothing since the latest checkpoint."""
@@ -164,6 +168,8 @@ class MarketReplica:
         self._offset = engine.totals.commands - engine.position
         """What to add to its positions, to count from the beginning of the market."""
         self._told_final = engine.final_position = engine.first_position
+        self._first_trade = engine.totals.trades
+        self._builder = SegmentBuilder(engine, first=self._first_trade, offset=self._offset)
 
     @property
     def final_position(self) -> int:
@@ -324,22 +330,41 @@ class MarketReplica:
 
     # ---------------------------------------------------------------- checkpoints
 
-    def turn_over(self, *, watched: bool) -> Update | None:
-        """Begin anew at a checkpoint: from now on only what rests after the latest seal is known.
-        What stands behind the seal is applied again, and may come out otherwise: an author who
-        cancels an order that has ended finds none. Everything must be settled."""
+    def encode_final_trades(self) -> None:
+        """Encode the ledger segments that are full, ahead of the checkpoint that needs them."""
+        self._builder.advance(self.final_position)
+
+    def segments(self) -> list[Segment]:
+        """Return the final trades since the latest checkpoint, encoded for the ledger."""
+        return self._builder.segments(self.final_position)
+
+    def turn_over(self, number: int, revision: Revision, *, watched: bool) -> Update | None:
+        """Begin anew at checkpoint ``number``, in the units of this revision: from now on only what
+        rests after the latest seal is known. What stands behind the seal is applied again, and may
+        come out otherwise: an author who cancels an order that has ended finds none. Everything
+        must be settled."""
         old = self.engine
         before = _events(old, self.final_position) if watched else []
         old.rewind(self.final_position)
-        self.begin = old.carried()
+        units = Units.between(old.market, revision.market)
+        self.begin, self.revision = converted(old.carried(), units, revision.market), revision
         self._applied_before += old.applied_count
         self._undone_before += old.undone_count
         old.retire()
-        self.past = old
+        self._retired.append(_Retired(number, old, self._offset))
         self._start(self.new_engine())
         self.closings.clear()
         self._apply(self.order.forget_sealed())
         return self._finish(self.engine.first_position, before, watched=watched)
+
+    @property
+    def past(self) -> MatchingEngine | None:
+        """The engine that was retired last."""
+        return self._retired[-1].engine if self._retired else None
+
+    def prune(self, number: int) -> None:
+        """Drop the history up to this checkpoint."""
+        self._retired = [retired for retired in self._retired if retired.until > number]
 
     def standing(self) -> tuple[list[Event], list[Event], tuple[int, int]]:
         """The orders that rested after the latest seal or were not final; the former alone; and up
@@ -358,14 +383,12 @@ class MarketReplica:
         ]
         return resting + tentative, resting, (self._now_ms, self._for_good_ms)
 
-    def events_since(self, *, is_latest: bool) -> tuple[list[Event], list[Event], tuple[int, int]]:
-        """All that is known since the latest checkpoint, or the one before; what of it is final;
-        and up to when orders were told as ended, and as ended for good."""
-        older = [] if is_latest or self.past is None else _events(self.past, 0)
-        first = self.engine.first_position if older else 0
-        final = [*_events(self.engine, first, self.final_position), *self._final_ends()]
-        told = [*older, *_events(self.engine, first), *self._ended]
-        return told, older + final, (self._now_ms, self._for_good_ms)
+    def events_since(self, number: int) -> tuple[list[Event], list[Event], tuple[int, int]]:
+        """All that is known since a checkpoint; what of it is final; and up to when orders were
+        told as ended, and as ended for good."""
+        later = [retired for retired in self._retired if retired.until > number]
+        history = self._history_from(later, later[0].offset if later else self._offset)
+        return [*history.events], [*history.final], (self._now_ms, self._for_good_ms)
 
     def changed_since(
         self, told: Sequence[Event], told_final: Sequence[Event], ended: tuple[int, int]
@@ -384,13 +407,14 @@ class MarketReplica:
     @property
     def forgotten_count(self) -> int:
         """The number of commands before the first that is still known."""
-        before = self.engine.totals.commands - (self.engine.position - self.engine.first_position)
-        return before - (0 if self.past is None else self.past.position - self.past.first_position)
+        _, oldest, offset = self._retired[0] if self._retired else (0, self.engine, self._offset)
+        return offset + oldest.first_position
 
     def history(self) -> Update:
         """Everything that happened as far as this peer knows, as one update: first what rested when
         its history begins. Its position counts from there."""
-        return self._history_from(self._first_known)
+        offset = self._retired[0].offset if self._retired else self._offset
+        return self._history_from(self._retired, offset)
 
     def nothing_new(self) -> Update:
         """An update in which nothing has happened."""
@@ -401,26 +425,24 @@ class MarketReplica:
         """The final events behind the ``final_position`` of an update. Raises HistoryForgotten."""
         commands, ends = unpack_position(final_position)
         self._check_known(commands, "subscribe without since= and begin anew")
-        history = self._history_from(commands)
+        history = self._history_from(self._retired, commands)
         return replace(history, events=history.events[ends:], final=history.final[ends:])
 
     def _check_known(self, count: int, remedy: str) -> None:
         if count < self.forgotten_count:
             raise HistoryForgotten(
                 f"since={count}: this peer has forgotten what happened in {self.symbol} before "
-                f"command {self.forgotten_count}; {remedy}"
+                f"command {self.forgotten_count}; read the trades with ledger(since=...), or "
+                f"{remedy}"
             )
 
-    @property
-    def _first_known(self) -> int:
-        """The position from which on history is known, orders that rested then included."""
-        past = self.past
-        return self._offset + (0 if past is None else self.engine.first_position - past.position)
-
-    def _history_from(self, position: int) -> Update:
-        past, engine = self.past, self.engine
-        old = [] if past is None else _events(past, position - self._first_known)
-        first = max(position - self._offset, 0 if past is None else engine.first_position)
+    def _history_from(self, retired: Sequence[_Retired], position: int) -> Update:
+        """The events from a position on. Only the first engine reports the orders it began with."""
+        old: list[Event] = []
+        for place, (_, past, offset) in enumerate(retired):
+            old += _events(past, max(position - offset, past.first_position if place else 0))
+        engine = self.engine
+        first = max(position - self._offset, engine.first_position if retired else 0)
         events = *old, *_events(engine, first), *self._ended
         final = *old, *_events(engine, first, self.final_position), *self._final_ends()
         return Update(self.symbol, position, (), events, final, self.told_position)
@@ -428,9 +450,11 @@ class MarketReplica:
     def trades(self, last: int | None = None, *, final: bool = False) -> list[Trade]:
         """The newest ``last`` trades (all that are known if None), oldest first."""
         trades = self.engine.trades(last, final=final)
-        if self.past is None or (last is not None and len(trades) >= last):
-            return trades
-        return self.past.trades(None if last is None else last - len(trades)) + trades
+        for _, past, _ in reversed(self._retired):
+            if last is not None and len(trades) >= last:
+                break
+            trades[:0] = past.trades(None if last is None else last - len(trades))
+        return trades
 
     def fills(
         self,
@@ -442,21 +466,23 @@ class MarketReplica:
     ) -> list[Fill]:
         """The author's final fills behind ``since``, the ``final_position`` of an update,
         oldest first, or the newest ``last`` of it. Raises HistoryForgotten."""
-        engine, past = self.engine, self.past
+        engine = self.engine
         start, _ = unpack_position(since or 0)
         if since is not None:
             self._check_known(start, "leave since= out for all that it knows")
         end = self.final_position if final else engine.position
         fills = engine.fills(author, max(0, start - self._offset), end, last)
-        if past is None or (last is not None and len(fills) >= last):
-            return fills
-        missing = None if last is None else last - len(fills)
-        start = min(max(0, start - self._first_known), past.position)
-        return past.fills(author, start, past.position, missing) + fills
+        for _, past, offset in reversed(self._retired):
+            if last is not None and len(fills) >= last:
+                break
+            missing = None if last is None else last - len(fills)
+            first = min(max(0, start - offset), past.position)
+            fills[:0] = past.fills(author, first, past.position, missing)
+        return fills
 
     def final_fills_of(self, key: Key) -> list[Fill]:
         """The final fills of one order, as far as they are still known."""
-        older = [] if self.past is None else self.past.fills_of(key)
+        older = [fill for _, past, _ in self._retired for fill in past.fills_of(key)]
         return older + self.engine.fills_of(key)
 
     def sums_of(self, author: PeerId, *, final: bool) -> Sums:
@@ -472,41 +498,47 @@ class MarketReplica:
         """Every command that is known, in merge order."""
         engine = self.engine
         end = self.final_position - engine.first_position if final else None
-        older = [] if self.past is None else self.past.commands(self.past.first_position)
+        older = [
+            record for _, past, _ in self._retired for record in past.commands(past.first_position)
+        ]
         return older + engine.commands(engine.first_position)[:end]
 
     def status_of(self, key: Key) -> OrderStatus | None:
         """The order's status; None if it is not known, or not any more."""
-        status = self.engine.order(key, self._now_ms, self._for_good_ms)
-        return self.past.order(key) if status is None and self.past is not None else status
+        return self.engine.order(key, self._now_ms, self._for_good_ms) or self._closed_status(key)
+
+    def _closed_status(self, key: Key) -> OrderStatus | None:
+        """The status of an order that was closed before the latest checkpoint."""
+        for _, past, _ in reversed(self._retired):
+            if (status := past.order(key)) is not None:
+                return status
+        return None
 
     def closed_by(self, author: PeerId, last: int | None) -> list[OrderStatus]:
         """The author's orders that were rejected or have ended, as far as history is known; at
         least the newest ``last``."""
-        closed = self.engine.closed_by(author, last, self._now_ms, self._for_good_ms)
-        return closed if self.past is None else self.past.closed_by(author, last) + closed
+        older = [order for _, past, _ in self._retired for order in past.closed_by(author, last)]
+        return older + self.engine.closed_by(author, last, self._now_ms, self._for_good_ms)
 
     def final_status_of(self, key: Key) -> OrderStatus | None:
         """The order's status after the latest seal."""
         over_ms = self._for_good_ms
         status = self.as_sealed(lambda engine: engine.order(key, over_ms, over_ms))
-        return self.past.order(key) if status is None and self.past is not None else status
+        return status or self._closed_status(key)
 
     def outcome(self, key: Key) -> Event | None:
         """The first event of a command; None if it is not known, or not any more."""
         outcome = self.engine.outcome(key)
-        if self.past is not None and (outcome is None or isinstance(outcome, Carried)):
-            outcome = self.past.outcome(key) or outcome
+        for _, past, _ in reversed(self._retired):
+            if outcome is None or isinstance(outcome, Carried):
+                outcome = past.outcome(key) or outcome
         return outcome
 
     def commands_in(self, entry: Entry) -> KeyedCommands:
         """The entry's commands for this market."""
         if entry.seq == MAX_SEQ:
             return self.closings[entry.id]
-        for index, commands in entry.decoded:
-            if index == self.index:
-                return commands  # type: ignore[no-any-return]
-        raise AssertionError(f"{entry!r} says nothing about {self.symbol}")
+        return self.revision.commands_in(entry.decoded)
 
     # ---------------------------------------------------------------- digests at cuts
 
@@ -570,6 +602,7 @@ class MarketReplica:
             with suppress(Exception):  # unreadable: then readers start anew, from position 0
                 told = _events(self.engine, 0)
         self.engine = engine
+        self._builder = SegmentBuilder(engine, first=self._first_trade, offset=self._offset)
         self._apply(entries)
         self._noted.clear()
         last = self.order.last_key
@@ -594,17 +627,3 @@ def _events(engine: MatchingEngine, start: int, end: int | None = None) -> list[
 def _is_end(event: Event) -> TypeGuard[Cancelled]:
     """Whether it tells that an order's time was over, unless a command of its author said so."""
     return isinstance(event, Cancelled) and event.reason == "expired"
-
-
-def decode_commands(entry: Entry, market_count: int) -> CommandsByMarket:
-    """The entry's commands; none if its payload cannot be read, which all peers find alike."""
-    if entry.kind != KIND_COMMANDS:
-        return ()
-    try:
-        commands, entry.client_ids = decode_calls(entry.payload, market_count)
-    except EncodingError:
-        return ()
-    by_market: dict[int, list[tuple[Key, Instruction]]] = {}
-    for index, command in enumerate(commands):
-        by_market.setdefault(command.market, []).append(((entry.author, entry.seq, index), command))
-    return tuple((market, tuple(keyed)) for market, keyed in by_market.items())

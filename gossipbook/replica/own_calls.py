@@ -42,6 +42,7 @@ class OwnCalls:
         """Return False if what is known of the call proves that it had other commands."""
         if len(commands) != call.length:
             return False
+        commands = [*map(self._replica.table.convert, commands)]
         if placed := self.commands_of(call):
             return self._matches_entry(call, commands, placed)
         if self._pruned is None:
@@ -94,6 +95,6 @@ class OwnCalls:
         if log is None:
             return
         for entry in log.between(self._read, log.length):
-            replica.commands_in(entry)
+            replica.commands_in(entry)  # which decodes its client ids
             self._calls.update((call.client_id, call) for call in calls_in(entry))
         self._read = log.length

@@ -1,8 +1,8 @@
 """The memory of forgotten history: the sums that each author traded, and how own orders ended.
 
 Both are kept for each of its checkpoints, and stored with it (``Checkpoint.beside``). From one
-checkpoint to the next they follow from what happened in between. After a jump to a checkpoint of
-others, the sums are unknown until they are taken over (``gossip/agreed_sums.py``).
+checkpoint to the next they follow from what happened in between. After state sync to a checkpoint
+of 0.3, which lacks the sums, they are unknown until they are adopted (``gossip/agreed_sums.py``).
 """
 
 from collections.abc import Iterable, Sequence
@@ -16,14 +16,19 @@ from gossipbook.book.events import OrderState, OrderStatus
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.encoding import Encodable, decode, encode
 from gossipbook.errors import EncodingError, RemoteError
-from gossipbook.genesis import Genesis, ms_at, time_at
+from gossipbook.genesis import Genesis, Market, ms_at, time_at
 from gossipbook.identity import PeerId
+from gossipbook.ledger.rows import Rows
 from gossipbook.log.author_log import LogBegin
 from gossipbook.replica.checkpoint import Checkpoint
-from gossipbook.replica.trade_sums import NOTHING, SumsByAuthor, TradeSums
+from gossipbook.replica.missed_orders import MissedOrders
+from gossipbook.replica.trade_sums import NOTHING, SumsByAuthor, TradeSums, digest_of
 
 MAX_CLOSED: Final = 1_000
 """Own orders that are remembered after they ended: about 100 kB in the store."""
+
+MAX_GAPS: Final = 4_096
+"""Gaps, one for each market and state sync, whose closed orders may wait for the ledger."""
 
 _STATES: Final[tuple[OrderState, ...]] = get_args(OrderState)
 
@@ -33,6 +38,8 @@ class _Remembered(NamedTuple):
 
     sums: TradeSums
     closed: tuple[OrderStatus, ...]
+    markets: Sequence[Market]
+    """The markets at the checkpoint, in whose units the sums are."""
 
 
 class Late(NamedTuple):
@@ -55,6 +62,9 @@ class Past:
         """Whether the sums are those that all peers have. If not, only their growth is right."""
         self.late: Sequence[Late] = ()
         """In the order of our log."""
+        self.missed: list[MissedOrders] = []
+        """Own orders that closed during an absence, until the ledger has shown how."""
+        self._digest: tuple[TradeSums, bytes] | None = None
         self._first: TradeSums | None = None
         """Counting begins with a checkpoint that is still to be made again."""
         self._untold: Sequence[SumsByAuthor] | None = None
@@ -63,20 +73,25 @@ class Past:
         """History begins with this checkpoint, made at ``time_ms``. What it says beside its state
         counts; after a jump, the orders that had ended before are still known."""
         self._first = None
+        self._genesis = genesis = checkpoint.network(self._genesis)
         number, known, before = checkpoint.number, self._read(checkpoint), self._at
         if known is not None and known.sums.since > number:
             self._first, self.is_agreed = known.sums, False
-            sums = TradeSums.beginning(self._genesis, number, time_ms)
+            sums = TradeSums.beginning(genesis, number, time_ms)
             known = known._replace(sums=sums)
+        if known is None and checkpoint.extension is not None:
+            closed = before.get(number, before[max(before)]).closed if before else ()
+            sums, self.is_agreed = TradeSums.decode(checkpoint.extension.sums, genesis), True
+            known = _Remembered(sums, self._that_stay_closed(closed, checkpoint), genesis.markets)
         if known is None:
-            sums = TradeSums.beginning(self._genesis, number, time_ms)
+            sums = TradeSums.beginning(genesis, number, time_ms)
             closed = before[max(before)].closed if before else ()
-            known = _Remembered(sums, self._that_stay_closed(closed, checkpoint))
+            known = _Remembered(sums, self._that_stay_closed(closed, checkpoint), genesis.markets)
             counted = before.get(number)  # which may still be right
             self.is_agreed &= counted is not None and counted.sums.adds_up_to(checkpoint.traded)
             if counted is not None and self.is_agreed:
                 known = counted
-            self.is_agreed |= number == 0 and self._genesis.continues is None
+            self.is_agreed |= number == 0 and genesis.continues is None
         self._at = {number: known}
         if number in before:
             self._untold = known.sums.growth_since(before[number].sums)
@@ -91,7 +106,7 @@ class Past:
         length = checkpoint.begins.get(self.owner, LogBegin()).length
         resting = {
             key[1:]
-            for part in filter(None, checkpoint.parts[1:])
+            for part in filter(None, checkpoint.market_parts)
             for side in decode_market(part).dump
             for key, *_ in side
             if key[0] == self.owner
@@ -103,25 +118,38 @@ class Past:
         )
 
     def end(
-        self, number: int, engines: Sequence[MatchingEngine], *, keeps_tentative: bool = False
-    ) -> None:
-        """We are about to jump to this checkpoint, and know no more of what came before it than
-        what is final in these engines; with ``keeps_tentative`` also which orders seemed to have
-        ended."""
-        latest = self._at[max(self._at)]
-        closed = self._closed_in(engines)
-        ended = [order for order in closed if order.final or keeps_tentative]
-        sums = latest.sums.plus([engine.final_sums() for engine in engines])
-        self._at[number] = _Remembered(sums, newest([*latest.closed, *ended], MAX_CLOSED))
+        self,
+        number: int,
+        engines: Sequence[MatchingEngine],
+        markets: Sequence[Market],
+        *,
+        keeps_tentative: bool = False,
+    ) -> TradeSums:
+        """Prepare for state sync to this checkpoint, which has these markets. Of what came before
+        it, only what is final in these engines stays known; with ``keeps_tentative`` also which
+        orders seemed to have ended. Returns the sums of that."""
+        closed = [order for order in self._closed_in(engines) if order.final or keeps_tentative]
+        self._at[number] = self._next(engines, closed, markets)
+        return self._at[number].sums
 
-    def go_on(self, number: int, engines: Sequence[MatchingEngine]) -> None:
-        """The next checkpoint is made; these engines have matched what came since the last."""
-        latest = self._at[max(self._at)]
-        sums = latest.sums.plus([engine.final_sums() for engine in engines])
-        closed = newest([*latest.closed, *self._closed_in(engines)], MAX_CLOSED)
-        self._at[number] = _Remembered(sums, closed)
+    def go_on(self, number: int, engines: Sequence[MatchingEngine], genesis: Genesis) -> None:
+        """The next checkpoint is made, with the markets of ``genesis``. These engines have matched
+        what came since the last."""
+        self._genesis = genesis
+        self._at[number] = self._next(engines, self._closed_in(engines), genesis.markets)
         if self._first is not None and self._first.since == number:
             self.take_over(number, self._first)
+
+    def _next(
+        self,
+        engines: Sequence[MatchingEngine],
+        closed: Iterable[OrderStatus],
+        markets: Sequence[Market],
+    ) -> _Remembered:
+        latest = self._at[max(self._at)]
+        sums = latest.sums.plus([engine.final_sums() for engine in engines])
+        sums = sums.revised([engine.market for engine in engines], markets)
+        return _Remembered(sums, newest([*latest.closed, *closed], MAX_CLOSED), markets)
 
     def _closed_in(self, engines: Iterable[MatchingEngine]) -> Iterable[OrderStatus]:
         if self.owner is not None:
@@ -141,7 +169,19 @@ class Past:
 
     def traded(self, market: int, author: PeerId) -> Sums:
         """The sum of an author's trades up to the latest checkpoint."""
-        return self._at[max(self._at)].sums.markets[market].get(author, NOTHING)
+        tables = self._at[max(self._at)].sums.markets
+        return tables[market].get(author, NOTHING) if market < len(tables) else NOTHING
+
+    def markets_at(self, number: int) -> Sequence[Market]:
+        """The markets at a checkpoint that is kept."""
+        return self._at[number].markets
+
+    def digest_at(self, number: int) -> tuple[int, bytes]:
+        """Return since when the sums at a kept checkpoint count, and their digest."""
+        sums = self._at[number].sums
+        if self._digest is None or self._digest[0] is not sums:
+            self._digest = sums, digest_of(self._genesis, number, sums.encode())
+        return sums.since, self._digest[1]
 
     @property
     def since_ms(self) -> int:
@@ -169,15 +209,38 @@ class Past:
         untold, self._untold = self._untold, None
         return untold
 
+    # ---------------------------------------------------------------- orders closed in a gap
+
+    def add_missed(self, missed: Iterable[MissedOrders]) -> None:
+        """Remember the own orders that closed in the history which state sync has skipped."""
+        self.missed = [*self.missed, *[gap for gap in missed if gap.orders]][-MAX_GAPS:]
+        self._close_missed()
+
+    def note_trades(self, rows: Rows) -> bool:
+        """Take a block of the ledger. Returns whether that completed the outcome of any order."""
+        for missed in self.missed:
+            missed.note(rows)
+        return self._close_missed()
+
+    def _close_missed(self) -> bool:
+        orders = [order for gap in self.missed if gap.is_complete for order in gap.statuses()]
+        if orders:
+            self.missed = [gap for gap in self.missed if not gap.is_complete]
+            self._at = {
+                at: known._replace(closed=newest([*known.closed, *orders], MAX_CLOSED))
+                for at, known in self._at.items()
+            }
+        return bool(orders)
+
     # ---------------------------------------------------------------- in the next network
 
     def moved(self, genesis: Genesis, sums: TradeSums, *, at: int, is_agreed: bool) -> "Past":
         """The memory at checkpoint ``at`` of a network that goes on from this one: these
         sums, and the orders that ended here."""
         past = Past(genesis, self.owner)
-        past._at[at] = _Remembered(sums, self._at[max(self._at)].closed)
+        past._at[at] = _Remembered(sums, self._at[max(self._at)].closed, genesis.markets)
         past.is_agreed = is_agreed
-        past.late = self.late
+        past.late, past.missed = self.late, self.missed
         return past
 
     def next_late(self, own_length: int) -> "Late | None":
@@ -188,14 +251,16 @@ class Past:
 
     # ---------------------------------------------------------------- in the store
 
-    def beside(self, number: int) -> bytes:
-        """The bytes to store with a checkpoint."""
-        sums, closed = self._at[number]
+    def beside(self, number: int, *, has_sums: bool = False) -> bytes:
+        """The bytes to store with a checkpoint, without the sums if it ``has_sums`` itself."""
+        sums, closed, _ = self._at[number]
         is_agreed = self.is_agreed or self._first is not None
         if self._first is not None or sums.since > number:
             sums = (self._first or sums).not_begun()
         late: list[Encodable] = [list(of) for of in self.late]
-        return encode([int(is_agreed), sums.encode(), *map(self._packed, closed), *late])
+        missed = [gap.encode() for gap in self.missed]
+        encoded = b"" if has_sums else sums.encode()
+        return encode([int(is_agreed), encoded, *map(self._packed, closed), *late, *missed])
 
     def _read(self, checkpoint: Checkpoint) -> _Remembered | None:
         """The memory stored with it; None if nothing was, or nothing that can be read."""
@@ -203,13 +268,18 @@ class Past:
         try:
             fields: Any = decode(data, max_size=len(data)) if data else None
             match fields:
-                case [int(is_agreed), bytes(sums), *own]:
+                case [int(is_agreed), bytes(sums), *items]:
+                    own = [item for item in items if type(item) is not bytes]
+                    if checkpoint.extension is not None:
+                        sums, is_agreed = checkpoint.extension.sums, True
                     known = TradeSums.decode(sums, self._genesis)
                     closed = [fields for fields in own if len(fields) > len(Late._fields)]
                     orders = tuple(map(self._unpacked, closed)) if self.owner else ()
                     self.late = [Late(*fields) for fields in own[len(closed) :]]
                     self.is_agreed = bool(is_agreed)
-                    return _Remembered(known, orders)
+                    if owner := self.owner:
+                        self.missed = [MissedOrders.decode(gap, owner) for gap in items[len(own) :]]
+                    return _Remembered(known, orders, self._genesis.markets)
         except (RemoteError, TypeError, ValueError, IndexError, ArithmeticError):
             pass
         return None

@@ -7,16 +7,18 @@ these count only if none can have come between the call and the checkpoint.
 """
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from gossipbook.book.carried import decode_market
 from gossipbook.book.commands import SIDES
 from gossipbook.book.events import OrderStatus
 from gossipbook.book.order_types import FOK, GTC, IOC, POST_ONLY, RESTING_TYPES
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
+from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_at
 from gossipbook.replica.calls import Call
+from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.replica import Replica
 
 Position = tuple[int, int]
@@ -46,9 +48,9 @@ class PrunedOrders:
 
     def __init__(self, replica: Replica, author: PeerId) -> None:
         checkpoint = replica.checkpoints[0]
-        self._genesis = replica.genesis
         self._log_head = checkpoint.begins[author]
-        self._resting = _resting_orders(checkpoint.parts[1:], author)
+        self._resting = _resting_orders(checkpoint, replica.genesis, author)
+        self._replica = replica
         self._closed = {
             (order.order_id.seq, order.order_id.index): order
             for order in replica.past.closed(checkpoint.number)
@@ -86,12 +88,18 @@ class PrunedOrders:
         """Return whether the target rests although this cancellation would have removed it."""
         target = cancellation.target_seq, cancellation.target_index
         order = self._resting.get(target)
-        return order is not None and order.terms.market == cancellation.market and target < position
+        if order is None or target >= position:
+            return False
+        return self._terms(order).market == cancellation.market
+
+    def _terms(self, order: _Resting) -> Placement:
+        """Return the order in the present units of its market, which the commands have."""
+        return cast(Placement, self._replica.table.convert(order.terms))
 
     def _matches_resting(
         self, command: Placement, order: _Resting, *, may_be_replaced: bool
     ) -> bool:
-        terms = order.terms
+        terms = self._terms(order)
         if (command.market, command.side) != (terms.market, terms.side):
             return False
         if command.order_type != terms.order_type:
@@ -103,7 +111,8 @@ class PrunedOrders:
             return False
         # An entry dated before its predecessor counts as one logical tick after it, so only a
         # timestamp without logical ticks is certain to be the time of the signature.
-        is_exact = self._genesis.continues is None and self._log_head.hlc == hlc_at(order.signed_ms)
+        continues = self._replica.genesis.continues is not None
+        is_exact = not continues and self._log_head.hlc == hlc_at(order.signed_ms)
         return expiry_matches(
             command.expires_ms,
             stored_ms=terms.expires_ms,
@@ -114,7 +123,7 @@ class PrunedOrders:
     def _matches_closed(
         self, command: Placement, order: OrderStatus, *, may_be_replaced: bool
     ) -> bool:
-        market = self._genesis.markets[command.market]
+        market = self._replica.genesis.revisions[command.market]
         if (market.symbol, SIDES[command.side]) != (order.order_id.market, order.side):
             return False
         price = market.ticks_to_price(command.price) if command.price else None
@@ -150,10 +159,13 @@ def expiry_matches(
     return first_signed_by_ms is not None and first_signed_ms <= first_signed_by_ms
 
 
-def _resting_orders(markets: Sequence[bytes], author: PeerId) -> dict[Position, _Resting]:
-    """Return the author's orders in the encoded markets of a checkpoint."""
-    resting = {}
-    for market, encoded in enumerate(markets):
+def _resting_orders(
+    checkpoint: Checkpoint, genesis: Genesis, author: PeerId
+) -> dict[Position, _Resting]:
+    """Return the author's orders at a checkpoint, in the units that their markets had there."""
+    resting, network = {}, checkpoint.network(genesis)
+    for listed, encoded in zip(network.markets, checkpoint.market_parts, strict=True):
+        market = network.revision_of(listed.symbol)
         if not encoded:
             continue
         carried = decode_market(encoded)

@@ -13,22 +13,26 @@ A replica begins with a checkpoint: that of the genesis, or a later one, which s
 came before it.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from heapq import heappop, heappush
-from typing import Any, NamedTuple
+from itertools import pairwise
+from typing import Any, NamedTuple, TypeVar
 
 from gossipbook.book.accounts import Sums
 from gossipbook.book.commands import OrderId
 from gossipbook.book.digest import book_root
 from gossipbook.book.events import OrderStatus, Trade
+from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_book import Book
 from gossipbook.book.reports import CommandRecord
 from gossipbook.errors import InvalidEntry, PositionUnknown
 from gossipbook.genesis import Genesis, time_at
 from gossipbook.histogram import Histogram
 from gossipbook.identity import PeerId, short
+from gossipbook.ledger.query import Snapshot
+from gossipbook.ledger.tree import Segment
 from gossipbook.log.author_log import AuthorLog, LogBegin, Offered
 from gossipbook.log.clock import LogicalClock, hlc_at, hlc_milliseconds
 from gossipbook.log.entry import (
@@ -43,25 +47,37 @@ from gossipbook.log.entry import (
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.frontier import Frontier, Head
 from gossipbook.log.merge import merge_key
-from gossipbook.log.seal import FinalSeal, Seal, Vote
+from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, Vote
 from gossipbook.merkle import hash_bytes
 from gossipbook.replica.audit import Audit
 from gossipbook.replica.calls import Call, calls_in
 from gossipbook.replica.checkpoint import CarriedLog, Checkpoint
 from gossipbook.replica.cuts import Cuts, SealCuts, SecondCuts
-from gossipbook.replica.market import (
-    CommandsByMarket,
-    MarketReplica,
-    ReplicaSettings,
-    Update,
-    decode_commands,
-)
+from gossipbook.replica.extension import Extension
+from gossipbook.replica.ledger_state import LedgerState
+from gossipbook.replica.market import MarketReplica, ReplicaSettings, Update
+from gossipbook.replica.market_table import CommandsByMarket, MarketTable, Revision
+from gossipbook.replica.missed_orders import Gap, MissedOrders
 from gossipbook.replica.past import Late, Past, newest
 from gossipbook.replica.sealed import SealedHistory
-from gossipbook.replica.trade_sums import Forgotten, SumsByAuthor, TradeSums, add_sums
+from gossipbook.replica.trade_sums import (
+    NOTHING,
+    Forgotten,
+    SumsByAuthor,
+    TradeSums,
+    add_sums,
+    digest_of,
+)
+from gossipbook.replica.unwritten_blocks import UnwrittenBlocks
+
+T = TypeVar("T")
 
 UNDO_DEPTHS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 10_000, 100_000, 1_000_000)
 """Bounds of the histogram of undos, in commands."""
+
+MAX_STRETCHES = 16
+"""History covers ``checkpoint_every`` commands before the latest checkpoint, so that a change of
+markets or witnesses does not shorten it, but no more checkpoint intervals than this."""
 
 
 class Added(NamedTuple):
@@ -82,8 +98,11 @@ class Replica:
         checkpoint: Checkpoint | None = None,
         owner: PeerId | None = None,
     ) -> None:
-        """``owner``: whose orders are remembered after they ended."""
-        self.genesis = genesis
+        """``owner``: whose orders are remembered after they ended. The market revisions in
+        ``genesis`` decide nothing: see ``expected_genesis``."""
+        self.genesis = genesis.origin
+        """The network, with the markets after the latest seal."""
+        self._announced = genesis
         self.settings = settings or ReplicaSettings()
         self.has_witnesses = len(genesis.witnesses) > 0
         self.clock = LogicalClock()
@@ -100,7 +119,8 @@ class Replica:
         self._faults: list[tuple[str, str]] = []
         self._scrubbed_second: int | None = None
         self._latest_hlc = 0  # later ones are dated ahead
-        self.past = Past(genesis, owner)
+        self.unwritten = UnwrittenBlocks()
+        self.past = Past(genesis.origin, owner)
         self._begin(checkpoint or Checkpoint.of(genesis))
 
     def _begin(self, checkpoint: Checkpoint) -> None:
@@ -111,16 +131,21 @@ class Replica:
         self.seals: list[FinalSeal] = []
         """Every seal behind the first of them, with its certificate."""
         self.past.begin(checkpoint, state.time_ms)
-        self.sealed = SealedHistory(self.genesis, checkpoint.number, state)
+        self.sealed = SealedHistory(self.genesis, checkpoint.number, state, checkpoint.extension)
+        self.table: MarketTable = self.sealed.table
+        self.genesis = self.table.genesis
+        self._stretch_lengths: dict[int, int] = {}  # by the checkpoint that ends each
+        self._history_begin = checkpoint  # the markets know what happened after it
+        self._sealed_calls: list[Call] = []  # since the latest checkpoint
         self.logs: dict[PeerId, AuthorLog] = {}
         self.frontier = Frontier()
         self.entry_count = 0
         self.wanted: dict[PeerId, int] = {}
         """How much of forked logs a final seal covers that is not here yet."""
         self._markets = [
-            MarketReplica(market, index, self.settings, begin=begin)
-            for index, (market, begin) in enumerate(
-                zip(self.genesis.markets, checkpoint.parts[1:], strict=True)
+            MarketReplica(revision, index, self.settings, begin=begin)
+            for index, (revision, begin) in enumerate(
+                zip(self.table.latest, checkpoint.market_parts, strict=True)
             )
         ]
         common: dict[str, Any] = {"_markets": self._markets, "_settings": self.settings}
@@ -185,6 +210,19 @@ class Replica:
     def has_begun(self) -> bool:
         """Whether the state is here with which the network begins."""
         return self.sealed.number >= self.genesis.first_seal
+
+    @property
+    def is_upgraded(self) -> bool:
+        """Whether an upgrade seal is final."""
+        return self.table.is_active
+
+    @property
+    def expected_genesis(self) -> Genesis:
+        """The network with the markets that its file announces, while the seals here have not come
+        so far. Nothing is signed or matched by these."""
+        known, announced = self.genesis.revisions, self._announced.revisions
+        is_behind = len(known) < len(announced) and known == announced[: len(known)]
+        return self._announced if is_behind else self.genesis
 
     @property
     def members_may_change(self) -> bool:
@@ -260,8 +298,11 @@ class Replica:
                 continue
             del self._dirty[index]
             updates += self._settle(market, now_us, local_ms)
-        if self.sealed.checkpoint_is_due and not self._dirty:
+        is_due = self.sealed.checkpoint_is_due and not self._dirty
+        if is_due and self.sealed.decide_on_checkpoint(self._carried):
             updates += self._make_checkpoint()
+            if self._dirty:  # a revision has made more entries readable
+                updates += self.settle(now_us=now_us, local_ms=local_ms, at_once=True)
         if not self._dirty:
             self.cuts.when_settled()
         return updates
@@ -272,6 +313,8 @@ class Replica:
             update = market.settle(now_us=now_us, watched=self.watched, noted_from=noted_from)
         except Exception as error:
             update = self._mend(market, error, watched=self.watched)
+        if self.is_upgraded:
+            self._guarded(market, market.encode_final_trades)
         self.latest_undo = market.latest_undo
         if self.latest_undo:
             self.undos.add(self.latest_undo)
@@ -313,36 +356,37 @@ class Replica:
 
     def snapshot(self) -> list[Update]:
         """The history of each market, as far as it is kept, as one update for a new reader."""
-        return [self.history(market.symbol) for market in self._markets]
+        return [self.history(market.symbol) for market in self.expected_genesis.markets]
 
     def history(self, market: str) -> Update:
         """Everything that is known to have happened in a market, as one update."""
-        index = self.genesis.market_index(market)
-        history = self._markets[index].history()
-        begin = self._begin_of_history()
-        if begin.number == 0:
-            return history
+        replica, begin = self.market(market), self._history_begin
+        if replica.index >= len(begin.market_parts) or begin.number == 0:
+            return replica.history()
         sums = self.past.sums_at(begin.number)
         assert sums is not None, "a checkpoint is kept without its sums"
-        return replace(history, forgotten=self._forgotten(index, sums.markets))
+        trades = range(begin.totals[replica.index].trades)
+        forgotten = self._forgotten(replica.index, begin.number, sums.markets, trades)
+        return replace(replica.history(), forgotten=forgotten)
 
-    def _begin_of_history(self) -> Checkpoint:
-        """The checkpoint behind which the markets know what happened."""
-        return self.checkpoints[-2:][0]
-
-    def _forgotten(self, index: int, sums: Sequence[SumsByAuthor]) -> Forgotten:
-        heads = [begin.hlc for begin in self._begin_of_history().begins.values()]
-        latest = time_at(hlc_milliseconds(max(heads, default=0)))
-        return Forgotten(self.genesis.markets[index], latest, sums[index], self.past.is_agreed)
+    def _forgotten(
+        self, index: int, number: int, sums: Sequence[SumsByAuthor], trades: range = range(0)
+    ) -> Forgotten:
+        """Describe a market's share of these sums, which are in the units of checkpoint
+        ``number``."""
+        market, latest = self.past.markets_at(number)[index], self._history_begin.latest_entry_ms
+        return Forgotten(market, time_at(latest), sums[index], self.past.is_agreed, trades)
 
     def late_sums(self) -> list[Update]:
         """The news for readers if the sums of forgotten trades are known only now."""
-        untold = self.past.take_untold()
+        untold, first = self.past.take_untold(), self.checkpoints[0]
         if untold is None or not self.watched:
             return []
         return [
-            replace(market.nothing_new(), forgotten=self._forgotten(market.index, untold))
-            for market in self._markets
+            replace(
+                market.nothing_new(), forgotten=self._forgotten(market.index, first.number, untold)
+            )
+            for market in self._markets[: len(first.market_parts)]
         ]
 
     # ---------------------------------------------------------------- reading history
@@ -380,6 +424,8 @@ class Replica:
                 self.add(uncounted, local_ms=local_ms)
                 if not self.holds(seal):
                     break
+            if self.lacks_sums_for(seal):
+                break
             self.seal(*final)
             if self.sealed.checkpoint_is_due:
                 self.settle(now_us=0, local_ms=local_ms, at_once=True)
@@ -393,8 +439,18 @@ class Replica:
     # ---------------------------------------------------------------- what comes out
 
     def market(self, symbol: str) -> MarketReplica:
-        """One market. Raises UnknownMarket, naming the ones there are."""
-        return self._markets[self.genesis.market_index(symbol)]
+        """One market; an empty one if it is only announced yet. Raises UnknownMarket, naming the
+        ones there are."""
+        if self.genesis.lists(symbol):
+            return self._markets[self.genesis.market_index(symbol)]
+        expected = self.expected_genesis
+        revision = Revision(expected.market(symbol), expected.revision_of(symbol), {})
+        return MarketReplica(revision, expected.market_index(symbol), self.settings)
+
+    def ledger(self, symbol: str) -> Snapshot:
+        """Return a market's ledger up to the latest seal that is settled. Raises UnknownMarket."""
+        market = self.market(symbol)
+        return LedgerState(self.checkpoints[-1], self.genesis).snapshot(market)
 
     def book(self, market: str) -> Book:
         return self.market(market).engine.book()
@@ -408,11 +464,12 @@ class Replica:
 
     def order(self, order_id: OrderId) -> OrderStatus | None:
         """The order's status; None if this peer has not applied it, or has forgotten it."""
-        status = self.market(order_id.market).status_of(order_id[1:])
-        if status is None and order_id.author == self.past.owner:
-            closed = self._closed_before()
-            return next((order for order in closed if order.order_id == order_id), None)
-        return status
+        return self.market(order_id.market).status_of(order_id[1:]) or self.closed_order(order_id)
+
+    def closed_order(self, order_id: OrderId) -> OrderStatus | None:
+        """The status of an own order that closed in pruned history, if it is remembered."""
+        closed = self._closed_before() if order_id.author == self.past.owner else ()
+        return next((order for order in closed if order.order_id == order_id), None)
 
     def closed_orders(self, markets: Iterable[str], last: int | None) -> tuple[OrderStatus, ...]:
         """The newest ``last`` (all if None) of the owner's orders that were rejected or have ended,
@@ -425,14 +482,13 @@ class Replica:
         return newest(closed, last)
 
     def _closed_before(self) -> tuple[OrderStatus, ...]:
-        return self.past.closed(self._begin_of_history().number)
+        return self.past.closed(self._history_begin.number)
 
-    def traded(self, market_index: int, author: PeerId, *, final: bool) -> Sums:
+    def traded(self, market: MarketReplica, author: PeerId, *, final: bool) -> Sums:
         """An author's trades in a market, summed since counting began. Raises PositionUnknown."""
         self._require_sums()
-        before = self.past.traded(market_index, author)
-        since = self._markets[market_index].sums_of(author, final=final)
-        return add_sums(before, since)
+        before = self.past.traded(market.index, author)
+        return add_sums(before, market.sums_of(author, final=final))
 
     @property
     def counted_since(self) -> datetime:
@@ -548,10 +604,35 @@ class Replica:
             for author, length, head_id in seal.logs
         )
 
+    def lacks_sums_for(self, seal: Seal) -> bool:
+        """Return whether this is an upgrade seal whose positions have to be fetched first."""
+        return isinstance(seal, UpgradeSeal) and self.sums_named_by(seal) is None
+
+    def sums_named_by(self, seal: UpgradeSeal) -> TradeSums | None:
+        """Return the positions at the latest checkpoint that the next seal names, if they follow
+        from what is here. The witnesses may count from a later checkpoint than we do."""
+        number = self.checkpoints[-1].number
+        sums = self.past.sums_at(number)
+        assert sums is not None, "a checkpoint is kept without its sums"
+        for checkpoint in self.checkpoints:
+            if checkpoint.number == seal.sums_since != sums.since:
+                time_ms, earlier = (
+                    checkpoint.state(self.genesis).time_ms,
+                    self.past.sums_at(checkpoint.number),
+                )
+                assert earlier is not None
+                nothing = TradeSums.beginning(self.genesis, checkpoint.number, time_ms)
+                sums = nothing.plus(sums.growth_since(earlier))
+        if sums.since != seal.sums_since or not sums.is_encodable:
+            return None
+        return sums if digest_of(self.genesis, number, sums.encode()) == seal.sums_digest else None
+
     def seal(self, seal: Seal, certificate: tuple[Vote, ...] = ()) -> None:
         """Take in the next seal. It is final, and all that it covers is here. The checkpoint after
         the seal before is made."""
         assert not self.sealed.checkpoint_is_due, "settle first"
+        if isinstance(seal, UpgradeSeal):
+            self._adopt_sums(seal)
         self.seals.append(FinalSeal(seal, certificate))
         covered: list[Entry] = []
         for author, length, head_id in seal.logs:
@@ -571,6 +652,9 @@ class Replica:
         proofs = {proof.author: proof for proof in map(self.sealed.proof_in, seal.proofs) if proof}
         assert len(proofs) == len(seal.proofs), "witnesses accepted a proof that proves nothing"
         counts = [sum(len(of) for _, of in self.commands_in(entry)) for entry in covered]
+        for entry, count in zip(covered, counts, strict=True):
+            if count and entry.client_ids:
+                self._sealed_calls += calls_in(entry)
         removed = self.sealed.advance(
             seal,
             covered,
@@ -584,8 +668,28 @@ class Replica:
         }
         if ended:
             self._close(seal, ended)
+        self._follow_table()
         for author, _, _ in seal.logs:
             self._advance(author)
+
+    def _adopt_sums(self, seal: UpgradeSeal) -> None:
+        number, sums = self.checkpoints[-1].number, self.sums_named_by(seal)
+        assert sums is not None, f"the positions that seal {seal.number} names are not here"
+        if not self.past.is_agreed or sums != self.past.sums_at(number):
+            self.past.take_over(number, sums)
+
+    def _follow_table(self) -> None:
+        """Open the new markets, and merge the unsealed entries that can be read only now."""
+        if self.table.genesis is self.genesis:
+            return
+        known_count, self.genesis = len(self.genesis.revisions), self.table.genesis
+        for index in range(len(self._markets), len(self.table.latest)):
+            self._markets.append(MarketReplica(self.table.latest[index], index, self.settings))
+        for author in self._unsealed:
+            log = self.logs[author]
+            for entry in log.between(log.sealed_length, self.applied_length(author)):
+                if any(number >= known_count for number, _ in entry.decoded):
+                    self._add_to_markets(entry)
 
     def _seal_in_markets(self, entries: list[Entry], seal: Seal) -> None:
         by_market: dict[int, list[Entry]] = {}
@@ -620,7 +724,14 @@ class Replica:
 
     def _make_checkpoint(self) -> list[Update]:
         """Sum up what is sealed, and forget how it came about. Everything is settled."""
-        updates = [self._turn_over(market) for market in self._markets]
+        number, witnesses = self.sealed.number, self.sealed.membership.witnesses
+        segments = [
+            self._guarded(market, market.segments) for market in self._markets if self.is_upgraded
+        ]
+        updates = [self._turn_over(market, number) for market in self._markets]
+        retired = [market.past for market in self._markets if market.past]
+        self._follow_table()
+        self.past.go_on(number, retired, self.genesis)
         logs = [
             CarriedLog(author, log.begin_at(log.sealed_length), log.is_closed)
             for author, log in sorted(self.logs.items())
@@ -629,23 +740,40 @@ class Replica:
         proofs = [log.proof for _, log in sorted(self.logs.items()) if log.is_closed and log.proof]
         before = self.checkpoints[-1].vouched.root(self.genesis.network_id)
         state = self.sealed.state(before, logs, self._remembered_calls(), proofs)
-        markets = [market.begin for market in self._markets]
-        number, witnesses = self.sealed.number, self.sealed.membership.witnesses
-        checkpoint = Checkpoint(number, witnesses, (state.encode(), *markets), self.sealed.deciders)
-        self.checkpoints.append(checkpoint)
-        self.past.go_on(number, [market.past for market in self._markets if market.past])
+        parts = [state.encode(), *[market.begin for market in self._markets]]
+        if self.is_upgraded:
+            parts.append(self._extension(segments))
+        self.checkpoints.append(Checkpoint(number, witnesses, tuple(parts), self.sealed.deciders))
+        self._stretch_lengths[number], self._sealed_calls = self.sealed.stretch.length, []
+        self._history_begin = self.history_begin(self.checkpoints)
+        for market in self._markets:
+            market.prune(self._history_begin.number)
         self.sealed.begin_stretch(self._resting_count())
         self.cuts.forget()
         return [update for update in updates if update is not None] + self.late_sums()
 
+    def _extension(self, segments: Sequence[Sequence[Segment]]) -> bytes:
+        """Return the extension of the checkpoint that is being made, and keep its new blocks."""
+        number, ledger = self.sealed.number, LedgerState(self.checkpoints[-1], self.genesis)
+        ledgers, blocks = ledger.appended(segments, sealed_ms=self.sealed.time_ms)
+        self.unwritten.add(number, blocks)
+        sums = self.past.sums_at(number)
+        assert sums is not None
+        revisions, approvals = self.genesis.later_revisions, tuple(self.table.approvals)
+        return Extension(revisions, approvals, sums.encode(), ledger.origin, ledgers).encode()
+
+    def history_begin(self, checkpoints: Sequence[Checkpoint]) -> Checkpoint:
+        """Return the latest of these consecutive checkpoints that enough history follows."""
+        length = 0
+        for count, (later, earlier) in enumerate(pairwise(reversed(checkpoints)), 1):
+            length += self._stretch_lengths[later.number]
+            if length >= self.genesis.checkpoint_every or count == MAX_STRETCHES:
+                return earlier
+        return checkpoints[0]
+
     def _remembered_calls(self) -> list[Call]:
         """Of the calls with an id: those of which an order rests, and each author's latest."""
-        before = self.checkpoints[-1]
-        calls = {call[:2]: call for call in before.calls}
-        for author, log in self.logs.items():
-            begin = before.begins.get(author, LogBegin()).length
-            for entry in log.between(begin, log.sealed_length):
-                calls.update((call[:2], call) for call in calls_in(entry))
+        calls = {call[:2]: call for call in (*self.checkpoints[-1].calls, *self._sealed_calls)}
         if not calls:
             return []
         latest = dict(sorted(calls))
@@ -664,31 +792,46 @@ class Replica:
         """The number of orders that rested at the latest checkpoint."""
         return sum(market.engine.first_position for market in self._markets)
 
-    def _turn_over(self, market: MarketReplica) -> Update | None:
+    def _carried(self, index: int) -> bytes:
+        market = self._markets[index]
+        return self._guarded(market, lambda: market.as_sealed(MatchingEngine.carried))
+
+    def _turn_over(self, market: MarketReplica, number: int) -> Update | None:
+        revision = self.table.latest[market.index]
+        return self._guarded(
+            market, lambda: market.turn_over(number, revision, watched=self.watched)
+        )
+
+    def _guarded(self, market: MarketReplica, action: Callable[[], T]) -> T:
+        """Return the result of ``action``. If it fails, rebuild the market's engine and retry."""
         try:
-            return market.turn_over(watched=self.watched)
+            return action()
         except Exception as error:
             self._mend(market, error, watched=False)
-            return market.turn_over(watched=self.watched)
+            return action()
 
     def forget_before(self, checkpoint: Checkpoint) -> None:
         """History begins with this checkpoint from now on, which is one of those kept."""
         del self.checkpoints[: self.checkpoints.index(checkpoint)]
         self.past.forget_before(checkpoint.number)
+        self._stretch_lengths = {
+            kept.number: self._stretch_lengths[kept.number] for kept in self.checkpoints[1:]
+        }
         self.seals = [final for final in self.seals if final.seal.number > checkpoint.number]
         for author, begin in checkpoint.begins.items():
             self.logs[author].forget_before(begin.length)
 
     def to_store(self, checkpoint: Checkpoint) -> Checkpoint:
         """One of the checkpoints, with what we remember beside it."""
-        return replace(checkpoint, beside=self.past.beside(checkpoint.number))
+        has_sums = checkpoint.extension is not None
+        return replace(checkpoint, beside=self.past.beside(checkpoint.number, has_sums=has_sums))
 
     def remembered_for(self, genesis: Genesis, late: Sequence[Late]) -> bytes:
         """The bytes to store beside the beginning of a network that goes on from this one, until
         its state is here."""
         self.past.late = late
         engines = [market.engine for market in self._markets]
-        self.past.end(self.sealed.number + 1, engines, keeps_tentative=True)
+        self.past.end(self.sealed.number + 1, engines, self.genesis.markets, keeps_tentative=True)
         nothing = TradeSums.beginning(genesis, 0, 0)
         return self.past.moved(genesis, nothing, at=0, is_agreed=False).beside(0)
 
@@ -707,6 +850,7 @@ class Replica:
         ]
         finals = [final for final in self.seals if final.seal.number <= checkpoint.number]
         again.read_history(sealed, finals, local_ms=0)
+        self.unwritten.add(checkpoint.number, again.unwritten)
         return again.to_store(again.checkpoints[-1])
 
     def go_on_from(self, checkpoint: Checkpoint, *, local_ms: int) -> list[Update]:
@@ -714,9 +858,9 @@ class Replica:
         of what came after it."""
         is_watched, self.watched = self.watched, False
         is_ahead = checkpoint.number > self.sealed.number
-        is_latest = checkpoint.number == self.checkpoints[-1].number
+        counts = [market.final_trade_count for market in self._markets]
         told = [
-            market.standing() if is_ahead else market.events_since(is_latest=is_latest)
+            market.standing() if is_ahead else market.events_since(checkpoint.number)
             for market in (self._markets if is_watched else ())
         ]
         entries = [entry for log in self.logs.values() for entry in log.entries]
@@ -724,27 +868,51 @@ class Replica:
         proofs = [proof for proof in self.proofs() if not self.is_closed(proof.author)]
         later = [final for final in self.seals if final.seal.number > checkpoint.number]
         if is_ahead:
-            self.past.end(checkpoint.number, [market.engine for market in self._markets])
-        self._begin(checkpoint)
+            self._skip_to(checkpoint)
+        else:
+            self._begin(checkpoint)
         self.read_history(entries, later, proofs, uncounted, local_ms=local_ms)
         self.change_count += 1
         self.settle(now_us=0, local_ms=local_ms, at_once=True)
         self.watched = is_watched
-        updates = [
-            market.changed_since(*known) for market, known in zip(self._markets, told, strict=False)
-        ]
+        if not is_watched:
+            self.late_sums()
+            return []
         # One update both moves the cursor and signals the gap: a reader may stop between two.
         gaps = {update.market: update.forgotten for update in self.late_sums()}
-        return [replace(update, forgotten=gaps.get(update.market)) for update in updates]
+        updates = []
+        for market in self._markets:
+            is_known, gap = market.index < len(told), gaps.get(market.symbol)
+            update = market.changed_since(*(told[market.index] if is_known else ([], [], (0, 0))))
+            if gap is not None and is_ahead:
+                first = counts[market.index] if is_known else 0
+                gap = replace(gap, trades=range(first, checkpoint.totals[market.index].trades))
+            updates.append(replace(update, forgotten=gap))
+        return updates
 
-    def changed_since(self, before: "Replica") -> list[Update]:
-        """The news for readers who were told what this one held in the network before."""
-        if not before.watched:
-            return []
-        return [
-            self.market(market.symbol).changed_since(*market.standing())
-            for market in before._markets
+    def _skip_to(self, checkpoint: Checkpoint) -> None:
+        """Begin with a later checkpoint, and remember the own orders that closed in between."""
+        owner, markets, logs = self.past.owner, self._markets, self.logs
+        engines, had_sums = [market.engine for market in markets], self.past.is_agreed
+        known = self.past.end(checkpoint.number, engines, checkpoint.network(self.genesis).markets)
+        self._begin(checkpoint)
+        sums = self.past.sums_at(checkpoint.number)
+        if owner is None or owner not in logs or sums is None or checkpoint.extension is None:
+            return
+        log, length = logs[owner], self.head(owner).length
+        growth = sums.growth_since(known) if had_sums and sums.since == known.since else None
+        until_ms = max(self.sealed.time_ms, checkpoint.latest_entry_ms)
+        has_unknown_cancels = int(self.is_closed(owner) or log.length < length)
+        entries = [
+            entry for entry in log.between(log.sealed_length, length) if self.commands_in(entry)
         ]
+        missed = []
+        for before, after in zip(markets, self._markets, strict=False):
+            own_lots = -1 if growth is None else sum(growth[after.index].get(owner, NOTHING)[:2])
+            trades = before.final_trade_count, after.final_trade_count
+            gap = Gap(*trades, own_lots, until_ms, has_unknown_cancels)
+            missed.append(MissedOrders.of(owner, before, after, entries, gap))
+        self.past.add_missed(missed)
 
     # ---------------------------------------------------------------- audits and healing
 
@@ -849,6 +1017,9 @@ class Replica:
         self.clock.observe(merge_key(entry)[0])
         if self.has_witnesses:
             self._note_tip(entry)
+        self._add_to_markets(entry)
+
+    def _add_to_markets(self, entry: Entry) -> None:
         for market_index, commands in self.commands_in(entry):
             self._markets[market_index].order.add(entry)
             self._dirty[market_index] = None
@@ -876,11 +1047,8 @@ class Replica:
             self._tips.pop(author, None)
 
     def commands_in(self, entry: Entry) -> CommandsByMarket:
-        """The entry's commands: decoded once, shared by the peers of a process."""
-        commands: CommandsByMarket | None = entry.decoded
-        if commands is None:
-            commands = entry.decoded = decode_commands(entry, len(self._markets))
-        return commands
+        """The entry's commands by market index, in present units."""
+        return self.table.commands_in(entry)
 
 
 def _closing_entry(author: PeerId, seal: Seal) -> Entry:

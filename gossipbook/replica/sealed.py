@@ -1,7 +1,7 @@
 """The sealed part of history, and what follows from it.
 
-After so many commands there is a checkpoint, and also after each seal that changes the witnesses.
-Both follow from what is sealed, so all peers make it after the same seal.
+After so many commands there is a checkpoint, and also after each seal that changes the witnesses or
+revises a market. All this follows from what is sealed, so all peers make it after the same seal.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -14,7 +14,9 @@ from gossipbook.log.fork import ForkProof
 from gossipbook.log.seal import MAX_BACKDATING_MS, Seal
 from gossipbook.replica.calls import Call
 from gossipbook.replica.checkpoint import CarriedLog, CarriedState
-from gossipbook.replica.listing import Listings
+from gossipbook.replica.extension import Extension
+from gossipbook.replica.legacy_listing import LegacyListings
+from gossipbook.replica.market_table import MarketTable
 from gossipbook.replica.membership import Membership, approvals_in
 
 
@@ -26,28 +28,34 @@ class Stretch:
     """
 
     def __init__(self, every: int, resting: int = 0) -> None:
-        self._left = max(every, resting)
+        self._limit = max(every, resting)
+        self.length = 0
+        """Its commands so far. A seal, and an entry without commands, each count as one."""
 
     def add(self, command_counts: Iterable[int]) -> bool:
         """Another seal covers entries with so many commands. Whether the stretch is over."""
-        self._left -= 1 + sum(max(1, count) for count in command_counts)
-        return self._left <= 0
+        self.length += 1 + sum(max(1, count) for count in command_counts)
+        return self.length >= self._limit
 
 
 class SealedHistory:
     """The latest seal, and who decides on the next. It goes on from a checkpoint."""
 
-    def __init__(self, genesis: Genesis, number: int, state: CarriedState) -> None:
+    def __init__(
+        self, genesis: Genesis, number: int, state: CarriedState, extension: Extension | None = None
+    ) -> None:
         self.number = number
         self.id = state.seal_id
         self.time_ms = state.time_ms
         self.deciders: tuple[PeerId, ...] = ()
         """Who decided on the latest seal."""
         self.checkpoint_is_due = False
-        """One is to be made before the next seal comes."""
+        """Whether ``decide_on_checkpoint`` has to be called before the next seal."""
+        self._is_checkpoint_certain = False
+        self.table = MarketTable(genesis, extension)
         self.listed: tuple[Market, ...] = ()
-        """The markets with which the network goes on as another: it has ended if there are any."""
-        self._genesis = genesis
+        """The markets with which witnesses that run 0.3 have ended the network, if they have."""
+        self._genesis = genesis.origin
         self._take_membership(state.membership)
 
     @property
@@ -75,17 +83,34 @@ class SealedHistory:
         membership, removed = self.membership.after(approvals_in(covered), is_closed=closed)
         if membership != self.membership:
             self._take_membership(membership)
-        is_over = self._stretch.add(command_counts)
-        self.listings.add(covered, membership.witnesses)
-        self.listed = self.listings.approved(membership.witnesses, membership.quorum)
-        self.checkpoint_is_due = is_over or membership.witnesses != self.deciders
+        self.checkpoint_is_due = self.table.advance(seal, covered, membership)
+        if self.stretch.add(command_counts) or membership.witnesses != self.deciders:
+            self.require_checkpoint()
+        if not self.table.is_active:
+            self.legacy_listings.add(covered, membership.witnesses)
+            self.listed = self.legacy_listings.approved(membership.witnesses, membership.quorum)
         return removed
+
+    def require_checkpoint(self) -> None:
+        """Have a checkpoint made after the latest seal."""
+        self.checkpoint_is_due = self._is_checkpoint_certain = True
+
+    def decide_on_checkpoint(self, carried: Callable[[int], bytes]) -> bool:
+        """Revise the approved markets, and return whether a checkpoint follows the latest seal.
+
+        A revision that a resting order blocks forces none. ``carried(index)`` is a market as that
+        seal left it.
+        """
+        is_revised = self.table.revise(self.membership.quorum, carried)
+        self.checkpoint_is_due = is_revised or self._is_checkpoint_certain
+        return self.checkpoint_is_due
 
     def begin_stretch(self, resting: int) -> None:
         """A checkpoint was made in which so many orders rest."""
-        self.checkpoint_is_due = False
-        self._stretch = Stretch(self._genesis.checkpoint_every, resting)
-        self.listings = Listings(self._genesis)
+        self.checkpoint_is_due = self._is_checkpoint_certain = False
+        self.stretch = Stretch(self._genesis.checkpoint_every, resting)
+        self.legacy_listings = LegacyListings(self._genesis)
+        self.table.on_checkpoint()
 
     def state(
         self,

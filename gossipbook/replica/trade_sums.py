@@ -1,8 +1,8 @@
 """Sums of what each author bought and sold, for when the trades themselves are forgotten.
 
-A checkpoint says what rests, and not who traded before. So a peer keeps these sums beside each of
-its checkpoints, and adds the trades up to the next. They are no part of a checkpoint's root: a
-peer that lacks them takes over those that enough witnesses have signed (``gossip/agreed_sums.py``).
+From the upgrade seal on, every checkpoint holds them. Those of 0.3 do not: until then a peer keeps
+the sums beside each checkpoint, and one that lacks them adopts those that enough witnesses have
+signed (``gossip/agreed_sums.py``).
 
     since, since_ms, one table a market     128 bytes an author, sorted
 """
@@ -10,6 +10,7 @@ peer that lacks them takes over those that enough witnesses have signed (``gossi
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
+from itertools import zip_longest
 from struct import Struct
 from typing import Any, Final, TypeAlias
 
@@ -19,10 +20,14 @@ from gossipbook.errors import EncodingError
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import PeerId
 from gossipbook.merkle import hash_bytes
+from gossipbook.pickles import with_defaults_for_old_pickles
+from gossipbook.replica.units import Units
 
 SumsByAuthor: TypeAlias = Mapping[PeerId, Sums]
 
 NOTHING: Final[Sums] = (0, 0, 0, 0)
+
+NO_SUMS: Final[SumsByAuthor] = {}
 
 _SIZES = (16, 16, 32, 32)  # as the totals of a market have them
 ROW_BYTES: Final = 32 + sum(_SIZES)
@@ -31,18 +36,23 @@ _TAG = b"gossipbook/1 trade sums"
 _FIRST_TAG = b"gossipbook/1 first trade sums"
 
 
+@with_defaults_for_old_pickles(trades=range(0))
 @dataclass(frozen=True, slots=True)
 class Forgotten:
-    """The trades that a market's readers are not told event by event.
+    """The trades that a market's readers do not receive as events.
 
     ``sums`` are to be added to what the events that are told come to; while ``is_whole`` is False
     more is to come, in an update without events. ``latest`` is when the newest of it was signed.
+
+    ``trades`` are their numbers in the ledger. To read them, call
+    ``peer.ledger(market, trades.start, limit=len(trades))``.
     """
 
     market: Market
     latest: datetime
     sums: SumsByAuthor
     is_whole: bool
+    trades: range = range(0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,14 +95,21 @@ class TradeSums:
             )
         return replace(self, markets=tuple(tables))
 
+    def revised(self, old: Sequence[Market], new: Sequence[Market]) -> "TradeSums":
+        """Return the sums for a later market table, which may have more markets and finer units."""
+        if old == new:
+            return self
+        places = [place if place < len(old) else None for place in range(len(new))]
+        return self.in_units(places, [*map(Units.between, old, new)])
+
     def plus(self, later: Sequence[SumsByAuthor]) -> "TradeSums":
         """With what was traded since."""
-        markets = zip(self.markets, later, strict=True)
+        markets = zip_longest(self.markets, later, fillvalue=NO_SUMS)
         return replace(self, markets=tuple(_added(table, more, 1) for table, more in markets))
 
     def growth_since(self, earlier: "TradeSums") -> tuple[SumsByAuthor, ...]:
         """The sums traded between two checkpoints; below zero if ``earlier`` is the later."""
-        markets = zip(self.markets, earlier.markets, strict=True)
+        markets = zip_longest(self.markets, earlier.markets, fillvalue=NO_SUMS)
         return tuple(_added(table, less, -1) for table, less in markets)
 
     def adds_up_to(self, totals: Iterable[tuple[int, int]]) -> bool:
@@ -102,6 +119,11 @@ class TradeSums:
             == [lots, lots, notional, notional]
             for table, (lots, notional) in zip(self.markets, totals, strict=True)
         )
+
+    @property
+    def is_encodable(self) -> bool:
+        """False if a sum is negative, as it can be before the checkpoint since which they count."""
+        return all(min(sums) >= 0 for table in self.markets for sums in table.values())
 
     def encode(self) -> bytes:
         """Equal for equal sums."""

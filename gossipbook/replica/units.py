@@ -1,10 +1,18 @@
-"""The old tick and lot size of a market in its new ones, if a network goes on."""
+"""Conversion of a market to finer units, at a revision or in a continued network."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from gossipbook.book.carried import decode_market, encode_market
+from gossipbook.book.commands import CommandId
+from gossipbook.book.order_book import DumpedOrder
+from gossipbook.encoding import MAX_INTEGER
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis, Market
+
+MAX_TOTAL_LOTS = 1 << 112
+"""Totals have 128 bits for lots and 256 for their value. The rest is room for later trades."""
+MAX_NOTIONAL = 1 << 240
 
 
 class Units(NamedTuple):
@@ -38,3 +46,36 @@ def units_between(old: Genesis, new: Iterable[Market]) -> tuple[Units, ...]:
             f"{', '.join(missing)} is missing: orders rest there; list every market of {old.name!r}"
         )
     return tuple(Units.between(market, markets[market.symbol]) for market in old.markets)
+
+
+def converted(carried: bytes, units: Units, market: Market) -> bytes:
+    """Return a market's part of a checkpoint in finer units. Raises UsageError on overflow."""
+    ticks, lots = units
+    if not carried or ticks == lots == 1:
+        return carried
+    totals, next_ticket, dump, times = decode_market(carried)
+    totals = totals._replace(
+        lots=totals.lots * lots,
+        cancelled=totals.cancelled * lots,
+        notional=totals.notional * lots * ticks,
+    )
+    if max(totals.lots, totals.cancelled) > MAX_TOTAL_LOTS or totals.notional > MAX_NOTIONAL:
+        raise UsageError(f"the totals of {market.symbol} would overflow; give larger sizes")
+    bids, asks = (tuple([_in_units(order, units, market) for order in orders]) for orders in dump)
+    time_of = {
+        order[0]: time_ms
+        for orders, signed in zip(dump, times, strict=True)
+        for order, time_ms in zip(orders, signed, strict=True)
+    }
+    return encode_market(totals, next_ticket, (bids, asks), time_of.__getitem__)
+
+
+def _in_units(order: DumpedOrder, units: Units, market: Market) -> DumpedOrder:
+    key, price, quantity, remaining, ticket, order_type, expires_ms = order
+    price, remaining = price * units.ticks, remaining * units.lots
+    if max(price, remaining) > MAX_INTEGER:
+        raise UsageError(
+            f"an order in {market.symbol} would have more than 2^63 ticks or lots: "
+            f"{CommandId(market.symbol, *key)}; give larger sizes, or have it cancelled first"
+        )
+    return key, price, quantity * units.lots, remaining, ticket, order_type, expires_ms

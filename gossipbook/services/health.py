@@ -10,11 +10,12 @@ from gossipbook.peer_view import PeerView
 
 
 def problems(peer: PeerView) -> dict[str, str]:
-    """The peer's problems in words, by area: "signing", "books", "finality". Empty if the peer is
-    healthy.
+    """The peer's problems in words, by area: "signing", "books", "finality", "upgrade". Empty if
+    the peer is healthy.
 
     "signing": ``submit`` would wait or fail now. "books": the peer has not caught up.
-    "finality": no trade has become final for seconds, although some should have.
+    "finality": no trade has become final for seconds, although some should have. "upgrade":
+    linked peers run 0.3, and either hold up the upgrade or receive no more seals.
     """
     found, finality = dict[str, str](), peer.finality
     if (obstacle := peer.submit_obstacle) is not None:
@@ -24,6 +25,12 @@ def problems(peer: PeerView) -> dict[str, str]:
     if finality is not None and finality.stalled:
         stall = FinalityStalled(finality.present, finality.needed, tuple(peer.witnesses))
         found["finality"] = stall.tell(lambda key: peer.names.get(key, short(key)))
+    if (upgrade := peer.upgrade) is not None and upgrade.outdated:
+        names = ", ".join(peer.names.get(key, short(key)) for key in upgrade.outdated)
+        effect = "the ledger and in-band listings wait for them"
+        if upgrade.is_active:
+            effect = "they receive no more seals, so their books are stale"
+        found["upgrade"] = f"these peers run 0.3 and must be upgraded: {names}; {effect}"
     return found
 
 

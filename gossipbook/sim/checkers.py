@@ -26,7 +26,9 @@ from gossipbook.log.author_log import MAX_WAITING
 from gossipbook.log.entry import KIND_COMMANDS, MAX_SEQ, Entry, EntryId
 from gossipbook.log.fork import ForkProof
 from gossipbook.peer_view import PeerView
+from gossipbook.replica.market_table import MarketTable
 from gossipbook.replica.membership import approvals_in
+from gossipbook.replica.units import Units, converted
 
 if TYPE_CHECKING:
     from gossipbook.sim.cluster import Cluster
@@ -223,9 +225,10 @@ def replay(peer: PeerView) -> dict[str, MatchingEngine]:
     first, *later = peer.replica.checkpoints
     checkpoints = {checkpoint.number for checkpoint in later}
     membership = first.state(genesis).membership
+    table = MarketTable(genesis, first.extension)
     engines = [
         MatchingEngine(market, begin=begin)
-        for market, begin in zip(genesis.markets, first.parts[1:], strict=True)
+        for market, begin in zip(table.genesis.markets, first.market_parts, strict=True)
     ]
     sealed = {author: log.first for author, log in logs.items()}
     ended = {author for author, _, is_closed in first.state(genesis).logs if is_closed}
@@ -234,9 +237,10 @@ def replay(peer: PeerView) -> dict[str, MatchingEngine]:
         for author, length, _ in seal.logs:
             covered += _dated(peer, author, sealed[author], length)
             sealed[author] = length
-        _apply(engines, covered, seal.not_before_ms)
+        _apply(table, engines, covered, seal.not_before_ms)
         forked = {ForkProof.decode(proof, genesis.network_id).author for proof in seal.proofs}
-        approvals = approvals_in(entry for _, entry in sorted(covered, key=lambda pair: pair[0]))
+        entries = [entry for _, entry in sorted(covered, key=lambda pair: pair[0])]
+        approvals = approvals_in(entries)
         membership, removed = membership.after(approvals, is_closed=(ended | forked).__contains__)
         closed = (forked | set(removed)) - ended
         ended |= closed
@@ -246,15 +250,34 @@ def replay(peer: PeerView) -> dict[str, MatchingEngine]:
                 for place, (_, seq, at) in enumerate(keys):
                     key = author, MAX_SEQ - place // 256, place % 256
                     engine.apply(key, Cancellation(index, seq, at), seal.time_ms)
+        table.advance(seal, entries, membership)
+        engines += map(MatchingEngine, table.genesis.markets[len(engines) :])
         if seal.number in checkpoints:
-            engines = [engine.successor() for engine in engines]
+            engines = _after_checkpoint(table, engines, membership.quorum)
     waiting = peer.replica.held_ids()
     tail = [pair for author in logs for pair in _dated(peer, author, sealed[author])]
-    _apply(engines, [pair for pair in tail if pair[1].id not in waiting])
-    return {market.symbol: engine for market, engine in zip(genesis.markets, engines, strict=True)}
+    _apply(table, engines, [pair for pair in tail if pair[1].id not in waiting])
+    return {engine.market.symbol: engine for engine in engines}
+
+
+def _after_checkpoint(
+    table: MarketTable, engines: list[MatchingEngine], quorum: int
+) -> list[MatchingEngine]:
+    """Return engines that know only the resting orders, in the units after the checkpoint."""
+    table.revise(quorum, lambda index: engines[index].carried())
+    table.on_checkpoint()
+    markets = table.genesis.markets
+    revised = [
+        MatchingEngine(
+            market, begin=converted(old.carried(), Units.between(old.market, market), market)
+        )
+        for old, market in zip(engines, markets, strict=False)
+    ]
+    return [*revised, *map(MatchingEngine, markets[len(engines) :])]
 
 
 def _apply(
+    table: MarketTable,
     engines: list[MatchingEngine],
     entries: list[tuple[tuple[int, PeerId, int], Entry]],
     not_before_ms: int = 0,
@@ -265,12 +288,15 @@ def _apply(
         if entry.kind != KIND_COMMANDS:
             continue
         try:
-            commands = decode_payload(entry.payload, len(engines))
+            commands = decode_payload(entry.payload, len(table.genesis.revisions))
         except EncodingError:
             continue
         for index, command in enumerate(commands):
             key = entry.author, entry.seq, index
-            engines[command.market].apply(key, command, effective >> 16, not_before_ms)
+            engine = engines[
+                table.genesis.market_index(table.genesis.revisions[command.market].symbol)
+            ]
+            engine.apply(key, table.convert(command), effective >> 16, not_before_ms)
 
 
 class SealsAgree:

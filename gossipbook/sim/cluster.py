@@ -38,7 +38,7 @@ from gossipbook.peer_view import Receipt, checked_client_id, hold_equal_books, m
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.going_on import NextNetwork, continue_store, follow, last_word_in
 from gossipbook.replica.last_word import SAID, LastWord
-from gossipbook.replica.listing import ListMarket
+from gossipbook.replica.listing import ListMarket, Upgrade
 from gossipbook.replica.market import ReplicaSettings, Update
 from gossipbook.replica.membership import MemberChange, Replace
 from gossipbook.sim import approvals
@@ -73,7 +73,7 @@ CUTS_COMPARED = 4
 _TRACE = Struct(">QIBI").pack
 
 # Kinds of events, and of lines in the trace.
-_FRAME, _TIMER, _LANDED, _VERIFIED, _CONNECTED, _DIAL_FAILED, _CLOSED, _CALL = range(8)
+_FRAME, _TIMER, _LANDED, _VERIFIED, _CONNECTED, _DIAL_FAILED, _CLOSED, _CALL, _LEDGER = range(9)
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,8 +173,9 @@ class Cluster:
         if witnesses:
             keys = [self._keypair(index).peer_id for index in range(witnesses)]
             genesis = replace(genesis, witnesses=tuple(keys))
-        self.genesis = genesis
-        """The network; if it went on as another, the latest."""
+        self.genesis = genesis = genesis.origin
+        """The network, with the latest markets that any peer has; after ``continue_network``, the
+        new one."""
         self.link = self.usual_link = Link() if link is None else checked_links(link)
         self.config = config or GossipConfig()
         self.settings = settings or ReplicaSettings()
@@ -265,7 +266,7 @@ class Cluster:
         return self._submit(index, command, client_id=client_id)
 
     def approve(
-        self, index: int, change: MemberChange | ListMarket, *, force: bool = False
+        self, index: int, change: MemberChange | ListMarket | Upgrade, *, force: bool = False
     ) -> None:
         """Let a witness approve a change, as ``Peer.approve``. The simulated store holds the
         approval when this returns."""
@@ -391,9 +392,8 @@ class Cluster:
         elif store != "kept":
             raise UsageError(f"store={store!r}; it can be 'kept', 'lost' or 'stale'")
         peer.rolled_back = peer.rolled_back or store != "kept"
-        if network is not None and network != peer.network:
-            write = follow(peer.network, peer.store, peer.peer_id, network)
-            self._begin(peer, NextNetwork(network, write))
+        if network is not None and network.network_id != peer.network.network_id:
+            self._begin(peer, follow(peer.network, peer.store, peer.peer_id, network))
         self._start(peer, self._contacts(index))
 
     def restart_with_new_key(self, index: int) -> None:
@@ -672,6 +672,8 @@ class Cluster:
             self._give(peer, verified)
             if self._arrivals is not None:
                 self._arrivals.checked(peer, sender, verified.entries, self.now)
+        elif kind == _LEDGER:
+            self._give(peer, self._use_ledger(peer, what))
         elif kind == _CONNECTED:
             self._connect(peer, what)
         elif kind == _DIAL_FAILED:
@@ -703,6 +705,8 @@ class Cluster:
                     peer.updates.append(event)
                 else:
                     peer.events.append(event)
+                    if isinstance(event, gossip.NetworkContinued):
+                        self._note_markets(event.genesis)
             case gossip.Submitted():
                 self._submitted(peer, output)
             case gossip.Refused(token, error):
@@ -713,10 +717,18 @@ class Cluster:
                 self._dial(peer, address)
             case gossip.DropLink(link, _):
                 self._close(peer, link)
-            case gossip.GoOn(following):
-                self._go_on(peer, following)
+            case gossip.ReadBlock() | gossip.WriteBlocks():
+                delay_us = self._chances.of(peer.index, "ledger").between(*self._store_delay_us)
+                self._push(self.now_us + delay_us, _LEDGER, peer.index, peer.incarnation, output)
+            case gossip.BlockLoaded():
+                peer.loaded_blocks[output.id] = output
             case _:
                 raise AssertionError(f"the simulator does not know {output!r}")
+
+    def _note_markets(self, genesis: Genesis) -> None:
+        is_same = genesis.network_id == self.genesis.network_id
+        if is_same and len(genesis.revisions) > len(self.genesis.revisions):
+            self.genesis = genesis
 
     def _push(self, at_us: int, kind: int, index: int, incarnation: int, what: Any) -> None:
         self._serial += 1
@@ -845,6 +857,14 @@ class Cluster:
         else:
             self._give(peer, gossip.Persisted(store.land()))
 
+    def _use_ledger(
+        self, peer: SimulatedPeer, request: gossip.ReadBlock | gossip.WriteBlocks
+    ) -> gossip.Input:
+        if isinstance(request, gossip.WriteBlocks):
+            return gossip.BlocksWritten(peer.store.write_blocks(request))
+        block = peer.store.blocks.get(request.id)
+        return gossip.BlockRead(request.id, None if block is None else block.data)
+
     def _verify(self, peer: SimulatedPeer, verify: gossip.Verify) -> None:
         verified = gossip.Verified(verify.token, self._verifier.check(verify.entries))
         delay_us = self._chances.of(peer.index, "checks").between(*self._verify_delay_us)
@@ -863,7 +883,7 @@ class Cluster:
     ) -> PendingSubmit:
         peer = self._peer(index)
         peer.running  # noqa: B018  (raises if the peer is down)
-        instructions = () if approval else to_instructions(command, peer.network, peer.peer_id)
+        instructions = () if approval else to_instructions(command, peer.genesis, peer.peer_id)
         call = checked_client_id(client_id)
         token = self._next_submit
         self._next_submit += 1
@@ -880,7 +900,7 @@ class Cluster:
         pending.receipts = make_receipts(
             pending.instructions,
             submitted,
-            genesis=peer.network,
+            genesis=peer.genesis,
             author=peer.peer_id,
             seen_by=lambda seq: peer.protocol.seen_by(seq) if peer.protocol else 0,
         )
@@ -926,26 +946,11 @@ class Cluster:
         peer.protocol = protocol
         self._carry_out(peer, protocol.start(peer.now(self.now_us)))
 
-    def _go_on(self, peer: SimulatedPeer, following: NextNetwork) -> None:
-        """Let the peer begin the next network, with the submits that it has not signed."""
-        before, watched = peer.running, peer.replica.watched
-        submits = before.own.take_unsigned(following.genesis)
-        for link in list(peer.connections):
-            self._close(peer, link)
-        peer.incarnation += 1
-        self._begin(peer, following)
-        contacts = [self._addresses[address] for address in before.address_book.bootstrap]
-        self._start(peer, contacts, alone=before.own.permission.is_confirmed)
-        peer.replica.watched = watched
-        peer.events.append(gossip.NetworkContinued(following.genesis))
-        for submit in submits:
-            self._give(peer, submit)
-
     def _begin(self, peer: SimulatedPeer, following: NextNetwork) -> None:
         """Give the peer a new disk with the first write of the next network."""
         if following.genesis.follows(self.genesis.network_id):
             self.genesis = following.genesis
-        peer.begin(*following)
+        peer.begin(following)
 
     def _stop(self, peer: SimulatedPeer) -> None:
         self.counters.commands_undone += peer.replica.undone_count

@@ -10,23 +10,35 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any, Protocol
 
 from gossipbook.book.commands import Command
-from gossipbook.errors import NotConverged, UsageError
+from gossipbook.errors import NotConverged, PeerClosed, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import Event, LinkId, Persist
+from gossipbook.gossip.interface import (
+    BlockLoaded,
+    Event,
+    Input,
+    LinkId,
+    LoadBlock,
+    Persist,
+    WriteBlocks,
+)
 from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.identity import Keypair, PeerId, short
+from gossipbook.ledger.query import LedgerPage, Query
+from gossipbook.ledger.tree import LedgerBlock, Reference
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry
 from gossipbook.log.seal import Seal
 from gossipbook.peer_view import Order, PeerView
 from gossipbook.randomness import SeededRandom
+from gossipbook.replica.going_on import NextNetwork
 from gossipbook.replica.market import Update
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.stored import NEVER, StoredState, Write
+from gossipbook.replica.stored import NEVER, StoredState
 from gossipbook.sim.connection import Connection
 
 STEP_S = 0.05
@@ -43,6 +55,8 @@ class SimulatedStore(StoredState):
     dropped_entries: list[Entry] = field(default_factory=list)
     """Entries that a checkpoint has replaced, for checkers."""
     dropped_seals: list[Seal] = field(default_factory=list)
+    blocks: dict[bytes, LedgerBlock] = field(default_factory=dict)
+    """The ledger."""
 
     @property
     def all_entries(self) -> list[Entry]:
@@ -61,6 +75,15 @@ class SimulatedStore(StoredState):
             self.dropped_seals += [seal for seal in seals if seal.id not in kept]
         return persist.token
 
+    def write_blocks(self, write: WriteBlocks) -> bool:
+        """Land a write to the ledger, and return whether it succeeded."""
+        if not self.failing:
+            self.blocks.update((block.id, block) for block in write.blocks)
+            for block in list(self.blocks.values()) if write.horizon_ms else ():
+                if block.time_ms < write.horizon_ms:
+                    del self.blocks[block.id]
+        return not self.failing
+
     def crash(self) -> int:
         """Lose the pending writes, and return their number of entries."""
         lost = sum(len(persist.write.entries) for persist in self.pending)
@@ -73,6 +96,7 @@ class SimulatedStore(StoredState):
         del self.entries[keep_entries:]
         for sealing in (self.asides, self.seals, self.votes):
             sealing.clear()
+        self.blocks.clear()
         if not self.entries:
             self.proofs.clear()
             self.peers.clear()
@@ -102,6 +126,8 @@ class World(Protocol):
 
     def settle(self, index: int) -> None: ...
 
+    def _give(self, peer: SimulatedPeer, what: Input) -> None: ...
+
     def links_of(self, index: int) -> list[tuple[LinkId, int]]: ...
 
     def send_raw(self, index: int, link: LinkId, data: bytes) -> None: ...
@@ -126,8 +152,9 @@ class SimulatedPeer(PeerView):
         self._cluster = cluster
         self.index = index
         self.keypair = keypair
-        self.network = cluster.genesis
-        """The network to which its store belongs."""
+        self.network = cluster.genesis.origin
+        """The network to which its store belongs, as it began."""
+        self.loaded_blocks: dict[bytes, BlockLoaded] = {}  # until ``ledger`` has taken them
         self.correct = True
         """False once it cheats: checks leave it out."""
         self.store = SimulatedStore()
@@ -184,12 +211,44 @@ class SimulatedPeer(PeerView):
         results = [self._result_of(receipt) for receipt in receipts]
         return results if isinstance(order, list | tuple) else results[0]
 
+    def ledger(
+        self,
+        market: str,
+        start: int | None = None,
+        *,
+        limit: int | None = None,
+        author: PeerId | None = None,
+        after: datetime | None = None,
+        before: datetime | None = None,
+        since: int | None = None,
+    ) -> LedgerPage:
+        """The final trades of a market, as ``Peer.ledger``. Simulated time passes if blocks have to
+        be fetched from other peers."""
+        query = Query(start=start, limit=limit, author=author, after=after, before=before)
+        reading = self._read_ledger(market, since, query)
+        while (reference := reading.advance()) is not None:
+            reading.supply(self._load(reference))
+        return reading.page
+
+    def _load(self, reference: Reference) -> bytes | None:
+        block = self.store.blocks.get(reference.id) or self.replica.unwritten.get(reference.id)
+        if block is not None:
+            return block.data
+        protocol = self.running
+        self._cluster._give(self, LoadBlock(reference))
+        while reference.id not in self.loaded_blocks:
+            if self.protocol is not protocol:
+                raise PeerClosed(f"peer {self.index} went down while its ledger was being read")
+            self._cluster.run_for(STEP_S)
+        return self.loaded_blocks.pop(reference.id).data
+
     # ---------------------------------------------------------------- what the simulator sees
 
-    def begin(self, network: Genesis, write: Write) -> None:
-        """Go on in another network, with a new disk that holds this write."""
-        self.network, self.store = network, SimulatedStore()
-        self.store.add(write)
+    def begin(self, following: NextNetwork) -> None:
+        """Continue in another network, with a new store. The ledger stays."""
+        blocks = self.store.blocks | {block.id: block for block in following.blocks}
+        self.network, self.store = following.genesis, SimulatedStore(blocks=blocks)
+        self.store.add(following.write)
 
     @property
     def running(self) -> GossipProtocol:

@@ -11,22 +11,37 @@ promises; every store passes it.
 
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
+from gossipbook.ledger.tree import LedgerBlock
 from gossipbook.log.entry import Entry
 from gossipbook.replica.stored import StoredState, Write
 
 
-class OpenStore(Protocol):
-    """A store in use by one peer. It may have two more members:
+@runtime_checkable
+class LedgerStore(Protocol):
+    """The blocks of a peer's ledger, by hash. Several tasks may call it at once. The peer verifies
+    what it reads, and fetches lost blocks from other peers."""
 
-    - ``genesis``: the peer's present network, which may have gone on from the one given to
-      ``open``.
-    - ``async go_on(genesis, write)``: after all earlier writes, replace the logs with this write,
-      with which that network begins; raise as ``write``. Without it, a peer ends with its network,
-      while others go on in the next.
+    async def get(self, id: bytes) -> bytes | None:
+        """Return the data of the block with this id, or None. Raises StoreError."""
+
+    async def put(self, blocks: Sequence[LedgerBlock], *, drop_before_ms: int = 0) -> None:
+        """Add or overwrite these blocks, and delete those whose ``time_ms`` is below
+        ``drop_before_ms``. The blocks survive a crash once this returns. Raises StoreError, and is
+        then called again."""
+
+
+class OpenStore(Protocol):
+    """A store in use by one peer. It may have three more members:
+
+    - ``ledger``: a ``LedgerStore``. Without it, the peer keeps the ledger in bounded memory, and
+      fetches it from other peers after each start.
+    - ``genesis``: the peer's present network, which may continue the one given to ``open``.
+    - ``async go_on(genesis, write)``: replace the logs with this write, with which that network
+      begins; raise as ``write``. It is needed only if witnesses that run 0.3 have listed a market.
     """
 
     @property

@@ -18,10 +18,11 @@ from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import Entry
 from gossipbook.replica.going_on import follow, is_same_market
 from gossipbook.replica.stored import StoredState, Write
+from gossipbook.storage.memory_ledger import MemoryLedger
 
 
 class MemoryStore:
-    """Entries, fork proofs and the clock's high-water mark, in memory.
+    """A peer's logs, votes and ledger, in memory. The ledger is limited to 64 MiB.
 
     ``write_s``: seconds that each write takes.
     """
@@ -31,6 +32,7 @@ class MemoryStore:
         self.failing = False
         """While True, every write is rolled back, as on a full disk."""
         self._kept = StoredState()
+        self._ledger = MemoryLedger()
         self._genesis: Genesis | None = None
         self._peer_id: PeerId | None = None
         self._open = False
@@ -44,7 +46,7 @@ class MemoryStore:
     def copy(self) -> MemoryStore:
         """A backup, as of now."""
         backup = MemoryStore(write_s=self.write_s)
-        backup._kept = self._kept.copy()
+        backup._kept, backup._ledger = self._kept.copy(), self._ledger.copy()
         backup._genesis, backup._peer_id = self._genesis, self._peer_id
         return backup
 
@@ -54,11 +56,14 @@ class MemoryStore:
         in the one that went on from there. Raises StoreError."""
         if self._open:
             raise StoreError(f"{self!r} is in use by another peer; give each peer its own store")
+        genesis = genesis.origin
         held = self._genesis or genesis
         if (self._peer_id or peer_id) != peer_id or not is_same_market(held, genesis):
             raise StoreError(_not_the_owner(held, self._peer_id, genesis, peer_id))
         if genesis.follows(held.network_id):
-            self._begin(genesis, follow(held, self._kept, peer_id, genesis))
+            following = follow(held, self._kept, peer_id, genesis)
+            self._ledger.add(following.blocks)
+            self._begin(genesis, following.write)
         self._genesis, self._peer_id, self._open = self._genesis or genesis, peer_id, True
         try:
             yield OpenMemoryStore(self)
@@ -76,6 +81,7 @@ class OpenMemoryStore:
     def __init__(self, store: MemoryStore) -> None:
         self._store = store
         self.stored = store._kept.copy()
+        self.ledger = store._ledger
 
     @property
     def genesis(self) -> Genesis:

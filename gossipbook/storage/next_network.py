@@ -19,6 +19,7 @@ from gossipbook.replica.going_on import continue_store, last_word_in
 from gossipbook.replica.last_word import SAID, SAID_AND_LOST, LastWord
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.files import absolute
+from gossipbook.storage.ledger_file import LedgerFile, ledger_path
 from gossipbook.storage.log_file import LogFile
 from gossipbook.storage.reader import owner_of
 
@@ -81,7 +82,9 @@ def continue_network(
         written = _write_beside(made, Path(network_file))
         if following is not None:
             file.append(Write(votes_from=_after_last_word(genesis, stored, file.peer_id)))
-            file.go_on(*following)
+            with closing(LedgerFile(ledger_path(file.path))) as ledger:
+                ledger.put(following.blocks)
+            file.go_on(following.genesis, following.write)
         # Last, so that the file never describes a network that has not begun.
         os.replace(written, network_file)
         sync_folder(written.parent)
@@ -118,7 +121,7 @@ def _write_beside(genesis: Genesis, path: Path) -> Path:
     has another network."""
     if path.exists():
         there = Genesis.load(path)
-        if there != genesis:
+        if there.network_id != genesis.network_id:
             raise UsageError(
                 f"{os.fspath(path)!r} has another network; name another file, or move that one away"
             )

@@ -33,14 +33,14 @@ from gossipbook.replica.stored import NEVER, Write
 APPLICATION_ID = 0x67627331
 """Marks the file as ours, in SQLite's header."""
 
-SCHEMA_VERSION = 6
+SCHEMA_VERSION = 7
 """Raised with every change of what is written, so that versions that do not know it refuse the
 file."""
 
 OLDEST_VERSION = 4
 """In files of version 4 nothing stands beside the checkpoint with which the logs begin, and those
-before version 6 belong to no network that continues another. They are read as they are, and written
-on in the present format."""
+before version 6 belong to no network that continues another. Those before version 7 hold no upgrade
+seal and no extended checkpoint. They are read as they are, and written on in the present format."""
 
 SCHEMA = """
 CREATE TABLE genesis (encoded BLOB NOT NULL);

@@ -39,6 +39,7 @@ from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.going_on import follow, is_same_market
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.files import absolute
+from gossipbook.storage.ledger_file import LedgerFile, SqliteLedger, ledger_path
 from gossipbook.storage.log_file import LogFile
 from gossipbook.storage.reader import OtherNetwork
 from gossipbook.storage.worker import Worker
@@ -47,7 +48,8 @@ log = logging.getLogger("gossipbook.storage")
 
 
 class SqliteStore:
-    """The logs of one peer in an SQLite file, which is created if it is missing.
+    """The logs of one peer in an SQLite file, which is created if it is missing. The ledger is
+    kept beside it, in ``PATH.ledger``.
 
     - ``keep``: "recent" deletes what came before the latest two checkpoints. "all" keeps everything
       in the file, for tapes and audits, but not in memory.
@@ -79,15 +81,17 @@ class SqliteStore:
         version, or cannot be read.
         """
         worker = Worker()
-        opened = OpenSqliteStore(self, genesis, peer_id, worker)
+        opened = OpenSqliteStore(self, genesis.origin, peer_id, worker)
         try:
             await worker.run(opened.open)
             yield opened
         finally:
+            opened.ledger.end()
             if worker.is_inherited:
                 opened.close()  # in a forked child this leaves the file and the lock alone
             else:
                 with trio.CancelScope(shield=True):
+                    await worker.run(opened.ledger.file.close)
                     await worker.run(opened.close)
             worker.end()
 
@@ -109,6 +113,7 @@ class OpenSqliteStore:
         self._begins_with: Checkpoint | None = None  # the checkpoint of the latest write, if any
         self._is_durable = True  # whether all that can be read is on disk
         self.stored = StoredState()
+        self.ledger = SqliteLedger(LedgerFile(ledger_path(self._path)))
 
     def open(self) -> None:
         """Open the file and read it all. Blocks."""
@@ -147,9 +152,10 @@ class OpenSqliteStore:
             stored = file.load()
             for what in stored.damage:
                 log.warning("%s: %s", self._path, what)
-            write = follow(held, stored, self._peer_id, self.genesis, is_vouched=self._is_vouched)
+            moved = follow(held, stored, self._peer_id, self.genesis, is_vouched=self._is_vouched)
+            self.ledger.file.put(moved.blocks)
             try:
-                file.go_on(self.genesis, write)
+                file.go_on(self.genesis, moved.write)
             except (sqlite3.Error, OSError) as error:
                 raise StoreError(f"{self._path} cannot go on: {error}; see to the disk") from error
         log.warning("%s goes on in %r; what it held is kept beside it", self._path, held.name)

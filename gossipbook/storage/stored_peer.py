@@ -37,7 +37,7 @@ class StoredPeer(PeerView):
     it."""
 
     def __init__(self, genesis: Genesis, peer_id: PeerId, loaded: StoredState) -> None:
-        self._genesis = genesis
+        self._genesis = genesis.origin
         self._peer_id = peer_id
         self.loaded = loaded
         self.archive_damage: list[str] = []
@@ -53,7 +53,7 @@ class StoredPeer(PeerView):
 
     @property
     def genesis(self) -> Genesis:
-        return self._genesis
+        return self.replica.genesis
 
     @property
     def replica(self) -> Replica:
@@ -91,7 +91,7 @@ class StoredPeer(PeerView):
     def _restored(self) -> Replica:
         loaded = self.loaded
         local_ms = max(int(time() * 1000), hlc_milliseconds(loaded.clock_high_water))
-        replica = restored(self.genesis, loaded, local_ms=local_ms, owner=self.peer_id)
+        replica = restored(self._genesis, loaded, local_ms=local_ms, owner=self.peer_id)
         replica.settle(now_us=0, local_ms=local_ms)
         return replica
 
@@ -130,7 +130,7 @@ def _with_archive(recent: StoredPeer, file: LogFile, path: Path) -> StoredPeer:
     for start in _starts(recent, path, archive.oldest_seal):
         if not reached < start.number < beginning.number:
             continue
-        candidate = StoredPeer(recent.genesis, recent.peer_id, file.read_from(start))
+        candidate = StoredPeer(recent._genesis, recent.peer_id, file.read_from(start))
         damage += [what for what in candidate.loaded.damage if what not in recent.loaded.damage]
         reached = candidate.replica.sealed.number
         if reached >= beginning.number:
@@ -157,7 +157,7 @@ def _starts(peer: StoredPeer, path: Path, oldest_seal: int | None) -> list[Check
     """Return the checkpoints from which the archive may be replayed, oldest first."""
     if oldest_seal is None:
         return []
-    genesis = peer.genesis
+    genesis = peer._genesis
     starts = read_bases(path, genesis, peer.peer_id)
     if genesis.continues is None:
         starts.insert(0, Checkpoint.of(genesis))

@@ -12,6 +12,7 @@ replay``). It is read one frame at a time; a tape of any length fits::
         frame(run) frame(run) ...                               what is not sealed
     frame([entries, book root])
 
+    "gossipbook tape 3\\n"  begins a tape that holds an upgrade seal or an extended checkpoint
     frame(x) = length of x in 4 bytes, big end first, and x
     run      = consecutive entries of one author, as on the wire
 """
@@ -37,11 +38,13 @@ from gossipbook.log.entry import (
 )
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.merge import merge_key
-from gossipbook.log.seal import FinalSeal, Seal, Vote, pack_votes, unpack_votes
+from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, Vote, pack_votes, unpack_votes
 from gossipbook.replica.checkpoint import CHUNK_BYTES, MAX_CHUNKS, Checkpoint
-from gossipbook.replica.membership import approvals_in
+from gossipbook.replica.membership import Membership, approvals_in
 
-MAGIC = b"gossipbook tape 2\n"
+MAGIC = b"gossipbook tape 3\n"
+MAGIC_BEFORE_UPGRADE = b"gossipbook tape 2\n"
+"""Written if the tape has nothing that 0.3 cannot read."""
 MAX_GENESIS_BYTES = 16 * 1024 * 1024
 MAX_CHECKPOINT_BYTES = MAX_CHUNKS * CHUNK_BYTES
 RUN_ENTRIES = 64
@@ -60,7 +63,7 @@ def is_tape(file: BinaryIO) -> bool:
     """Whether the file begins as a tape does; leaves it at its beginning."""
     begin = file.read(len(MAGIC))
     file.seek(0)
-    return begin == MAGIC
+    return begin in (MAGIC, MAGIC_BEFORE_UPGRADE)
 
 
 def write_tape(
@@ -74,13 +77,17 @@ def write_tape(
 ) -> int:
     """Write entries, given in merge order, and the seals that cover them. Returns the number of
     entries. ``checkpoint``: the state before the first of them."""
-    file.write(MAGIC)
+    finals = list(seals)
+    is_upgraded = (checkpoint is not None and checkpoint.extension is not None) or any(
+        isinstance(final.seal, UpgradeSeal) for final in finals
+    )
+    file.write(MAGIC if is_upgraded else MAGIC_BEFORE_UPGRADE)
     _write_frame(file, genesis.encode())
     _write_frame(file, b"" if checkpoint is None else replace(checkpoint, beside=b"").encode())
     rest, count = iter(entries), 0
     begins = {} if checkpoint is None else checkpoint.begins
     lengths = {author: begin.length for author, begin in begins.items()}
-    for seal, certificate in seals:
+    for seal, certificate in finals:
         _write_frame(file, encode([seal.encode(), pack_votes(certificate)]))
         covered = sum(length - lengths.get(author, 0) for author, length, _ in seal.logs)
         lengths |= {author: length for author, length, _ in seal.logs}
@@ -100,6 +107,8 @@ class TapeSeal(NamedTuple):
     closed: tuple[PeerId, ...]
     """The authors whose logs it closes."""
     has_new_witnesses: bool
+    membership: Membership
+    """The members and witnesses after it."""
 
     def is_certified(self, network_id: bytes) -> bool:
         """Whether a quorum signed it."""
@@ -117,8 +126,8 @@ class TapeReader:
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
-        if file.read(len(MAGIC)) != MAGIC:
-            raise StoreError("this is not a tape: it does not begin with 'gossipbook tape 2'")
+        if file.read(len(MAGIC)) not in (MAGIC, MAGIC_BEFORE_UPGRADE):
+            raise StoreError("this is not a tape: it does not begin with 'gossipbook tape 2' or 3")
         try:
             self.genesis = Genesis.decode(self._frame(MAX_GENESIS_BYTES))
             data = self._frame(MAX_CHECKPOINT_BYTES)
@@ -204,7 +213,9 @@ class TapeReader:
         closed += [author for author in removed if author not in self._closed]
         self._closed.update(removed)
         changed = self._membership.witnesses != before.witnesses
-        return TapeSeal(*final, before.witnesses, before.quorum, tuple(closed), changed)
+        return TapeSeal(
+            *final, before.witnesses, before.quorum, tuple(closed), changed, self._membership
+        )
 
     def _next(self) -> list[Entry] | FinalSeal | TapeEnd:
         """The content of the next frame."""

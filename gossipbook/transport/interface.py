@@ -78,11 +78,7 @@ def admits_members(genesis: Genesis) -> Admits:
 
 
 class Endpoint(Protocol):
-    """A transport that is open, under one key, in one network.
-
-    It may have a method ``go_on(genesis)``: from then on it dials and accepts in that network.
-    Without it, a peer ends with its network, while others go on in the next.
-    """
+    """A transport that is open, under one key, in one network."""
 
     admits: Admits
     """Decides which peers to have links with; set by the peer that uses the endpoint."""

@@ -193,7 +193,8 @@ class MemoryEndpoint:
         network._opened_count += 1
         self._process = network._opened_count.to_bytes(PROCESS_BYTES, "big")
         self._peer_id = keypair.peer_id
-        self.go_on(genesis)
+        self._genesis = genesis
+        self._hello = Hello(genesis.network_id, self._peer_id, nonce=self._process)
         self._dialled, self._accepting = trio.open_memory_channel[MemoryConnection](ACCEPT_LIMIT)
         self._connections: dict[MemoryConnection, None] = {}
 
@@ -216,11 +217,6 @@ class MemoryEndpoint:
         near, far = self._connect(target)
         target._dialled.send_nowait(far)
         return near
-
-    def go_on(self, genesis: Genesis) -> None:
-        """Have new links in this network from now on."""
-        self._genesis = genesis
-        self._hello = Hello(genesis.network_id, self._peer_id, nonce=self._process)
 
     async def accept(self) -> MemoryConnection:
         """The next connection that another peer dialled."""

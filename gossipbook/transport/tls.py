@@ -319,10 +319,6 @@ class TlsEndpoint:
         address = None if theirs.address is None else believed(theirs.address, host)
         return TlsConnection(self, tls, reader, theirs, address, source_of(host))
 
-    def go_on(self, genesis: Genesis) -> None:
-        """Have new links in this network from now on."""
-        self._genesis = genesis
-
     def _hello(self, expected: PeerId | None) -> bytes:
         nonce = self._process + token_bytes(handshake.NONCE_BYTES - handshake.PROCESS_BYTES)
         who = self._genesis.network_id, self._keypair.peer_id

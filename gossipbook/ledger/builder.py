@@ -1,0 +1,44 @@
+"""Encodes an engine's trades as they become final, so that a checkpoint only has to link them."""
+
+from collections.abc import Sequence
+
+from gossipbook.book.reports import Reports
+from gossipbook.ledger.rows import MAX_ROWS, encode_rows
+from gossipbook.ledger.tree import Segment, Span
+
+
+class SegmentBuilder:
+    """The final trades of one engine, in segments of ``MAX_ROWS``.
+
+    ``first`` is the number of the engine's first trade. ``offset`` is what to add to the engine's
+    positions to count the market's commands.
+    """
+
+    def __init__(self, engine: Reports, *, first: int, offset: int) -> None:
+        self._engine = engine
+        self._first = first
+        self._offset = offset
+        self._full: list[Segment] = []
+        self._records: list[int] = []  # of the final trades after the full segments
+        self._scanned = 0  # the position up to which trades were collected
+
+    def advance(self, final_position: int) -> None:
+        """Encode the segments that the commands before this position have filled."""
+        if final_position > self._scanned:
+            self._records += self._engine.trade_records(self._scanned, final_position)
+            self._scanned = final_position
+            while len(self._records) >= MAX_ROWS:
+                self._full.append(self._encode(self._records[:MAX_ROWS]))
+                del self._records[:MAX_ROWS]
+
+    def segments(self, final_position: int) -> list[Segment]:
+        """Return all trades before this position. The last segment may be short."""
+        self.advance(final_position)
+        return [*self._full, self._encode(self._records)] if self._records else [*self._full]
+
+    def _encode(self, records: Sequence[int]) -> Segment:
+        first = self._first + MAX_ROWS * len(self._full)
+        trades = self._engine.trade_columns(records, offset=self._offset)
+        times_ms = min(trades.times_ms), max(trades.times_ms)
+        span = Span(first, first + len(records), trades.positions[-1] + 1, *times_ms)
+        return Segment(span, encode_rows(self._engine.market, first, trades))

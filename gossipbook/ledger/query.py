@@ -1,0 +1,192 @@
+"""Reads a page of one market's ledger, from the roots down.
+
+A ``Reading`` performs no I/O. Its caller loads each block that it needs::
+
+    reading = Reading(snapshot, query)
+    while (reference := reading.advance()) is not None:
+        reading.supply(load(reference))
+    return reading.page
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import NamedTuple
+
+from gossipbook.book.events import Trade
+from gossipbook.errors import HistoryForgotten, UsageError
+from gossipbook.genesis import EPOCH, time_at
+from gossipbook.identity import PeerId
+from gossipbook.ledger.rows import Rows
+from gossipbook.ledger.tree import Reference, Roots, Segment, Span, decode_block
+
+
+class LedgerPage(list[Trade]):
+    """Final trades of one market, oldest first: a list, with three more attributes. A market's
+    trades are numbered from 0, the same at every peer.
+
+    - ``next``: the ``start`` of the next page. After the last page it is the number that the next
+      final trade will have.
+    - ``first``: the number of the ledger's first trade. It is above 0 in a network that traded
+      before its upgrade from 0.3: so many trades are not in the ledger.
+    - ``begins``: the time of the checkpoint at which the ledger begins, if ``first`` is above 0;
+      otherwise None.
+    """
+
+    def __init__(
+        self,
+        trades: Iterable[Trade] = (),
+        *,
+        next: int = 0,
+        first: int = 0,
+        begins: datetime | None = None,
+    ) -> None:
+        super().__init__(trades)
+        self.next = next
+        self.first = first
+        self.begins = begins
+
+
+class Origin(NamedTuple):
+    """The checkpoint at which a network's ledger begins."""
+
+    time_ms: int = 0
+    latest_ms: int = 0
+    """No trade before that checkpoint is dated later."""
+
+
+class Snapshot(NamedTuple):
+    """One market's ledger at a seal."""
+
+    symbol: str
+    origin: Origin
+    first: int
+    """The number of trades before the origin."""
+    first_position: int
+    """The number of commands before the origin."""
+    roots: Roots
+    segments: Sequence[Segment]
+    """The trades after the latest checkpoint."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Query:
+    """The arguments of ``Peer.ledger``; ``position`` counts commands. Raises UsageError."""
+
+    start: int | None = None
+    limit: int | None = None
+    author: PeerId | None = None
+    after: datetime | None = None
+    before: datetime | None = None
+    position: int | None = None
+
+    def __post_init__(self) -> None:
+        for name, count in (("start", self.start), ("limit", self.limit)):
+            if count is not None and (type(count) is not int or count < 0):
+                raise UsageError(f"invalid {name}={count!r}: give an integer, 0 or more")
+        for name, time in (("after", self.after), ("before", self.before)):
+            if time is not None and (not isinstance(time, datetime) or time.utcoffset() is None):
+                raise UsageError(
+                    f"invalid {name}={time!r}: give a datetime with a time zone, such as "
+                    "datetime(2026, 1, 31, tzinfo=UTC)"
+                )
+        if self.author is not None and (type(self.author) is not bytes or len(self.author) != 32):
+            raise UsageError(f"invalid author={self.author!r:.80}: give a member's peer_id")
+
+
+class Reading:
+    """One query in progress. Raises HistoryForgotten if it reaches back before the ledger."""
+
+    def __init__(self, snapshot: Snapshot, query: Query) -> None:
+        self._snapshot = snapshot
+        self._query = query
+        self._start = query.start or 0
+        self._position = query.position or 0
+        self._after_ms = 0 if query.after is None else _ceiling_ms(query.after)
+        self._before_ms = 1 << 63 if query.before is None else _ceiling_ms(query.before)
+        self._require_covered()
+        parts: list[Reference | Segment] = [*snapshot.roots, *snapshot.segments]
+        self._stack = parts[::-1]
+        self._end = max(self._start, parts[-1].span.end if parts else snapshot.first)
+        self.page = LedgerPage(
+            next=max(self._start, snapshot.first),
+            first=snapshot.first,
+            begins=time_at(snapshot.origin.time_ms) if snapshot.first else None,
+        )
+
+    def advance(self) -> Reference | None:
+        """Read on, and return the block to ``supply`` next; None once the page is complete."""
+        while len(self.page) != self._query.limit:
+            if not self._stack:
+                self.page.next = self._end
+                break
+            part = self._stack[-1]
+            if self._overlaps(part.span):
+                if isinstance(part, Reference):
+                    return part
+                self._read(Rows.decode(part.rows))
+            self._stack.pop()
+        return None
+
+    def supply(self, data: bytes | None) -> None:
+        """Take the verified block that ``advance`` asked for. Raises HistoryForgotten for None."""
+        span = self._stack.pop().span
+        if data is None:
+            raise HistoryForgotten(
+                f"{describe_gap(self._snapshot.symbol, span)}, and no linked peer has them; link a "
+                f"peer that keeps them, or read from start={span.end}"
+            )
+        children, rows = decode_block(data)
+        own = span._replace(first=children[-1].span.end) if children else span
+        self._stack += [Segment(own, rows), *reversed(children)]
+
+    def _overlaps(self, span: Span) -> bool:
+        return (
+            span.end > self._start
+            and span.end_position > self._position
+            and span.latest_ms >= self._after_ms
+            and span.earliest_ms < self._before_ms
+        )
+
+    def _read(self, rows: Rows) -> None:
+        author = self._query.author
+        for place in range(rows.count) if author is None else rows.places_of(author):
+            if (
+                rows.first + place >= self._start
+                and rows.columns.positions[place] >= self._position
+                and self._after_ms <= rows.columns.times_ms[place] < self._before_ms
+            ):
+                self.page.append(rows.trade(place))
+                self.page.next = rows.first + place + 1
+                if len(self.page) == self._query.limit:
+                    return
+
+    def _require_covered(self) -> None:
+        """Without a lower bound, a query begins with the ledger. Any other must lie within it."""
+        snapshot, query = self._snapshot, self._query
+        ends_earlier = self._before_ms <= snapshot.origin.time_ms
+        is_bounded = (query.start, query.after, query.position) != (None, None, None)
+        earlier = Span(0, snapshot.first, snapshot.first_position, 0, snapshot.origin.latest_ms)
+        if (is_bounded or ends_earlier) and self._overlaps(earlier):
+            raise HistoryForgotten(
+                f"the ledger of {snapshot.symbol} begins with trade {snapshot.first}, at "
+                f"{_format(snapshot.origin.time_ms)}: trades 0 to {snapshot.first - 1} were made "
+                "before the network's upgrade from 0.3, and are only in archives; read from "
+                f"start={snapshot.first}, or from a later time"
+            )
+
+
+def describe_gap(symbol: str, span: Span) -> str:
+    """Name the trades that a missing block makes unreadable."""
+    return (
+        f"the ledger of {symbol} lacks trades {span.first} to {span.end - 1} "
+        f"({_format(span.earliest_ms)} to {_format(span.latest_ms)})"
+    )
+
+
+def _ceiling_ms(time: datetime) -> int:
+    return -((EPOCH - time) // timedelta(milliseconds=1))
+
+
+def _format(time_ms: int) -> str:
+    return f"{time_at(time_ms):%Y-%m-%d %H:%M:%S} UTC"

@@ -1,0 +1,129 @@
+"""The hash tree over one market's blocks, and the roots that a checkpoint holds.
+
+Blocks form binomial trees, like the digits of a binary counter. A new block takes the trailing
+roots of rank 0, 1, 2, ... as its children, and replaces them::
+
+    3           blocks 0 to 6 have the roots 3, 5 and 6;
+    |\\          block 7 will take all three as its children
+    1 2    5
+    |      |
+    0      4    6
+
+So n blocks have at most log2(n) + 1 roots, and any block is at most log2(n) steps from one. The
+hashes on that path are the whole proof of a block, and a store needs no index but the hash.
+"""
+
+from collections.abc import Iterable, Sequence
+from itertools import pairwise
+from struct import Struct
+from typing import Final, NamedTuple, TypeAlias
+
+from gossipbook.encoding import decode, encode
+from gossipbook.errors import EncodingError
+from gossipbook.ledger.rows import MAX_ROWS_BYTES
+from gossipbook.merkle import hash_bytes
+
+MAX_RANK: Final = 63
+
+_REFERENCE = Struct(">32sBQQQQQ")
+
+MAX_BLOCK_BYTES: Final = MAX_ROWS_BYTES + MAX_RANK * _REFERENCE.size + 16
+
+
+class Span(NamedTuple):
+    """The extent of consecutive trades, by which a reader skips them."""
+
+    first: int
+    end: int
+    """The number of the trade after the last."""
+    end_position: int
+    """The number of the market's commands up to the last trade."""
+    earliest_ms: int
+    latest_ms: int
+
+
+class Segment(NamedTuple):
+    """Encoded trades that are not yet part of a block."""
+
+    span: Span
+    rows: bytes
+
+
+class Reference(NamedTuple):
+    """A block's hash, and the span of the block with all its descendants."""
+
+    id: bytes
+    rank: int
+    span: Span
+
+
+Roots: TypeAlias = tuple[Reference, ...]
+"""The trees of one market, oldest first."""
+
+
+class LedgerBlock(NamedTuple):
+    """A block as a store keeps it. ``id`` is the hash of ``data``. ``time_ms``, in milliseconds
+    since 1970, is what retention goes by: none of its trades was signed or became final later."""
+
+    id: bytes
+    time_ms: int
+    data: bytes
+
+
+def block_id(data: bytes) -> bytes:
+    """Return the hash that names a block."""
+    return hash_bytes(b"gossipbook/1 ledger block", data)
+
+
+def append(
+    roots: Roots, segments: Iterable[Segment], *, sealed_ms: int
+) -> tuple[Roots, list[LedgerBlock]]:
+    """Make a block of each segment, and return the new roots and the blocks.
+
+    ``sealed_ms`` is the time of the checkpoint. It counts as a time of each block, so that
+    retention does not drop a backdated trade early.
+    """
+    trees, blocks = list(roots), []
+    for span, rows in segments:
+        children: list[Reference] = []
+        while trees and trees[-1].rank == len(children):
+            children.insert(0, trees.pop())
+        spans = [*(child.span for child in children), span]
+        whole = span._replace(
+            first=spans[0].first,
+            earliest_ms=min(part.earliest_ms for part in spans),
+            latest_ms=max(sealed_ms, *(part.latest_ms for part in spans)),
+        )
+        data = encode([pack_references(children), rows])
+        trees.append(Reference(block_id(data), len(children), whole))
+        blocks.append(LedgerBlock(trees[-1].id, whole.latest_ms, data))
+    return tuple(trees), blocks
+
+
+def decode_block(data: bytes) -> tuple[Roots, bytes]:
+    """Return a block's children and its encoded rows. Raises EncodingError."""
+    match decode(data, max_size=MAX_BLOCK_BYTES):
+        case [bytes(children), bytes(rows)]:
+            return unpack_references(children), rows
+    raise EncodingError("a block is [children, trades]")
+
+
+def pack_references(references: Sequence[Reference]) -> bytes:
+    """Encode roots, or the children of a block."""
+    return b"".join([_REFERENCE.pack(id, rank, *span) for id, rank, span in references])
+
+
+def unpack_references(packed: object) -> Roots:
+    """Decode roots, or the children of a block. Raises EncodingError."""
+    if type(packed) is not bytes or len(packed) % _REFERENCE.size:
+        raise EncodingError(f"a reference to a block takes {_REFERENCE.size} bytes")
+    references = tuple(
+        Reference(id, rank, Span(*span)) for id, rank, *span in _REFERENCE.iter_unpack(packed)
+    )
+    for _, rank, span in references:
+        if rank > MAX_RANK or span.first >= span.end or span.earliest_ms > span.latest_ms:
+            raise EncodingError("a reference to a block has an empty span, or too high a rank")
+    for older, newer in pairwise(references):
+        if older.rank <= newer.rank or older.span.end != newer.span.first:
+            raise EncodingError("references to blocks have falling ranks and adjacent spans")
+    return references

@@ -1,0 +1,98 @@
+"""The driver's side of the ledger: reads and writes blocks, reports damage, and wakes readers."""
+
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+import trio
+
+from gossipbook.errors import PeerClosed, StoreError
+from gossipbook.gossip import interface as gossip
+from gossipbook.ledger.tree import Reference, block_id
+from gossipbook.storage.interface import LedgerStore
+
+log = logging.getLogger("gossipbook.storage")
+
+
+@dataclass(eq=False)
+class _Load:
+    done: trio.Event = field(default_factory=trio.Event)
+    answer: gossip.BlockLoaded | None = None
+
+
+class LedgerIo:
+    """Carries out ``ReadBlock`` and ``WriteBlocks``, and hands the answers to ``give``."""
+
+    def __init__(self, store: LedgerStore, give: Callable[[gossip.Input], None]) -> None:
+        self.damage: list[str] = []
+        """What was found damaged since the start, in words."""
+        self._store = store
+        self._give = give
+        self._loads: dict[bytes, _Load] = {}
+        self._is_closed = False
+        self._corrupt: set[bytes] = set()
+        self._repair_count = 0
+        self._failure = ""  # logged once, until the disk works again
+
+    async def load(self, reference: Reference) -> bytes | None:
+        """Return a verified block; None if no linked peer has it either. Raises PeerClosed."""
+        load = self._loads.get(reference.id)
+        if load is None and not self._is_closed:
+            load = self._loads[reference.id] = _Load()
+            self._give(gossip.LoadBlock(reference))
+        if load is not None:
+            await load.done.wait()
+            if load.answer is not None:
+                return load.answer.data
+        raise PeerClosed("this peer is closed; read its ledger inside its `async with` block")
+
+    def on_loaded(self, loaded: gossip.BlockLoaded) -> None:
+        load = self._loads.pop(loaded.id)
+        load.answer = loaded
+        load.done.set()
+
+    def close(self) -> None:
+        """Wake the readers that wait."""
+        self._is_closed = True
+        while self._loads:
+            self._loads.popitem()[1].done.set()
+
+    async def read(self, read: gossip.ReadBlock) -> None:
+        data = None
+        try:
+            data = await self._store.get(read.id)
+        except (StoreError, OSError) as error:
+            self._log_failure(f"the ledger cannot be read: {error}")
+        if data is not None and block_id(data) != read.id:
+            data = None
+            if read.id not in self._corrupt:
+                self._corrupt.add(read.id)
+                self._report(f"ledger block {read.id.hex()[:16]} is corrupt")
+        self._give(gossip.BlockRead(read.id, data))
+        self._notice_repairs()
+
+    async def write(self, write: gossip.WriteBlocks) -> None:
+        try:
+            await self._store.put(write.blocks, drop_before_ms=write.horizon_ms)
+            self._failure = ""
+        except (StoreError, OSError) as error:
+            self._log_failure(f"the ledger cannot be written, so nothing is pruned: {error}")
+        self._give(gossip.BlocksWritten(is_durable=not self._failure))
+        self._notice_repairs()
+
+    def _notice_repairs(self) -> None:
+        repairs = getattr(self._store, "damage", ())[self._repair_count :]
+        self._repair_count += len(repairs)
+        for repair in repairs:
+            self._report(repair)
+        if repairs:
+            self._give(gossip.LedgerDamaged())
+
+    def _report(self, damage: str) -> None:
+        self.damage.append(damage)
+        log.warning("%s; what is lost is fetched again from other peers", damage)
+
+    def _log_failure(self, failure: str) -> None:
+        if failure != self._failure:
+            self._failure = failure
+            log.error("%s; check the disk", failure)

@@ -1,0 +1,81 @@
+"""Checks a witness's approval of a market before it is signed, and explains pending listings.
+
+An approval takes effect, stays visibly pending, or is refused here with the reason.
+"""
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.errors import EncodingError, UsageError
+from gossipbook.genesis import Market
+from gossipbook.identity import PeerId
+from gossipbook.replica.listing import Listing, decode_listing, encode_listing
+from gossipbook.replica.market_table import MAX_PENDING, overflow
+from gossipbook.replica.replica import Replica
+
+
+def approval_of(market: Market, replica: Replica) -> bytes:
+    """Return the approval to sign. Raises UsageError if it could not take effect. The replica is
+    settled."""
+    if not isinstance(market, Market):
+        raise UsageError(f"{market!r:.80} is no market; write ListMarket(Market(symbol))")
+    if (obstacle := replica.table.obstacle(market) or _overflow(market, replica)) is not None:
+        raise UsageError(obstacle)
+    return encode_listing(market, replica.genesis)
+
+
+def require_room(
+    market: Market, replica: Replica, witness: PeerId, waiting: Iterable[bytes]
+) -> None:
+    """Raise UsageError if one more approval would displace another of this witness. ``waiting`` are
+    those that it has submitted and that are not in its log yet."""
+    markets = {approval.market for approval in replica.table.approvals_of(witness)}
+    log = replica.logs.get(witness)
+    unsealed = (
+        [entry.payload for entry in log.between(log.sealed_length, log.length)] if log else []
+    )
+    for payload in (*unsealed, *waiting):
+        with suppress(EncodingError):
+            markets.add(decode_listing(payload).market)
+    if len(markets - {market}) >= MAX_PENDING:
+        raise UsageError(
+            f"cannot list {market.symbol}: {MAX_PENDING} of this witness's approvals are pending; "
+            "wait until some take effect, or force it, which withdraws the oldest"
+        )
+
+
+def pending_listings(replica: Replica) -> list[Listing]:
+    """Return the markets with approvals that have not taken effect, by either version."""
+    membership = replica.sealed.membership
+    listings = replica.table.pending(membership.quorum)
+    if replica.is_upgraded:
+        return listings
+    markets = {listing.market for listing in listings}
+    legacy = replica.sealed.legacy_listings.pending(membership.witnesses, membership.quorum)
+    return [listing for listing in legacy if listing.market not in markets] + listings
+
+
+def why_pending(listing: Listing, replica: Replica) -> str:
+    """Return why a listing has not taken effect. The replica is settled."""
+    table, market = replica.table, listing.market
+    for approval in table.approvals:
+        if approval.market == market and (obstacle := table.obstacle(market, approval.base)):
+            return obstacle
+    if listing.missing:
+        return (
+            f"it lacks {listing.missing} of the {replica.sealed.membership.quorum} approvals needed"
+        )
+    if not replica.is_upgraded:
+        return "it waits for the witnesses to activate the upgrade from 0.3"
+    retry = "it takes effect at the next checkpoint, or when a witness approves it again"
+    if (too_large := _overflow(market, replica)) is not None:
+        return f"{too_large}; then {retry}"
+    return retry
+
+
+def _overflow(market: Market, replica: Replica) -> str | None:
+    if not replica.genesis.lists(market.symbol):
+        return None
+    listed = replica.market(market.symbol)
+    return overflow(listed.as_sealed(MatchingEngine.carried), listed.revision.market, market)

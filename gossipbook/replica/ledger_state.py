@@ -1,0 +1,41 @@
+"""The ledger as a checkpoint commits to it, and how later trades extend it."""
+
+from collections.abc import Sequence
+
+from gossipbook.genesis import Genesis
+from gossipbook.ledger.query import Origin, Snapshot
+from gossipbook.ledger.tree import LedgerBlock, Segment, append
+from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.extension import MarketLedger
+from gossipbook.replica.market import MarketReplica
+
+
+class LedgerState:
+    """The ledger at the latest checkpoint. If that has no extension, the ledger begins there."""
+
+    def __init__(self, checkpoint: Checkpoint, genesis: Genesis) -> None:
+        if (extension := checkpoint.extension) is not None:
+            self.origin, ledgers = extension.origin, extension.ledgers
+        else:
+            self.origin = Origin(checkpoint.state(genesis).time_ms, checkpoint.latest_entry_ms)
+            ledgers = tuple(
+                MarketLedger(total.trades, total.commands) for total in checkpoint.totals
+            )
+        self._ledgers = [*ledgers, *[MarketLedger()] * (len(genesis.markets) - len(ledgers))]
+
+    def snapshot(self, market: MarketReplica) -> Snapshot:
+        """Return one market's ledger, with its final trades since the checkpoint."""
+        is_listed = market.index < len(self._ledgers)
+        ledger = self._ledgers[market.index] if is_listed else MarketLedger()
+        return Snapshot(market.symbol, self.origin, *ledger, market.segments())
+
+    def appended(
+        self, segments: Sequence[Sequence[Segment]], *, sealed_ms: int
+    ) -> tuple[tuple[MarketLedger, ...], list[LedgerBlock]]:
+        """Return the ledgers with these further trades, by market index, and their new blocks."""
+        ledgers, blocks = list(self._ledgers), []
+        for index, later in enumerate(segments):
+            roots, made = append(ledgers[index].roots, later, sealed_ms=sealed_ms)
+            ledgers[index] = ledgers[index]._replace(roots=roots)
+            blocks += made
+        return tuple(ledgers), blocks

@@ -1,0 +1,61 @@
+"""Listings as 0.3 counts them, for networks and stores that are not yet upgraded.
+
+Once a quorum's approvals are sealed, the network ends with that seal, and continues as another
+(``going_on.py``). Approvals count until the next checkpoint. This version never signs one.
+"""
+
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+
+from gossipbook.errors import UsageError
+from gossipbook.genesis import Genesis, Market
+from gossipbook.identity import PeerId
+from gossipbook.log.entry import Entry
+from gossipbook.replica.listing import Listing, listings_in
+from gossipbook.replica.units import units_between
+
+MAX_APPROVALS = 16
+"""Markets that one witness may approve between two checkpoints."""
+
+
+def with_markets(genesis: Genesis, new: Iterable[Market]) -> Genesis:
+    """Return another network that also has these markets. Raises UsageError for too many, and for
+    sizes that do not divide the present ones."""
+    markets = {market.symbol: market for market in (*genesis.markets, *new)}
+    units_between(genesis, markets.values())
+    return genesis.changed(markets=markets.values())
+
+
+class LegacyListings:
+    """The approvals since the latest checkpoint."""
+
+    def __init__(self, genesis: Genesis) -> None:
+        self._genesis = genesis
+        self._approved_by: dict[Market, list[PeerId]] = {}
+
+    def add(self, entries: Iterable[Entry], witnesses: Collection[PeerId]) -> None:
+        """Count the approvals in the entries of a seal."""
+        for entry, listing in listings_in(entries):
+            author, authors = entry.author, self._approved_by.get(listing.market, [])
+            if not listing.is_legacy or author not in witnesses or author in authors:
+                continue
+            if sum(author in others for others in self._approved_by.values()) < MAX_APPROVALS:
+                self._approved_by[listing.market] = [*authors, author]
+
+    def pending(self, witnesses: Collection[PeerId], quorum: int) -> list[Listing]:
+        """Return the approved markets, in the order of their first approvals."""
+        return [
+            Listing(market, by, max(0, quorum - len(by)))
+            for market, authors in self._approved_by.items()
+            if (by := tuple([author for author in authors if author in witnesses]))
+        ]
+
+    def approved(self, witnesses: Collection[PeerId], quorum: int) -> tuple[Market, ...]:
+        """Return the markets that a quorum has approved, as far as they fit the network."""
+        enough: list[Market] = []
+        for market, _, missing in self.pending(witnesses, quorum):
+            if not missing and market not in self._genesis.markets:
+                with suppress(UsageError):
+                    with_markets(self._genesis, [*enough, market])
+                    enough.append(market)
+        return tuple(enough)

@@ -1,0 +1,267 @@
+"""The markets as replicated state: an append-only list of revisions, and the pending approvals.
+
+The list begins with the markets of the genesis. A command names a revision by its number, and is
+converted to the units of the symbol's latest revision when it is read::
+
+    revision   0 TEA 0.01     1 JAM 1     2 RICE 1     3 TEA 0.001
+    index      0              1           2            0               in ``genesis.markets``
+
+A new symbol holds from the seal after the one that completes its quorum. A revision of an existing
+symbol converts the resting orders, and so takes effect at a checkpoint, which it forces.
+"""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TypeAlias
+
+from gossipbook.book.level import Key
+from gossipbook.book.payload import Instruction, decode_calls, in_finer_units
+from gossipbook.errors import EncodingError, UsageError
+from gossipbook.genesis import MAX_MARKETS, MAX_REVISIONS, Genesis, Market
+from gossipbook.identity import PeerId
+from gossipbook.log.entry import KIND_COMMANDS, Entry
+from gossipbook.log.seal import Seal, UpgradeSeal
+from gossipbook.replica.extension import Approval, Extension
+from gossipbook.replica.listing import Listing, SignedListing, listings_in
+from gossipbook.replica.membership import Membership
+from gossipbook.replica.units import Units, converted
+
+MAX_PENDING = 64
+"""The approvals of one witness that may be pending; the oldest of more is dropped."""
+
+KeyedCommands: TypeAlias = tuple[tuple[Key, Instruction], ...]
+"""Commands in order, each with its key."""
+
+CommandsByMarket: TypeAlias = tuple[tuple[int, KeyedCommands], ...]
+"""An entry's commands, grouped by revision as it was signed, or by market index as it is read."""
+
+
+@dataclass(frozen=True, slots=True)
+class Revision:
+    """The latest revision of one symbol, and the factors that convert its earlier ones."""
+
+    market: Market
+    number: int
+    earlier: Mapping[int, Units]
+
+    def commands_in(self, decoded: CommandsByMarket) -> KeyedCommands:
+        """Return an entry's commands for this symbol, in this revision's units."""
+        if len(decoded) == 1 or not self.earlier:
+            for number, commands in decoded:
+                if number == self.number:
+                    return commands
+        found = [
+            (key, self.convert(command))
+            for number, commands in decoded
+            if number == self.number or number in self.earlier
+            for key, command in commands
+        ]
+        return tuple(sorted(found))
+
+    def convert(self, command: Instruction) -> Instruction:
+        """Return a command for this symbol in this revision's units."""
+        if command.market == self.number:
+            return command
+        return in_finer_units(command, self.number, *self.earlier[command.market])
+
+
+class MarketTable:
+    """The markets after some seal, beginning with those of a checkpoint."""
+
+    def __init__(self, genesis: Genesis, extension: Extension | None) -> None:
+        self.is_active = extension is not None
+        """Whether an upgrade seal is final. Before that, approvals count but change nothing."""
+        self.approvals = list(extension.approvals if extension else ())
+        self._set(genesis.with_revisions(extension.revisions if extension else ()))
+
+    def _set(self, genesis: Genesis) -> None:
+        self.genesis = genesis
+        """The network with its present markets."""
+        self._indexes = [genesis.market_index(market.symbol) for market in genesis.revisions]
+        earlier: list[dict[int, Units]] = [{} for _ in genesis.markets]
+        self._unrevised_count = len(genesis.revisions)
+        for number, (index, market) in enumerate(
+            zip(self._indexes, genesis.revisions, strict=True)
+        ):
+            if number != genesis.revision_of(market.symbol):
+                earlier[index][number] = Units.between(market, genesis.markets[index])
+                self._unrevised_count = min(self._unrevised_count, number)
+        self.latest = [
+            Revision(market, genesis.revision_of(market.symbol), factors)
+            for market, factors in zip(genesis.markets, earlier, strict=True)
+        ]
+        """By market index."""
+
+    # ---------------------------------------------------------------- reading commands
+
+    def commands_in(self, entry: Entry) -> CommandsByMarket:
+        """Return the entry's commands by market index, in present units; none at all if one names
+        an unknown revision."""
+        decoded: CommandsByMarket | None = entry.decoded
+        if decoded is None:
+            decoded = entry.decoded = decode_commands(entry)  # shared by the peers of a process
+        for number, _ in decoded:
+            if number >= self._unrevised_count:
+                return self._resolve(decoded)
+        return decoded
+
+    def _resolve(self, decoded: CommandsByMarket) -> CommandsByMarket:
+        if any(number >= len(self._indexes) for number, _ in decoded):
+            return ()
+        indexes = dict.fromkeys([self._indexes[number] for number, _ in decoded])
+        return tuple([(index, self.latest[index].commands_in(decoded)) for index in indexes])
+
+    def convert(self, command: Instruction) -> Instruction:
+        """Return a command in the present units of its market."""
+        return self.latest[self._indexes[command.market]].convert(command)
+
+    # ---------------------------------------------------------------- seals and checkpoints
+
+    def advance(self, seal: Seal, covered: Iterable[Entry], membership: Membership) -> bool:
+        """Count the approvals in a seal, and list the new symbols that have a quorum.
+
+        ``membership`` is that after the seal. Returns whether ``revise`` is due.
+        """
+        witnesses, is_upgrade = membership.witnesses, isinstance(seal, UpgradeSeal)
+        self.is_active |= is_upgrade
+        signed = [
+            (entry.author, listing)
+            for entry, listing in listings_in(covered)
+            if entry.author in witnesses and not listing.is_legacy
+        ]
+        self.approvals = [approval for approval in self.approvals if approval.witness in witnesses]
+        if not (signed or is_upgrade):
+            return False
+        for witness, listing in signed:
+            self._count(witness, listing)
+        self._list_new_symbols(membership.quorum)
+        for witness in dict.fromkeys(witness for witness, _ in signed):
+            for approval in self.approvals_of(witness)[:-MAX_PENDING]:
+                self.approvals.remove(approval)
+        return any(self._is_ready(market, membership.quorum) for market in self._candidates())
+
+    def revise(self, quorum: int, carried: Callable[[int], bytes]) -> bool:
+        """Make the approved revisions that the resting orders fit. Returns whether there were any:
+        then a checkpoint follows. ``carried(index)`` is a market as the latest seal left it."""
+        before = self.genesis
+        for market in self._candidates():
+            if not self._is_ready(market, quorum):
+                continue
+            if before.lists(market.symbol):
+                index = before.market_index(market.symbol)
+                if overflow(carried(index), before.markets[index], market) is not None:
+                    continue
+            self._append(market)
+        return self.genesis is not before
+
+    def on_checkpoint(self) -> None:
+        """Drop the approvals that a checkpoint cannot carry before the upgrade."""
+        if not self.is_active:
+            self.approvals.clear()
+
+    def _count(self, witness: PeerId, listing: SignedListing) -> None:
+        market, base, revisions = listing.market, None, self.genesis.revisions
+        if listing.base is not None:
+            if listing.base >= len(revisions) or revisions[listing.base].symbol != market.symbol:
+                return
+            base = revisions[listing.base]
+        if self.has_taken_effect(listing):
+            return
+        for earlier in self.approvals_of(witness):
+            if earlier.market.symbol == market.symbol and (
+                earlier.market == market or self.obstacle(earlier.market, earlier.base)
+            ):
+                self.approvals.remove(earlier)
+        self.approvals.append(Approval(witness, market, base))
+
+    def _list_new_symbols(self, quorum: int) -> None:
+        for market in self._candidates():
+            if not self.genesis.lists(market.symbol) and self._is_ready(market, quorum):
+                self._append(market)
+
+    def _append(self, market: Market) -> None:
+        self._set(self.genesis.with_revisions((*self.genesis.later_revisions, market)))
+        self.approvals = [approval for approval in self.approvals if approval.market != market]
+
+    # ---------------------------------------------------------------- pending approvals
+
+    def has_taken_effect(self, listing: SignedListing) -> bool:
+        """Return whether the market was listed like this since the approval's base. A late approval
+        must not undo the changes after that."""
+        if listing.market in self.genesis.markets:
+            return True
+        first = 0 if listing.base is None else listing.base + 1
+        return listing.market in self.genesis.revisions[first:]
+
+    def approvals_of(self, witness: PeerId) -> list[Approval]:
+        """Return one witness's pending approvals, oldest first."""
+        return [approval for approval in self.approvals if approval.witness == witness]
+
+    def pending(self, quorum: int) -> list[Listing]:
+        """Return the markets with pending approvals, in the order of their oldest."""
+        listings = []
+        for market in self._candidates():
+            approvals = self._approvals_for(market)
+            witnesses = tuple([approval.witness for approval in approvals])
+            listings.append(Listing(market, witnesses, max(0, quorum - self._valid(approvals))))
+        return listings
+
+    def obstacle(self, market: Market, base: Market | None = None) -> str | None:
+        """Return why an approval of this market cannot count, whatever the book holds."""
+        genesis, symbol = self.genesis, market.symbol
+        if len(genesis.revisions) >= MAX_REVISIONS:
+            return f"cannot list {symbol}: a network has at most {MAX_REVISIONS:,} market revisions"
+        if not genesis.lists(symbol):
+            if len(genesis.markets) >= MAX_MARKETS:
+                return f"cannot list {symbol}: a network has 1 to {MAX_MARKETS} markets"
+            return None
+        present = genesis.market(symbol)
+        if market == present:
+            return f"{symbol} is listed like this already"
+        try:
+            Units.between(present, market)
+        except UsageError as error:
+            return str(error)
+        if base is not None and base.self_trade == market.self_trade != present.self_trade:
+            return (
+                f"{symbol} has had self_trade={present.self_trade!r} since this was approved; "
+                "approve it again, with the policy that it shall have"
+            )
+        return None
+
+    def _candidates(self) -> list[Market]:
+        return [*dict.fromkeys([approval.market for approval in self.approvals])]
+
+    def _approvals_for(self, market: Market) -> list[Approval]:
+        symbol = market.symbol  # far cheaper to compare
+        return [of for of in self.approvals if of.market.symbol == symbol and of.market == market]
+
+    def _valid(self, approvals: Sequence[Approval]) -> int:
+        return sum(self.obstacle(market, base) is None for _, market, base in approvals)
+
+    def _is_ready(self, market: Market, quorum: int) -> bool:
+        approvals = self._approvals_for(market)
+        return self.is_active and len(approvals) >= quorum and self._valid(approvals) >= quorum
+
+
+def overflow(carried: bytes, old: Market, new: Market) -> str | None:
+    """Return why a market cannot be converted to finer units; None if it can."""
+    try:
+        converted(carried, Units.between(old, new), new)
+    except UsageError as error:
+        return str(error)
+    return None
+
+
+def decode_commands(entry: Entry) -> CommandsByMarket:
+    """Return the entry's commands by revision; none if its payload is invalid."""
+    if entry.kind != KIND_COMMANDS:
+        return ()
+    try:
+        commands, entry.client_ids = decode_calls(entry.payload, MAX_REVISIONS)
+    except EncodingError:
+        return ()
+    by_market: dict[int, list[tuple[Key, Instruction]]] = {}
+    for index, command in enumerate(commands):
+        by_market.setdefault(command.market, []).append(((entry.author, entry.seq, index), command))
+    return tuple((market, tuple(keyed)) for market, keyed in by_market.items())

@@ -1,0 +1,264 @@
+"""The outcome of own orders that closed in history which state sync has skipped.
+
+The peer knows its orders as they rested, the commands that it had signed since, and that the
+orders are gone at the checkpoint. The ledger adds their trades. So the traded quantity is exact,
+and the rest follows by elimination: an order that is gone without being filled was cancelled, for
+one of the reasons that are possible for it. If several are, the reason stays None.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from gossipbook.book.carried import decode_market
+from gossipbook.book.commands import SIDES, CommandId
+from gossipbook.book.events import OrderState, OrderStatus
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.order_types import FOK, IOC, POST_ONLY
+from gossipbook.book.payload import Placement, in_finer_units
+from gossipbook.encoding import MAX_INTEGER, decode, encode
+from gossipbook.errors import EncodingError
+from gossipbook.genesis import Market, time_at
+from gossipbook.identity import PeerId
+from gossipbook.ledger.rows import Rows
+from gossipbook.log.entry import Entry
+from gossipbook.replica.market import MarketReplica
+from gossipbook.replica.units import Units
+
+Position = tuple[int, int]
+"""The seq of an entry in the owner's log, and the index of a command in that entry."""
+
+Outcome = tuple[OrderState, str | None]
+
+_UNEXPLAINED: Outcome = "cancelled", None
+_LAST: Position = MAX_INTEGER, 0
+
+
+class Gap(NamedTuple):
+    """The history of one market that the peer has skipped."""
+
+    first: int
+    end: int
+    """The numbers of its trades."""
+    own_lots: int
+    """The lots that the owner bought and sold in it; -1 if that is unknown."""
+    until_ms: int
+    """No order that expires later has expired in it."""
+    has_unknown_cancels: int
+    """1 if the owner's log was closed in it, or has entries there that the peer lacks."""
+
+
+class _Order(NamedTuple):
+    seq: int
+    place: int
+    side: int
+    price: int
+    quantity: int
+    order_type: int
+    expires_ms: int
+    time_ms: int
+    filled: int
+    is_placed_in_gap: int
+
+
+class _Change(NamedTuple):
+    """A replacement, or a cancellation if its four terms are 0."""
+
+    time_ms: int
+    seq: int
+    place: int
+    target_seq: int
+    target_index: int
+    price: int = 0
+    quantity: int = 0
+    reduce_by: int = 0
+    expires_ms: int = 0
+
+
+class _Fill(NamedTuple):
+    time_ms: int
+    seq: int
+    place: int
+    """The owner's command that made the trade; ``_LAST`` if its order was the maker."""
+    lots: int
+
+
+@dataclass(eq=False)
+class MissedOrders:
+    """The owner's orders that closed in one gap. Amounts are in the units of ``market``, which is
+    the revision at the end of the gap."""
+
+    owner: PeerId
+    market: Market
+    gap: Gap
+    orders: list[_Order]
+    changes: list[_Change]
+    _fills: dict[Position, list[_Fill]] = field(default_factory=dict)
+    _read: dict[int, int] = field(default_factory=dict)  # trades of the gap, by block
+    _found_lots: int = 0
+
+    @staticmethod
+    def of(
+        owner: PeerId,
+        before: MarketReplica,
+        after: MarketReplica,
+        entries: Iterable[Entry],
+        gap: Gap,
+    ) -> "MissedOrders":
+        """Compare a settled market before state sync with the one that begins at the checkpoint.
+        ``entries`` are the owner's that were sealed in between."""
+        market = after.revision.market
+        units = Units.between(before.revision.market, market)
+        orders, changes = list(_resting(before, owner, units)), []
+        for entry in entries:
+            for (_, seq, index), signed in before.commands_in(entry):
+                command = in_finer_units(signed, 0, *units)
+                if isinstance(command, Placement):
+                    orders.append(_Order(seq, index, *command[1:], entry.time_ms, 0, 1))
+                else:
+                    changes.append(_Change(entry.time_ms, seq, index, *command[1:]))
+        still_resting = {key[1:] for key in after.engine.resting(owner)}
+        closed = [order for order in orders if order[:2] not in still_resting]
+        return MissedOrders(owner, market, gap, closed, changes)
+
+    def includes(self, order_id: CommandId) -> bool:
+        """Return whether this is one of the orders."""
+        is_ours = (order_id.market, order_id.author) == (self.market.symbol, self.owner)
+        return is_ours and any(order[:2] == order_id[2:] for order in self.orders)
+
+    def note(self, rows: Rows) -> None:
+        """Collect the owner's fills from a block of the ledger."""
+        first, end = max(rows.first, self.gap.first), min(rows.first + rows.count, self.gap.end)
+        if rows.market.symbol != self.market.symbol or first >= end or rows.first in self._read:
+            return
+        self._read[rows.first] = end - first
+        factor = Units.between(rows.market, self.market).lots
+        for place in rows.places_of(self.owner):
+            if not first <= rows.first + place < end:
+                continue
+            columns = rows.columns
+            time_ms, lots = columns.times_ms[place], columns.lots[place] * factor
+            if columns.takers[place] == self.owner:
+                command = columns.command_seqs[place], columns.command_indexes[place]
+                self._add_fill(columns.taker_order(place), _Fill(time_ms, *command, lots))
+            if columns.makers[place] == self.owner:
+                order = columns.maker_seqs[place], columns.maker_indexes[place]
+                self._add_fill(order, _Fill(time_ms, *_LAST, lots))
+
+    def _add_fill(self, order: Position, fill: _Fill) -> None:
+        self._fills.setdefault(order, []).append(fill)
+        self._found_lots += fill.lots
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether all the owner's fills in the gap are known, even if other blocks are missing."""
+        is_read = sum(self._read.values()) == self.gap.end - self.gap.first
+        return is_read or self._found_lots == self.gap.own_lots
+
+    def statuses(self) -> list[OrderStatus]:
+        """Return the final status of each order, once ``is_complete``."""
+        changes: dict[Position, list[_Change]] = {}
+        for change in self.changes:
+            changes.setdefault((change.target_seq, change.target_index), []).append(change)
+        has_commands = bool(self.changes) or any(order.is_placed_in_gap for order in self.orders)
+        may_self_trade = self.market.self_trade != "allow" and has_commands
+        return [
+            self._status(order, changes.get(order[:2], ()), may_self_trade=may_self_trade)
+            for order in self.orders
+        ]
+
+    def _status(
+        self, order: _Order, changes: Sequence[_Change], *, may_self_trade: bool
+    ) -> OrderStatus:
+        possible: set[Outcome] = set()
+        steps: list[_Change | _Fill] = [*changes, *self._fills.get(order[:2], ())]
+        for step in sorted(steps, key=lambda step: step[:3]):  # stable: a command, then its fills
+            if isinstance(step, _Fill):
+                order = order._replace(filled=order.filled + step.lots)
+            elif not any(step[5:]):
+                possible.add(("cancelled", "requested"))
+            elif order.filled < order.quantity and order.order_type not in (IOC, FOK):
+                remaining = step.quantity or order.quantity - order.filled - step.reduce_by
+                if remaining <= 0:
+                    possible.add(("cancelled", "reduced-to-zero"))
+                elif not possible:
+                    order = order._replace(
+                        price=step.price or order.price,
+                        quantity=order.filled + remaining,
+                        expires_ms=step.expires_ms or order.expires_ms,
+                    )
+        if order.order_type in (IOC, FOK):
+            possible.clear()  # it never rested, so no later command has reached it
+        possible.update(self._other_outcomes(order, may_self_trade=may_self_trade))
+        state, reason = next(iter(possible)) if len(possible) == 1 else _UNEXPLAINED
+        # A replacement's place among the fills is inferred from times, and may be wrong.
+        if order.filled >= order.quantity or (changes and order.filled and not possible):
+            state, reason, order = "filled", None, order._replace(quantity=order.filled)
+        size = self.market.lots_to_quantity
+        return OrderStatus(
+            CommandId(self.market.symbol, self.owner, order.seq, order.place),
+            state,
+            SIDES[order.side],
+            self.market.ticks_to_price(order.price) if order.price else None,
+            size(order.quantity),
+            size(0),
+            size(order.filled),
+            reason,
+            time_at(order.time_ms),
+            final=True,
+        )
+
+    def _other_outcomes(self, order: _Order, *, may_self_trade: bool) -> Iterator[Outcome]:
+        """Yield the ways in which the order may have closed unfilled, besides by a known change."""
+        may_be_rejected = order.is_placed_in_gap and not order.filled
+        if order.order_type == FOK:
+            yield "rejected", "fok-unfillable"
+            return
+        if order.order_type == IOC:
+            yield "cancelled", "ioc-remainder" if order.price else "market-remainder"
+        elif self.gap.has_unknown_cancels:
+            yield "cancelled", "requested"
+        if order.order_type == POST_ONLY and may_be_rejected:
+            yield "rejected", "post-only-would-trade"
+        if 0 < order.expires_ms <= self.gap.until_ms:
+            yield "cancelled", "expired"
+        if may_self_trade:
+            yield "cancelled", "self-trade"
+        if may_be_rejected and max(order.price, order.quantity) > MAX_INTEGER:
+            yield "rejected", "out-of-range"
+
+    def encode(self) -> bytes:
+        """Encode it for the store, without the fills: the ledger is read again after a restart."""
+        orders, changes = [*map(_digits, self.orders)], [*map(_digits, self.changes)]
+        return encode([self.market.fields(), _digits(self.gap), [*orders], [*changes]])
+
+    @staticmethod
+    def decode(data: bytes, owner: PeerId) -> "MissedOrders":
+        """Raises EncodingError."""
+        fields: Any = decode(data, max_size=len(data))
+        try:
+            market, gap, orders, changes = fields
+            return MissedOrders(
+                owner,
+                Market.read_strictly(market),
+                Gap._make(map(int, gap.split())),
+                [_Order._make(map(int, order.split())) for order in orders],
+                [_Change._make(map(int, change.split())) for change in changes],
+            )
+        except (TypeError, ValueError, AttributeError):
+            raise EncodingError("missed orders are [market, gap, orders, changes]") from None
+
+
+def _digits(numbers: Iterable[int]) -> bytes:
+    """Encode numbers as text, since converted amounts may exceed 64 bits."""
+    return " ".join(map(str, numbers)).encode()
+
+
+def _resting(market: MarketReplica, owner: PeerId, units: Units) -> Iterator[_Order]:
+    carried = decode_market(market.as_sealed(MatchingEngine.carried))
+    for side, (orders, times) in enumerate(zip(carried.dump, carried.times, strict=True)):
+        for order, time_ms in zip(orders, times, strict=True):
+            (author, seq, index), price, quantity, remaining, _, order_type, expires_ms = order
+            if author == owner:
+                terms = side, price * units.ticks, quantity * units.lots, order_type, expires_ms
+                yield _Order(seq, index, *terms, time_ms, (quantity - remaining) * units.lots, 0)

@@ -1,0 +1,34 @@
+"""The ledger blocks that a replica has made, until they are on disk."""
+
+from collections.abc import Iterable, Iterator
+
+from gossipbook.ledger.tree import LedgerBlock
+
+
+class UnwrittenBlocks:
+    """Blocks by id, each with the checkpoint at which it was made."""
+
+    def __init__(self) -> None:
+        self._blocks: dict[bytes, tuple[int, LedgerBlock]] = {}
+
+    def __len__(self) -> int:
+        return len(self._blocks)
+
+    def __iter__(self) -> Iterator[LedgerBlock]:
+        return (block for _, block in self._blocks.values())
+
+    def add(self, number: int, blocks: Iterable[LedgerBlock]) -> None:
+        """Add the blocks of checkpoint ``number``."""
+        self._blocks.update((block.id, (number, block)) for block in blocks)
+
+    def get(self, block_id: bytes) -> LedgerBlock | None:
+        """Return a block, unless it is written or unknown."""
+        return self._blocks[block_id][1] if block_id in self._blocks else None
+
+    def until(self, number: int) -> list[LedgerBlock]:
+        """Return the blocks of the checkpoints up to this one."""
+        return [block for made_at, block in self._blocks.values() if made_at <= number]
+
+    def remove(self, block_id: bytes) -> None:
+        """Drop a block that is on disk."""
+        self._blocks.pop(block_id, None)

@@ -1,0 +1,55 @@
+"""Ledger blocks in memory, for stores that have no ledger of their own."""
+
+from collections.abc import Sequence
+
+import trio
+
+from gossipbook.ledger.tree import LedgerBlock
+
+MAX_BYTES = 64 << 20
+"""About two million trades."""
+
+
+class MemoryLedger:
+    """Keeps up to ``max_bytes`` of blocks. Beyond that the oldest are dropped, and a reader gets
+    them from other peers."""
+
+    def __init__(self, max_bytes: int = MAX_BYTES) -> None:
+        self.max_bytes = max_bytes
+        self._blocks: dict[bytes, LedgerBlock] = {}
+        self._size_bytes = 0
+
+    def copy(self) -> "MemoryLedger":
+        """Return a backup."""
+        backup = MemoryLedger(self.max_bytes)
+        backup.add(list(self._blocks.values()))
+        return backup
+
+    async def get(self, id: bytes) -> bytes | None:
+        """Return the block with this id, or None."""
+        await trio.lowlevel.checkpoint()
+        block = self._blocks.get(id)
+        return None if block is None else block.data
+
+    async def put(self, blocks: Sequence[LedgerBlock], *, drop_before_ms: int = 0) -> None:
+        """Add these blocks, and delete those with an earlier time than ``drop_before_ms``."""
+        await trio.lowlevel.checkpoint()
+        self.add(blocks)
+        for block in list(self._blocks.values()) if drop_before_ms else ():
+            if block.time_ms < drop_before_ms:
+                self._remove(block.id)
+
+    def add(self, blocks: Sequence[LedgerBlock]) -> None:
+        """Add these blocks at once."""
+        for block in blocks:
+            self._remove(block.id)
+            self._blocks[block.id] = block
+            self._size_bytes += len(block.data)
+        if self._size_bytes > self.max_bytes:
+            for block in sorted(self._blocks.values(), key=lambda block: block.time_ms):
+                if self._size_bytes > self.max_bytes * 7 // 8:  # so that sorting is rare
+                    self._remove(block.id)
+
+    def _remove(self, id: bytes) -> None:
+        if (block := self._blocks.pop(id, None)) is not None:
+            self._size_bytes -= len(block.data)
