@@ -41,6 +41,7 @@ from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.files import absolute
 from gossipbook.storage.ledger_file import LedgerFile, SqliteLedger, ledger_path
 from gossipbook.storage.log_file import LogFile
+from gossipbook.storage.member_names import remember_names
 from gossipbook.storage.reader import OtherNetwork
 from gossipbook.storage.worker import Worker
 
@@ -84,6 +85,7 @@ class SqliteStore:
         opened = OpenSqliteStore(self, genesis.origin, peer_id, worker)
         try:
             await worker.run(opened.open)
+            await worker.run(partial(remember_names, opened._path, genesis.names))
             yield opened
         finally:
             opened.ledger.end()

@@ -1,0 +1,50 @@
+"""Opening a store remembers the names in the genesis, for commands that read it later."""
+
+from pathlib import Path
+
+import pytest
+from twins.trio_peers import keypair
+from twins.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.storage.member_names import remember_names, remembered_names
+
+pytestmark = virtual_time
+ALICE, BOB, CAROL = (keypair(number).peer_id for number in (1, 2, 3))
+
+
+async def open_once(store: Path, members: dict[str, gb.PeerId] | list[gb.PeerId]) -> None:
+    async with gb.SqliteStore(store).open(gb.Genesis("names", [gb.Market("TEA")], members), ALICE):
+        pass
+
+
+async def test_names_follow_the_genesis_and_outlast_one_without_names(tmp_path: Path) -> None:
+    store = tmp_path / "me.db"
+    await open_once(store, [ALICE, BOB])
+    assert not (tmp_path / "me.db.members").exists()
+    await open_once(store, {"alice": ALICE, "bob": BOB})
+    await open_once(store, {"alice": ALICE, "robert": BOB})
+    await open_once(store, [ALICE, BOB])
+    assert remembered_names(store) == {ALICE: "alice", BOB: "robert"}
+
+
+def test_former_member_keeps_its_name_until_another_key_takes_it(tmp_path: Path) -> None:
+    store = tmp_path / "me.db"
+    remember_names(store, {ALICE: "alice", BOB: "bob"})
+    remember_names(store, {CAROL: "Bob"})
+    assert remembered_names(store) == {ALICE: "alice", CAROL: "Bob"}
+
+
+def test_corrupt_and_cut_off_lines_are_ignored(tmp_path: Path) -> None:
+    lines = f"{ALICE.hex()} alice\n{BOB.hex()} b\xffb\n{CAROL.hex()} car"
+    (tmp_path / "me.db.members").write_text(lines, "latin-1")
+    assert remembered_names(tmp_path / "me.db") == {ALICE: "alice"}
+
+
+async def test_unwritable_file_is_logged_and_the_store_opens(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    (tmp_path / "me.db.members").mkdir()
+    await open_once(tmp_path / "me.db", {"alice": ALICE})
+    assert "me.db.members cannot be written" in caplog.text
+    assert not (tmp_path / "me.db.members.new").exists()
