@@ -203,7 +203,7 @@ class Continued(NamedTuple):
 
 
 class _Revised(NamedTuple):
-    """How a genesis with market revisions came about."""
+    """The origin and the market revisions of a genesis that has some."""
 
     origin: "Genesis"
     revisions: tuple[Market, ...]

@@ -399,9 +399,8 @@ class AgreedSums(LinkedPart):
             self._outbox.emit(
                 Divergence("healed", None, number, None, None, None, ours, theirs, detail)
             )
-        past.take_over(number, sums)
+        self._replica.adopt_sums(number, sums)
         self._required = None
-        self._replica.change_count += 1  # an upgrade seal may have waited for them
         for update in self._replica.late_sums():
             self._outbox.emit(update)
         self._lacking_since_us = None

@@ -411,7 +411,7 @@ class Peer(PeerView):
 
         - ``start``: the number of the first trade to consider, such as the ``next`` of a page. By
           default the ledger's beginning, which in a network upgraded from 0.3 is the checkpoint
-          before activation: ``page.first`` and ``page.begins`` say so.
+          before activation: the page says so (``LedgerPage.begins``).
         - ``limit``: the most trades to return.
         - ``author``: only trades in which this key bought or sold.
         - ``after``, ``before``: only trades with ``after <= trade.time < before``.
@@ -440,7 +440,7 @@ class Peer(PeerView):
         witnesses has approved it, usually a third of a second after the last of them;
         ``membership`` shows it, and a ``MembersChanged`` event reports it. The orders of a key that
         is removed or replaced are cancelled, and it never writes again. A listing shows in
-        ``listings`` until ``genesis.markets`` has it, which ``NetworkContinued`` reports.
+        ``Peer.listings`` until ``genesis.markets`` has it, which ``NetworkContinued`` reports.
 
         Raises NoFinality in a network without witnesses, and UsageError if our approval would not
         count, or if too few witnesses would be linked afterwards to decide anything; ``force=True``

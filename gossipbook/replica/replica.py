@@ -632,7 +632,9 @@ class Replica:
         the seal before is made."""
         assert not self.sealed.checkpoint_is_due, "settle first"
         if isinstance(seal, UpgradeSeal):
-            self._adopt_sums(seal)
+            sums = self.sums_named_by(seal)
+            assert sums is not None, f"the positions that seal {seal.number} names are not here"
+            self.adopt_sums(self.checkpoints[-1].number, sums)
         self.seals.append(FinalSeal(seal, certificate))
         covered: list[Entry] = []
         for author, length, head_id in seal.logs:
@@ -672,11 +674,11 @@ class Replica:
         for author, _, _ in seal.logs:
             self._advance(author)
 
-    def _adopt_sums(self, seal: UpgradeSeal) -> None:
-        number, sums = self.checkpoints[-1].number, self.sums_named_by(seal)
-        assert sums is not None, f"the positions that seal {seal.number} names are not here"
+    def adopt_sums(self, number: int, sums: TradeSums) -> None:
+        """Take the positions at a kept checkpoint that the witnesses have agreed on."""
         if not self.past.is_agreed or sums != self.past.sums_at(number):
             self.past.take_over(number, sums)
+            self.change_count += 1  # an upgrade seal may have waited for them
 
     def _follow_table(self) -> None:
         """Open the new markets, and merge the unsealed entries that can be read only now."""

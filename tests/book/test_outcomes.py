@@ -4,6 +4,7 @@ from gossipbook.book.outcomes import (
     ACCEPTED,
     FOK_UNFILLABLE,
     IOC_REMAINDER,
+    OUT_OF_RANGE,
     REJECTION_REASONS,
     REPLACED_TO,
     REQUESTED,
@@ -47,5 +48,6 @@ def test_sums_count_trades_only_and_rejections_by_outcome():
 
 
 def test_each_rejection_has_its_own_reason():
-    assert len(set(REJECTION_REASONS)) == TOO_LATE - FOK_UNFILLABLE + 1
+    assert len(set(REJECTION_REASONS)) == OUT_OF_RANGE - FOK_UNFILLABLE + 1
+    assert REJECTION_REASONS[OUT_OF_RANGE - FOK_UNFILLABLE] == "out-of-range"
     assert REJECTION_REASONS[TOO_LATE - FOK_UNFILLABLE] == "expired"

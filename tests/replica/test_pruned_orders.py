@@ -11,6 +11,7 @@ import gossipbook as gb
 from gossipbook.sim import Cluster
 
 GENESIS = gb.Genesis("pruned", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=4)
+FINER = gb.Market("ONE", tick_size="0.5", lot_size="0.1")
 WITNESS, BOT = 0, 1
 HOUR = timedelta(hours=1)
 
@@ -36,7 +37,29 @@ def prune(cluster: Cluster) -> None:
 
 
 def list_finer_units(cluster: Cluster) -> None:
-    cluster.approve(WITNESS, gb.ListMarket(gb.Market("ONE", tick_size="0.5", lot_size="0.1")))
+    cluster.approve(WITNESS, gb.ListMarket(FINER))
+    cluster.run_for(5)
+
+
+def prune_then_list(cluster: Cluster) -> None:
+    prune(cluster)
+    list_finer_units(cluster)
+    assert cluster.peers[BOT].genesis.market("ONE") == FINER
+
+
+def list_then_prune(cluster: Cluster) -> None:
+    list_finer_units(cluster)
+    prune(cluster)
+
+
+def continue_in_finer_units(cluster: Cluster) -> None:
+    for index in (WITNESS, BOT):
+        cluster.crash(index)
+    terms = cluster.genesis.changed(markets=[FINER, gb.Market("TWO")])
+    network = cluster.continue_network(WITNESS, terms)
+    cluster.heal()
+    for index in (WITNESS, BOT):
+        cluster.restart(index, network=network)
     cluster.run_for(5)
 
 
@@ -53,7 +76,9 @@ def is_refused(cluster: Cluster, commands: gb.Command | list[gb.Command]) -> boo
     return False
 
 
-@pytest.mark.parametrize("forget", [prune, list_finer_units])
+@pytest.mark.parametrize(
+    "forget", [prune, list_finer_units, prune_then_list, list_then_prune, continue_in_finer_units]
+)
 def test_partly_filled_order_of_the_last_entry_is_compared_in_full(
     cluster: Cluster, forget: Any
 ) -> None:
@@ -75,7 +100,7 @@ def test_partly_filled_order_of_the_last_entry_is_compared_in_full(
         gb.ReplaceOrder(receipt.order_id, price=10),
     ):
         assert is_refused(cluster, other), other
-    assert is_refused(cluster, order(expires=2 * HOUR)) == (forget is prune)
+    assert is_refused(cluster, order(expires=2 * HOUR)) == (forget is not continue_in_finer_units)
 
 
 def test_replaced_order_is_compared_by_what_a_replacement_keeps(cluster: Cluster) -> None:
@@ -123,13 +148,10 @@ def test_cancel_of_an_order_that_still_rests_is_not_a_retry(cluster: Cluster) ->
 def test_relative_expiry_can_be_repeated_after_its_entry_was_signed_again(
     cluster: Cluster, is_pruned: bool
 ) -> None:
+    cluster.peers[WITNESS].place(order(market="TWO"))
     cluster.partition({BOT})
     first = cluster.submit(BOT, order(expires=HOUR), 7)
-    list_finer_units(cluster)
-    cluster.heal()
-    cluster.crash(BOT)
-    cluster.restart(BOT, network=cluster.genesis)
-    cluster.run_for(5)
+    continue_in_finer_units(cluster)
     bot = cluster.peers[BOT]
     assert bot.replica.head(bot.peer_id).head_id != first.entry_id
     if is_pruned:

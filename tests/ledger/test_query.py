@@ -1,0 +1,149 @@
+"""A query over the hash tree returns what filtering a plain list of all trades returns."""
+
+import pickle
+from datetime import UTC, datetime, timedelta
+from functools import cache
+from random import Random
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import gossipbook as gb
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.payload import Placement
+from gossipbook.genesis import time_at
+from gossipbook.ledger.builder import SegmentBuilder
+from gossipbook.ledger.query import Origin, Query, Reading, Snapshot
+from gossipbook.ledger.tree import append, block_id, decode_block
+
+AUTHORS = [bytes([number]) * 32 for number in range(4)]
+
+
+@cache
+def ledger(block_count, first=0):
+    """Return a snapshot, its blocks by id, and all trades. Each block has three trades, the tail
+    too. Trade n is made by command 2n + 1, at about 10 n ms; every seventh is backdated."""
+    random, roots, blocks, trades, segments = Random(block_count), (), {}, [], []
+    for _ in range(block_count + 1):
+        number = first + len(trades)
+        roots, made = append(roots, segments, sealed_ms=10 * number)
+        blocks |= {block.id: block.data for block in made}
+        engine = MatchingEngine(gb.Market("TEA"))
+        for seq in range(number, number + 3):
+            time_ms = 10 * seq // (1 if seq % 7 else 2)
+            for side in (0, 1):
+                key = random.choice(AUTHORS[:3]), seq, side
+                engine.apply(key, Placement(0, side, 5, 1, 0), time_ms)
+        segments = SegmentBuilder(engine, first=number, offset=2 * number).segments(engine.position)
+        trades += engine.trades()
+    origin = Origin(10 * first, 10 * first - 5) if first else Origin()
+    return Snapshot("TEA", origin, first, 2 * first, roots, segments), blocks, trades
+
+
+def read(snapshot, blocks, loaded=None, **arguments):
+    reading = Reading(snapshot, Query(**arguments))
+    while (reference := reading.advance()) is not None:
+        if loaded is not None:
+            loaded.append(reference)
+        reading.supply(blocks.get(reference.id))
+    return reading.page
+
+
+numbers = st.none() | st.integers(0, 70)
+times = st.none() | st.integers(0, 700_000).map(lambda us: time_at(0) + timedelta(microseconds=us))
+
+
+@given(
+    st.integers(0, 20),
+    numbers,
+    numbers,
+    st.none() | st.sampled_from(AUTHORS),
+    times,
+    times,
+    numbers,
+)
+def test_query_equals_a_filter_over_all_trades(
+    count, start, limit, author, after, before, position
+):
+    snapshot, blocks, trades = ledger(count)
+    filters = {"author": author, "after": after, "before": before, "position": position}
+    expected = [
+        trade
+        for number, trade in enumerate(trades)
+        if number >= (start or 0)
+        and 2 * number + 1 >= (position or 0)
+        and author in (None, trade.taker.author, trade.maker.author)
+        and (after is None or after <= trade.time)
+        and (before is None or trade.time < before)
+    ]
+    page = read(snapshot, blocks, start=start, limit=limit, **filters)
+    assert page == expected[:limit]
+    rest = read(snapshot, blocks, start=page.next, **filters)
+    assert page + rest == expected
+    assert rest.next == max(len(trades), start or 0)
+
+
+@pytest.mark.parametrize("count", [1, 7, 8, 100])
+def test_any_trade_is_a_logarithmic_number_of_blocks_away(count):
+    snapshot, blocks, trades = ledger(count)
+    assert len(snapshot.roots) == count.bit_count()
+    for start, trade in enumerate(trades):
+        loaded = []
+        assert read(snapshot, blocks, loaded, start=start, limit=1) == [trade]
+        assert len(loaded) <= count.bit_length()
+
+
+def test_every_block_is_reachable_by_hash_and_not_older_than_its_children():
+    snapshot, blocks, _ = ledger(13)
+    references = list(snapshot.roots)
+    for reference in references:
+        assert block_id(blocks[reference.id]) == reference.id
+        children, _ = decode_block(blocks[reference.id])
+        assert all(child.span.latest_ms <= reference.span.latest_ms for child in children)
+        references += children
+    assert sorted(reference.id for reference in references) == sorted(blocks)
+
+
+def test_missing_block_raises_and_names_the_gap_unless_the_query_avoids_it():
+    snapshot, blocks, trades = ledger(7)
+    holed = {id: data for id, data in blocks.items() if id != snapshot.roots[1].id}
+    with pytest.raises(gb.HistoryForgotten, match=r"TEA lacks trades 12 to 17 .* start=18"):
+        read(snapshot, holed)
+    assert read(snapshot, holed, limit=12) == trades[:12]
+    assert read(snapshot, holed, start=18) == trades[18:]
+    assert read(snapshot, holed, after=time_at(181)) == [trades[n] for n in (19, 20, 22, 23)]
+
+
+def test_ledger_of_an_upgraded_network_says_where_it_begins():
+    snapshot, blocks, trades = ledger(2, first=50)
+    page = pickle.loads(pickle.dumps(read(snapshot, blocks)))
+    assert (page, page.first, page.begins, page.next) == (trades, 50, time_at(500), 59)
+    for covered in ({"start": 50}, {"position": 100}, {"start": 50, "after": time_at(0)}):
+        assert read(snapshot, blocks, **covered) == trades
+    assert read(snapshot, blocks, after=page.begins)[0] == trades[0]
+    for earlier in (
+        {"start": 0},
+        {"start": 49},
+        {"position": 99},
+        {"after": time_at(495)},
+        {"before": time_at(400)},
+    ):
+        with pytest.raises(gb.HistoryForgotten, match="begins with trade 50"):
+            read(snapshot, blocks, **earlier)
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        {"start": -1},
+        {"start": True},
+        {"limit": 1.5},
+        {"author": "alice"},
+        {"after": datetime(2026, 1, 1, tzinfo=UTC).replace(tzinfo=None)},
+        {"before": "2026-01-01"},
+    ],
+)
+def test_invalid_argument_is_named(arguments):
+    with pytest.raises(gb.UsageError, match=f"invalid {next(iter(arguments))}="):
+        Query(**arguments)

@@ -1,0 +1,93 @@
+"""Encoded rows give back the trades that the reference matcher made."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import gossipbook as gb
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.payload import Cancellation, Placement, Replacement
+from gossipbook.encoding import MAX_INTEGER, decode, encode
+from gossipbook.ledger.builder import SegmentBuilder
+from gossipbook.ledger.rows import MAX_ROWS, MAX_ROWS_BYTES, Rows
+
+TEA = gb.Market("TEA", "0.01", "0.5")
+AUTHORS = [bytes([number]) * 32 for number in range(3)]
+
+sizes = st.integers(1, 4) | st.sampled_from([255, 257, 65_537, 1 << 32, MAX_INTEGER])
+expiries = st.sampled_from([0, 0, 5_000, 1 << 41, MAX_INTEGER])
+instructions = st.one_of(
+    st.builds(Placement, st.just(0), st.integers(0, 1), sizes, sizes, st.just(0), expiries),
+    st.builds(Placement, st.just(0), st.integers(0, 1), st.just(0), sizes, st.just(1)),
+    st.builds(
+        Replacement, st.just(0), st.integers(0, 9), st.just(0), sizes, sizes, st.just(0), expiries
+    ),
+    st.builds(Cancellation, st.just(0), st.integers(0, 9), st.just(0)),
+)
+
+
+def trades_in(segments):
+    decoded = [Rows.decode(segment.rows) for segment in segments]
+    return [rows.trade(place) for rows in decoded for place in range(rows.count)]
+
+
+@given(st.lists(st.tuples(st.sampled_from(AUTHORS), instructions, st.integers(0, 9_000))))
+def test_rows_decode_to_the_trades_that_the_engine_reports(commands):
+    engine = MatchingEngine(TEA)
+    for seq, (author, instruction, time_ms) in enumerate(commands):
+        engine.apply((author, seq, 0), instruction, time_ms)
+    segments = SegmentBuilder(engine, first=0, offset=0).segments(engine.position)
+    assert trades_in(segments) == engine.trades()
+
+
+def sweep(count):
+    """Return an engine in which one order has traded with so many, each of another author."""
+    engine = MatchingEngine(TEA)
+    for number in range(count):
+        key = number.to_bytes(32), number << 50, number % 256
+        terms = 1 + (number << 50), 1 + (number << 40), 0, MAX_INTEGER - (number << 50)
+        engine.apply(key, Placement(0, 1, *terms), 7)
+    engine.apply((AUTHORS[1], 0, 0), Placement(0, 0, 0, MAX_INTEGER, 1), 9)
+    return engine
+
+
+def test_segments_are_the_same_however_the_seals_fall():
+    engine = MatchingEngine(TEA)
+    stepwise = SegmentBuilder(engine, first=100, offset=1_000)
+    for seq in range(2 * MAX_ROWS + 1):
+        for side in (0, 1):
+            engine.apply((AUTHORS[side], seq, 0), Placement(0, side, 5, 1, 0), seq)
+        stepwise.segments(engine.position) if seq % 400 == 0 else stepwise.advance(engine.position)
+    segments = SegmentBuilder(engine, first=100, offset=1_000).segments(engine.position)
+    assert stepwise.segments(engine.position) == segments
+    assert [segment.span for segment in segments] == [
+        (100, 612, 2_024, 0, 511),
+        (612, 1_124, 3_048, 512, 1_023),
+        (1_124, 1_125, 3_050, 1_024, 1_024),
+    ]
+
+
+def test_tentative_trades_are_left_out():
+    engine = sweep(3)
+    assert SegmentBuilder(engine, first=0, offset=0).segments(engine.position - 1) == []
+
+
+def test_one_command_can_fill_several_segments_and_wide_rows_fit():
+    engine = sweep(MAX_ROWS + 1)
+    segments = SegmentBuilder(engine, first=0, offset=0).segments(engine.position)
+    assert trades_in(segments) == engine.trades()
+    assert len(segments) == 2
+    assert MAX_ROWS * (2 * 32 + 16 * 8) + 1_000 < MAX_ROWS_BYTES
+
+
+@pytest.mark.parametrize(
+    ("place", "value"),
+    [(2, 0), (2, 2), (3, b"short"), (4, [9, b""]), (7, [1 << 60, b""]), (16, [2, b""]), (14, 5)],
+)
+def test_malformed_rows_raise_encoding_error(place, value):
+    engine = sweep(3)
+    ((_, data),) = SegmentBuilder(engine, first=0, offset=0).segments(engine.position)
+    fields = decode(data, max_size=len(data))
+    fields[place] = value
+    with pytest.raises(gb.EncodingError):
+        Rows.decode(encode(fields)).trade(0)

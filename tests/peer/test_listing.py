@@ -1,0 +1,133 @@
+"""Running peers follow a listing in-band: submits, waits and subscriptions do not notice."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+from released.users_store import PickledStore
+from twins.scenario import limit
+from twins.trio_peers import keypair, linked_peers, told_so_far, until
+from twins.virtual_time import virtual_time
+
+import gossipbook as gb
+
+pytestmark = virtual_time
+
+KEYS = [keypair(number) for number in range(1, 6)]
+IDS = [key.peer_id for key in KEYS]
+TEA, SOL = gb.Market("TEA"), gb.Market("SOL", "0.01")
+CLUB = gb.Genesis("club", [TEA], {f"p{n}": key for n, key in enumerate(IDS)}, witnesses=IDS[:4])
+
+
+async def list_market(peers: list[gb.Peer], market: gb.Market) -> None:
+    for peer in peers[:3]:
+        await peer.approve(gb.ListMarket(market))
+
+
+@pytest.mark.long
+async def test_bots_and_readers_do_not_notice_that_a_market_is_listed() -> None:
+    told, waits = list[gb.CommandId](), list[float]()
+
+    async def trade(peer: gb.Peer) -> None:
+        while trio.current_time() < 10:
+            began_s = trio.current_time()
+            await peer.place([limit("buy", 5, market="TEA"), limit("sell", 5, market="TEA")])
+            waits.append(trio.current_time() - began_s)
+
+    async def read(peer: gb.Peer) -> None:
+        async with peer.subscribe("TEA", final=True) as updates:
+            async for update in updates:
+                told.extend(e.command_id for e in update.events if isinstance(e, gb.Trade))
+
+    async with linked_peers(5, genesis=CLUB) as peers, trio.open_nursery() as nursery:
+        nursery.start_soon(read, peers[4])
+        async with peers[0].events() as events, trio.open_nursery() as bots:
+            for peer in peers:
+                bots.start_soon(trade, peer)
+            await trio.sleep(3)
+            await list_market(peers, SOL)
+        (continued,) = await told_so_far(events, gb.NetworkContinued)
+        await trio.sleep(1)
+        assert continued.genesis == peers[4].genesis != CLUB
+        assert peers[0].genesis.markets == (TEA, SOL) and peers[0].names == CLUB.names
+        assert len(told) == len(set(told)) == peers[0].replica.trade_count() == len(waits)
+        assert max(waits) < 1
+        assert (await peers[4].place(limit("sell", 25, market="SOL"))).state == "open"
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.long
+async def test_the_old_network_file_opens_the_store_where_it_is_now(tmp_path: Path) -> None:
+    stores = [tmp_path / f"{index}.db" for index in range(5)]
+    async with linked_peers(5, genesis=CLUB, stores=stores) as peers:
+        await peers[4].place(limit("sell", 5, market="TEA"))
+        for market in (SOL, gb.Market("ETH")):
+            await list_market(peers, market)
+            await until(lambda: all(market in peer.genesis.markets for peer in peers), "listed")  # noqa: B023
+    async with linked_peers(5, genesis=CLUB, stores=stores, alone=None) as peers:
+        assert [market.symbol for market in peers[4].genesis.markets] == ["TEA", "SOL", "ETH"]
+        assert peers[4].names == CLUB.names
+        (order,) = peers[4].orders()
+        await peers[4].submit(gb.CancelOrder(order.order_id))
+        assert (await peers[0].place(limit("sell", 25, market="SOL"))).state == "open"
+
+
+async def test_user_written_store_follows_a_listing_and_reopens(tmp_path: Path) -> None:
+    stores = [None] * 4 + [PickledStore(tmp_path / "4")]
+    async with linked_peers(5, genesis=CLUB, stores=stores) as peers:
+        await list_market(peers, SOL)
+        await until(lambda: SOL in peers[4].genesis.markets, "listed")
+        result = await peers[4].place(limit("sell", 5, market="SOL"))
+    async with gb.open_peer(CLUB, KEYS[4], store=stores[4]) as peer:
+        assert peer.orders() == [result.order]
+
+
+async def test_listing_keeps_network_id_links_and_cursor() -> None:
+    async with linked_peers(5, genesis=CLUB) as peers, peers[4].events() as events:
+        cursor = peers[4].final_position("TEA")
+        await peers[4].place([limit("sell", 5, market="TEA"), limit("buy", 5, market="TEA")])
+        for market in (SOL, gb.Market("TEA", "0.1"), gb.Market("TEA", "0.01")):
+            await list_market(peers, market)
+            await trio.sleep(1)
+        genesis = peers[4].genesis
+        assert genesis.markets == (gb.Market("TEA", "0.01"), SOL)
+        assert (genesis.network_id, genesis.encode()) == (CLUB.network_id, CLUB.encode())
+        assert genesis.continues is None
+        assert len(peers[4].fills("TEA", since=cursor)) == 2
+        assert not await told_so_far(events, gb.PeerDown)
+
+
+ALONE = gb.Genesis("club", [TEA], witnesses=IDS[:1])
+
+
+@pytest.mark.parametrize("market", [SOL, gb.Market("TEA", "0.01")])
+async def test_newcomer_trades_at_once_in_a_market_that_its_file_announces(
+    market: gb.Market, tmp_path: Path
+) -> None:
+    network = gb.MemoryNetwork(link=gb.Link(latency=(0.2, 0.2)))
+    async with gb.open_peer(ALONE, KEYS[0], transport=network.transport("w")) as witness:
+        await witness.approve(gb.ListMarket(market))
+        await until(lambda: market in witness.genesis.markets, "listed")
+        witness.genesis.save(tmp_path / "today")
+        today, transport = gb.Genesis.load(tmp_path / "today"), network.transport()
+        async with (
+            gb.open_peer(today, KEYS[1], transport=transport, bootstrap=["w"]) as new,
+            new.events() as events,
+        ):
+            assert new.genesis == witness.genesis and not new.caught_up
+            assert new.position(market.symbol).quantity == 0 and new.orders() == []
+            result = await new.place(gb.LimitOrder(market.symbol, "buy", price="0.25", quantity=1))
+            assert witness.order(result.order.order_id) == result.order
+            assert not await told_so_far(events, gb.NetworkContinued)
+
+
+async def test_nothing_is_signed_for_a_market_that_only_the_file_announces() -> None:
+    async with gb.open_peer(ALONE.with_revisions([SOL]), KEYS[0]) as peer:
+        with pytest.raises(gb.UnknownMarket, match="has not received yet"):
+            await peer.submit(limit(market="SOL"))
+        assert peer.entry_count == 0
+        await peer.approve(gb.ListMarket(gb.Market("JAM")))
+        await trio.sleep(1)
+        assert [market.symbol for market in peer.genesis.markets] == ["TEA", "JAM"]

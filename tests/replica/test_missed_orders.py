@@ -1,0 +1,176 @@
+"""A returning member sees its orders as a peer does that was online all along."""
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from twins.scenario import limit
+
+import gossipbook as gb
+from gossipbook.sim import Cluster
+
+WITNESS, MEMBER = 0, 1
+FILLER = [gb.MarketOrder("TWO", "buy", quantity=1)] * 64
+
+
+def cluster_of(self_trade="allow"):
+    markets = [gb.Market("ONE", self_trade=self_trade), gb.Market("TWO")]
+    cluster = Cluster(gb.Genesis("club", markets, checkpoint_every=64), peers=2, witnesses=1)
+    cluster.run_for(1)
+    return cluster
+
+
+def leave_after_signing(cluster, commands):
+    """Let the witness receive these commands, and the member crash before it sees their seal."""
+    receipts = cluster.submit(MEMBER, commands) if commands else []
+    while cluster.peers[WITNESS].entry_count < cluster.peers[MEMBER].entry_count:
+        cluster.step()
+    cluster.crash(MEMBER)
+    cluster.run_for(0.5)
+    return receipts
+
+
+def prune(cluster):
+    for _ in range(3):
+        cluster.peers[WITNESS].place(FILLER)
+
+
+def come_back(cluster):
+    cluster.restart(MEMBER)
+    cluster.run_for(3)
+    member = cluster.peers[MEMBER]
+    assert member.commands("ONE") == [], "it has skipped that history"
+    return member
+
+
+def orders(side):
+    kinds = [{}, {}, {"post_only": True}, {"time_in_force": "ioc"}, {"time_in_force": "fok"}]
+    kinds.append({"expires": timedelta(seconds=1.5)})
+    return st.builds(
+        lambda side, price, quantity, how: gb.LimitOrder(
+            "ONE", side, price=price, quantity=quantity, **how
+        ),
+        side,
+        st.integers(4, 6),
+        st.integers(1, 4),
+        st.sampled_from(kinds),
+    ) | st.builds(gb.MarketOrder, st.just("ONE"), side, quantity=st.integers(1, 4))
+
+
+batches = st.lists(orders(st.sampled_from(["buy", "sell"])), min_size=1, max_size=5)
+changes = st.sampled_from([None, {"price": 5}, {"quantity": 3}, {"reduce_by": 2}])
+
+
+@settings(max_examples=40)
+@given(
+    self_trade=st.sampled_from(["allow", "allow", "cancel-both", "cancel-resting"]),
+    rounds=st.tuples(batches, batches, batches, batches),
+    changes=st.lists(st.tuples(st.integers(0, 4), changes), max_size=3),
+    is_revised=st.booleans(),
+)
+def test_outcomes_equal_those_at_a_peer_that_stayed_online(self_trade, rounds, changes, is_revised):
+    cluster = cluster_of(self_trade)
+    witness = cluster.peers[WITNESS]
+    witness.place(rounds[0])
+    sealed = [result.order.order_id for result in cluster.peers[MEMBER].place(rounds[1])]
+    commands = [
+        gb.ReplaceOrder(sealed[at], **change) if change else gb.CancelOrder(sealed[at])
+        for at, change in changes
+        if at < len(sealed)
+    ]
+    unsealed = leave_after_signing(cluster, [*commands, *rounds[2]])[len(commands) :]
+    if is_revised:
+        cluster.approve(WITNESS, gb.ListMarket(gb.Market("ONE", "0.5", "0.1", self_trade)))
+        cluster.run_for(0.3)
+    witness.place(rounds[3])
+    cluster.run_for(4)
+    witness.place(limit("buy", 1))  # which takes the expired orders off the book
+    truth = [witness.order(id) for id in [*sealed, *[receipt.order_id for receipt in unsealed]]]
+    prune(cluster)
+    member = come_back(cluster)
+    for true in truth:
+        seen = member.order(true.order_id)
+        assert seen.final and (seen.filled, seen.side, seen.time) == (
+            true.filled,
+            true.side,
+            true.time,
+        )
+        if seen.state == "cancelled" and seen.reason is None:
+            assert true.state in ("cancelled", "rejected")
+        else:
+            assert (seen.state, seen.reason) == (true.state, true.reason)
+        if not commands:
+            assert replace(seen, state=true.state, reason=true.reason) == true
+
+
+def test_each_unambiguous_outcome_has_its_reason():
+    cluster = cluster_of()
+    witness = cluster.peers[WITNESS]
+    expiring = gb.LimitOrder("ONE", "buy", price=1, quantity=1, expires=timedelta(seconds=1))
+    placed = [limit("buy", 9, 2), limit("buy", 3), limit("buy", 2), limit("buy", 2), expiring]
+    ids = [result.order.order_id for result in cluster.peers[MEMBER].place(placed)]
+    commands = [
+        gb.ReplaceOrder(ids[1], price=8, quantity=4),
+        gb.CancelOrder(ids[2]),
+        gb.ReplaceOrder(ids[3], reduce_by=1),
+        gb.LimitOrder("ONE", "buy", price=5, quantity=1, time_in_force="fok"),
+        gb.MarketOrder("ONE", "buy", quantity=1),
+    ]
+    ids += [receipt.order_id for receipt in leave_after_signing(cluster, commands)[3:]]
+    cluster.run_for(3)
+    witness.place(limit("sell", 8, 6))
+    prune(cluster)
+    member = come_back(cluster)
+    assert [(o.state, o.reason, o.price, o.filled) for o in map(member.order, ids)] == [
+        ("filled", None, 9, 2),
+        ("filled", None, 8, 4),
+        ("cancelled", "requested", 2, 0),
+        ("cancelled", "reduced-to-zero", 2, 0),
+        ("cancelled", "expired", 1, 0),
+        ("rejected", "fok-unfillable", 5, 0),
+        ("cancelled", "market-remainder", None, 0),
+    ]
+    assert [order.order_id for order in member.orders(closed=True)] == ids
+
+
+@pytest.fixture
+def filled_while_away():
+    cluster = cluster_of()
+    order_id = cluster.peers[MEMBER].place(limit("buy", 5, 3)).order.order_id
+    cluster.crash(MEMBER)
+    cluster.peers[WITNESS].place(limit("sell", 5, 3))
+    prune(cluster)
+    return cluster, order_id
+
+
+def test_outcome_survives_a_restart(filled_while_away):
+    cluster, order_id = filled_while_away
+    member = come_back(cluster)
+    cluster.partition({MEMBER})
+    cluster.crash(MEMBER)
+    cluster.restart(MEMBER)
+    assert member.order(order_id).state == "filled"
+
+
+def test_order_in_a_gap_stays_unknown_until_the_gap_closes_even_after_a_restart(filled_while_away):
+    cluster, order_id = filled_while_away
+    disk = cluster.peers[WITNESS].store
+    blocks, disk.blocks = disk.blocks, {}
+    member = come_back(cluster)
+    assert member.order(order_id) is None
+    cluster.crash(MEMBER)
+    disk.blocks = blocks
+    assert come_back(cluster).order(order_id).filled == 3
+
+
+def test_gap_without_own_trades_hides_no_outcome():
+    cluster = cluster_of()
+    witness = cluster.peers[WITNESS]
+    order_id = cluster.peers[MEMBER].place(limit("buy", 1)).order.order_id
+    leave_after_signing(cluster, [gb.CancelOrder(order_id)])
+    witness.place([limit("buy", 5), limit("sell", 5)])
+    prune(cluster)
+    witness.store.blocks.clear()
+    assert come_back(cluster).order(order_id).reason == "requested"
