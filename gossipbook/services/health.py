@@ -2,6 +2,9 @@
 
 The command ``health`` and the page ``/health`` beside the metrics show it. An unhealthy peer
 usually waits for other peers, so react with an alert, not with a restart.
+
+Warnings leave a peer healthy. Otherwise a rolling upgrade would fail the readiness check of every
+upgraded peer, and a container runtime would restart them.
 """
 
 from gossipbook.gossip.interface import FinalityStalled
@@ -10,12 +13,11 @@ from gossipbook.peer_view import PeerView
 
 
 def problems(peer: PeerView) -> dict[str, str]:
-    """The peer's problems in words, by area: "signing", "books", "finality", "upgrade". Empty if
-    the peer is healthy.
+    """The peer's problems in words, by area: "signing", "books", "finality". Empty if the peer
+    is healthy.
 
     "signing": ``submit`` would wait or fail now. "books": the peer has not caught up.
-    "finality": no trade has become final for seconds, although some should have. "upgrade":
-    linked peers run 0.3, and either hold up the upgrade or receive no more seals.
+    "finality": no trade has become final for seconds, although some should have.
     """
     found, finality = dict[str, str](), peer.finality
     if (obstacle := peer.submit_obstacle) is not None:
@@ -25,12 +27,27 @@ def problems(peer: PeerView) -> dict[str, str]:
     if finality is not None and finality.stalled:
         stall = FinalityStalled(finality.present, finality.needed, tuple(peer.witnesses))
         found["finality"] = stall.tell(lambda key: peer.names.get(key, short(key)))
+    return found
+
+
+def warnings(peer: PeerView) -> dict[str, str]:
+    """What needs an operator although the peer can trade, by area: "upgrade", "ledger".
+
+    "upgrade": linked peers run 0.3, and either delay the upgrade or receive no more seals.
+    "ledger": this peer's ledger lacks trades, and no linked peer has sent them.
+    """
+    found = dict[str, str]()
     if (upgrade := peer.upgrade) is not None and upgrade.outdated:
         names = ", ".join(peer.names.get(key, short(key)) for key in upgrade.outdated)
         effect = "the ledger and in-band listings wait for them"
         if upgrade.is_active:
             effect = "they receive no more seals, so their books are stale"
         found["upgrade"] = f"these peers run 0.3 and must be upgraded: {names}; {effect}"
+    if missing_count := peer.running.backfill.missing_count:
+        found["ledger"] = (
+            f"the ledger lacks up to {missing_count:,} trades that no linked peer has sent; link a "
+            "peer that keeps them"
+        )
     return found
 
 

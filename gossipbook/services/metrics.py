@@ -14,7 +14,7 @@ no more. A scrape never keeps a peer from closing. Anyone who reaches the port c
 127.0.0.1 or to a network of your own.
 
 ``/health`` answers 200 if the peer is healthy (``services/health.py``), else 503, with the problems
-as JSON.
+and warnings as JSON.
 
 Each connection has a thread, and lasts ``LONGEST_S`` at most. If more than ``MOST_CONNECTIONS`` are
 open, the oldest is closed, so slow clients cannot block others.
@@ -46,11 +46,12 @@ from urllib.parse import urlsplit
 import trio
 
 from gossipbook.descriptors import close_on_fork
+from gossipbook.genesis import Market
 from gossipbook.gossip.interface import WitnessStatus
 from gossipbook.histogram import Distribution
 from gossipbook.peer.peer import Peer
 from gossipbook.peer_view import LinkStatus, PeerStatistics
-from gossipbook.services.health import problems
+from gossipbook.services.health import problems, warnings
 from gossipbook.services.ports import not_available
 
 try:
@@ -98,9 +99,9 @@ async def serve(peer: Peer, host: str, port: int) -> AsyncIterator[str]:
     registry.register(PeerCollector(peer, token))
     for of_the_process in (ProcessCollector, PlatformCollector, GCCollector):
         of_the_process(registry=registry)
-    find_problems = partial(_ask, token, partial(problems, peer))
+    ask_health = partial(_ask, token, partial(_health, peer))
     try:
-        server = await trio.to_thread.run_sync(Server, host, port, registry, find_problems)
+        server = await trio.to_thread.run_sync(Server, host, port, registry, ask_health)
     except (OSError, OverflowError) as error:
         raise not_available("metrics", error, host, port) from None
     close_on_fork(server.socket)
@@ -126,12 +127,12 @@ class Server(ThreadingTCPServer):
         host: str,
         port: int,
         registry: CollectorRegistry,
-        find_problems: Callable[[], Mapping[str, str] | None],
+        ask_health: Callable[[], Mapping[str, object] | None],
     ) -> None:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         self.address_family, _, _, _, where = found[0]
         self.registry = registry
-        self.find_problems = find_problems
+        self.ask_health = ask_health
         self._since_s: dict[Any, float] = {}  # by connection, oldest first
         self._changing = threading.Lock()
         super().__init__((str(where[0]), port), Handler)
@@ -190,16 +191,23 @@ class Handler(MetricsHandler):
 
     def _begin_health(self) -> bytes:
         """Send the status and the headers, and return the body."""
-        found = self.server.find_problems()
-        if found is None:
-            found = {"peer": f"busy: it has not answered within {PATIENCE_S:g} s"}
-        body = json.dumps({"healthy": not found, "problems": found}).encode() + b"\n"
-        self.send_response(HTTPStatus.SERVICE_UNAVAILABLE if found else HTTPStatus.OK)
+        health = self.server.ask_health()
+        if health is None:
+            busy = f"busy: it has not answered within {PATIENCE_S:g} s"
+            health = {"healthy": False, "problems": {"peer": busy}}
+        body = json.dumps(health).encode() + b"\n"
+        self.send_response(HTTPStatus.OK if health["healthy"] else HTTPStatus.SERVICE_UNAVAILABLE)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body)))
         self.send_header("Cache-Control", "no-store")
         self.end_headers()
         return body
+
+
+def _health(peer: Peer) -> dict[str, object]:
+    """Return the body of ``/health``, on trio's thread."""
+    found, warned = problems(peer), warnings(peer)
+    return {"healthy": not found, "problems": found, **({"warnings": warned} if warned else {})}
 
 
 def _ask(token: trio.lowlevel.TrioToken, see: Callable[[], Seen]) -> Seen | None:
@@ -230,12 +238,32 @@ class Reading:
     statistics: PeerStatistics
     links: list[LinkStatus]
     witnesses: tuple[WitnessStatus, ...] = ()
+    markets: Sequence[Market] = ()
+    pending_listings: int = 0
+    upgrade_active: bool = False
+    outdated_peers: int = 0
+    ledger_missing_trades: int = 0
+    ledger_unwritten_blocks: int = 0
+    damage_reports: int = 0
 
 
 def read(peer: Peer) -> Reading:
     """Copy the numbers, on trio's thread. The cost grows with links times authors."""
-    own_id, network = peer.peer_id.hex(), peer.genesis.name
-    return Reading(own_id, network, peer.statistics(), peer.links(), peer.witnesses)
+    upgrade = peer.upgrade
+    return Reading(
+        peer.peer_id.hex(),
+        peer.genesis.name,
+        peer.statistics(),
+        peer.links(),
+        peer.witnesses,
+        markets=peer.genesis.markets,
+        pending_listings=len(peer.listings),
+        upgrade_active=upgrade is not None and upgrade.is_active,
+        outdated_peers=0 if upgrade is None else len(upgrade.outdated),
+        ledger_missing_trades=peer.running.backfill.missing_count,
+        ledger_unwritten_blocks=len(peer.replica.unwritten),
+        damage_reports=len(peer.damage),
+    )
 
 
 class PeerCollector(Collector):
@@ -259,8 +287,8 @@ class PeerCollector(Collector):
 
 # ---------------------------------------------------------------- what is exported
 
-# By attribute of PeerStatistics or LinkStatus: the help text. A metric is named as its attribute,
-# except for these:
+# By attribute of PeerStatistics, Reading or LinkStatus: the help text. A metric is named as its
+# attribute, except for these:
 
 _METRIC_NAMES = {
     "fork_proofs": "forked_authors",
@@ -290,6 +318,15 @@ _GAUGES = {
     "finality_stalled": "1 if nothing has become final for seconds although it should, else 0.",
     "unsigned_checkpoints": "Checkpoints that too few witnesses have signed: until they have, "
     "nothing more is forgotten.",
+}
+
+_READING_GAUGES = {
+    "pending_listings": "Markets that witnesses have approved and that are not listed yet.",
+    "upgrade_active": "1 if the network keeps a ledger and changes markets in-band, else 0.",
+    "outdated_peers": "Linked peers that run 0.3 and must be upgraded.",
+    "ledger_missing_trades": "Trades that neither our ledger nor a linked peer has.",
+    "ledger_unwritten_blocks": "Ledger blocks that wait for a signed checkpoint or for the disk.",
+    "damage_reports": "Damage found in the store and the ledger since the peer started.",
 }
 
 _COUNTERS = {
@@ -336,6 +373,16 @@ def families(reading: Reading) -> Iterator[Metric]:
     which = {(reading.peer, reading.network): 1}
     text = "Which peer this is, in which network; always 1."
     yield _metric(GaugeMetricFamily, "peer_info", text, which, "id", "network")
+    markets = {
+        (market.symbol, f"{market.tick_size:f}", f"{market.lot_size:f}"): 1
+        for market in reading.markets
+    }
+    text = "A market and its present units; always 1."
+    yield _metric(
+        GaugeMetricFamily, "market_info", text, markets, "market", "tick_size", "lot_size"
+    )
+    for attribute, text in _READING_GAUGES.items():
+        yield _metric(GaugeMetricFamily, attribute, text, getattr(reading, attribute))
     for attribute, text in _GAUGES.items():
         yield _metric(GaugeMetricFamily, attribute, text, attrgetter(attribute)(statistics))
     for attribute, text in _COUNTERS.items():

@@ -13,7 +13,7 @@ from contextlib import asynccontextmanager, suppress
 import trio
 
 from gossipbook.peer_view import PeerView
-from gossipbook.services.health import problems
+from gossipbook.services.health import problems, warnings
 
 LOOK_S = 10.0
 
@@ -35,7 +35,7 @@ async def notify(peer: PeerView) -> AsyncIterator[None]:
 
 async def report(peer: PeerView, every_s: float) -> None:
     while True:
-        text = "; ".join(problems(peer).values()) or "well"
+        text = "; ".join([*(problems(peer).values() or ["well"]), *warnings(peer).values()])
         send(f"WATCHDOG=1\nSTATUS={' '.join(text.split())}")
         await trio.sleep(every_s)
 

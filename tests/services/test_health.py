@@ -1,10 +1,12 @@
-"""The problems of a peer, in words."""
+"""The problems and warnings of a peer, in words."""
 
 from __future__ import annotations
 
+from twins.co_op import announce_no_capabilities, co_op, pass_checkpoints, tea
 from twins.scenario import cluster_of, limit
 
-from gossipbook.services.health import problems
+import gossipbook as gb
+from gossipbook.services.health import problems, warnings
 
 
 def test_stalled_finality_is_a_problem_until_the_witnesses_are_back() -> None:
@@ -20,3 +22,57 @@ def test_stalled_finality_is_a_problem_until_the_witnesses_are_back() -> None:
     cluster.restart(1)
     cluster.run_for(60)
     assert problems(peer) == {}
+
+
+def test_outdated_peer_is_named_in_a_warning_and_is_not_a_problem() -> None:
+    cluster = cluster_of(3, witnesses=2)
+    peer, old = cluster.peers[0], cluster.peers[2]
+    peer.names[old.peer_id] = "carol"
+    cluster.run_for(2)
+    assert warnings(peer) == {}
+
+    announce_no_capabilities(old)
+    cluster.run_for(2)
+    assert warnings(peer) == {
+        "upgrade": "these peers run 0.3 and must be upgraded: carol; the ledger and in-band "
+        "listings wait for them"
+    }
+    cluster.approve(0, gb.Upgrade())
+    cluster.approve(1, gb.Upgrade())
+    cluster.run_for(2)
+    assert warnings(peer) == {
+        "upgrade": "these peers run 0.3 and must be upgraded: carol; they receive no more seals, "
+        "so their books are stale"
+    }
+    assert problems(peer) == {}
+
+    cluster.crash(2)
+    cluster.restart(2)
+    cluster.run_for(5)
+    assert old.peer_id in peer.peers() and warnings(peer) == {}
+
+
+def test_network_without_witnesses_needs_no_upgrade() -> None:
+    cluster = cluster_of(2)
+    announce_no_capabilities(cluster.peers[1])
+    cluster.run_for(2)
+    assert warnings(cluster.peers[0]) == {}
+
+
+def test_trades_that_no_linked_peer_has_are_a_warning_until_they_arrive() -> None:
+    cluster = co_op()
+    witness, member = cluster.peers
+    cluster.partition([1])
+    witness.place([tea("sell", "10.00", 3), *[tea("buy", "10.00", 1)] * 3])
+    pass_checkpoints(witness)
+    blocks, witness.store.blocks = witness.store.blocks, {}
+    cluster.heal()
+    cluster.run_for(12)
+    assert problems(member) == {}
+    assert warnings(member) == {
+        "ledger": "the ledger lacks up to 3 trades that no linked peer has sent; link a peer that "
+        "keeps them"
+    }
+    witness.store.blocks = blocks
+    cluster.run_for(30)
+    assert warnings(member) == {}

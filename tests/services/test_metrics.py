@@ -17,11 +17,13 @@ from urllib.request import Request, urlopen
 
 import pytest
 import trio
+from twins.co_op import CO_OP, FINER_TEA, announce_no_capabilities, pass_live_checkpoints, tea
 from twins.scenario import GENESIS, cluster_of, limit
 from twins.trio_peers import keypair, linked_peers, until
 from twins.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
+from gossipbook.storage.memory_ledger import MemoryLedger
 
 metrics = pytest.importorskip("gossipbook.services.metrics", reason="needs gossipbook[metrics]")
 
@@ -185,6 +187,69 @@ async def test_reading_many_entries_is_quick() -> None:
     assert time.perf_counter() - started_s < 0.05
 
 
+# ------------------------------------------------------------------ markets, ledger and upgrade
+
+
+def gauges(peer: gb.Peer) -> Samples:
+    """Every sample of a scrape, without HTTP."""
+    return {
+        (sample.name, tuple(sorted(sample.labels.items()))): sample.value
+        for family in metrics.families(metrics.read(peer))
+        for sample in family.samples
+    }
+
+
+@virtual_time
+async def test_metrics_follow_listings_and_finer_units() -> None:
+    def markets() -> list[list[str]]:
+        labels = [dict(labels) for name, labels in gauges(bob) if name == "gossipbook_market_info"]
+        return [[of["market"], of["tick_size"], of["lot_size"]] for of in labels]
+
+    changes = gb.ListMarket(gb.Market("RUM", tick_size="5")), gb.ListMarket(FINER_TEA)
+    async with gb.open_peers(CO_OP, 2, witnesses=2) as (alice, bob):
+        assert value(gauges(bob), "upgrade_active") == 0
+        for change in changes:
+            await alice.approve(change)
+        await trio.sleep(2)
+        assert markets() == [["TEA", "0.01", "1"], ["JAM", "1", "1"]]
+        assert value(gauges(bob), "pending_listings") == 2
+        assert value(gauges(bob), "upgrade_active") == 1
+        for change in changes:
+            await bob.approve(change)
+        await trio.sleep(2)
+        assert markets() == [["TEA", "0.001", "0.5"], ["JAM", "1", "1"], ["RUM", "5", "1"]]
+        assert value(gauges(bob), "pending_listings") == 0
+
+
+@virtual_time
+async def test_metrics_show_a_ledger_that_is_unwritable_and_then_corrupt(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def disk_full(*_: object, **__: object) -> None:
+        raise OSError("no space left on device")
+
+    async def garbage(*_: object) -> bytes:
+        return b"garbage"
+
+    def shown() -> list[float]:
+        names = "ledger_unwritten_blocks", "damage_reports", "ledger_missing_trades"
+        return [value(gauges(peer), name) for name in names]
+
+    store = gb.MemoryStore()
+    async with gb.open_peers(CO_OP, 1, witnesses=1, store=store) as (peer,):
+        with monkeypatch.context() as patch:
+            patch.setattr(MemoryLedger, "put", disk_full)
+            await peer.place([tea("sell", "10.00", 3), *[tea("buy", "10.00", 1)] * 3])
+            await pass_live_checkpoints(peer)
+            assert shown() == [1, 0, 0]
+        await trio.sleep(10)
+        assert shown() == [0, 0, 0]
+    monkeypatch.setattr(MemoryLedger, "get", garbage)
+    async with gb.open_peers(CO_OP, 1, witnesses=1, store=store) as (peer,):
+        await trio.sleep(7)
+        assert shown() == [0, 1, 3]
+
+
 # ------------------------------------------------------------------ health, and slow clients
 
 
@@ -219,6 +284,21 @@ async def test_health_is_a_status_for_machines_and_a_reason_for_people() -> None
         )
         assert told["problems"]["books"] == "not caught up: no peer is linked"
         assert await ask("HEAD") == (503, None)
+
+
+@pytest.mark.long
+@real_time
+async def test_peer_stays_healthy_while_a_linked_peer_must_upgrade() -> None:
+    async with (
+        gb.open_peers(CO_OP, 2, witnesses=1) as (alice, bob),
+        metrics.serve(alice, "127.0.0.1", 0) as address,
+    ):
+        announce_no_capabilities(bob)
+        await until(lambda: bool(alice.upgrade and alice.upgrade.outdated), "bob has sent a ping")
+        status, body = await trio.to_thread.run_sync(health, address)
+        assert (status, body["healthy"], body["problems"]) == (200, True, {})
+        assert f"must be upgraded: {bob.peer_id.hex()[:8]}" in body["warnings"]["upgrade"]
+        assert value(await scrape(address), "outdated_peers") == 1
 
 
 @pytest.mark.long

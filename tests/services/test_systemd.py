@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 import trio
+from twins.co_op import announce_no_capabilities
 from twins.scenario import GENESIS
 from twins.trio_peers import keypair
 from twins.virtual_time import virtual_time
@@ -54,3 +55,19 @@ async def test_a_service_manager_that_is_gone_does_no_harm(
     monkeypatch.setenv("NOTIFY_SOCKET", "@gossipbook-test-nobody")
     async with gb.open_peer(GENESIS, keypair(1)) as peer, systemd.notify(peer):
         await trio.sleep(60)
+
+
+async def test_warning_shows_in_the_status_and_the_watchdog_is_fed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    sent: list[str] = []
+    monkeypatch.setenv("NOTIFY_SOCKET", "unused")
+    monkeypatch.setattr(systemd, "send", sent.append)
+    async with gb.open_peers(GENESIS, 2, witnesses=1) as (peer, old), systemd.notify(peer):
+        peer.names[old.peer_id] = "carol"
+        announce_no_capabilities(old)
+        await trio.sleep(systemd.LOOK_S + 1)
+    assert sent[1] == "WATCHDOG=1\nSTATUS=well"
+    assert sent[2].startswith(
+        "WATCHDOG=1\nSTATUS=well; these peers run 0.3 and must be upgraded: c"
+    )

@@ -1,0 +1,43 @@
+"""A network with frequent checkpoints, for tests of readers across absences and listings."""
+
+from __future__ import annotations
+
+import gossipbook as gb
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.peer_view import PeerView
+
+TEA = gb.Market("TEA", tick_size="0.01")
+FINER_TEA = gb.Market("TEA", tick_size="0.001", lot_size="0.5")
+CO_OP = gb.Genesis("co-op", [TEA, gb.Market("JAM")], checkpoint_every=64)
+
+FILLER = [gb.MarketOrder("JAM", "buy", quantity=1)] * CO_OP.checkpoint_every
+"""Orders that never trade, and cause a checkpoint."""
+
+CHECKPOINTS = 4
+"""After this many, what came before is pruned, and a peer that was offline needs state sync."""
+
+
+def co_op() -> gb.sim.Cluster:
+    """Return a watched cluster of a witness and a member."""
+    cluster = gb.sim.Cluster(CO_OP, peers=2, witnesses=1, watched=True)
+    cluster.run_for(1)
+    return cluster
+
+
+def tea(side: gb.Side, price: str, quantity: int | str) -> gb.LimitOrder:
+    return gb.LimitOrder("TEA", side, price=price, quantity=quantity)
+
+
+def pass_checkpoints(witness: gb.sim.SimulatedPeer) -> None:
+    for _ in range(CHECKPOINTS):
+        witness.place(FILLER)
+
+
+async def pass_live_checkpoints(witness: gb.Peer) -> None:
+    for _ in range(CHECKPOINTS):
+        await witness.place(FILLER)
+
+
+def announce_no_capabilities(peer: PeerView) -> None:
+    """Make the peer's next pings look like those of 0.3."""
+    peer.running._peering.announce(Capability.LEDGER, False, at_once=False)
