@@ -147,6 +147,8 @@ class TapeReader:
         self.not_before_ms = 0
         """The earliest time at which the entry that was just read counts as given, for orders that
         expire."""
+        self.is_sealed = True
+        """Whether a seal covers the entry that was just read. Once False, it stays so."""
 
     def entries(self) -> Iterator[Entry]:
         """The entries in merge order, with their merge keys."""
@@ -171,7 +173,7 @@ class TapeReader:
             number, parent = seal.number, seal.id
             item = self._next()
         self._latest = _BEFORE_ALL
-        self.not_before_ms = 0
+        self.not_before_ms, self.is_sealed = 0, False
         while isinstance(item, list):
             for entry in item:
                 self._connect(entry)
