@@ -2,9 +2,11 @@
 
 from twins.authors import GENESIS, START_MS, TestAuthor, at, buy, sell
 
+from gossipbook.book.order_types import IOC
 from gossipbook.genesis import Genesis, Market
 from gossipbook.gossip.agreed_sums import GetSums, GetSumVotes, SumsPart, SumVote, SumVotes
 from gossipbook.gossip.attendance import CannotVote
+from gossipbook.gossip.block_exchange import Block, GetBlock
 from gossipbook.gossip.messages import (
     AllHeads,
     Chunk,
@@ -41,12 +43,14 @@ from gossipbook.log.seal import (
     Seal,
     SealedLog,
     SealId,
+    UpgradeSeal,
     Vote,
     pack_votes,
 )
 from gossipbook.merkle import EMPTY_ROOT
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.cuts import Cut
+from gossipbook.replica.listing import encode_listing
 from gossipbook.replica.membership import Admit, encode_change
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.trade_sums import TradeSums, digest_of
@@ -108,6 +112,46 @@ CHECKPOINT = summed_up()
 ROOT = SealId(CHECKPOINT.vouched.root(SEALED.network_id))
 STATE_VOTES = tuple(vote(witness, STATE, ROOT) for witness in WITNESSES)
 
+# Seal 2 is the upgrade seal: Bob sells twice to Alice, both list BBB, and Alice approves finer
+# ticks. With seal 3 he sells once more.
+LATER_AUTHORS = _ALICE, _BOB = tuple(author.branch(len(author.entries)) for author in WITNESSES)
+_BOB.write(sell(100), hlc=at(3_000))
+_BOB.write(sell(0)._replace(order_type=IOC), hlc=at(3_300))
+for _author, _market in (
+    (_BOB, Market("BBB")),
+    (_ALICE, Market("BBB")),
+    (_ALICE, Market("AAA", tick_size="0.5")),
+):
+    _author.write(payload=encode_listing(_market, SEALED), kind=KIND_APPROVAL, hlc=at(4_000))
+_BOB.write(sell(99), hlc=at(6_000))
+
+
+def upgraded() -> Replica:
+    """Return a replica that has taken all three seals."""
+    replica, later_ms = Replica(SEALED), START_MS + 8_000
+    replica.add([*_ALICE.entries, *_BOB.entries], local_ms=later_ms)
+
+    def next_seal(time_ms: int, length: int, *authors: TestAuthor) -> Seal:
+        logs = [SealedLog(of.author, length, of.entries[length - 1].id) for of in authors]
+        return Seal.make(
+            SEALED.network_id, replica.sealed.number + 1, replica.sealed.id, time_ms, logs
+        )
+
+    def take(seal: Seal) -> None:
+        replica.seal(seal)
+        replica.settle(now_us=0, local_ms=later_ms)
+
+    take(SEAL)
+    plain = next_seal(START_MS + 5_000, 4, _ALICE, _BOB)
+    take(UpgradeSeal.of(plain, SEALED.network_id, *replica.past.digest_at(1)))
+    take(next_seal(START_MS + 7_000, 5, _BOB))
+    return replica
+
+
+UPGRADED = upgraded()
+UPGRADE_SEAL = UPGRADED.seals[1].seal
+LEDGER_BLOCK = next(iter(UPGRADED.unwritten))
+
 SUMS = TradeSums(
     0,
     SEALED.start_ms,
@@ -151,5 +195,7 @@ EXAMPLES: tuple[Message, ...] = (
     SumsPart(SUMS_DIGEST, 0, 1, SUMS),
     KeyInUse(),
     CannotVote(1),
+    GetBlock(LEDGER_BLOCK.id),
+    Block(LEDGER_BLOCK.id, LEDGER_BLOCK.data),
 )
-"""In the order of their kinds, 0 to 26."""
+"""In the order of their kinds, 0 to 28."""

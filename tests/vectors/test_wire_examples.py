@@ -1,10 +1,8 @@
 """Every example in docs/WIRE.md means what the page says, and is what the code writes."""
 
 import io
-import re
 from base64 import b64encode
 from hashlib import sha256
-from pathlib import Path
 
 import cbor2
 import pytest
@@ -12,6 +10,7 @@ from blake3 import blake3
 from nacl import bindings
 from twins import message_examples as examples
 from twins.authors import GENESIS, START_MS, at
+from vectors.wire_page import BLOCKS, PAGE
 
 from gossipbook.book.digest import (
     book_root,
@@ -40,24 +39,19 @@ from gossipbook.log.seal import FinalSeal, Seal, pack_votes, unpack_votes
 from gossipbook.merkle import EMPTY_ROOT, MerkleTree
 from gossipbook.replica.checkpoint import Checkpoint, Contents
 from gossipbook.replica.last_word import LastWord
-from gossipbook.replica.listing import ListMarket, decode_listing, encode_listing
+from gossipbook.replica.listing import SignedListing, decode_listing
 from gossipbook.replica.membership import Admit, decode_change, encode_change
 from gossipbook.replica.trade_sums import TradeSums
 from gossipbook.storage.tape import TapeReader, write_tape
 from gossipbook.transport.handshake import Hello, Transcript, decode_hello, decode_proof
 
-PAGE = (Path(__file__).parents[2] / "docs" / "WIRE.md").read_text()
-BLOCKS = {
-    name: bytes.fromhex(text)
-    for name, text in re.findall(r"^```hex (\S+)\n([0-9a-f\n]+)\n```$", PAGE, re.MULTILINE)
-}
 ALICE, BOB, CAROL = (Keypair.from_seed(bytes([n]) * 32).peer_id for n in (1, 2, 3))
 MEMBERS = sorted([ALICE, BOB])
 NETWORK = BLOCKS["network-id"]
 
 
 def test_every_block_of_the_page_is_read() -> None:
-    assert len(BLOCKS) == PAGE.count("```hex ") == 85
+    assert len(BLOCKS) == PAGE.count("```hex ") == 97
 
 
 def test_keys_are_those_of_the_seeds() -> None:
@@ -235,10 +229,9 @@ def test_a_checkpoint_is_read_and_written_as_the_page_has_it() -> None:
 
 def test_network_that_goes_on() -> None:
     """Its first checkpoint is the last one of "sealed", with that one's root and an empty BBB."""
-    sealed, listed = Genesis.decode(BLOCKS["sealed-genesis"]), [b"BBB", b"1", b"1", 0]
+    listed = [b"BBB", b"1", b"1", 0]
     assert BLOCKS["listing"] == cbor2.dumps([3, listed])
-    assert encode_listing(ListMarket(Market("BBB")), sealed) == BLOCKS["listing"]
-    assert decode_listing(BLOCKS["listing"]) == Market("BBB")
+    assert decode_listing(BLOCKS["listing"]) == SignedListing(Market("BBB"), None, is_legacy=True)
     first_part = cbor2.loads(BLOCKS["first-part"])
     first_part[2] = BLOCKS["checkpoint.hash"]
     parts = cbor2.dumps(first_part), BLOCKS["market-part"], b""
