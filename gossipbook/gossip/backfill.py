@@ -13,6 +13,7 @@ The pass also finds the trades of own orders that closed while the peer was offl
 from dataclasses import dataclass, field
 from functools import partial
 from heapq import heappop, heappush
+from typing import NamedTuple
 
 from gossipbook.gossip.block_exchange import PACE_US, BlockExchange
 from gossipbook.gossip.catching_up import CatchingUp
@@ -21,7 +22,7 @@ from gossipbook.gossip.interface import BlockLoaded, LoadBlock
 from gossipbook.gossip.local_blocks import LocalBlocks, OnBlock
 from gossipbook.gossip.outbox import Part
 from gossipbook.ledger.rows import Rows
-from gossipbook.ledger.tree import LedgerBlock, Reference, decode_block
+from gossipbook.ledger.tree import LedgerBlock, Reference, anchors_within, decode_block
 
 BLOCKS_AT_ONCE = 4
 
@@ -30,15 +31,24 @@ LONGEST_RETRY_US = 600_000_000
 """Blocks that no link has are asked for again, at intervals that double, and after a new link."""
 
 
+class _Visit(NamedTuple):
+    """A block to look for. The least is the newest."""
+
+    minus_time_ms: int
+    symbol: str
+    reference: Reference
+
+
 @dataclass(eq=False)
 class _Pass:
-    queue: list[tuple[int, Reference]] = field(default_factory=list)  # a heap, newest first
+    queue: list[_Visit] = field(default_factory=list)  # a heap
     loading: int = 0
     seen_bytes: int = 0
-    gaps: list[Reference] = field(default_factory=list)
+    gaps: dict[_Visit, int] = field(default_factory=dict)  # with the trades that each hides
+    anchored: set[Reference] = field(default_factory=set)
 
-    def add(self, reference: Reference) -> None:
-        heappush(self.queue, (-reference.span.latest_ms, reference))
+    def add(self, symbol: str, reference: Reference) -> None:
+        heappush(self.queue, _Visit(-reference.span.latest_ms, symbol, reference))
 
 
 @dataclass(eq=False, repr=False)
@@ -68,14 +78,15 @@ class Backfill(Part):
     @property
     def missing_count(self) -> int:
         """The number of trades in blocks that no linked peer could send."""
-        return sum(gap.span.end - gap.span.first for gap in self._pass.gaps)
+        return sum(self._pass.gaps.values())
 
     def restart(self) -> None:
         """Begin a new pass. Blocks after the oldest checkpoint are made from the logs."""
         self._pass, extension = _Pass(), self._replica.checkpoints[0].extension
-        for ledger in extension.ledgers if extension else ():
+        ledgers = extension.ledgers if extension else ()
+        for market, ledger in zip(self._replica.genesis.markets, ledgers, strict=False):
             for root in ledger.roots:
-                self._pass.add(root)
+                self._pass.add(market.symbol, root)
 
     def on_load(self, load: LoadBlock) -> None:
         """Load a block for a reader, whatever the pass is doing."""
@@ -105,14 +116,23 @@ class Backfill(Part):
         if not self._may_step:
             return
         current = self._pass
-        _, reference = heappop(current.queue)
-        is_full = self._max_bytes is not None and current.seen_bytes >= self._max_bytes
-        if is_full or reference.span.latest_ms < self._local.horizon_ms:
-            current.queue.clear()  # all the others are older
-            return
-        self._step_us = self._outbox.now_us + PACE_US // 2
-        current.loading += 1
-        self._load(reference, partial(self._visit, current, reference))
+        visit = heappop(current.queue)
+        if self._is_wanted(visit):
+            self._step_us = self._outbox.now_us + PACE_US // 2
+            current.loading += 1
+            self._load(visit.reference, partial(self._visit, current, visit))
+        else:
+            current.gaps.pop(visit, None)
+            self._drop_anchors_if_complete()
+
+    def _is_wanted(self, visit: _Visit) -> bool:
+        """Return whether this peer keeps the block, or needs it for the outcome of its orders."""
+        span = visit.reference.span
+        has_room = self._max_bytes is None or self._pass.seen_bytes < self._max_bytes
+        return (has_room and span.latest_ms >= self._local.horizon_ms) or any(
+            missed.market.symbol == visit.symbol and missed.gap.first < span.end
+            for missed in self._replica.past.missed
+        )
 
     def _load(self, reference: Reference, then: OnBlock) -> None:
         def on_fetched(data: bytes | None) -> None:
@@ -128,21 +148,42 @@ class Backfill(Part):
 
         self._local.read(reference.id, on_read)
 
-    def _visit(self, current: _Pass, reference: Reference, data: bytes | None) -> None:
+    def _visit(self, current: _Pass, visit: _Visit, data: bytes | None) -> None:
         current.loading -= 1
         if data is None:
-            current.gaps.append(reference)
-            self._outbox.after("retry gaps", self._retry_us)
+            self._note_gap(current, visit)
             return
+        current.gaps.pop(visit, None)
         current.seen_bytes += len(data)
         children, rows = decode_block(data)
         for child in children:
-            current.add(child)
+            current.add(visit.symbol, child)
         past = self._replica.past
         if past.missed and past.note_trades(Rows.decode(rows)):
             self._checkpoints.save_beginning()
+        self._drop_anchors_if_complete()
+
+    def _note_gap(self, current: _Pass, visit: _Visit) -> None:
+        span = visit.reference.span
+        anchors = anchors_within(self._replica.past.anchors.get(visit.symbol, ()), visit.reference)
+        anchored_count = sum(anchor.span.end - anchor.span.first for anchor in anchors)
+        current.gaps[visit] = span.end - span.first - anchored_count
+        for anchor in anchors:
+            if anchor not in current.anchored:
+                current.anchored.add(anchor)
+                current.add(visit.symbol, anchor)
+        self._outbox.after("retry gaps", self._retry_us)
+
+    def _drop_anchors_if_complete(self) -> None:
+        past = self._replica.past
+        if past.anchors and not (self.is_running or self._pass.gaps):
+            past.anchors.clear()
+            self._checkpoints.save_beginning()
 
     def _retry_gaps(self) -> None:
+        if self.is_running:
+            self._outbox.after("retry gaps", self._retry_us)
+            return
         self._retry_us = min(2 * self._retry_us, LONGEST_RETRY_US)
-        while self._pass.gaps:
-            self._pass.add(self._pass.gaps.pop())
+        for visit in self._pass.gaps:
+            heappush(self._pass.queue, visit)

@@ -32,6 +32,8 @@ class LocalBlocks(Part):
     _fetched: dict[bytes, LedgerBlock] = field(default_factory=dict)  # until they are written
     _reading: dict[bytes, list[OnBlock]] = field(default_factory=dict)
     _writing: WriteBlocks | None = None
+    is_failing: bool = False
+    """Whether the latest write has failed. Nothing is pruned until one succeeds."""
     _retry_us: int = 0
     _retention_applied: int = 0  # at this checkpoint
 
@@ -83,7 +85,8 @@ class LocalBlocks(Part):
     def on_written(self, written: BlocksWritten) -> None:
         write, self._writing = self._writing, None
         assert write is not None, "no blocks were being written"
-        if not written.is_durable:
+        self.is_failing = not written.is_durable
+        if self.is_failing:
             self._retry_us = self._outbox.now_us + self._config.persist_retry_us
             self._outbox.at("write blocks", self._retry_us)
             return

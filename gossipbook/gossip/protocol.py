@@ -197,7 +197,7 @@ class GossipProtocol:
             _anti_entropy=anti_entropy,
             _own=own,
         )
-        self._blocks = blocks = LocalBlocks(
+        self.blocks = blocks = LocalBlocks(
             *common, _checkpoints=checkpoints, _keep_ms=keep_trades_ms
         )
         exchange = BlockExchange(*linked, _local=blocks)
@@ -307,7 +307,7 @@ class GossipProtocol:
             self.checkpoints.look()
             self.agreed_sums.look()
             self.witnessing.look()
-            self._blocks.look()
+            self.blocks.look()
             self._report_markets()
         self._catching_up.look()
         self.backfill.look()

@@ -18,7 +18,7 @@ from gossipbook.errors import HistoryForgotten, UsageError
 from gossipbook.genesis import EPOCH, time_at
 from gossipbook.identity import PeerId
 from gossipbook.ledger.rows import Rows
-from gossipbook.ledger.tree import Reference, Roots, Segment, Span, decode_block
+from gossipbook.ledger.tree import Reference, Roots, Segment, Span, anchors_within, decode_block
 
 
 class LedgerPage(list[Trade]):
@@ -67,6 +67,14 @@ class Snapshot(NamedTuple):
     roots: Roots
     segments: Sequence[Segment]
     """The trades after the latest checkpoint."""
+    anchors: Sequence[Reference] = ()
+    """See ``anchors_within``."""
+
+
+class _Gap(NamedTuple):
+    """Trades that cannot be read."""
+
+    span: Span
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,7 +113,7 @@ class Reading:
         self._after_ms = 0 if query.after is None else _ceiling_ms(query.after)
         self._before_ms = 1 << 63 if query.before is None else _ceiling_ms(query.before)
         self._require_covered()
-        parts: list[Reference | Segment] = [*snapshot.roots, *snapshot.segments]
+        parts: list[Reference | Segment | _Gap] = [*snapshot.roots, *snapshot.segments]
         self._stack = parts[::-1]
         self._end = max(self._start, parts[-1].span.end if parts else snapshot.first)
         self.page = LedgerPage(
@@ -115,7 +123,8 @@ class Reading:
         )
 
     def advance(self) -> Reference | None:
-        """Read on, and return the block to ``supply`` next; None once the page is complete."""
+        """Read on, and return the block to ``supply`` next; None once the page is complete. Raises
+        HistoryForgotten at a gap."""
         while len(self.page) != self._query.limit:
             if not self._stack:
                 self.page.next = self._end
@@ -124,21 +133,36 @@ class Reading:
             if self._overlaps(part.span):
                 if isinstance(part, Reference):
                     return part
+                if isinstance(part, _Gap):
+                    raise HistoryForgotten(
+                        f"{describe_gap(self._snapshot.symbol, part.span)}, and no linked peer has "
+                        f"them; link a peer that keeps them, or read from start={part.span.end}"
+                    )
                 self._read(Rows.decode(part.rows))
             self._stack.pop()
         return None
 
     def supply(self, data: bytes | None) -> None:
-        """Take the verified block that ``advance`` asked for. Raises HistoryForgotten for None."""
-        span = self._stack.pop().span
+        """Take the verified block that ``advance`` asked for; None if it is unavailable."""
+        reference = self._stack.pop()
+        assert isinstance(reference, Reference), "no block was asked for"
+        span = reference.span
         if data is None:
-            raise HistoryForgotten(
-                f"{describe_gap(self._snapshot.symbol, span)}, and no linked peer has them; link a "
-                f"peer that keeps them, or read from start={span.end}"
-            )
+            self._stack += reversed(self._around_anchors(reference))
+            return
         children, rows = decode_block(data)
         own = span._replace(first=children[-1].span.end) if children else span
         self._stack += [Segment(own, rows), *reversed(children)]
+
+    def _around_anchors(self, missing: Reference) -> list[Reference | _Gap]:
+        parts: list[Reference | _Gap] = []
+        rest = missing.span
+        for anchor in anchors_within(self._snapshot.anchors, missing):
+            if rest.first < anchor.span.first:
+                parts.append(_Gap(rest._replace(end=anchor.span.first)))
+            parts.append(anchor)
+            rest = rest._replace(first=anchor.span.end)
+        return [*parts, _Gap(rest)] if rest.first < rest.end else parts
 
     def _overlaps(self, span: Span) -> bool:
         return (

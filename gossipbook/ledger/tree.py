@@ -100,6 +100,23 @@ def append(
     return tuple(trees), blocks
 
 
+def anchors_within(anchors: Sequence[Reference], missing: Reference) -> list[Reference]:
+    """Return disjoint trees that stand in for descendants of a missing block, oldest first.
+
+    A missing block hides all its descendants, even those on the peer's own disk. *Anchors* are the
+    roots that the peer knew before a state sync, through which these stay reachable.
+    """
+    first, end = missing.span[:2]
+    most = end - first - (missing in anchors)  # a missing anchor gives way to smaller ones only
+    found: list[Reference] = []
+    for anchor in sorted(anchors, key=lambda anchor: (anchor.span.first, -anchor.span.end)):
+        span = anchor.span
+        if first <= span.first and span.end <= end and span.end - span.first <= most:
+            found.append(anchor)
+            first = span.end
+    return found
+
+
 def decode_block(data: bytes) -> tuple[Roots, bytes]:
     """Return a block's children and its encoded rows. Raises EncodingError."""
     match decode(data, max_size=MAX_BLOCK_BYTES):

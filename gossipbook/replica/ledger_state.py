@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from gossipbook.genesis import Genesis
 from gossipbook.ledger.query import Origin, Snapshot
-from gossipbook.ledger.tree import LedgerBlock, Segment, append
+from gossipbook.ledger.tree import LedgerBlock, Reference, Segment, append
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.extension import MarketLedger
 from gossipbook.replica.market import MarketReplica
@@ -23,11 +23,11 @@ class LedgerState:
             )
         self._ledgers = [*ledgers, *[MarketLedger()] * (len(genesis.markets) - len(ledgers))]
 
-    def snapshot(self, market: MarketReplica) -> Snapshot:
+    def snapshot(self, market: MarketReplica, anchors: Sequence[Reference]) -> Snapshot:
         """Return one market's ledger, with its final trades since the checkpoint."""
         is_listed = market.index < len(self._ledgers)
         ledger = self._ledgers[market.index] if is_listed else MarketLedger()
-        return Snapshot(market.symbol, self.origin, *ledger, market.segments())
+        return Snapshot(market.symbol, self.origin, *ledger, market.segments(), anchors)
 
     def appended(
         self, segments: Sequence[Sequence[Segment]], *, sealed_ms: int

@@ -26,7 +26,7 @@ UPGRADE_APPROVAL = encode([5, LEVEL])
 
 @dataclass(frozen=True, slots=True)
 class ListMarket:
-    """List a new market, or give an existing one a finer tick or lot size."""
+    """List a new market, or revise one: a finer tick or lot size, or another self-trade policy."""
 
     market: Market
 

@@ -19,6 +19,7 @@ from gossipbook.errors import EncodingError, RemoteError
 from gossipbook.genesis import Genesis, Market, ms_at, time_at
 from gossipbook.identity import PeerId
 from gossipbook.ledger.rows import Rows
+from gossipbook.ledger.tree import Reference, pack_references, unpack_references
 from gossipbook.log.author_log import LogBegin
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.missed_orders import MissedOrders
@@ -29,6 +30,9 @@ MAX_CLOSED: Final = 1_000
 
 MAX_GAPS: Final = 4_096
 """Gaps, one for each market and state sync, whose closed orders may wait for the ledger."""
+
+MAX_ANCHORS: Final = 256
+"""Of one market. A state sync adds one for each binary digit of its number of blocks."""
 
 _STATES: Final[tuple[OrderState, ...]] = get_args(OrderState)
 
@@ -64,6 +68,8 @@ class Past:
         """In the order of our log."""
         self.missed: list[MissedOrders] = []
         """Own orders that closed during an absence, until the ledger has shown how."""
+        self.anchors: dict[str, list[Reference]] = {}
+        """By symbol: the roots of the ledger before state syncs, until backfill is complete."""
         self._digest: tuple[TradeSums, bytes] | None = None
         self._first: TradeSums | None = None
         """Counting begins with a checkpoint that is still to be made again."""
@@ -216,6 +222,11 @@ class Past:
         self.missed = [*self.missed, *[gap for gap in missed if gap.orders]][-MAX_GAPS:]
         self._close_missed()
 
+    def add_anchors(self, symbol: str, roots: Iterable[Reference]) -> None:
+        """Remember a market's roots before state sync replaces them."""
+        if anchors := [*dict.fromkeys([*self.anchors.get(symbol, ()), *roots])]:
+            self.anchors[symbol] = anchors[-MAX_ANCHORS:]
+
     def note_trades(self, rows: Rows) -> bool:
         """Take a block of the ledger. Returns whether that completed the outcome of any order."""
         for missed in self.missed:
@@ -240,7 +251,7 @@ class Past:
         past = Past(genesis, self.owner)
         past._at[at] = _Remembered(sums, self._at[max(self._at)].closed, genesis.markets)
         past.is_agreed = is_agreed
-        past.late, past.missed = self.late, self.missed
+        past.late, past.missed, past.anchors = self.late, self.missed, self.anchors
         return past
 
     def next_late(self, own_length: int) -> "Late | None":
@@ -258,9 +269,27 @@ class Past:
         if self._first is not None or sums.since > number:
             sums = (self._first or sums).not_begun()
         late: list[Encodable] = [list(of) for of in self.late]
-        missed = [gap.encode() for gap in self.missed]
         encoded = b"" if has_sums else sums.encode()
-        return encode([int(is_agreed), encoded, *map(self._packed, closed), *late, *missed])
+        return encode(
+            [int(is_agreed), encoded, *map(self._packed, closed), *late, *self._packed_gaps()]
+        )
+
+    def _packed_gaps(self) -> list[bytes]:
+        missed: list[Encodable] = [gap.encode() for gap in self.missed]
+        anchors: list[Encodable] = [
+            [symbol.encode(), pack_references([anchor])]
+            for symbol, references in self.anchors.items()
+            for anchor in references
+        ]
+        return [encode([missed, anchors])] if missed or anchors else []
+
+    def _read_gaps(self, data: bytes) -> None:
+        fields: Any = decode(data, max_size=len(data))
+        missed, anchors = fields
+        if owner := self.owner:
+            self.missed = [MissedOrders.decode(gap, owner) for gap in missed]
+        for symbol, packed in anchors:
+            self.add_anchors(symbol.decode(), unpack_references(packed))
 
     def _read(self, checkpoint: Checkpoint) -> _Remembered | None:
         """The memory stored with it; None if nothing was, or nothing that can be read."""
@@ -277,10 +306,10 @@ class Past:
                     orders = tuple(map(self._unpacked, closed)) if self.owner else ()
                     self.late = [Late(*fields) for fields in own[len(closed) :]]
                     self.is_agreed = bool(is_agreed)
-                    if owner := self.owner:
-                        self.missed = [MissedOrders.decode(gap, owner) for gap in items[len(own) :]]
+                    for gaps in items[len(own) :]:
+                        self._read_gaps(gaps)
                     return _Remembered(known, orders, self._genesis.markets)
-        except (RemoteError, TypeError, ValueError, IndexError, ArithmeticError):
+        except (RemoteError, TypeError, ValueError, IndexError, ArithmeticError, AttributeError):
             pass
         return None
 

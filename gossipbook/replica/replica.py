@@ -449,8 +449,8 @@ class Replica:
 
     def ledger(self, symbol: str) -> Snapshot:
         """Return a market's ledger up to the latest seal that is settled. Raises UnknownMarket."""
-        market = self.market(symbol)
-        return LedgerState(self.checkpoints[-1], self.genesis).snapshot(market)
+        market, anchors = self.market(symbol), self.past.anchors.get(symbol, ())
+        return LedgerState(self.checkpoints[-1], self.genesis).snapshot(market, anchors)
 
     def book(self, market: str) -> Book:
         return self.market(market).engine.book()
@@ -832,6 +832,7 @@ class Replica:
         """The bytes to store beside the beginning of a network that goes on from this one, until
         its state is here."""
         self.past.late = late
+        self._anchor_ledger()
         engines = [market.engine for market in self._markets]
         self.past.end(self.sealed.number + 1, engines, self.genesis.markets, keeps_tentative=True)
         nothing = TradeSums.beginning(genesis, 0, 0)
@@ -892,10 +893,22 @@ class Replica:
             updates.append(replace(update, forgotten=gap))
         return updates
 
+    def _anchor_ledger(self) -> None:
+        """Keep all trades that are final here readable, even if no peer has those that follow."""
+        if not self.is_upgraded:
+            return
+        segments = [self._guarded(market, market.segments) for market in self._markets]
+        ledger = LedgerState(self.checkpoints[-1], self.genesis)
+        ledgers, blocks = ledger.appended(segments, sealed_ms=self.sealed.time_ms)
+        self.unwritten.add(0, blocks)
+        for market, (_, _, roots) in zip(self._markets, ledgers, strict=True):
+            self.past.add_anchors(market.symbol, roots)
+
     def _skip_to(self, checkpoint: Checkpoint) -> None:
         """Begin with a later checkpoint, and remember the own orders that closed in between."""
         owner, markets, logs = self.past.owner, self._markets, self.logs
         engines, had_sums = [market.engine for market in markets], self.past.is_agreed
+        self._anchor_ledger()
         known = self.past.end(checkpoint.number, engines, checkpoint.network(self.genesis).markets)
         self._begin(checkpoint)
         sums = self.past.sums_at(checkpoint.number)

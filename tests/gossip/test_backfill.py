@@ -136,3 +136,26 @@ def test_flood_of_requests_is_bounded_and_leaves_the_budget_of_votes():
     assert cluster.peers[0].statistics().gossip.sent_count["Block"] <= 100
     (link,) = cluster.peers[0].running.links
     assert link.requests.refused_count == 0
+
+
+def test_archive_keeps_its_own_trades_readable_when_those_after_them_are_lost():
+    cluster, trades = traded(rounds=7)
+    witness, archive = cluster.peers
+    witness.place(ROUND[:2])
+    trades += witness.trades("ONE", 1)
+    cluster.run_for(1)
+    cluster.crash(1)
+    for _ in range(4):
+        witness.place(ROUND)
+    blocks, witness.store.blocks = witness.store.blocks, {}
+    for _ in ("state sync", "restart"):
+        cluster.crash(1)
+        cluster.restart(1)
+        cluster.run_for(8)
+        assert archive.ledger("ONE", limit=57) == trades
+        with pytest.raises(gb.HistoryForgotten, match="lacks trades 57 to 64"):
+            archive.ledger("ONE")
+    witness.store.blocks |= blocks
+    cluster.run_for(30)
+    assert archive.ledger("ONE") == witness.ledger("ONE")
+    assert (archive.running.backfill.missing_count, archive.replica.past.anchors) == (0, {})

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 import trio
 from twins.scenario import limit
-from twins.trio_peers import keypair
+from twins.trio_peers import at_address, keypair
 from twins.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -126,3 +126,15 @@ async def test_place_returns_the_outcome_of_an_order_sealed_during_a_partition()
         nursery.start_soon(fill_and_prune)
         result = await member.place(limit("buy", 9, 2))
         assert (result.state, result.filled) == ("filled", 2)
+
+
+async def test_returning_member_learns_an_outcome_from_before_its_own_retention():
+    network, options = gb.MemoryNetwork(), {"store": gb.MemoryStore(), "keep_trades": timedelta(0)}
+    async with at_address(network, 1, "w", genesis=ALONE) as witness:
+        async with at_address(network, 2, "m", "w", genesis=ALONE, **options) as member:
+            order_id = (await member.place(limit("buy", 9))).order.order_id
+        await witness.place(limit("sell", 9))
+        await trade(witness, 5, pause_s=10)
+        async with at_address(network, 2, "m", "w", genesis=ALONE, **options) as member:
+            await trio.sleep(5)
+            assert member.order(order_id).state == "filled"
