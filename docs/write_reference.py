@@ -33,6 +33,7 @@ MADE_BY_THE_LIBRARY = {
     "gossipbook.Book",
     "gossipbook.ForkProof",
     "gossipbook.Keypair",
+    "gossipbook.LedgerPage",
     "gossipbook.MemoryTransport",
     "gossipbook.Peer",
     "gossipbook.PeerStatistics",

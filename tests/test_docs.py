@@ -22,7 +22,13 @@ PAGES = sorted(
     for page in DOCS.rglob("*.md")
     if "_build" not in page.relative_to(DOCS).parts
 )
-PAGES_WITH_CODE = ["concepts.md", "notebooks_and_asyncio.md", "tutorial.md"]
+PAGES_WITH_CODE = [
+    "concepts.md",
+    "ledger.md",
+    "markets.md",
+    "notebooks_and_asyncio.md",
+    "tutorial.md",
+]
 
 NOTHING_COLLECTED = 5
 """What pytest exits with when a file ran from top to bottom and holds no tests."""
