@@ -14,11 +14,14 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass, fields
 
-from gossipbook.book.order_types import GTC
+from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import BUY, MAX_COMMANDS, Instruction, Placement, encode_payload
+from gossipbook.encoding import MAX_INTEGER, encode
 from gossipbook.errors import RemoteError
 from gossipbook.gossip.agreed_sums import SumsPart, SumVote, SumVotes
 from gossipbook.gossip.anti_entropy import AllHeads, Compare
+from gossipbook.gossip.block_exchange import Block
+from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.checkpoints import StateVotes
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import ForkProofs
@@ -29,6 +32,8 @@ from gossipbook.gossip.messages import decode_message, encode_message
 from gossipbook.gossip.outbox import Message
 from gossipbook.gossip.witnessing import Votes
 from gossipbook.identity import PeerId
+from gossipbook.ledger.rows import Rows, encode_rows
+from gossipbook.ledger.tree import decode_block, pack_references
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import (
     NO_ENTRY,
@@ -42,7 +47,7 @@ from gossipbook.log.entry import (
 )
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.frontier import Head
-from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, STATE, Seal, SealId, Vote
+from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, STATE, Seal, SealId, UpgradeSeal, Vote
 from gossipbook.replica.checkpoint import Checkpoint, Vouched
 from gossipbook.sim.simulated_peer import SimulatedPeer, World
 
@@ -121,6 +126,15 @@ class Adversary:
         data = encode_message(message)
         for link, _ in self._links():
             self.cluster.send_raw(self.peer.index, link, data)
+
+    def _send_unfiltered(self, lie: Message, only: LinkId | None = None) -> None:
+        """Send a lie past ``_may_send``, to one link or to all: peers that did not ask ignore an
+        answer."""
+        honest, self.peer.outgoing = self.peer.outgoing, None
+        for link, _ in self._links():
+            if only in (None, link):
+                self._send(link, lie)
+        self.peer.outgoing = honest
 
     def _sign(self, seq: int, prev: EntryId, hlc: int, commands: Sequence[Instruction]) -> Entry:
         return sign_entry(
@@ -469,16 +483,19 @@ class LyingWitness(Adversary):
                 self._vote(number, view, FINAL, seal.id)
             self._vote(number, view, SKIP, NO_SEAL)
 
-    def _propose(self, number: int, view: int) -> None:
-        """Propose a seal of everything, and others that leave out one log; each peer is sent one of
-        them."""
+    def _seals(self, number: int) -> list[Seal]:
+        """Return a seal of everything, and others that leave out one log."""
         draft = self.peer.running.witnessing.draft()
         if draft is None:
-            return
+            return []
         network_id = self.cluster.genesis.network_id
         common = number, draft.parent, draft.time_ms
         choices = [draft.logs, draft.logs[1:], draft.logs[:-1]]
-        seals = [Seal.make(network_id, *common, logs, draft.proofs) for logs in choices if logs]
+        return [Seal.make(network_id, *common, logs, draft.proofs) for logs in choices if logs]
+
+    def _propose(self, number: int, view: int) -> None:
+        """Send each peer one of several seals."""
+        network_id, seals = self.cluster.genesis.network_id, self._seals(number)
         for link, _ in self._links() if seals else ():
             seal = self.random.choice(seals)
             vote = Vote(number, view, ACCEPT, seal.id, self.peer.peer_id)
@@ -491,6 +508,73 @@ class LyingWitness(Adversary):
         for link, _ in self._links():
             if self.random.chance(30_000):
                 self._send(link, Votes((signed,)))
+
+
+@dataclass(kw_only=True)
+class FalseUpgrades(LyingWitness):
+    """A ``LyingWitness`` that proposes upgrade seals, also after the upgrade: with the true
+    positions, with a false digest, or counting from a false checkpoint. It announces its readiness
+    for the upgrade at random."""
+
+    lies = 0
+
+    def act(self) -> None:
+        if self.random.chance(16_384):
+            is_ready = self.random.chance(32_768)
+            self.peer.running._peering.announce(Capability.READY, is_ready, at_once=True)
+        super().act()
+
+    def _seals(self, number: int) -> list[Seal]:
+        replica, network_id = self.peer.replica, self.cluster.genesis.network_id
+        time_ms = max(self.peer.running.local_ms, replica.sealed.time_ms)
+        empty = Seal.make(network_id, number, replica.sealed.id, time_ms, ())
+        seal = self.random.choice([empty, *super()._seals(number)])
+        since, digest = replica.past.digest_at(replica.checkpoints[-1].number)
+        sums = (since, digest), (since, _random_bytes(self, 32)), (since + 1, digest)
+        self.lies += 1
+        return [UpgradeSeal.of(seal, network_id, *self.random.choice(sums))]
+
+
+@dataclass(kw_only=True)
+class FalseBlocks(Adversary):
+    """Answers requests for ledger blocks with forged trades, with an empty block, or not at all.
+
+    A peer that is sent a forged block bans it for a minute.
+    """
+
+    interval_s: float = 1.0
+    lies = 0
+
+    def act(self) -> None:
+        """Do nothing: it only answers."""
+
+    def _may_send(self, data: bytes) -> bool:
+        message = _read(data)
+        if not isinstance(message, Block) or not message.data:
+            return True
+        self.lies += 1
+        kind = self.random.below(3)
+        if kind < 2:
+            self._send_unfiltered(Block(message.id, _forged_block(message.data) if kind else b""))
+        return False
+
+
+@dataclass(kw_only=True)
+class RevisionGuesser(Adversary):
+    """Writes valid entries for any revision of the markets: the present one, an outdated one, or
+    one that does not exist yet. Some prices are too large for any finer tick."""
+
+    interval_s: float = 0.5
+
+    def act(self) -> None:
+        self._write(self._now_hlc(), [self._guess() for _ in range(self.random.between(1, 3))])
+
+    def _guess(self) -> Placement:
+        count = len(self.peer.genesis.revisions)
+        order = self._order()._replace(market=self.random.below(count + 1))
+        if self.random.chance(8_192):
+            return order._replace(side=BUY, price=MAX_INTEGER, order_type=IOC)
+        return order
 
 
 @dataclass(kw_only=True)
@@ -570,13 +654,8 @@ class FalseStates(Adversary):
         return False
 
     def _tell(self, lie: Message, only: LinkId | None = None) -> None:
-        """Send a lie to one link, or to all: peers that did not ask ignore an answer."""
         self.lies += 1
-        honest, self.peer.outgoing = self.peer.outgoing, None
-        for link, _ in self._links():
-            if only in (None, link):
-                self._send(link, lie)
-        self.peer.outgoing = honest
+        self._send_unfiltered(lie, only)
 
 
 # -------------------------------------------------------------------- helpers
@@ -584,6 +663,14 @@ class FalseStates(Adversary):
 
 def _random_bytes(adversary: Adversary, size: int) -> bytes:
     return adversary.random.bits(8 * size).to_bytes(size, "big") if size else b""
+
+
+def _forged_block(data: bytes) -> bytes:
+    """Return a well-formed block whose trades are each one lot larger."""
+    children, encoded = decode_block(data)
+    rows = Rows.decode(encoded)
+    columns = rows.columns._replace(lots=[lots % MAX_INTEGER + 1 for lots in rows.columns.lots])
+    return encode([pack_references(children), encode_rows(rows.market, rows.first, columns)])
 
 
 def _any_id(adversary: Adversary) -> EntryId:

@@ -14,14 +14,18 @@ converged; ``check_bounds``, ``check_books`` and ``OwnWordsFirst`` hold after ev
 from __future__ import annotations
 
 from collections.abc import Iterator
+from fractions import Fraction
 from typing import TYPE_CHECKING, Any
 
+from gossipbook.book.commands import SIDES
 from gossipbook.book.digest import book_root
+from gossipbook.book.events import Trade
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import Cancellation, decode_payload
-from gossipbook.errors import EncodingError
+from gossipbook.errors import EncodingError, HistoryForgotten
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.identity import PeerId, short
+from gossipbook.ledger.query import LedgerPage
 from gossipbook.log.author_log import MAX_WAITING
 from gossipbook.log.entry import KIND_COMMANDS, MAX_SEQ, Entry, EntryId
 from gossipbook.log.fork import ForkProof
@@ -46,6 +50,7 @@ def check_all(cluster: Cluster) -> None:
     check_replay(cluster)
     check_bounds(cluster)
     check_rebuilds(cluster)
+    check_ledger(cluster)
 
 
 def check_equal(cluster: Cluster) -> None:
@@ -212,6 +217,63 @@ def check_replay(cluster: Cluster) -> None:
             _same(where + "root", peer.book(market.symbol).root, engine.digest().root)
         right = book_root([engines[market.symbol].digest() for market in cluster.genesis.markets])
         _same(f"peer {peer.index}: root", root, right)
+
+
+def check_ledger(cluster: Cluster) -> None:
+    """All correct peers have the same ledger, as far as their seals reach, and each one's ledger
+    agrees with its final trades and positions.
+
+    A gap is allowed only if no correct peer can read the whole ledger. Simulated time passes if a
+    peer has to fetch blocks. Without witnesses there is nothing to check.
+    """
+    for market in cluster.genesis.markets if cluster.genesis.witnesses else ():
+        symbol, gaps = market.symbol, []
+        known: dict[int, tuple[int, Trade]] = {}  # by number, with the first peer that had it
+        peers = [peer for peer in cluster.correct_peers if peer.genesis.lists(symbol)]
+        for peer in peers:
+            try:
+                ledger = _whole_ledger(peer, symbol)
+            except HistoryForgotten as error:
+                gaps.append(f"peer {peer.index}: {error}")
+                continue
+            for number, trade in enumerate(ledger, ledger.first):
+                index, other = known.setdefault(number, (peer.index, trade))
+                if trade != other:
+                    pair = f"of peers {index} and {peer.index}"
+                    _same(f"trades {number} in the {symbol} ledgers {pair}", other, trade)
+            _check_ledger_against_peer(peer, symbol, ledger)
+        assert len(gaps) in (0, len(peers)), f"{gaps[0]} (other peers read the whole ledger)"
+
+
+def _whole_ledger(peer: SimulatedPeer, symbol: str) -> LedgerPage:
+    """Read a ledger, including the trades that became final while blocks were being fetched."""
+    ledger = peer.ledger(symbol)
+    while more := peer.ledger(symbol, ledger.next):
+        ledger += more
+        ledger.next = more.next
+    return ledger
+
+
+def _check_ledger_against_peer(peer: SimulatedPeer, symbol: str, ledger: LedgerPage) -> None:
+    where, replica = f"peer {peer.index}, {symbol}: ", peer.replica
+    count = replica.market(symbol).final_trade_count
+    _same(
+        where + "the ledger's length and the final trade count", ledger.first + len(ledger), count
+    )
+    final = peer.trades(symbol, final=True)
+    _same_end(where + "the ledger and the final trades", ledger, final, is_whole=False)
+    sums = replica.past.sums_at(replica.checkpoints[-1].number)
+    if ledger.first or not replica.past.is_agreed or sums is None or sums.since:
+        return  # the ledger and the positions begin at different checkpoints
+    totals = {author: [Fraction(0)] * 4 for author in replica.logs}
+    for trade in ledger:
+        for fill in trade.fills:
+            total, side = totals[fill.order_id.author], SIDES.index(fill.side)
+            total[side] += Fraction(fill.quantity)
+            total[2 + side] += Fraction(fill.quantity) * Fraction(fill.price)
+    for author, total in totals.items():
+        position = [*map(Fraction, peer.position(symbol, author, final=True))]
+        _same(where + f"the ledger and the position of {short(author)}", total, position)
 
 
 def replay(peer: PeerView) -> dict[str, MatchingEngine]:

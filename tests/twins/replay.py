@@ -8,14 +8,14 @@ and witnesses signed; the markets are the slow twins.
 from collections.abc import Callable, Iterable, Mapping
 
 import cbor2
-from twins.matching import NaiveMarket
+from twins.revisions import NaiveListings, RevisedMarket
 
-from gossipbook.book.payload import Cancellation, decode_payload
+from gossipbook.book.payload import Cancellation, Instruction, decode_payload
 from gossipbook.errors import EncodingError
 from gossipbook.genesis import Genesis
 from gossipbook.log.entry import NO_ENTRY, Entry
 from gossipbook.log.fork import ForkProof
-from gossipbook.log.seal import NO_SEAL, Seal
+from gossipbook.log.seal import NO_SEAL, Seal, UpgradeSeal
 from gossipbook.peer_view import PeerView
 from gossipbook.sim.simulated_peer import SimulatedPeer
 
@@ -38,9 +38,15 @@ def naive_logs(entries: Iterable[Entry]) -> dict[bytes, list[Dated]]:
     return dated
 
 
-def replay_of(
-    peer: PeerView, *, until_ms: int, others: Iterable[SimulatedPeer] = ()
-) -> dict[str, NaiveMarket]:
+class Replay(dict[str, RevisedMarket]):
+    """The markets by symbol. ``listings`` has their revisions, and the pending approvals."""
+
+    def __init__(self, listings: NaiveListings) -> None:
+        super().__init__(listings.markets)
+        self.listings = listings
+
+
+def replay_of(peer: PeerView, *, until_ms: int, others: Iterable[SimulatedPeer] = ()) -> Replay:
     """The markets that a peer's logs and seals lead to. What it has dropped of them is looked up on
     the disks of all ``others``."""
     entries = [entry for log in peer.replica.logs.values() for entry in log.entries]
@@ -68,13 +74,13 @@ def naive_replay(
     until_ms: int,
     seals: Iterable[Seal] = (),
     forks: Mapping[bytes, int] = {},
-    after_seal: Callable[[Mapping[bytes, int], list[NaiveMarket]], None] = lambda *_: None,
-) -> dict[str, NaiveMarket]:
+    after_seal: Callable[[Mapping[bytes, int], list[RevisedMarket]], None] = lambda *_: None,
+) -> Replay:
     """The markets after all that is sealed, and after what else is dated up to ``until_ms`` and
     answers nothing that is missing; what an author said beyond its fork is not missed.
 
     ``after_seal`` is called with the sealed length of each log, and the markets."""
-    markets = [NaiveMarket(market) for market in genesis.markets]
+    listings = NaiveListings(genesis.origin.markets)
     logs = naive_logs(entries)
     read = dict.fromkeys(logs, 0)
     ended: set[bytes] = set()
@@ -93,21 +99,42 @@ def naive_replay(
                 assert read.get(author, 0) >= length or author in ended | cheats, (
                     f"seal {seal.number} has {entry}, and not all that it answers"
                 )
-        _apply(markets, covered, not_before_ms=seal.time_ms - 2_000)
+        _apply(listings, covered, not_before_ms=seal.time_ms - 2_000)
+        steps_left -= 1 + sum(max(1, len(_commands(entry, listings))) for _, entry in covered)
         witnesses = members.witnesses
         closed = (cheats | members.after_seal(covered, ended | cheats)) - ended
         ended |= closed
         for author in sorted(closed):
-            _cancel_all(markets, author, seal.time_ms)
-        steps_left -= 1 + sum(max(1, _command_count(entry, markets)) for _, entry in covered)
-        if steps_left <= 0 or members.witnesses != witnesses:
-            for market in markets:
-                market.forget()
-            resting = sum(len(market.resting) for market in markets)
+            _cancel_all(listings, author, seal.time_ms)
+        is_due = steps_left <= 0 or members.witnesses != witnesses
+        if _change_markets(listings, seal, covered, members, is_checkpoint_due=is_due) or is_due:
+            listings.on_checkpoint()
+            resting = sum(len(market.resting) for market in listings.markets.values())
             steps_left = max(genesis.checkpoint_every, resting)
-        after_seal(read, markets)
-    _apply(markets, _unsealed(logs, read, ended, until_ms=until_ms, forks=forks))
-    return {market.symbol: naive for market, naive in zip(genesis.markets, markets, strict=True)}
+        after_seal(read, list(listings.markets.values()))
+    for market in listings.markets.values():
+        market.final_count = market.trades
+    _apply(listings, _unsealed(logs, read, ended, until_ms=until_ms, forks=forks))
+    return Replay(listings)
+
+
+def _change_markets(
+    listings: NaiveListings,
+    seal: Seal,
+    covered: list[Dated],
+    members: "NaiveMembers",
+    *,
+    is_checkpoint_due: bool,
+) -> bool:
+    """Make the changes that follow a seal, and return whether they force a checkpoint."""
+    is_upgrade = isinstance(seal, UpgradeSeal)
+    assert not (is_upgrade and listings.is_upgraded), f"seal {seal.number} is a second upgrade"
+    listings.is_upgraded |= is_upgrade
+    has_approvals = listings.count([entry for _, entry in _in_order(covered)], members.witnesses)
+    if has_approvals or is_upgrade:
+        listings.make_changes(members.quorum, only_new=True)
+    may_revise = has_approvals or is_upgrade or is_checkpoint_due
+    return may_revise and listings.make_changes(members.quorum, only_new=False)
 
 
 def _unsealed(
@@ -145,13 +172,17 @@ class NaiveMembers:
         self.is_majority = genesis.quorum == "majority"
         self.approvals: dict[bytes, set[bytes]] = {}  # by change
 
+    @property
+    def quorum(self) -> int:
+        count = len(self.witnesses)
+        return count // 2 + 1 if self.is_majority else count - (count - 1) // 3
+
     def after_seal(self, covered: list[Dated], closed: set[bytes]) -> set[bytes]:
         """What a seal changes that covers these entries; the keys that it removes."""
         decide, removed = set(self.witnesses), set()
-        count = len(decide)
-        quorum = count // 2 + 1 if self.is_majority else count - (count - 1) // 3
+        count, quorum = len(decide), self.quorum
         for _, entry in _in_order(covered):
-            if entry.kind == 1 and entry.author in decide:
+            if entry.kind == 1 and entry.author in decide and cbor2.loads(entry.payload)[0] < 3:
                 self.approvals.setdefault(entry.payload, set()).add(entry.author)
         self.witnesses = self.witnesses - closed or self.witnesses
         for data, approved in list(self.approvals.items()):
@@ -173,11 +204,12 @@ class NaiveMembers:
         return removed
 
 
-def _command_count(entry: Entry, markets: list[NaiveMarket]) -> int:
+def _commands(entry: Entry, listings: NaiveListings) -> tuple[Instruction, ...]:
+    """Return the entry's commands; none at all if one names a revision that does not exist."""
     try:
-        return len(decode_payload(entry.payload, len(markets))) if entry.kind == 0 else 0
+        return decode_payload(entry.payload, len(listings.revisions)) if entry.kind == 0 else ()
     except EncodingError:
-        return 0
+        return ()
 
 
 def _in_order(dated: list[Dated]) -> list[Dated]:
@@ -185,26 +217,21 @@ def _in_order(dated: list[Dated]) -> list[Dated]:
     return sorted(dated, key=lambda one: (one[0], one[1].author, one[1].seq))
 
 
-def _apply(markets: list[NaiveMarket], dated: list[Dated], *, not_before_ms: int = 0) -> None:
+def _apply(listings: NaiveListings, dated: list[Dated], *, not_before_ms: int = 0) -> None:
     """Apply entries by their time, then author, then seq; no order ends earlier than that."""
     for effective, entry in _in_order(dated):
-        if entry.kind != 0:
-            continue
-        try:
-            commands = decode_payload(entry.payload, len(markets))
-        except EncodingError:
-            continue
-        for index, command in enumerate(commands):
-            key = entry.author, entry.seq, index
-            markets[command.market].apply(key, command, effective >> 16, not_before_ms)
+        for index, command in enumerate(_commands(entry, listings)):
+            signed_for = listings.revisions[command.market]
+            market, key = listings.markets[signed_for.symbol], (entry.author, entry.seq, index)
+            market.apply(key, market.converted(command, signed_for), effective >> 16, not_before_ms)
 
 
-def _cancel_all(markets: list[NaiveMarket], author: bytes, time_ms: int) -> None:
+def _cancel_all(listings: NaiveListings, author: bytes, time_ms: int) -> None:
     """Take the resting orders of an author whose log has ended out of the books, oldest first.
 
     These cancels bear numbers that no entry has: from the last seq down, 256 commands each.
     """
-    for index, market in enumerate(markets):
+    for index, market in enumerate(listings.markets.values()):
         keys = sorted(order.key for order in market.resting if order.key[0] == author)
         for place, (_, seq, at) in enumerate(keys):
             key = author, LAST_SEQ - place // 256, place % 256

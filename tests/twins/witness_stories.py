@@ -22,13 +22,13 @@ from gossipbook.sim.checkers import (
     SealsAgree,
     check_books,
     check_equal,
+    check_ledger,
     check_no_false_forks,
     check_replay,
 )
 from gossipbook.sim.simulated_peer import SimulatedPeer
 
 STEPS = 10, 40
-MOST_PEERS = 10
 FINAL_AFTER_S = 20
 """All is final by then, once all peers are equal; a store that was lost takes longest."""
 
@@ -73,11 +73,12 @@ def play_forgetful_story(seed: int) -> int:
 
 class WitnessStory:
     KINDS: tuple[type[Adversary], ...] = (LyingWitness, LyingWitness, LyingWitness, Equivocator)
+    WITNESS_COUNTS: tuple[int, ...] = (4, 5, 7)
 
     def __init__(self, seed: int) -> None:
         self.random = random = SeededRandom(seed)
         self.tally: Counter[str] = Counter(stories=1)
-        count = random.choice([4, 5, 7])
+        count = random.choice(self.WITNESS_COUNTS)
         latency = 0.005, random.choice([0.02, 0.1])
         peers = count + random.below(2)
         link = gb.sim.Link(latency=latency, loss=random.choice([0, 0, 0.1, 0.4]))
@@ -86,9 +87,7 @@ class WitnessStory:
         self.may_forget = random.below(2) == 0
         liars = random.sample(range(count), (count - 1) // 3 - self.may_forget)
         for index in liars:
-            kind = random.choice(self.KINDS)
-            kind(cluster, index).begin()
-            self.tally[kind.__name__] += 1
+            self._turn_byzantine(index)
         self.honest = [index for index in range(len(cluster.peers)) if index not in liars]
 
     def _new_cluster(
@@ -98,6 +97,11 @@ class WitnessStory:
         cluster.on_step(VotesAgree())
         return cluster
 
+    def _turn_byzantine(self, index: int) -> None:
+        kind = self.random.choice(self.KINDS)
+        kind(self.cluster, index).begin()
+        self.tally[kind.__name__] += 1
+
     def step(self) -> None:
         """Something happens to somebody honest, and time passes."""
         random, cluster = self.random, self.cluster
@@ -105,7 +109,7 @@ class WitnessStory:
         peer = cluster.peers[index]
         dice = random.below(100)
         if dice < 60 and peer.alive:
-            cluster.submit_nowait(index, [self._order() for _ in range(random.between(1, 3))])
+            cluster.submit_nowait(index, [self._order(peer) for _ in range(random.between(1, 3))])
         elif dice < 70 and peer.alive and self._may_crash(index):
             cluster.crash(index)
             self.tally["crashes"] += 1
@@ -119,7 +123,7 @@ class WitnessStory:
             cluster.heal()
         cluster.run_for(random.choice([0.02, 0.1, 0.5, 1]))
 
-    def _order(self) -> gb.LimitOrder:
+    def _order(self, peer: SimulatedPeer) -> gb.Command:
         random = self.random
         market, side = random.choice(["ONE", "TWO"]), random.choice(["buy", "sell"])
         return limit(side, random.between(97, 103), random.between(1, 9), market)
@@ -149,6 +153,7 @@ class WitnessStory:
         check_replay(cluster)
         check_books(cluster)
         check_no_false_forks(cluster)
+        check_ledger(cluster)
         self.tally["seals"] += cluster.peers[self.honest[0]].replica.sealed.number
 
     def _end_faults(self) -> None:
@@ -176,6 +181,8 @@ class ChangingStory(WitnessStory):
     """
 
     KINDS = (FalseStates, FalseStates, FalseStates, LyingWitness, Equivocator)
+    CLUSTER = gb.sim.Cluster
+    MOST_PEERS = 10
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
@@ -197,7 +204,7 @@ class ChangingStory(WitnessStory):
             members=[key.peer_id for key in keys[:peers]] if self.is_closed else None,
             checkpoint_every=self.random.choice([4, 15, 60]),
         )
-        cluster = gb.sim.Cluster(
+        cluster = self.CLUSTER(
             genesis, peers=peers, seed=seed, witnesses=witnesses, link=link, keypairs=keys
         )
         cluster.on_step(OwnWordsFirst())
@@ -222,7 +229,7 @@ class ChangingStory(WitnessStory):
         kind = random.below(4)
         if kind == 0:
             change: gb.MemberChange = gb.Remove(old)
-        elif len(peers) == MOST_PEERS:
+        elif len(peers) >= self.MOST_PEERS:
             return None
         else:
             new = self._join()
@@ -341,8 +348,10 @@ class ChangingStory(WitnessStory):
 
         self._wait(is_made, f"not done: {self.change}")
 
-    def _wait(self, is_done: Callable[[], bool], complaint: str) -> None:
-        until_s = self.cluster.now + FINAL_AFTER_S
+    def _wait(
+        self, is_done: Callable[[], bool], complaint: str, *, within_s: int = FINAL_AFTER_S
+    ) -> None:
+        until_s = self.cluster.now + within_s
         while not is_done():
             assert self.cluster.now < until_s, complaint
             self.cluster.run_for(0.1)

@@ -1,0 +1,88 @@
+"""A cluster whose peers behave like 0.3 until they are upgraded, so that the upgrade seal comes
+late. Tests with the released code are in ``tests/released/``."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any
+
+from gossipbook.gossip import interface as gossip
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.replica.replica import Replica
+from gossipbook.sim import Cluster, SentMessage, SimulatedPeer
+
+
+class RollingUpgrade(Cluster):
+    """An outdated peer announces no capability, and is never ready for the upgrade seal."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        self.outdated: set[int] = set()
+        self.withholds_sums = False
+        """Whether votes on positions are lost, so that a peer lacks them after state sync."""
+        self.unledgered: dict[int, int] = {}
+        """By peer, the length of its log when it last skipped trades that precede the ledger."""
+        self.tally: Counter[str] = Counter()
+        super().__init__(*args, **kwargs)
+
+    def begin_outdated(self, *, withhold_sums: bool = False) -> None:
+        """Make every correct peer outdated. Nothing may be sealed yet."""
+        self.withholds_sums = withhold_sums
+        for peer in self.correct_peers:
+            assert not peer.replica.is_upgraded
+            self.outdated.add(peer.index)
+            _mask(peer)
+
+    def upgrade(self, index: int) -> None:
+        """Let an outdated peer restart with the present version."""
+        self.outdated.remove(index)
+        if self.peers[index].alive:
+            self.leave(index)
+            self.restart(index)
+
+    def _start(self, peer: SimulatedPeer, contacts: list[int], **kwargs: Any) -> None:
+        super()._start(peer, contacts, **kwargs)
+        if peer.index in self.outdated:
+            _mask(peer)
+        if peer.correct:
+            self._count_recoveries(peer)
+
+    def _count_recoveries(self, peer: SimulatedPeer) -> None:
+        replica, sums = peer.replica, peer.running.agreed_sums
+        go_on_from, obtain, lacked = replica.go_on_from, sums.obtain, set()
+
+        def counted_go_on_from(checkpoint: Any, **kwargs: Any) -> Any:
+            if checkpoint.number <= replica.sealed.number:
+                return go_on_from(checkpoint, **kwargs)
+            self.tally["state syncs"] += 1
+            extension, counts = checkpoint.extension, _final_trade_counts(replica)
+            updates = go_on_from(checkpoint, **kwargs)
+            ledgers = zip(extension.ledgers, counts, strict=False) if extension else ()
+            if extension is None or any(count < ledger.first for ledger, count in ledgers):
+                self.unledgered[peer.index] = replica.head(peer.peer_id).length
+            return updates
+
+        def counted_obtain(seal: Any) -> bool:
+            has_sums = obtain(seal)
+            if not has_sums and seal.id not in lacked:
+                lacked.add(seal.id)
+                self.tally["upgrade seals met without the positions"] += 1
+            return has_sums
+
+        replica.go_on_from, sums.obtain = counted_go_on_from, counted_obtain
+
+    def _transmit(self, peer: SimulatedPeer, send: gossip.Send) -> None:
+        kind = SentMessage(0, 0, 0, (), send.data).kind
+        if kind == "Block" and peer.correct and len(send.data) > 64:
+            self.tally["blocks served"] += 1
+        if kind != "SumVotes" or not self.withholds_sums:
+            super()._transmit(peer, send)
+
+
+def _final_trade_counts(replica: Replica) -> list[int]:
+    return [replica.market(market.symbol).final_trade_count for market in replica.genesis.markets]
+
+
+def _mask(peer: SimulatedPeer) -> None:
+    protocol = peer.running
+    protocol._peering.announce(Capability.LEDGER | Capability.READY, False, at_once=True)
+    protocol.activation._judge_readiness = lambda: False
