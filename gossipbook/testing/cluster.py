@@ -69,7 +69,8 @@ async def open_cluster(
       Its exception ends the block.
     - ``store``: "memory", "sqlite" (in a temporary folder), or a function that returns a new,
       empty store.
-    - ``store_delay``: the least and the greatest number of seconds that a write takes.
+    - ``store_delay``: the least and the greatest number of seconds that a write takes, or a read
+      of the ledger.
     - ``timeline``: the timeline to write to; by default a new one.
     - ``options``: ``config`` and ``settings``, as for ``open_peer``.
 
@@ -173,7 +174,7 @@ class LiveCluster:
         if store == "lost":
             host.disk.wipe()
         elif store == "stale":
-            await host.disk.restore_backup(host.keypair.peer_id)
+            await host.disk.restore_backup(self.genesis, host.keypair.peer_id)
         elif store != "kept":
             raise UsageError(f"store={store!r}; it can be 'kept', 'lost' or 'stale'")
         self.timeline.add("restarts" + (f", with its store {store}" * (store != "kept")), index)
@@ -403,7 +404,7 @@ class _PoweredNetwork(MemoryNetwork):
 def _is_caught_up(peer: Peer) -> bool:
     """A peer whose key has ended never catches up again, but its books converge."""
     never_signs = peer.running.own.permission.refusal() is not None
-    return (peer.caught_up or never_signs) and peer.replica.past.is_agreed
+    return peer.caught_up or never_signs
 
 
 def _is_quiet(peer: Peer) -> bool:
@@ -413,7 +414,6 @@ def _is_quiet(peer: Peer) -> bool:
 
 def _state_of(peer: Peer) -> str:
     facts = [
-        f"network {peer.genesis.network_id.hex()[:8]}",
         f"{len(peer.peers())} links",
         f"{peer.entry_count} entries",
         f"root {peer.root.hex()[:8]}",
@@ -421,6 +421,7 @@ def _state_of(peer: Peer) -> str:
     ]
     if (finality := peer.finality) is not None:
         facts.append(f"seal {finality.seal}" + ("" if finality.complete else ", more to seal"))
+    facts += [f"{listing.market.symbol}: {peer.why_pending(listing)}" for listing in peer.listings]
     if held_count := peer.replica.held_count:
         facts.append(f"{held_count} entries held back")
     if obstacle := peer.submit_obstacle:

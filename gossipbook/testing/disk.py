@@ -5,20 +5,25 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from math import inf
-from typing import Any
+from typing import Any, TypeAlias
 
 import trio
 
 from gossipbook.errors import WriteRolledBack
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
+from gossipbook.ledger.tree import LedgerBlock
 from gossipbook.log.entry import Entry
 from gossipbook.replica.stored import StoredState, Write
-from gossipbook.storage.interface import OpenStore, Store
+from gossipbook.storage.interface import LedgerStore, OpenStore, Store
+
+_Commit: TypeAlias = Callable[[Any], Awaitable[None]]
+"""One write to the logs or the ledger of the open store that it is given."""
 
 
 class Disk:
-    """A ``Store`` that wraps one made by ``new_store``. Each write takes ``delay_s()`` seconds."""
+    """A ``Store`` that wraps one made by ``new_store``, with its ledger. Each write, and each read
+    of a ledger block, takes ``delay_s()`` seconds."""
 
     def __init__(self, new_store: Callable[[], Store], delay_s: Callable[[], float]) -> None:
         self.is_full = False
@@ -26,14 +31,14 @@ class Disk:
         self._delay_s = delay_s
         self._store = new_store()
         self._power_cut_s = inf
-        self._writes: list[tuple[Genesis, Write]] = []  # from which a stale backup is made
+        self._commits: list[_Commit] = []  # from which a stale backup is made
 
     @asynccontextmanager
     async def open(self, genesis: Genesis, peer_id: PeerId) -> AsyncIterator[_OpenDisk]:
         """Switch the disk on and open its store, until the end of the block."""
         self._power_cut_s = inf
         async with self._store.open(genesis, peer_id) as opened:
-            yield _OpenDisk(self, opened, genesis)
+            yield _OpenDisk(self, opened)
 
     def cut_power(self) -> None:
         """Fail all writes until the next ``open``. One in progress is durable if it is half done,
@@ -42,29 +47,28 @@ class Disk:
 
     def wipe(self) -> None:
         """Replace the store, which is closed, with an empty one."""
-        self._store, self._writes = self._new_store(), []
+        self._store, self._commits = self._new_store(), []
 
-    async def restore_backup(self, peer_id: PeerId) -> None:
+    async def restore_backup(self, genesis: Genesis, peer_id: PeerId) -> None:
         """Replace the store, which is closed, with one that has the first half of its writes."""
-        writes = self._writes[: len(self._writes) // 2]
+        commits = self._commits[: len(self._commits) // 2]
         self.wipe()
-        if writes:
-            first_genesis, _ = writes[0]
-            self._writes = [
-                (genesis, write) for genesis, write in writes if genesis == first_genesis
-            ]
-            async with self._store.open(first_genesis, peer_id) as opened:
-                for _, write in self._writes:
-                    await opened.write(write)
+        if commits:
+            self._commits = commits
+            async with self._store.open(genesis, peer_id) as opened:
+                for commit in commits:
+                    await commit(opened)
 
-    async def _transact(self, commit: Callable[[], Awaitable[None]]) -> None:
+    async def _transact(self, opened: OpenStore, commit: _Commit) -> None:
         delay_s = self._delay_s()
         durable_s = trio.current_time() + delay_s / 2
-        await trio.sleep(delay_s)
-        if self.is_full:
-            raise WriteRolledBack("the disk is full")
-        if durable_s < self._power_cut_s:
-            await commit()
+        with trio.CancelScope(shield=True):  # a closing peer cancels its ledger writes
+            await trio.sleep(delay_s)
+            if self.is_full:
+                raise WriteRolledBack("the disk is full")
+            if durable_s < self._power_cut_s:
+                await commit(opened)
+                self._commits.append(commit)
         if self._power_cut_s < inf:
             # With any other answer, a cancelled submit would return to its dead program.
             raise WriteRolledBack("the power is cut")
@@ -73,12 +77,11 @@ class Disk:
 class _OpenDisk:
     """An open store behind a ``Disk``. It has the optional members that this store has."""
 
-    def __init__(self, disk: Disk, opened: OpenStore, genesis: Genesis) -> None:
+    def __init__(self, disk: Disk, opened: OpenStore) -> None:
         self._disk = disk
         self._opened = opened
-        self._genesis = genesis
-        if hasattr(opened, "go_on"):
-            self.go_on = self._go_on
+        if isinstance(getattr(opened, "ledger", None), LedgerStore):
+            self.ledger = _DiskLedger(disk, opened)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._opened, name)
@@ -88,15 +91,28 @@ class _OpenDisk:
         return self._opened.stored
 
     async def write(self, write: Write) -> None:
-        async def commit() -> None:
-            await self._opened.write(write)
-            self._disk._writes.append((getattr(self._opened, "genesis", self._genesis), write))
-
-        await self._disk._transact(commit)
+        await self._disk._transact(self._opened, lambda opened: opened.write(write))
 
     async def was_written(self, entries: Sequence[Entry]) -> bool:
         return await self._opened.was_written(entries)
 
-    async def _go_on(self, genesis: Genesis, write: Write) -> None:
-        opened: Any = self._opened
-        await self._disk._transact(lambda: opened.go_on(genesis, write))
+
+class _DiskLedger:
+    """The ledger of an open store behind a ``Disk``, with its optional members."""
+
+    def __init__(self, disk: Disk, opened: Any) -> None:
+        self._disk = disk
+        self._opened = opened
+        self._ledger: LedgerStore = opened.ledger
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._ledger, name)
+
+    async def get(self, id: bytes) -> bytes | None:
+        await trio.sleep(self._disk._delay_s())
+        return await self._ledger.get(id)
+
+    async def put(self, blocks: Sequence[LedgerBlock], *, drop_before_ms: int = 0) -> None:
+        await self._disk._transact(
+            self._opened, lambda opened: opened.ledger.put(blocks, drop_before_ms=drop_before_ms)
+        )

@@ -44,10 +44,7 @@ from gossipbook.sim.schedule import (
     SubmitNowait,
     resolve,
 )
-from gossipbook.testing.cluster import POLL_S, LiveCluster
-
-RELINK_S = 10.0
-"""The longest wait for the running peers to catch up after an earlier fault."""
+from gossipbook.testing.cluster import LiveCluster
 
 
 class Player:
@@ -139,15 +136,12 @@ class Player:
                 cluster.set_clock_offset(index, 0)
             case DiskFull(index):
                 cluster.set_store_failing(index, False)
-            case Admission(index, witness):
-                if witness:
-                    await self._wait_for_spared_peers()
+            case Admission(index):
                 cluster.remove(index)
 
     async def _force_pruning(self) -> None:
         """Make the running peers pass enough checkpoints to prune all that has happened so far."""
         cluster = self._cluster
-        await self._wait_for_spared_peers()
         authors = [
             peer
             for index, peer in enumerate(cluster.peers)
@@ -160,15 +154,6 @@ class Player:
                 for batch in filler.batches(cluster.genesis, authors[0].peer_id):
                     await authors[0].submit(batch)
             await trio.sleep(filler.ROUND_S)
-
-    async def _wait_for_spared_peers(self) -> None:
-        """If programs are spared, let all peers get the latest seal before history is pruned."""
-        cluster = self._cluster
-        with trio.move_on_after(RELINK_S if self._schedule.spare_programs else 0):
-            await cluster.wait_until_recovered()
-            latest = max((peer.replica.sealed.number for peer in cluster.members), default=0)
-            while any(peer.replica.sealed.number < latest for peer in cluster.members):
-                await trio.sleep(POLL_S)
 
     # ---------------------------------------------------------------- orders
 

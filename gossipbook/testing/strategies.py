@@ -11,9 +11,8 @@ or outside the fault model.
 """
 
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass
-from decimal import Decimal
-from typing import NamedTuple
+from dataclasses import dataclass, replace
+from typing import NamedTuple, TypeAlias
 
 try:
     from hypothesis import strategies as st
@@ -23,7 +22,7 @@ except ImportError as error:
     ) from error
 
 from gossipbook.errors import UsageError
-from gossipbook.genesis import Genesis, Market
+from gossipbook.genesis import MAX_MARKETS, Genesis, Market
 from gossipbook.log.seal import quorum_of
 from gossipbook.peer.open_peers import check_peer_counts
 from gossipbook.sim.faults import (
@@ -67,15 +66,15 @@ FAULT_KINDS = (
 )
 """The kinds of faults that ``schedules`` can draw."""
 
-DEFAULT_FAULTS = tuple(kind for kind in FAULT_KINDS if kind != "listing")
-"""The kinds that ``schedules`` draws by default: all but "listing"."""
+DEFAULT_FAULTS = FAULT_KINDS
+"""The kinds that ``schedules`` draws by default: all of them."""
 
 _NEED_OTHER_PEERS = ("partition", "loss", "absence", "membership")
 _NEED_WITNESSES = ("absence", "membership", "listing")
 
 # Values are weighted by repetition. The simplest stands first, so that failures shrink towards it.
 _OUTER_KINDS = ("partition",) * 9 + FAULT_KINDS[1:]
-_INNER_KINDS = ("crash",) * 9 + ("restart",) * 2 + FAULT_KINDS
+_INNER_KINDS = ("crash",) * 9 + ("restart",) * 2 + FAULT_KINDS + ("listing",)
 _LEAD_INS_MS = (1_500, 1_250, 1_750, 2_000, 1_000, 2_250, 300, 0, 3_500)
 """Most are short: a program is busiest in the first seconds after its start."""
 _PAUSES_MS = (1_000, 1_000, 700, 1_500, 2_000, 100, 6_000)
@@ -91,6 +90,11 @@ _LOSSY_LINKS = (
     Link(latency=(0.05, 0.4), loss=0.1),
 )
 _STORE_DELAYS_S = ((0.0005, 0.002), (0.0005, 0.002), (0.02, 0.2))
+_NEW_SYMBOLS = ("LISTED-1", "LISTED-2")
+_DIVISORS = ((10, 10), (10, 1), (1, 10), (2, 5))
+"""Of the tick size and the lot size, at a revision."""
+_MAX_REVISIONS = 3
+"""Of one market in a schedule. Many more could overflow a program's resting orders."""
 
 
 def schedules(
@@ -111,8 +115,7 @@ def schedules(
       genesis.
     - ``faults``: the kinds to draw, of ``FAULT_KINDS``. Absences, membership changes and listings
       occur only in a network with witnesses.
-    - ``spare_programs``: whether peers that run a program keep their stores and keys, and are not
-      left behind by pruning while they run.
+    - ``spare_programs``: whether peers that run a program keep their stores and keys.
     - ``max_episodes``: the most faults, one after another, within which others occur.
     - ``orders``: whether the peers without a program place, cancel and replace orders, with prices
       and quantities between ``ticks`` and ``lots``, in those units.
@@ -136,7 +139,7 @@ def schedules(
     def pauses(durations_ms: tuple[int, ...]) -> st.SearchStrategy[_Pause]:
         return st.builds(_Pause, st.sampled_from(durations_ms), submits)
 
-    def faults_of(weighted: tuple[str, ...]) -> st.SearchStrategy[list[Fault]]:
+    def faults_of(weighted: tuple[str, ...]) -> st.SearchStrategy[list[_Drawn]]:
         chosen = [network.faults(kind) for kind in weighted if kind in kinds]
         return st.sampled_from(chosen).flatmap(lambda kind: kind) if chosen else st.just([])
 
@@ -154,10 +157,10 @@ def schedules(
     @st.composite
     def schedule(draw: st.DrawFn) -> Schedule:
         link, store_delay = draw(st.sampled_from(_LINKS)), draw(st.sampled_from(_STORE_DELAYS_S))
-        builder = _Builder(network, spare_programs=spare_programs)
+        builder = _Builder(network)
         for drawn in draw(st.lists(episode, min_size=1, max_size=max_episodes)):
             builder.add_episode(drawn)
-        steps = builder.finish()
+        steps = tuple(builder.steps)
         return Schedule(peers, link, store_delay, (0.0, 0.0), steps, witnesses, spare_programs)
 
     return schedule()
@@ -179,17 +182,27 @@ class _Pause(NamedTuple):
     orders: list[tuple[int, Intent]]
 
 
+class _Listing(NamedTuple):
+    """Lists a symbol; if it is listed by then, divides its sizes."""
+
+    symbol: str
+    divisors: tuple[int, int]
+
+
+_Drawn: TypeAlias = Fault | _Listing
+
+
 class _Inner(NamedTuple):
     """Faults that begin and end together within an episode."""
 
-    faults: list[Fault]
+    faults: list[_Drawn]
     during: _Pause
     after: _Pause
 
 
 class _Episode(NamedTuple):
     before: _Pause
-    faults: list[Fault]
+    faults: list[_Drawn]
     during: _Pause
     inner: list[_Inner]
 
@@ -215,7 +228,7 @@ class _Network:
             return False
         return self.witnesses > 0 or kind not in _NEED_WITNESSES
 
-    def faults(self, kind: str) -> st.SearchStrategy[list[Fault]]:
+    def faults(self, kind: str) -> st.SearchStrategy[list[_Drawn]]:
         """Draw faults of one kind that strike at the same moment."""
         peer = st.integers(0, self.peers - 1)
         group = self._groups(1, *range(1, self.peers), self.peers, self.peers)
@@ -243,21 +256,16 @@ class _Network:
                 guest = st.builds(Admission, st.just(self.peers), st.booleans())
                 single = guest | st.builds(KeyLoss, peer)
             case _:
-                single = st.builds(MarketListing, st.sampled_from(self._markets_to_list()))
+                listed = [market.symbol for market in self.genesis.markets[:2]]
+                symbols = st.sampled_from((_NEW_SYMBOLS[0], *listed, *_NEW_SYMBOLS))
+                listing = st.builds(_Listing, symbols, st.sampled_from(_DIVISORS))
+                return st.lists(listing, min_size=1, max_size=3)
         return single.map(lambda fault: [fault])
 
     def _groups(self, *sizes: int) -> st.SearchStrategy[tuple[int, ...]]:
         """Draw a group of peers, of one of these sizes."""
         order = st.permutations(range(self.peers))
         return st.builds(_first_of, order, st.sampled_from(sizes))
-
-    def _markets_to_list(self) -> list[Market]:
-        """Return two new markets, and the first of the genesis with finer units."""
-        first, tenth = self.genesis.markets[0], Decimal("0.1")
-        finer = Market(
-            first.symbol, first.tick_size * tenth, first.lot_size * tenth, first.self_trade
-        )
-        return [Market("LISTED-1"), Market("LISTED-2"), finer]
 
 
 def _first_of(peers: Sequence[int], count: int) -> tuple[int, ...]:
@@ -267,12 +275,12 @@ def _first_of(peers: Sequence[int], count: int) -> tuple[int, ...]:
 class _Builder:
     """Turns episodes into steps, without the faults that cannot or must not occur at their time."""
 
-    def __init__(self, network: _Network, *, spare_programs: bool) -> None:
-        self._steps: list[Step] = []
-        self._spare_programs = spare_programs
+    def __init__(self, network: _Network) -> None:
+        self.steps: list[Step] = []
         self._network = network
         self._state = FaultState(network.peers)
         self._wiped_witnesses: set[int] = set()
+        self._revisions = {market.symbol: [market] for market in network.genesis.markets}
 
     def add_episode(self, episode: _Episode) -> None:
         self._pause(episode.before)
@@ -285,53 +293,57 @@ class _Builder:
                 self._pause(after)
         self._end(outer)
 
-    def finish(self) -> tuple[Step, ...]:
-        """End the faults that are left, and return all steps."""
-        return *self._steps, *map(End, self._state.open_faults)
-
     def _pause(self, pause: _Pause) -> None:
         for peer, intent in pause.orders:
             if peer in self._state.up:
-                self._steps.append(SubmitNowait(peer, (intent,)))
+                self.steps.append(SubmitNowait(peer, (intent,)))
         if pause.milliseconds:
-            self._steps.append(RunFor(pause.milliseconds))
+            self.steps.append(RunFor(pause.milliseconds))
 
-    def _begin(self, faults: Iterable[Fault]) -> list[int]:
+    def _begin(self, faults: Iterable[_Drawn]) -> list[int]:
         """Begin those faults that are allowed now, and return their numbers."""
         numbers = []
-        for fault in faults:
+        for drawn in faults:
+            fault = self._list(drawn) if isinstance(drawn, _Listing) else drawn
             if isinstance(fault, Admission):
-                has_guest = any(map(self._lasts_until_finish, self._state.open_faults.values()))
-                fault = Admission(self._state.count, fault.witness and not has_guest)
-            if self._allows(fault):
+                fault = Admission(self._state.count, fault.witness)
+            if fault is not None and self._allows(fault):
                 self._wiped_witnesses |= self._witnesses_wiped_by(fault)
                 numbers.append(self._state.begun)
                 self._state.begin(fault)
-                self._steps.append(Begin(fault))
+                self.steps.append(Begin(fault))
         return numbers
 
     def _end(self, numbers: Iterable[int]) -> None:
         for number in numbers:
-            fault = self._state.open_faults.get(number)
-            if fault is not None and not self._lasts_until_finish(fault):
+            if number in self._state.open_faults:
                 self._state.end(number)
-                self._steps.append(End(number))
+                self.steps.append(End(number))
 
-    def _lasts_until_finish(self, fault: Fault) -> bool:
-        """Each change of witnesses makes a checkpoint, and two in a row prune history. So a spared
-        schedule admits one witness at most, and removes it last."""
-        return self._spare_programs and isinstance(fault, Admission) and fault.witness
+    def _list(self, listing: _Listing) -> MarketListing | None:
+        """Add the next revision of a symbol, and return its fault; None if there can be none."""
+        symbol, (ticks, lots) = listing
+        revisions = self._revisions.get(symbol)
+        if revisions is None:
+            if len(self._revisions) == MAX_MARKETS:
+                return None
+            market = Market(symbol)
+        elif len(revisions) > _MAX_REVISIONS:
+            return None
+        else:
+            old = revisions[-1]
+            try:
+                market = replace(old, tick_size=old.tick_size / ticks, lot_size=old.lot_size / lots)
+            except UsageError:  # the sizes are as fine as they can be
+                return None
+        self._revisions.setdefault(symbol, []).append(market)
+        return MarketListing(market)
 
     def _allows(self, fault: Fault) -> bool:
         state = self._state
-        is_lagging_possible = state.has(Partition) or state.has(LinkQuality)
-        if isinstance(fault, Absence) and self._spare_programs and is_lagging_possible:
-            return False  # a running program could be left behind, too
         if isinstance(fault, Downtime):
             wiped = self._wiped_witnesses | self._witnesses_wiped_by(fault)
             return fault.peer in state.up and len(wiped) <= self._network.tolerated
-        if isinstance(fault, MarketListing):
-            return Begin(fault) not in self._steps
         return not state.has(type(fault), getattr(fault, "peer", None))
 
     def _witnesses_wiped_by(self, fault: Fault) -> set[int]:

@@ -99,6 +99,20 @@ def test_absent_peer_returns_by_state_sync():
     assert peers[0].genesis.checkpoint_every == 256
 
 
+def test_program_that_is_left_behind_by_pruning_gets_its_result_and_position():
+    seen = []
+
+    async def buyer(peer):
+        await trio.sleep(1)  # until it can send, but not receive
+        result = await peer.place(limit("buy"))
+        seen.extend([result.state, peer.position("ONE").bought, peer.trades("ONE")])
+
+    cut_off = Begin(Partition((0, 1, 3), one_way=True))
+    steps = Begin(Absence(3)), Submit(1, (limit("sell"),)), RunFor(900), cut_off, RunFor(900)
+    converged_peers(schedule_of(*steps, peers=4, spare_programs=True), {2: buyer})
+    assert seen == ["filled", 1, []]
+
+
 def test_check_gets_newcomers_but_no_removed_peer():
     steps = Begin(Join()), Begin(Admission(4, witness=True)), RunFor(2000), Submit(4, (limit(),))
     peers = converged_peers(schedule_of(*steps, RunFor(1000)))
@@ -145,7 +159,7 @@ def test_program_that_ignores_its_cancellation_fails_the_test():
 
 def test_peers_that_cannot_converge_are_described():
     steps = Submit(0, (limit(),)), RunFor(1000), Begin(KeyLoss(0))  # the only witness
-    with pytest.raises(gb.NotConverged, match=r"(?s)peer 1: network .* yet to replace"):
+    with pytest.raises(gb.NotConverged, match=r"(?s)peer 1: \d links, .* yet to replace"):
         testing.run_programs(schedule_of(*steps), GENESIS, {}, deadline=5)
 
 

@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 import trio
-from hypothesis import HealthCheck, Phase, given, seed, settings
+from hypothesis import HealthCheck, Phase, find, given, seed, settings
 from twins.scenario import GENESIS
 
 import gossipbook as gb
@@ -16,6 +16,7 @@ from gossipbook.sim.strategies import run_schedule
 from gossipbook.testing import Begin, End, RunFor
 
 SEARCH = settings(max_examples=100, suppress_health_check=list(HealthCheck))
+FINEST = "1e-18"
 
 
 def drawn(count, genesis=GENESIS, **options):
@@ -76,11 +77,58 @@ def test_default_schedules_end_every_fault_and_spare_programs():
         for step in schedule.steps:
             if isinstance(step, Begin):
                 assert not (isinstance(step.fault, Downtime) and step.fault.peer in state.down)
-                assert not isinstance(step.fault, testing.MarketListing)
                 state.begin(step.fault)
             elif isinstance(step, End):
                 state.end(step.number)
         assert not state.open_faults and schedule.spare_programs
+
+
+def test_listings_are_new_symbols_or_divide_the_units_before_them():
+    revision_counts = Counter()
+    for schedule in drawn(25, witnesses=4, faults=["listing"], max_episodes=4, orders=False):
+        markets = {market.symbol: market for market in GENESIS.markets}
+        for market in [fault.market for fault in schedule.faults]:
+            if (old := markets.get(market.symbol)) is not None:
+                assert market != old and market.self_trade == old.self_trade
+                assert old.tick_size % market.tick_size == 0 == old.lot_size % market.lot_size
+                revision_counts[market.symbol] += 1
+            markets[market.symbol] = market
+    assert revision_counts["ONE"] and revision_counts["LISTED-1"]
+
+
+def test_listing_leaves_out_units_that_no_market_can_have():
+    genesis = GENESIS.changed(markets=[gb.Market("DUST", FINEST, FINEST)])
+    schedules = drawn(15, genesis, witnesses=4, faults=["listing"], orders=False)
+    symbols = {fault.market.symbol for schedule in schedules for fault in schedule.faults}
+    assert symbols == {"LISTED-1", "LISTED-2"}
+
+
+@pytest.mark.parametrize(
+    ("kinds", "inner", "outer"),
+    [
+        (["listing", "partition"], testing.MarketListing, testing.Partition),
+        (["listing", "crash"], testing.MarketListing, testing.Crash),
+        (["listing", "absence"], testing.MarketListing, testing.Absence),
+        (["listing", "membership"], testing.MarketListing, testing.Admission),
+        (["absence", "partition"], testing.Absence, testing.Partition),
+    ],
+)
+def test_one_fault_begins_during_another(kinds, inner, outer):
+    assert set(kinds) <= set(testing.DEFAULT_FAULTS)
+
+    def overlaps(schedule):
+        state = FaultState(schedule.peers)
+        for step in schedule.steps:
+            if isinstance(step, Begin):
+                if isinstance(step.fault, inner) and state.has(outer):
+                    return True
+                state.begin(step.fault)
+            elif isinstance(step, End):
+                state.end(step.number)
+        return False
+
+    strategy = testing.schedules(GENESIS, witnesses=4, faults=kinds, orders=False)
+    assert overlaps(find(strategy, overlaps, settings=settings(SEARCH, phases=[Phase.generate])))
 
 
 def test_kinds_that_need_witnesses_are_left_out_without_them():
