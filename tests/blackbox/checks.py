@@ -6,9 +6,11 @@ may deny an entry that some peer did not hold at that time (``_may_have_forgotte
 
 from __future__ import annotations
 
+from itertools import product
 from math import inf
 
 from blackbox.history import Attempt, History, Intent, require
+from blackbox.ledger_checks import LedgerChecker
 from blackbox.readers import book_rows
 from blackbox.reference import Logged, Reference
 from blackbox.tap import Tap
@@ -19,13 +21,16 @@ from gossipbook.genesis import ms_at
 
 
 class Checker:
-    def __init__(self, history: History, tap: Tap, peers: list[gb.Peer]) -> None:
+    def __init__(
+        self, history: History, tap: Tap, peers: list[gb.Peer], reference: Reference
+    ) -> None:
         self._history = history
         self._tap = tap
         self._peers = peers
-        self.reference = Reference(tap, peers[0])
+        self.reference = reference
 
-    def check_all(self) -> None:
+    async def check_all(self) -> None:
+        self._check_markets()
         self._check_end_state()
         self._check_forks()
         for intent in self._history.intents:
@@ -35,6 +40,8 @@ class Checker:
             self._check_deliveries()
             self._check_polls()
             self._check_samples()
+            self._check_retention()
+            await LedgerChecker(self._history, self._tap, self._peers, self.reference).check_all()
 
     # ---------------------------------------------------------------- the end
 
@@ -52,6 +59,32 @@ class Checker:
                         f"{peer!r} shows {shown} in {market}, not {summed}",
                     )
 
+    def _check_markets(self) -> None:
+        rule, counts = "all peers list the same markets at each seal", dict[int, int]()
+        for sample in self._history.samples:
+            count = counts.setdefault(sample.seal, len(sample.revisions))
+            is_same = sample.revisions == self.reference.revisions[:count]
+            require(is_same, rule, f"{sample.revisions} at {sample.time_s:.3f} s")
+
+    def _check_retention(self) -> None:
+        """Only commands push history out: in a short run, all cursors and client ids stay valid."""
+        if not self.reference.is_short:
+            return
+        errors = [
+            str(attempt.error)
+            for intent in self._history.intents
+            for attempt in intent.attempts
+            if isinstance(attempt.error, gb.HistoryForgotten | gb.ClientIdTooOld)
+        ]
+        gaps = [
+            f"peer {index} missed {delivery.gap} in {market}"
+            for (index, market), deliveries in self._history.deliveries.items()
+            for delivery in deliveries
+            if delivery.gap is not None
+        ]
+        losses = [*self._history.prunings, *errors, *gaps]
+        require(not losses, "cursors and client ids survive listings", "; ".join(losses[:3]))
+
     def _check_forks(self) -> None:
         for author in self.reference.forked:
             was_wiped = self._tap.wiped_s(author, after_s=0) < inf
@@ -66,6 +99,7 @@ class Checker:
             if attempt.outcome == "stored":
                 self._check_acknowledged(intent, attempt, logged)
         for command in logged:
+            self._check_receipts(intent, command)
             is_refused = all(attempt.outcome == "not placed" for attempt in intent.attempts)
             require(not is_refused, '"not placed" is true', f"{intent} is at {command.command_id}")
             for denied_s in intent.denied_s:
@@ -74,6 +108,23 @@ class Checker:
                     "receipts knows every submitted call",
                     f"it denied {command.command_id} at {denied_s:.3f} s",
                 )
+
+    def _check_receipts(self, intent: Intent, command: Logged) -> None:
+        """The store that signed a call returns its receipt ever after, whatever is listed."""
+        rule, signed_s = "a call keeps its receipt", self._tap.signed_s[command.entry.id]
+        if self._tap.wiped_s(intent.author, after_s=0) < inf:
+            return
+        for receipt in intent.looked_up:
+            require(receipt.command_id == command.command_id, rule, f"{intent} has {receipt}")
+        for attempt in intent.attempts:
+            is_unlisted = isinstance(attempt.error, gb.UnknownMarket | gb.InvalidCommand)
+            require(not is_unlisted or attempt.ended_s <= signed_s, rule, f"{attempt.error}")
+        peers = [peer for peer in self._peers if peer.peer_id == intent.author]
+        for peer, attempt in product(peers, intent.attempts):
+            if attempt.receipt is not None and self.reference.genesis.witnesses:
+                order = peer.order(attempt.receipt.order_id)
+                is_expired = order is not None and order.reason == "expired"  # until the next seal
+                require(peer.is_final(attempt.receipt) or is_expired, rule, f"{attempt.receipt}")
 
     def _logged(self, intent: Intent) -> list[Logged]:
         commands = self.reference.commands[intent.author]
@@ -153,11 +204,12 @@ class Checker:
 
     def _check_deliveries(self) -> None:
         rule = "each final trade reaches a subscriber once"
-        for (index, market), deliveries in self._history.deliveries.items():
-            cursor = 0
+        indices = sorted({index for index, _ in self._history.deliveries})
+        for index, market in product(indices, self.reference.markets):
+            cursor, deliveries = 0, self._history.deliveries.get((index, market), ())
             for delivery in deliveries:
                 expected = self.reference.trades(market, cursor, delivery.cursor)
-                if delivery.signals_gap:
+                if delivery.gap is not None:
                     expected = expected[len(expected) - len(delivery.trades) :]
                 require(
                     delivery.trades == expected,
@@ -186,7 +238,8 @@ class Checker:
     def _check_samples(self) -> None:
         for sample in self._history.samples:
             state, when = self.reference.seals[sample.seal], f"at {sample.time_s:.3f} s"
-            require(sample.books == state.books, "books equal the replay", when)
+            unlisted = {market: [] for market in state.books}
+            require(unlisted | sample.books == state.books, "books equal the replay", when)
             for market, shown in sample.positions.items():
                 summed = self.reference.position(
                     market, sample.author, state.command_counts[market]

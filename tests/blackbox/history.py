@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -34,6 +35,7 @@ class Attempt:
     ended_s: float | None = None
     receipt: gb.Receipt | None = None
     result: gb.OrderResult | None = None
+    error: gb.GossipbookError | None = None
 
 
 @dataclass
@@ -44,9 +46,13 @@ class Intent:
     author: gb.PeerId
     command: gb.Command
     client_id: int | None
+    revision_count: int
+    """The number of market revisions that the trader's peer knew when it wrote the command."""
     attempts: list[Attempt] = field(default_factory=list)
     denied_s: list[float] = field(default_factory=list)
     """The times at which ``receipts`` answered that it was not submitted."""
+    looked_up: list[gb.Receipt] = field(default_factory=list)
+    """The other answers of ``receipts``."""
 
 
 @dataclass
@@ -61,11 +67,28 @@ class CancelAll:
 
 @dataclass
 class Delivery:
-    """One update of a subscription to final events, or the error that ended it."""
+    """One update of a subscription to final events."""
 
     trades: list[gb.Trade]
-    cursor: int | None
-    signals_gap: bool
+    cursor: int
+    gap: range | None
+    """The ledger numbers of the trades before it that were not delivered, if it signals a gap."""
+    recovered: list[gb.Trade] = field(default_factory=list)
+    """What the ledger returned for the gap."""
+
+    @property
+    def count(self) -> int:
+        return len(self.gap or ()) + len(self.trades)
+
+
+@dataclass
+class Page:
+    """An answer of ``ledger``, and the seals that the peer was at during the call."""
+
+    market: str
+    query: dict
+    trades: gb.LedgerPage
+    seals: range
 
 
 @dataclass
@@ -86,9 +109,9 @@ class Sample:
     author: gb.PeerId
     time_s: float
     seal: int
+    revisions: tuple[gb.Market, ...]
     books: dict[str, list[tuple]]
     positions: dict[str, Position]
-    """Empty while the peer raised PositionUnknown."""
     caught_up: bool
     known_orders: set[gb.OrderId]
     """The own orders that ``orders`` listed, open or closed."""
@@ -106,8 +129,16 @@ class History:
     """By peer index and market, over all restarts."""
     polls: list[Poll] = field(default_factory=list)
     samples: list[Sample] = field(default_factory=list)
+    pages: list[Page] = field(default_factory=list)
+    outcomes: set[gb.OrderStatus] = field(default_factory=set)
+    """Each status in which a peer showed an own order as closed and final."""
+    prunings: list[str] = field(default_factory=list)
+    """The errors that said that a cursor was too old."""
     running: dict[gb.PeerId, gb.Peer] = field(default_factory=dict)
     """The latest peer of each key that runs programs."""
+
+    def note_outcomes(self, orders: Iterable[gb.OrderStatus]) -> None:
+        self.outcomes.update(order for order in orders if order.final and order.state != "open")
 
     def elapsed_s(self) -> float:
         """Return the time since the first call."""

@@ -1,70 +1,167 @@
-"""Programs that read: a subscriber that resumes from its cursor, and a recorder of snapshots."""
+"""Programs that read: subscribers that resume from their cursors, a reader of the ledger, and a
+recorder of snapshots."""
 
 from __future__ import annotations
 
+import random
+from collections.abc import Sequence
 from contextlib import AsyncExitStack, suppress
 
 import trio
-from blackbox.history import Delivery, History, Poll, Sample, require
+from blackbox.history import Delivery, History, Page, Poll, Sample, require
 
 import gossipbook as gb
 from gossipbook.market_data import Positions
 
 SAMPLE_EVERY_S = 0.7
 
+ARGUMENTS = ("start", "limit", "author", "after", "before", "since")
+
 NOTICE_S = 4.0
 """The time in which a peer that has caught up must notice that a new link is ahead of it."""
 
 
-async def subscriber(peer: gb.Peer, market: str, history: History, index: int) -> None:
-    """Read the final trades of a market once each, across restarts, as the tutorial advises."""
-    deliveries = history.deliveries.setdefault((index, market), [])
+async def subscribers(peer: gb.Peer, history: History, index: int) -> None:
+    """Run a subscriber for each market, from the event that announces it."""
+    symbols: set[str] = set()
+
+    def follow(genesis: gb.Genesis) -> None:
+        for market in genesis.markets:
+            if market.symbol not in symbols:
+                symbols.add(market.symbol)
+                deliveries = history.deliveries.setdefault((index, market.symbol), [])
+                nursery.start_soon(Subscriber(peer, market.symbol, history, deliveries).run)
+
+    async with trio.open_nursery() as nursery, peer.events(buffer=10_000) as events:
+        follow(peer.genesis)
+        async for event in events:
+            if isinstance(event, gb.NetworkContinued):
+                follow(event.genesis)
+
+
+class Subscriber:
+    """Reads the final trades of a market once each, across restarts, and fills gaps from the
+    ledger."""
+
+    def __init__(
+        self, peer: gb.Peer, market: str, history: History, deliveries: list[Delivery]
+    ) -> None:
+        self._peer = peer
+        self._market = market
+        self._history = history
+        self._deliveries = deliveries
+
+    async def run(self) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._fill_gaps)
+            while True:
+                with suppress(gb.SubscriberLagged):
+                    try:
+                        await self._read(self._deliveries[-1].cursor if self._deliveries else 0)
+                    except gb.HistoryForgotten as error:
+                        self._history.prunings.append(str(error))
+                        await self._read(None)
+
+    async def _read(self, since: int | None) -> None:
+        """Without a cursor, the first gap begins with the market, and so with trades that are
+        known."""
+        known = 0 if since is not None else sum(known.count for known in self._deliveries)
+        async with self._peer.subscribe(self._market, final=True, since=since, buffer=8) as updates:
+            async for update in updates:
+                trades = [event for event in update.events if isinstance(event, gb.Trade)]
+                gap = None if update.forgotten is None else update.forgotten.trades[known:]
+                self._deliveries.append(Delivery(trades, update.final_position, gap))
+                known = 0
+
+    async def _fill_gaps(self) -> None:
+        while True:
+            with suppress(gb.HistoryForgotten):  # no peer with the blocks is linked
+                await fill_gaps(self._peer, self._market, self._deliveries)
+            await trio.sleep(0.5)
+
+
+async def fill_gaps(peer: gb.Peer, market: str, deliveries: list[Delivery]) -> None:
+    """Read the trades that a subscriber still lacks, as the documentation of ``Forgotten`` says."""
+    for delivery in deliveries:
+        gap = delivery.gap
+        if gap and len(delivery.recovered) < len(gap):  # a restarted peer may be behind at first
+            delivery.recovered = await peer.ledger(market, gap.start, limit=len(gap))
+
+
+async def ledger_reader(peer: gb.Peer, history: History) -> None:
+    """Read pages of the ledger with random arguments."""
     while True:
-        cursor = deliveries[-1].cursor if deliveries else 0
-        try:
-            async with peer.subscribe(market, final=True, since=cursor, buffer=8) as updates:
-                async for update in updates:
-                    trades = [event for event in update.events if isinstance(event, gb.Trade)]
-                    signals_gap = update.forgotten is not None
-                    deliveries.append(Delivery(trades, update.final_position, signals_gap))
-        except gb.SubscriberLagged:
-            pass
-        except gb.HistoryForgotten:
-            deliveries.append(Delivery([], peer.final_position(market), signals_gap=True))
+        market = random.choice(peer.genesis.markets).symbol
+        with suppress(gb.HistoryForgotten):  # no peer with the blocks is linked
+            names = random.sample(ARGUMENTS, random.choice((0, 1, 1, 2, 3)))
+            await read_page(peer, history, market, **random_query(history, market, names))
+        await trio.sleep(random.choice((0.05, 1, 3)))
+
+
+def random_query(history: History, market: str, names: Sequence[str]) -> dict:
+    """Draw these arguments for ``ledger``, from times and cursors that the programs have seen."""
+    polls = [poll for poll in history.polls if poll.market == market]
+    times = [fill.time for poll in polls for fill in poll.fills]
+    choices = {
+        "start": range(len(times) + 2),
+        "limit": (0, 1, 2, 7, 30),
+        "author": list(history.running),
+        "after": times,
+        "before": times,
+        "since": [poll.until for poll in polls],
+    }
+    return {name: random.choice(choices[name]) for name in names if choices[name]}
+
+
+async def read_page(peer: gb.Peer, history: History, market: str, **query) -> gb.LedgerPage:
+    """Call ``ledger``, and record its answer."""
+    first_seal = peer.finality.seal
+    page = await peer.ledger(market, **query)
+    history.pages.append(Page(market, query, page, range(first_seal, peer.finality.seal + 1)))
+    return page
 
 
 class Recorder:
-    """Samples a peer's books, positions and fills, regularly and whenever it has caught up."""
+    """Samples a peer's books, positions, orders and fills, regularly and whenever it has caught
+    up."""
 
-    def __init__(self, peer: gb.Peer, history: History, markets: list[str]) -> None:
+    def __init__(self, peer: gb.Peer, history: History) -> None:
         self._peer = peer
         self._history = history
-        self._markets = markets
         self._seals_when_linked: dict[gb.PeerId, int] = {}
         self._cursors: dict[str, int] = {}
-        self._aggregates: list[tuple[str, bool, Positions, gb.Subscription]] = []
+        self._aggregates: dict[tuple[str, bool], tuple[Positions, gb.Subscription]] = {}
+
+    @property
+    def _markets(self) -> list[str]:
+        return [market.symbol for market in self._peer.genesis.markets]
 
     async def run(self, *, subscribes: bool) -> None:
         """``subscribes``: whether to compare positions with aggregates, too. A peer without any
         subscriber takes other code paths."""
         async with AsyncExitStack() as stack:
             events = await stack.enter_async_context(self._peer.events(buffer=10_000))
-            for market in self._markets if subscribes else ():
-                for final in (False, True) if self._peer.genesis.witnesses else (False,):
-                    positions = Positions()
-                    changes = await stack.enter_async_context(
-                        self._peer.subscribe(
-                            market, aggregate=positions, final=final, buffer=10_000
-                        )
-                    )
-                    self._aggregates.append((market, final, positions, changes))
             while True:
+                if subscribes:
+                    await self._subscribe_to_new_markets(stack)
                 with trio.move_on_after(SAMPLE_EVERY_S):
                     async for event in events:
                         self._on_event(event)
                 self._check_caught_up(link_age_s=NOTICE_S)
                 self._check_aggregates()
                 self._sample()
+
+    async def _subscribe_to_new_markets(self, stack: AsyncExitStack) -> None:
+        for market in self._markets:
+            for final in (False, True) if self._peer.genesis.witnesses else (False,):
+                if (market, final) not in self._aggregates:
+                    positions = Positions()
+                    changes = await stack.enter_async_context(
+                        self._peer.subscribe(
+                            market, aggregate=positions, final=final, buffer=10_000
+                        )
+                    )
+                    self._aggregates[market, final] = positions, changes
 
     def _on_event(self, event: gb.PeerEvent) -> None:
         if isinstance(event, gb.PeerUp):
@@ -89,43 +186,49 @@ class Recorder:
                 )
 
     def _check_aggregates(self) -> None:
-        for market, final, positions, changes in self._aggregates:
-            with suppress(gb.PositionUnknown):
-                shown = {
-                    author: self._peer.position(market, author, final=final)
-                    for author in self._history.running
-                }
-                while changes.read_nowait() is not None:
-                    pass
-                summed = {author: positions[author] for author in shown}
-                require(
-                    summed == shown,
-                    "a subscription loses no trade",
-                    f"{market}, {final=}: its trades add up to {[*summed.values()]}, the "
-                    f"positions are {[*shown.values()]}",
-                )
+        for (market, final), (positions, changes) in self._aggregates.items():
+            shown = {
+                author: self._peer.position(market, author, final=final)
+                for author in self._history.running
+            }
+            while changes.read_nowait() is not None:
+                pass
+            summed = {author: positions[author] for author in shown}
+            require(
+                summed == shown,
+                "a subscription loses no trade",
+                f"{market}, {final=}: its trades add up to {[*summed.values()]}, the "
+                f"positions are {[*shown.values()]}",
+            )
 
     def _sample(self) -> None:
         peer = self._peer
         if peer.finality is None:
             return
-        books = {market: book_rows(peer.book(market, final=True)) for market in self._markets}
-        positions = {}
-        with suppress(gb.PositionUnknown):
-            positions = {market: peer.position(market, final=True) for market in self._markets}
-        orders = {order.order_id for order in (*peer.orders(), *peer.orders(closed=True))}
-        now_s, seal = trio.current_time(), peer.finality.seal
-        sample = Sample(peer.peer_id, now_s, seal, books, positions, peer.caught_up, orders)
+        orders = [*peer.orders(), *peer.orders(closed=True)]
+        sample = Sample(
+            peer.peer_id,
+            trio.current_time(),
+            peer.finality.seal,
+            peer.genesis.revisions,
+            {market: book_rows(peer.book(market, final=True)) for market in self._markets},
+            {market: peer.position(market, final=True) for market in self._markets},
+            peer.caught_up,
+            {order.order_id for order in orders},
+        )
         self._history.samples.append(sample)
+        self._history.note_outcomes(orders)
         for market in self._markets:
             self._poll_fills(market)
 
     def _poll_fills(self, market: str) -> None:
         peer = self._peer
         since, until = self._cursors.get(market, 0), peer.final_position(market)
-        with suppress(gb.HistoryForgotten):
+        try:
             fills = peer.fills(market, since=since, final=True)
             self._history.polls.append(Poll(peer.peer_id, market, since, until, fills))
+        except gb.HistoryForgotten as error:
+            self._history.prunings.append(str(error))
         self._cursors[market] = until
 
 

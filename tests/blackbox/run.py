@@ -18,7 +18,8 @@ from typing import NamedTuple
 import trio
 from blackbox.checks import Checker
 from blackbox.history import History
-from blackbox.readers import Recorder, subscriber
+from blackbox.readers import Recorder, ledger_reader, subscribers
+from blackbox.reference import Reference
 from blackbox.tap import Tap
 from blackbox.trader import Trader
 from hypothesis import HealthCheck, Phase, given, seed, settings
@@ -26,9 +27,10 @@ from hypothesis import strategies as st
 
 import gossipbook as gb
 from gossipbook import testing
+from gossipbook.sim import filler
+from gossipbook.sim.schedule import Step
 
 MARKETS = (gb.Market("TEA"), gb.Market("RICE", self_trade="cancel-resting"))
-SYMBOLS = [market.symbol for market in MARKETS]
 SOMEBODY = gb.Keypair.from_seed(bytes(32)).peer_id
 
 NETWORKS = ((4, 4), (5, 4), (5, 4), (3, 1), (4, 1), (4, 3), (2, 1), (1, 1), (3, 0))
@@ -65,13 +67,21 @@ def _genesis(checkpoint_every: int, *, is_open: bool) -> gb.Genesis:
     )
 
 
+def case_of(*steps: Step, peers: int = 5, witnesses: int = 4, **options) -> Case:
+    """Return a hand-written case on ordinary links and disks."""
+    delays = (0.0005, 0.002), (0.0, 0.0)
+    return Case(testing.Schedule(peers, gb.Link(), *delays, steps, witnesses), **options)
+
+
 @st.composite
 def cases(draw, faults=testing.DEFAULT_FAULTS) -> Case:
     """Draw a network and a schedule for it, with all these kinds of faults or with a few: that
-    makes rare kinds meet."""
+    makes rare kinds meet. Listings often join the few."""
     peers, witnesses = draw(st.sampled_from(NETWORKS))
     few = st.lists(st.sampled_from(faults), min_size=min(2, len(faults)), max_size=4, unique=True)
     kinds = draw(st.just(faults) | few)
+    if "listing" in faults and draw(st.booleans()):
+        kinds = ["listing", *draw(few)]
     genesis = _genesis(16_384, is_open=False)
     schedule = draw(
         testing.schedules(
@@ -129,12 +139,14 @@ def check_case(case: Case) -> Counter[str]:
     counts = Counter(type(fault).__name__ for fault in schedule.faults)
     counts["wipes"] = sum(getattr(fault, "store", "") == "lost" for fault in schedule.faults)
 
-    def check(peers: list[gb.Peer]) -> None:
-        if peers[0].genesis.continues is not None:
-            return  # a listing began another network, which the reference cannot follow
-        checker = Checker(history, tap, peers)
-        checker.check_all()
-        counts.update(_counts(history, checker))
+    listings = [
+        fault.market for fault in schedule.faults if isinstance(fault, testing.MarketListing)
+    ]
+
+    async def check(peers: list[gb.Peer]) -> None:
+        reference = Reference(tap, peers[0], (*MARKETS, *listings))
+        await Checker(history, tap, peers, reference).check_all()
+        counts.update(_counts(history, reference))
 
     with TemporaryDirectory() as folder:
         paths = (Path(folder, f"{number}.db") for number in count())
@@ -153,6 +165,10 @@ def _empty_history(schedule: testing.Schedule) -> History:
             time_s += step.milliseconds / 1000
         elif isinstance(step, testing.Begin):
             faults_s.append(time_s)
+        elif (
+            isinstance(step, testing.End) and type(schedule.faults[step.number]) is testing.Absence
+        ):
+            time_s += filler.ROUNDS * filler.ROUND_S
     return History(faults_s, trading_ends_s=time_s + TRADING_AFTER_STEPS_S)
 
 
@@ -160,24 +176,33 @@ async def _program(history: History, index: int, peer: gb.Peer) -> None:
     history.running[peer.peer_id] = peer
     subscribes = index != 1
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(partial(Recorder(peer, history, SYMBOLS).run, subscribes=subscribes))
+        nursery.start_soon(partial(Recorder(peer, history).run, subscribes=subscribes))
         if subscribes and peer.genesis.witnesses:
-            for market in SYMBOLS:
-                nursery.start_soon(subscriber, peer, market, history, index)
-        await Trader(peer, history, SYMBOLS).run()
+            nursery.start_soon(subscribers, peer, history, index)
+            nursery.start_soon(ledger_reader, peer, history)
+        await Trader(peer, history).run()
 
 
-def _counts(history: History, checker: Checker) -> dict[str, int]:
+def _counts(history: History, reference: Reference) -> dict[str, int]:
     attempts = [attempt for intent in history.intents for attempt in intent.attempts]
     deliveries = [delivery for stream in history.deliveries.values() for delivery in stream]
     return {
         "schedules": 1,
-        "trades": sum(naive.trades for naive in checker.reference.markets.values()),
+        "trades": sum(naive.trades for naive in reference.markets.values()),
         "retries": len(attempts) - len(history.intents),
         "refusals": sum(attempt.outcome == "not placed" for attempt in attempts),
         "unknown outcomes": sum(attempt.outcome == "unknown" for attempt in attempts),
         "cancel_orders": len(history.cancels),
-        "gaps": sum(delivery.signals_gap for delivery in deliveries),
-        "forks": len(checker.reference.forked),
-        "ended keys": len(checker.reference.ended),
+        "gaps": sum(delivery.gap is not None for delivery in deliveries),
+        "trades in gaps": sum(len(delivery.recovered) for delivery in deliveries),
+        "ledger pages": len(history.pages),
+        "order outcomes": len(history.outcomes),
+        "unknown reasons": sum(
+            (order.state, order.reason) == ("cancelled", None) for order in history.outcomes
+        ),
+        "new symbols": len(reference.markets) - len(MARKETS),
+        "finer units": len(reference.revisions) - len(reference.markets),
+        "orders in later revisions": reference.later_revision_count,
+        "forks": len(reference.forked),
+        "ended keys": len(reference.ended),
     }

@@ -1,11 +1,14 @@
 """Real peers keep their guarantees under generated faults, as seen through the public API."""
 
 import pytest
-from blackbox.history import Violation
-from blackbox.run import cases, check_cases, search
+from blackbox.run import case_of, cases, check_case, check_cases
 
 import gossipbook as gb
-from gossipbook import testing
+from gossipbook.testing import Absence, Begin, Crash, End, MarketListing, Partition, RunFor
+
+LIST_JAM = Begin(MarketListing(gb.Market("JAM")))
+FINER_JAM = Begin(MarketListing(gb.Market("JAM", "0.5", "0.2")))
+FINER_TEA = Begin(MarketListing(gb.Market("TEA", "0.1", "0.1")))
 
 
 def test_guarantees_hold_in_a_few_schedules():
@@ -17,6 +20,7 @@ def test_guarantees_hold_in_a_few_schedules():
 def test_guarantees_hold_under_all_default_faults():
     counts = check_cases(cases(), draws=150, draw_seed=2)
     effects = "trades", "retries", "refusals", "unknown outcomes", "cancel_orders"
+    effects += "new symbols", "finer units", "trades in gaps"
     assert all(counts[effect] >= 20 for effect in effects), counts
 
 
@@ -37,21 +41,20 @@ def test_guarantees_hold_where_a_rare_fault_meets_crashes(kind, effect):
 
 
 @pytest.mark.long
-@pytest.mark.xfail(raises=Violation, reason="a listing ends the network, and drops its last trades")
 def test_subscribers_lose_no_trade_at_a_listing():
-    search(
-        ("listing",), lambda error: getattr(error, "rule", "") == "a subscription loses no trade"
-    )
+    counts = check_cases(cases(("listing",)), draws=6, draw_seed=4)
+    assert counts["new symbols"] and counts["finer units"] and counts["orders in later revisions"]
 
 
 @pytest.mark.long
-@pytest.mark.xfail(raises=gb.NotConverged, reason="a listing ends the network for those who see it")
 def test_peer_that_is_cut_off_during_a_listing_converges():
-    search(
-        ("partition", "listing"),
-        lambda error: isinstance(error, gb.NotConverged) and ", 0 links," in str(error),
-    )
+    steps = RunFor(1500), Begin(Partition((0,))), LIST_JAM, FINER_TEA, FINER_JAM, RunFor(6000)
+    counts = check_case(case_of(*steps, End(0)))
+    assert counts["orders in later revisions"] and not counts["gaps"]
 
 
-def test_listings_are_the_only_kind_left_out():
-    assert set(testing.FAULT_KINDS) - set(testing.DEFAULT_FAULTS) == {"listing"}
+@pytest.mark.long
+def test_member_that_was_absent_during_listings_recovers_its_trades_after_a_crash():
+    absence = Begin(Absence(0)), LIST_JAM, FINER_TEA, FINER_JAM, RunFor(3000), End(0)
+    counts = check_case(case_of(RunFor(3000), *absence, RunFor(700), Begin(Crash(0)), End(4)))
+    assert counts["trades in gaps"]

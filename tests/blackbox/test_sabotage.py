@@ -1,21 +1,33 @@
 """The checker is checked: each guarantee, broken on purpose, is reported under its own name."""
 
 import re
+from copy import copy
 from dataclasses import replace
 
 import pytest
 import trio
 from blackbox.history import Violation
-from blackbox.run import search
+from blackbox.run import case_of, check_case, search
 
 import gossipbook as gb
+from gossipbook.book.payload import decode_payload
+from gossipbook.gossip.block_exchange import BlockExchange
 from gossipbook.gossip.catching_up import CatchingUp
 from gossipbook.gossip.own_log import OwnLog
+from gossipbook.ledger import query
+from gossipbook.ledger.query import Reading
+from gossipbook.ledger.rows import Rows
+from gossipbook.ledger.tree import decode_block
 from gossipbook.market_data import Position
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.subscriptions import Subscription
+from gossipbook.replica import market
+from gossipbook.replica.market_table import MarketTable
+from gossipbook.replica.missed_orders import MissedOrders
 from gossipbook.replica.own_calls import OwnCalls
+from gossipbook.replica.past import Past
 from gossipbook.replica.replica import Replica
+from gossipbook.testing import Absence, Begin, Crash, End, Join, MarketListing, RunFor
 
 
 def acknowledge_another_place(patch):
@@ -126,6 +138,215 @@ def test_checker_finds_a_broken_guarantee(monkeypatch, sabotage, kind, rule):
 
     with pytest.raises(Violation, match=re.escape(rule)):
         search((kind,), lambda error: getattr(error, "rule", None) == rule)
+
+
+# ------------------------------------------------------------------ listings and the ledger
+
+
+def leave_resting_orders_in_the_old_units(patch):
+    patch(market, "converted", lambda carried, *_: carried)
+
+
+def list_finer_units_twice(patch):
+    append = MarketTable._append
+
+    def sabotaged(self, listed):
+        if self.genesis.lists(listed.symbol):
+            append(self, self.genesis.market(listed.symbol))
+        append(self, listed)
+
+    patch(MarketTable, "_append", sabotaged)
+
+
+def show_a_revision_that_no_seal_made(patch):
+    def sabotaged(self):
+        genesis = self.replica.genesis
+        extra = () if self.peer_id in genesis.witnesses else genesis.markets[:1]
+        return genesis.with_revisions((*genesis.later_revisions, *extra))
+
+    patch(gb.Peer, "genesis", property(sabotaged))
+
+
+def compare_retries_in_the_signed_units(patch):
+    commands_of = OwnCalls.commands_of
+
+    def sabotaged(self, call):
+        if not commands_of(self, call):
+            return ()
+        (entry,) = self._replica.logs[self._author].between(call.seq, call.seq + 1)
+        return decode_payload(entry.payload, 99)[call.first : call.first + call.length]
+
+    patch(OwnCalls, "commands_of", sabotaged)
+
+
+def look_up_receipts_by_the_original_markets(patch):
+    receipts = gb.Peer.receipts
+
+    async def sabotaged(self, client_id):
+        symbol = self.genesis.origin.markets[0].symbol
+        return [
+            replace(receipt, command_id=receipt.command_id._replace(market=symbol))
+            for receipt in await receipts(self, client_id)
+        ]
+
+    patch(gb.Peer, "receipts", sabotaged)
+
+
+def prune_at_every_revision(patch):
+    patch(Replica, "history_begin", lambda _, checkpoints: checkpoints[-1])
+
+
+def announce_no_listing(patch):
+    publish = Subscription.publish
+
+    def sabotaged(self, item):
+        if not isinstance(item, gb.NetworkContinued):
+            publish(self, item)
+
+    patch(Subscription, "publish", sabotaged)
+
+
+def skip_the_children_of_blocks(patch):
+    patch(query, "decode_block", lambda data: ((), decode_block(data)[1]))
+
+
+def find_only_takers_in_the_ledger(patch):
+    def sabotaged(self, author):
+        return [place for place in range(self.count) if self.columns.takers[place] == author]
+
+    patch(Rows, "places_of", sabotaged)
+
+
+def repeat_a_trade_on_the_next_page(patch):
+    ledger = gb.Peer.ledger
+
+    async def sabotaged(self, *arguments, limit=None, **options):
+        page = await ledger(self, *arguments, limit=limit, **options)
+        page.next -= len(page) == limit != 0
+        return page
+
+    patch(gb.Peer, "ledger", sabotaged)
+
+
+def include_the_end_of_a_time_range(patch):
+    init = Reading.__init__
+
+    def sabotaged(self, snapshot, asked):
+        init(self, snapshot, asked)
+        self._before_ms += 1
+
+    patch(Reading, "__init__", sabotaged)
+
+
+def ignore_since_in_the_ledger(patch):
+    read_ledger = gb.Peer._read_ledger
+    patch(
+        gb.Peer, "_read_ledger", lambda self, symbol, _, asked: read_ledger(self, symbol, 0, asked)
+    )
+
+
+def fetch_no_blocks(patch):
+    patch(BlockExchange, "fetch", lambda _, block_id, then: then(None))
+
+
+def name_too_short_a_gap(patch):
+    publish = Subscription.publish
+
+    def sabotaged(self, item):
+        if isinstance(item, gb.Update) and item.forgotten is not None:
+            gap = replace(item.forgotten, trades=item.forgotten.trades[1:])
+            item = replace(item, forgotten=gap)
+        publish(self, item)
+
+    patch(Subscription, "publish", sabotaged)
+
+
+def forget_missed_orders(patch):
+    patch(Past, "add_missed", lambda *_: None)
+
+
+def forget_recovered_orders_at_a_restart(patch):
+    statuses, beside = MissedOrders.statuses, Past.beside
+    recovered = set()
+
+    def noting(self):
+        recovered.update(orders := statuses(self))
+        return orders
+
+    def sabotaged(self, number, **options):
+        stored, known = copy(self), self._at[number]
+        closed = tuple(order for order in known.closed if order not in recovered)
+        stored.missed, stored._at = [], {number: known._replace(closed=closed)}
+        return beside(stored, number, **options)
+
+    patch(MissedOrders, "statuses", noting)
+    patch(Past, "beside", sabotaged)
+
+
+def overlook_missed_fills(patch):
+    patch(MissedOrders, "_add_fill", lambda *_: None)
+
+
+def guess_why_an_order_closed(patch):
+    statuses = MissedOrders.statuses
+
+    def sabotaged(self):
+        return [replace(order, reason="requested") for order in statuses(self)]
+
+    patch(MissedOrders, "statuses", sabotaged)
+
+
+LIST = [
+    Begin(MarketListing(gb.Market(*terms)))
+    for terms in (("JAM",), ("TEA", "0.1", "0.1"), ("TEA", "0.01", "0.1"))
+]
+LISTINGS = case_of(RunFor(4000), *LIST, RunFor(6000), peers=3, witnesses=1)
+BLOCKS = LISTINGS._replace(checkpoint_every=24)
+RETURN = case_of(
+    *(RunFor(5000), Begin(Absence(2)), LIST[1], RunFor(4000), End(0)),
+    *(RunFor(2000), Begin(Crash(2)), End(2)),
+    peers=4,
+    witnesses=1,
+    checkpoint_every=24,
+)
+NEWCOMER = case_of(RunFor(5000), Begin(Join()), peers=3, witnesses=1, checkpoint_every=12)
+
+SABOTAGES_IN_CASES = [
+    (leave_resting_orders_in_the_old_units, LISTINGS, "books equal the replay"),
+    (list_finer_units_twice, LISTINGS, "each listing takes effect once"),
+    (show_a_revision_that_no_seal_made, LISTINGS, "all peers list the same markets at each seal"),
+    (compare_retries_in_the_signed_units, LISTINGS, "a true retry is accepted"),
+    (look_up_receipts_by_the_original_markets, LISTINGS, "a call keeps its receipt"),
+    (prune_at_every_revision, LISTINGS, "cursors and client ids survive listings"),
+    (announce_no_listing, LISTINGS, "each final trade reaches a subscriber once"),
+    (skip_the_children_of_blocks, BLOCKS, "the ledger equals the replay"),
+    (find_only_takers_in_the_ledger, LISTINGS, "the ledger equals the replay"),
+    (repeat_a_trade_on_the_next_page, LISTINGS, "the ledger equals the replay"),
+    (include_the_end_of_a_time_range, LISTINGS, "the ledger equals the replay"),
+    (ignore_since_in_the_ledger, LISTINGS, "the ledger equals the replay"),
+    (fetch_no_blocks, NEWCOMER, "every peer can read the whole ledger"),
+    (name_too_short_a_gap, RETURN, "a subscriber can fill its gaps from the ledger"),
+    (forget_missed_orders, RETURN, "a member knows the outcome of each order"),
+    (forget_recovered_orders_at_a_restart, RETURN, "a member knows the outcome of each order"),
+    (overlook_missed_fills, RETURN, "the outcome of an order is true"),
+    (guess_why_an_order_closed, RETURN, "the outcome of an order is true"),
+]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("sabotage", "case", "rule"),
+    SABOTAGES_IN_CASES,
+    ids=[row[0].__name__ for row in SABOTAGES_IN_CASES],
+)
+def test_checker_finds_a_broken_guarantee_of_listings_or_the_ledger(
+    monkeypatch, sabotage, case, rule
+):
+    sabotage(monkeypatch.setattr)
+
+    with pytest.raises(Violation, match=re.escape(rule)):
+        for seed in range(20):
+            check_case(case._replace(seed=seed))
 
 
 @pytest.mark.long

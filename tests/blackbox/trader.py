@@ -6,6 +6,7 @@ import random
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 
 import trio
 from blackbox.history import Attempt, CancelAll, History, Intent, require
@@ -30,10 +31,9 @@ BURST_LEAD_S = 0.015
 class Trader:
     """One run of the trader of one peer. The history is its journal."""
 
-    def __init__(self, peer: gb.Peer, history: History, markets: list[str]) -> None:
+    def __init__(self, peer: gb.Peer, history: History) -> None:
         self._peer = peer
         self._history = history
-        self._markets = markets
 
     async def run(self) -> None:
         await self._recover()
@@ -76,9 +76,10 @@ class Trader:
 
     async def _burst(self) -> None:
         """Trade with whoever is there, or with ourselves, as fast as we can."""
-        market = random.choice(self._markets)
+        market = self._market()
         for side in ("sell", "buy") * 8:
-            await self._submit(self._new_intent(gb.LimitOrder(market, side, price=100, quantity=1)))
+            order = gb.LimitOrder(market.symbol, side, price=100, quantity=market.lot_size)
+            await self._submit(self._new_intent(order))
             await trio.sleep(0.002)
 
     async def _place_new(self) -> None:
@@ -87,18 +88,18 @@ class Trader:
 
     async def _submit_without_id(self) -> None:
         tag = FAR_FUTURE + timedelta(milliseconds=len(self._history.intents))
-        intent = Intent(self._peer.peer_id, self._limit_order(expires=tag), None)
-        self._history.intents.append(intent)
-        await self._submit(intent)
+        await self._submit(self._new_intent(self._limit_order(expires=tag), has_id=False))
 
     async def _amend(self) -> None:
         if orders := self._peer.orders():
             target = random.choice(orders).order_id
+            market = self._peer.genesis.market(target.market)
             command = random.choice(
                 (
                     gb.CancelOrder(target),
-                    gb.ReplaceOrder(target, price=random.randint(98, 102)),
-                    gb.ReplaceOrder(target, reduce_by=1),
+                    gb.ReplaceOrder(target, price=_price(market)),
+                    gb.ReplaceOrder(target, quantity=_quantity(market)),
+                    gb.ReplaceOrder(target, reduce_by=random.choice((1, market.lot_size))),
                 )
             )
             await self._submit(self._new_intent(command))
@@ -130,13 +131,17 @@ class Trader:
                 return
 
     async def _ask_for_receipts(self) -> None:
-        for intent in self._intents_with_id()[-1:]:
-            with suppress(*NOT_PLACED):
-                if not await self._peer.receipts(intent.client_id):
-                    intent.denied_s.append(trio.current_time())
+        """Look up the latest call, and an earlier one."""
+        if intents := self._intents_with_id():
+            for intent in (intents[-1], random.choice(intents)):
+                with suppress(*NOT_PLACED):
+                    receipts = await self._peer.receipts(intent.client_id)
+                    intent.looked_up += receipts
+                    if not receipts:
+                        intent.denied_s.append(trio.current_time())
 
     async def _cancel_all(self) -> None:
-        market = random.choice((None, *self._markets))
+        market = random.choice((None, self._market().symbol, self._market().symbol))
         with suppress(*NOT_PLACED):
             await self._peer.cancel_orders(market)
             seal = self._peer.finality.seal if self._peer.finality else 0
@@ -157,18 +162,25 @@ class Trader:
         with self._attempt(intent) as attempt, trio.move_on_after(2):
             attempt.result = await self._peer.place(intent.command, client_id=intent.client_id)
             attempt.receipt, attempt.outcome = attempt.result.receipt, "stored"
+            self._history.note_outcomes([attempt.result.order])
 
     @contextmanager
     def _attempt(self, intent: Intent) -> Iterator[Attempt]:
         intent.attempts.append(attempt := Attempt())
+        # A restarted peer may have lost the seal of a listing.
+        is_behind = len(self._peer.genesis.revisions) < intent.revision_count
         try:
             yield attempt
-        except (gb.OrderVoided, gb.HistoryForgotten):
-            pass  # it was signed, and its result is not available
+        except (gb.OrderVoided, gb.HistoryForgotten) as error:
+            attempt.error = error  # it was signed, and its result is not available
         except NOT_PLACED as error:
-            is_called_wrong = type(error) in (gb.UsageError, gb.InvalidCommand)
-            require(not is_called_wrong, "a true retry is accepted", f"{intent.command}: {error}")
-            attempt.outcome = "not placed"
+            is_called_wrong = type(error) in (gb.UsageError, gb.InvalidCommand, gb.UnknownMarket)
+            require(
+                not is_called_wrong or (is_behind and type(error) is not gb.UsageError),
+                "a true retry is accepted",
+                f"{intent.command}: {error}",
+            )
+            attempt.outcome, attempt.error = "not placed", error
         attempt.ended_s = trio.current_time()
 
     # ---------------------------------------------------------------- commands
@@ -181,15 +193,21 @@ class Trader:
             if intent.author == own_id and intent.client_id is not None
         ]
 
-    def _new_intent(self, command: gb.Command) -> Intent:
-        intent = Intent(self._peer.peer_id, command, len(self._history.intents) + 1)
+    def _new_intent(self, command: gb.Command, *, has_id: bool = True) -> Intent:
+        peer, client_id = self._peer, len(self._history.intents) + 1 if has_id else None
+        intent = Intent(peer.peer_id, command, client_id, len(peer.genesis.revisions))
         self._history.intents.append(intent)
         return intent
 
+    def _market(self) -> gb.Market:
+        """Draw a market in its present units; often the one that was listed or revised last."""
+        genesis = self._peer.genesis
+        return random.choice((*genesis.markets, *genesis.later_revisions[-1:] * 2))
+
     def _order(self) -> gb.LimitOrder | gb.MarketOrder:
         if random.random() < 0.1:
-            side = random.choice(("buy", "sell"))
-            return gb.MarketOrder(random.choice(self._markets), side, quantity=random.randint(1, 5))
+            market, side = self._market(), random.choice(("buy", "sell"))
+            return gb.MarketOrder(market.symbol, side, quantity=_quantity(market))
         options = random.choice(
             (
                 *[{}] * 5,
@@ -201,6 +219,15 @@ class Trader:
         return self._limit_order(**options)
 
     def _limit_order(self, **options) -> gb.LimitOrder:
-        market, side = random.choice(self._markets), random.choice(("buy", "sell"))
-        price, quantity = random.randint(98, 102), random.randint(1, 5)
-        return gb.LimitOrder(market, side, price=price, quantity=quantity, **options)
+        market, side = self._market(), random.choice(("buy", "sell"))
+        price, quantity = _price(market), _quantity(market)
+        return gb.LimitOrder(market.symbol, side, price=price, quantity=quantity, **options)
+
+
+def _price(market: gb.Market) -> Decimal:
+    """Draw a price; after a revision, often one that the earlier units lack."""
+    return random.randint(99, 101) + random.choice((-1, 0, 1)) * market.tick_size
+
+
+def _quantity(market: gb.Market) -> Decimal:
+    return random.randint(1, 4) + random.choice((0, 1)) * market.lot_size

@@ -1,0 +1,124 @@
+"""The guarantees of the ledger, and of what a returning peer recovers from it."""
+
+from __future__ import annotations
+
+from math import inf
+
+import trio
+from blackbox.history import History, Page, require
+from blackbox.readers import fill_gaps, random_query, read_page
+from blackbox.reference import Reference
+from blackbox.tap import Tap
+
+import gossipbook as gb
+from gossipbook.book.payload import Placement
+
+BACKFILL_S = 60.0
+"""The time in which a converged peer must know the outcomes of its orders."""
+
+REMEMBERED_ORDERS = 1_000
+
+
+class LedgerChecker:
+    def __init__(
+        self, history: History, tap: Tap, peers: list[gb.Peer], reference: Reference
+    ) -> None:
+        self._history = history
+        self._tap = tap
+        self._peers = peers
+        self._reference = reference
+
+    async def check_all(self) -> None:
+        for peer in self._peers:  # first, as a reader would fetch the blocks that backfill missed
+            await self._require_own_orders(peer)
+        self._check_outcomes()
+        try:
+            async with trio.open_nursery() as nursery:
+                for peer in self._peers:
+                    nursery.start_soon(self._read_ledger, peer)
+            for (index, market), deliveries in self._history.deliveries.items():
+                await fill_gaps(self._peers[index], market, deliveries)
+        except* gb.HistoryForgotten as errors:
+            require(False, "every peer can read the whole ledger", str(errors.exceptions[0]))
+        for page in self._history.pages:
+            self._check_page(page)
+        self._check_gaps()
+
+    # ---------------------------------------------------------------- the ledger
+
+    async def _read_ledger(self, peer: gb.Peer) -> None:
+        """Read each market whole, in pages, and with each filter."""
+        history = self._history
+        for market in self._reference.markets:
+            whole = await read_page(peer, history, market)
+            start, limit = None, len(whole) // 3 + 1
+            for _ in range(3):
+                start = (await read_page(peer, history, market, start=start, limit=limit)).next
+            for names in (["author"], ["after", "before"], ["since"]):
+                await read_page(peer, history, market, **random_query(history, market, names))
+
+    def _check_page(self, page: Page) -> None:
+        shown = [*page.trades], page.trades.next
+        expected = [self._reference.page(page.market, seal, **page.query) for seal in page.seals]
+        if shown not in expected or page.trades.first or not all(trade.final for trade in shown[0]):
+            trades, next_start = expected[0]
+            require(
+                False,
+                "the ledger equals the replay",
+                f"{page.market}, {page.query} at seal {page.seals[0]}: {len(shown[0])} trades and "
+                f"next={shown[1]}, not {len(trades)} and next={next_start}; they differ in "
+                f"{list(set(shown[0]) ^ set(trades))[:2]}",
+            )
+
+    def _check_gaps(self) -> None:
+        for (index, market), deliveries in self._history.deliveries.items():
+            trades = [trade for part in deliveries for trade in (*part.recovered, *part.trades)]
+            cursor = deliveries[-1].cursor if deliveries else 0
+            expected = self._reference.trades(market, until=cursor)
+            require(
+                trades == expected,
+                "a subscriber can fill its gaps from the ledger",
+                f"peer {index} has {len(trades)} of {len(expected)} trades in {market}, from "
+                f"{[(part.gap, len(part.trades)) for part in deliveries]}",
+            )
+
+    # ---------------------------------------------------------------- own orders
+
+    async def _require_own_orders(self, peer: gb.Peer) -> None:
+        """A peer knows each order that its present store has signed."""
+        orders = [
+            command
+            for command in self._reference.commands[peer.peer_id]
+            if isinstance(command.instruction, Placement)
+        ]
+        order_ids = [
+            command.command_id
+            for command in orders[-REMEMBERED_ORDERS:]
+            if self._tap.wiped_s(peer.peer_id, after_s=self._tap.signed_s[command.entry.id]) == inf
+        ]
+        with trio.move_on_after(BACKFILL_S):
+            while not all(map(peer.order, order_ids)):
+                await trio.sleep(1)
+        rule, resting = (
+            "a member knows the outcome of each order",
+            self._reference.resting_after(-1),
+        )
+        for order_id in order_ids:
+            order = peer.order(order_id)
+            require(order is not None, rule, f"{peer!r} does not know {order_id}")
+            if order.state == "open":
+                filled = self._reference.outcomes[order_id].filled
+                require(order_id in resting and order.filled == filled, rule, f"{order!r}")
+            else:
+                self._history.outcomes.add(order)
+
+    def _check_outcomes(self) -> None:
+        for order in self._history.outcomes:
+            true = self._reference.outcomes.get(order.order_id)
+            is_true = true is not None and order.filled == true.filled
+            if is_true and (order.state, order.reason) == ("cancelled", None):
+                # No trade shows whether an order without one was rejected or cancelled.
+                is_true = true.state in ("cancelled", "rejected")
+            elif is_true:
+                is_true = (order.state, order.reason) == (true.state, true.reason)
+            require(is_true, "the outcome of an order is true", f"{order!r}, not {true}")
