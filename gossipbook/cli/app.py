@@ -19,6 +19,7 @@ from gossipbook.cli.network import genesis
 from gossipbook.cli.peer import peer
 from gossipbook.cli.replay import replay
 from gossipbook.cli.stores import audit, keygen, members, record
+from gossipbook.cli.trades import trades
 from gossipbook.errors import StoreError, UsageError
 
 
@@ -60,5 +61,6 @@ for command in (
     replay,
     say_last_word,
     simulate,
+    trades,
 ):
     gossipbook.add_command(command)

@@ -7,6 +7,8 @@ The answer is one JSON object:
 
     {"lines": [["#1 buy 1 at 50 in BTC-USD: resting", "plain"]], "fields": {"command": "buy", ...}}
     {"error": "price 50.001 for BTC-USD is not a multiple of the tick size 0.01; ..."}
+
+`gossipbook trades` uses the same socket, with the requests of ``ledger_requests.py``.
 """
 
 import json
@@ -25,6 +27,7 @@ import trio
 
 import gossipbook as gb
 from gossipbook.cli.answers import STYLES, Line, printable, say
+from gossipbook.cli.ledger_requests import PREFIX, answer_request
 from gossipbook.cli.news import News
 from gossipbook.cli.prompt import Session
 from gossipbook.descriptors import close_on_fork
@@ -110,6 +113,23 @@ def exchange(store: str, line: str) -> Fields:
                 f"{MOST_CLIENTS} ask at once; try again"
             )
     raise gb.UsageError(text)
+
+
+def is_listening(store: str) -> bool:
+    """Return whether the store's socket has a listener, as far as this user can find out."""
+    path = socket_of(store)
+    if not hasattr(socket, "AF_UNIX") or not os.path.lexists(path):
+        return False
+    try:
+        check_owner(path, store)
+        with socket.socket(socket.AF_UNIX) as client, address_of(path) as address:
+            client.settimeout(SILENCE_S)
+            client.connect(address)
+    except (FileNotFoundError, ConnectionRefusedError):
+        return False
+    except OSError:
+        pass  # ``exchange`` reports it
+    return True
 
 
 def check_owner(path: str, store: str) -> None:
@@ -246,6 +266,9 @@ async def reply_to(desk: Desk, line: str) -> Fields:
     if desk.wants_news.is_set():
         session.news = desk.news
     try:
+        if line.startswith(PREFIX):
+            session.verb = PREFIX
+            return {"lines": [], "fields": await answer_request(desk.peer, line)}
         lines, fields = await session.answer(line)
         if session.market != session.symbols[0]:
             raise gb.UsageError(

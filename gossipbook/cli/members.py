@@ -13,12 +13,14 @@ from gossipbook.cli.answers import Answer, Line, Names, Tone, table
 from gossipbook.gossip.interface import LAST_RESORT, can_recover
 from gossipbook.identity import is_valid_peer_id
 from gossipbook.peer_view import PeerView
+from gossipbook.replica.listing import Listing
 from gossipbook.replica.membership import MemberChange, decode_change, encode_change, new_key
 from gossipbook.services.fields import Fields, pick
 
 SEALED_WITHIN_S = 3.0  # usually a third of a second
-LISTED_WITHIN_S = 6.0  # then the network with this market begins, too
 POLL_S = 0.02
+
+NOT_FINAL_YET = "approved; it counts once it is final: see `members`"
 
 Change: TypeAlias = MemberChange | gb.ListMarket
 
@@ -47,10 +49,16 @@ def tell_members(peer: PeerView) -> Answer:
     lines += not_voting(peer)
     changes = list[Fields]()
     for change, approved_by, missing in pending(peer):
-        command, approving = as_command(change, names), ", ".join(map(names.peer, approved_by))
-        lines.append(Line(f"`{command}`: approved by {approving}; {missing} more needed"))
+        command, approving = as_command(change, peer), ", ".join(map(names.peer, approved_by))
+        text = f"`{command}`: approved by {approving}; {missing} more needed"
         approved = [key.hex() for key in approved_by]
         changes.append({"command": command, "approved_by": approved, "missing": missing})
+        if isinstance(change, gb.ListMarket):
+            reason = peer.why_pending(Listing(change.market, approved_by, missing))
+            changes[-1]["reason"] = reason
+            if not missing or missing + len(approved_by) != membership.quorum:
+                text = f"`{command}`: approved by {approving}; pending: {reason}"
+        lines.append(Line(text))
     needed = membership.quorum if witnesses else None
     fields = {"members": members, "everybody_writes": writers is None, "needed": needed}
     return Answer(lines, {**fields, "can_recover": can_all_recover(peer), "changes": changes})
@@ -92,7 +100,7 @@ def tell_changes(peer: PeerView, before: gb.Membership) -> list[tuple[Line, Fiel
         told.append((line, {"peer_id": key.hex(), "admitted": bool(gained)}))
     approved = {change: keys for change, keys, _ in before.proposals}
     for change, keys, missing in peer.membership.proposals:
-        command = as_command(change, names)
+        command = as_command(change, peer)
         for key in keys:
             if key not in approved.get(change, ()) and key != peer.peer_id:
                 text = f"{names.peer(key)} approves `{command}`; {missing} more needed"
@@ -112,8 +120,9 @@ def pending(peer: PeerView) -> list[tuple[Change, tuple[gb.PeerId, ...], int]]:
     return [*peer.membership.proposals, *listings]
 
 
-def as_command(change: Change, names: Names) -> str:
+def as_command(change: Change, peer: PeerView) -> str:
     """The command that approves this change."""
+    names, genesis = Names(peer), peer.genesis
     match change:
         case gb.Admit(key, witness):
             return f"admit {names.key(key)} {'witness' if witness else 'no-witness'}"
@@ -123,9 +132,9 @@ def as_command(change: Change, names: Names) -> str:
             return f"replace-key {names.key(old)} {names.key(new)}"
         case gb.ListMarket(market):
             text = f"list {market.symbol} tick {market.tick_size:f} lot {market.lot_size:f}"
-            return (
-                text if market.self_trade == "allow" else f"{text} self-trade {market.self_trade}"
-            )
+            present = genesis.market(market.symbol) if genesis.lists(market.symbol) else market
+            is_default = market.self_trade == present.self_trade == "allow"
+            return text if is_default else f"{text} self-trade {market.self_trade}"
 
 
 def known_keys(peer: PeerView) -> list[gb.PeerId]:
@@ -154,30 +163,33 @@ def find_key(peer: PeerView, text: str) -> gb.PeerId:
     )
 
 
-async def approve(peer: gb.Peer, change: Change, *, force: bool = False) -> Answer:
+async def approve(peer: gb.Peer, change: MemberChange, *, force: bool = False) -> Answer:
     """Approve a change, and say how many approvals are missing. Raises as ``Peer.approve``."""
-    market = change.market if isinstance(change, gb.ListMarket) else None
-    if not isinstance(change, gb.ListMarket):
-        change = decode_change(encode_change(change, peer.genesis))  # as all witnesses will read it
-    command = as_command(change, Names(peer))
+    change = decode_change(encode_change(change, peer.genesis))  # as all witnesses will read it
+    command = as_command(change, peer)
     await peer.approve(change, force=force)
-    length = peer.replica.head(peer.peer_id).length
-    is_done, missing = False, 0
-    with trio.move_on_after(LISTED_WITHIN_S if market else SEALED_WITHIN_S):
-        while not (is_done or missing):
-            await trio.sleep(POLL_S)
-            if _is_sealed(peer, length):
-                missing = sum(missing for same, _, missing in pending(peer) if same == change)
-                is_done = not missing and (market is None or market in peer.genesis.markets)
-    text = "approved; it counts once it is final: see `members`"
-    if is_done:
-        text = f"approved, and done{f': {market.symbol} is traded' if market else ''}"
+    is_sealed = await wait_until_sealed(peer)
+    missing = sum(missing for same, _, missing in peer.membership.proposals if same == change)
+    text = "approved, and done"
+    if not is_sealed:
+        text = NOT_FINAL_YET
     elif missing:
-        text = f"approved; {missing} more needed, by witnesses who type `{command}`"
-    return Answer([Line(text)], {"change": command, "done": is_done})
+        text = more_needed(missing, command)
+    return Answer([Line(text)], {"change": command, "done": is_sealed and not missing})
 
 
-def _is_sealed(peer: gb.Peer, length: int) -> bool:
-    """Whether our own log is final up to this length."""
-    log = peer.replica.logs[peer.peer_id]
-    return log.sealed_length >= length or log.is_closed
+def more_needed(missing: int, command: str) -> str:
+    """Return the answer to an approval that has no quorum yet."""
+    return f"approved; {missing} more needed, by witnesses who type `{command}`"
+
+
+async def wait_until_sealed(peer: gb.Peer) -> bool:
+    """Wait a few seconds for our own log to become final, and return whether it did."""
+    length = peer.replica.head(peer.peer_id).length
+    with trio.move_on_after(SEALED_WITHIN_S):
+        while True:
+            await trio.sleep(POLL_S)
+            log = peer.replica.logs[peer.peer_id]
+            if log.sealed_length >= length or log.is_closed:
+                return True
+    return False

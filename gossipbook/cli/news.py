@@ -13,6 +13,7 @@ import trio
 import gossipbook as gb
 from gossipbook.cli.answers import Answer, Line, Names, Tone
 from gossipbook.cli.members import tell_changes, tell_witness
+from gossipbook.cli.missed_orders import MissedOrderWatch
 from gossipbook.services.fields import Fields
 
 BUFFER = 4_096
@@ -38,6 +39,7 @@ class News:
         self._lost = 0
         self._answered: dict[gb.CommandId, gb.OrderId] = {}
         self._membership = peer.membership
+        self._missed = MissedOrderWatch(peer)
         self.answering = trio.Lock()
         """Held while a command is carried out, since its answer decides what is news."""
 
@@ -63,17 +65,17 @@ class News:
         """Hand out news until the peer is closed."""
         updates = partial(self._peer.subscribe, history=False)
         async with trio.open_nursery() as until_closed:
-            until_closed.start_soon(self._watch_members)
+            until_closed.start_soon(self._poll)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._watch, updates, self.of_market)
                 nursery.start_soon(self._watch, self._peer.events, self.of_peer)
             until_closed.cancel_scope.cancel()
 
-    async def _watch_members(self) -> None:
-        """Look for approvals again and again: no event tells of them."""
+    async def _poll(self) -> None:
+        """Look for approvals and recovered orders again and again: no event reports them."""
         while True:
             await trio.sleep(LOOK_S)
-            self._publish(self._of_members())
+            self._publish([*self._of_members(), *self._of_missed_orders()])
 
     async def _watch(
         self, subscribe: Callable[..., Any], news_of: Callable[[Any], list[Notice]]
@@ -98,6 +100,30 @@ class News:
 
     def of_market(self, update: gb.Update) -> list[Notice]:
         """News of own orders in an update; a busted trade comes before the one in its place."""
+        self._missed.note(update)
+        return [*self._of_gap(update), *self._of_events(update)]
+
+    def _of_gap(self, update: gb.Update) -> list[Notice]:
+        if update.forgotten is None or not (trades := update.forgotten.trades):
+            return []
+        text = (
+            f"missed {len(trades):,} final trade{'s' * (len(trades) != 1)} in {update.market} "
+            f"while away; `ledger from {trades.start} in {update.market}` shows them"
+        )
+        fields = {"market": update.market, "start": trades.start, "count": len(trades)}
+        return [Notice("missed", Line(text, "bad"), fields)]
+
+    def _of_missed_orders(self) -> list[Notice]:
+        order_ids, notices = self._missed.take_known(), []
+        for order_id in order_ids[-MOST_AT_ONCE:]:
+            line, fields = self._names.tell_order(order_id)
+            notices.append(Notice("order", line._replace(text=f"while away: {line.text}"), fields))
+        if count := len(order_ids) - len(notices):
+            text = f"{count:,} more of your orders changed while away; `orders all` has them"
+            notices.append(Notice("missed-orders", Line(text, "dim"), {"count": count}))
+        return notices
+
+    def _of_events(self, update: gb.Update) -> list[Notice]:
         busted = []
         for event in update.undone:
             if isinstance(event, gb.Trade) and self._names.own_part(event):

@@ -22,6 +22,7 @@ from contextlib import (
     suppress,
 )
 from dataclasses import dataclass
+from datetime import timedelta
 from functools import partial
 from typing import Literal, TextIO, TypeAlias
 
@@ -35,7 +36,7 @@ from gossipbook.cli.ask import answer_clients
 from gossipbook.cli.bot import trade_randomly
 from gossipbook.cli.names import load_names
 from gossipbook.cli.peer_services import Service, metrics_at, page_at
-from gossipbook.cli.prompt import Session
+from gossipbook.cli.prompt import Session, read_duration
 from gossipbook.services import systemd
 
 NOT_ADMITTED = (
@@ -71,6 +72,12 @@ log = logging.getLogger("gossipbook.peer")
     help="How much history stays in the store.",
 )
 @click.option(
+    "--keep-trades",
+    metavar="DURATION",
+    callback=lambda context, param, text: None if text is None else read_duration(None, text),
+    help="How long final trades stay in its ledger, such as 90d; by default for ever.",
+)
+@click.option(
     "--checkpoint", metavar="NUMBER:ROOT", help="Believe only history with this; see `status`."
 )
 @click.option("--serve", is_flag=True, help="No prompt: stay until SIGTERM or Ctrl-C.")
@@ -96,6 +103,7 @@ def peer(
     lan: bool,
     alone: bool,
     keep: Literal["recent", "all"],
+    keep_trades: timedelta | None,
     checkpoint: str | None,
     serve: bool,
     as_json: bool,
@@ -134,6 +142,7 @@ def peer(
         bootstrap=[*join, *more_to_join],
         alone=True if alone else False if lan else None,
         keep=keep,
+        keep_trades=keep_trades,
         checkpoint=checkpoint,
     )
     services: list[Service] = [

@@ -17,18 +17,22 @@ from click.shell_completion import CompletionItem, ShellComplete
 import gossipbook as gb
 from gossipbook.book.order_types import BY_NAME
 from gossipbook.cli.answers import Answer, Line, Names, Tone, table
+from gossipbook.cli.ledger_page import tell_ledger
+from gossipbook.cli.listings import approve_listing, find_symbol
 from gossipbook.cli.members import approve, find_key, known_keys, tell_members
 from gossipbook.cli.names import give_name
 from gossipbook.cli.news import News, Notice
+from gossipbook.cli.settlement import read_time
 from gossipbook.cli.status import tell_status
+from gossipbook.cli.upgrading import approve_upgrade
 from gossipbook.genesis import time_at
 from gossipbook.replica.checkpoint import Vouched
 from gossipbook.services.fields import Fields, link_fields, market_fields, peer_fields, pick
-from gossipbook.services.health import problems, why_behind
+from gossipbook.services.health import problems, warnings, why_behind
 
 KEYWORDS = (
     *("in", "within", "price", "quantity", "reduce", "for", "id"),
-    *("tick", "lot", "self-trade"),
+    *("tick", "lot", "self-trade", "from", "member", "after", "before"),
 )
 FLAGS = ("witness", "no-witness", "force")
 ALIASES = {"exit": "quit", "bye": "quit", "?": "help"}
@@ -162,7 +166,7 @@ def read_number(session: object, text: str) -> str:
 
 
 def read_duration(session: object, text: str) -> timedelta:
-    """The lifetime of an order: 30s, 10m, 2h or 1d."""
+    """A length of time: 30s, 10m, 2h or 1d."""
     match = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,3})?)([smhd])", text.lower())
     if match and float(match[1]):
         return float(match[1]) * UNITS[match[2]]
@@ -171,8 +175,7 @@ def read_duration(session: object, text: str) -> timedelta:
 
 def find_market(session: Session, text: str) -> str:
     """The market with this symbol, in capitals or not."""
-    alike = [symbol for symbol in session.symbols if symbol.lower() == text.lower()]
-    symbol = alike[0] if len(alike) == 1 else text
+    symbol = find_symbol(session.symbols, text)
     session.peer.genesis.market_index(symbol)  # raises UnknownMarket, which lists them
     return symbol
 
@@ -537,6 +540,30 @@ async def trades(session: Session, count: int, market: str | None) -> Answer:
     return Answer(lines if total else [Line(f"{symbol}: no trades yet", "dim")], told)
 
 
+by_key = by(lambda session, text: find_key(session.peer, text))
+by_time = by(lambda session, text: read_time(text))
+
+
+@prompt.command()
+@click.argument("count", type=click.IntRange(1, 10_000), default=20, shell_complete=offer_more)
+@in_market
+@click.option("--from", "start", metavar="NUMBER", type=click.IntRange(0), help="Of a trade.")
+@click.option("--member", "author", metavar="KEY", callback=by_key, shell_complete=offer_keys)
+@click.option("--after", metavar="TIME", callback=by_time, help="2026-01-31T12:00, in UTC.")
+@click.option("--before", metavar="TIME", callback=by_time)
+async def ledger(session: Session, count: int, market: str | None, **filters: Any) -> Answer:
+    """Final trades from the ledger, oldest first.
+
+    COUNT is 20 unless said. Each market numbers its trades from 0. What this peer lacks is fetched
+    from others. `gossipbook trades STORE` exports the ledger as CSV.
+
+    \b
+    ledger from 500
+    ledger 100 member bob after 2026-01-31
+    """
+    return await tell_ledger(session.peer, market or session.market, count, **filters)
+
+
 @prompt.command()
 async def news(session: Session) -> Answer:
     """The news since the last `news`, for pipes.
@@ -581,7 +608,6 @@ async def members(session: Session) -> Answer:
     return tell_members(session.peer)
 
 
-by_key = by(lambda session, text: find_key(session.peer, text))
 a_key = click.argument("key", callback=by_key, shell_complete=offer_keys)
 force = click.option("--force", is_flag=True, help="Even if too few witnesses would be linked.")
 
@@ -643,21 +669,27 @@ async def list_a_market(
     """Approve that a market is traded, too.
 
     Once enough witnesses have typed the same, it is traded, and no peer has to stop. An existing
-    market gets finer units: `list BTC-USD tick 0.01`.
+    market gets finer units, and keeps the terms that you leave out: `list BTC-USD tick 0.01`.
     """
-    listed = {market.symbol: market for market in session.peer.genesis.markets}
-    known = listed.get(symbol, gb.Market(symbol))
-    units = tick or known.tick_size, lot or known.lot_size
-    market = gb.Market(symbol, *units, policy or known.self_trade)
-    return await approve(session.peer, gb.ListMarket(market))
+    return await approve_listing(session.peer, symbol, tick=tick, lot=lot, policy=policy)
+
+
+@prompt.command()
+async def upgrade(session: Session) -> Answer:
+    """Approve that the upgrade from 0.3 is activated now.
+
+    It starts the ledger, and lets `list` take effect. Peers that still run 0.3 then receive no more
+    seals until they are upgraded. `status` shows who they are, without approving anything.
+    """
+    return await approve_upgrade(session.peer)
 
 
 @prompt.command()
 @click.argument("file")
 async def network(session: Session, file: str) -> Answer:
-    """Write the network file of today, for those who join now.
+    """Write a network file for a newcomer.
 
-    It differs from the first one once a market was listed.
+    It also names the markets that were listed since the original file, which works just as well.
     """
     genesis = session.peer.genesis
     genesis.save(file)
@@ -705,11 +737,14 @@ async def health(session: Session) -> Answer:
     """Fail if this peer is not well, and say why.
 
     It is well if it can sign, has caught up, and trades become final. Otherwise it usually waits
-    for others: a restart does not help.
+    for others: a restart does not help. Peers that must upgrade, and gaps in the ledger, are
+    printed as warnings.
     """
+    warned = warnings(session.peer)
     if found := problems(session.peer):
-        raise gb.UsageError("; ".join(found.values()))
-    return Answer([Line("well", "good")], {"healthy": True})
+        raise gb.UsageError("; ".join([*found.values(), *warned.values()]))
+    lines = [Line("well", "good"), *[Line(f"warning: {text}") for text in warned.values()]]
+    return Answer(lines, {"healthy": True, **({"warnings": warned} if warned else {})})
 
 
 @prompt.command()

@@ -49,6 +49,7 @@ LONGEST_DIFF_LINES = 40
 )
 @click.option("--seed", type=int, default=1, show_default=True, help="Of the simulated network.")
 @click.option("--trades", type=click.File("w"), help="Of a tape: its trades, as CSV.")
+@click.option("--final-only", is_flag=True, help="With --trades: leave out tentative trades.")
 @click.option("--trust", is_flag=True, help="Of a tape: do not check the signatures.")
 @click.option("--json", "as_json", is_flag=True, help="One line of JSON per case or tape.")
 def replay(
@@ -56,6 +57,7 @@ def replay(
     peers: int | None,
     seed: int,
     trades: TextIO | None,
+    final_only: bool,
     trust: bool,
     as_json: bool,
 ) -> None:
@@ -75,12 +77,20 @@ def replay(
     A mismatch exits with 1 and shows both versions on stderr; a malformed file exits with 2.
     Cases that hold only if every replacement loses its place are skipped and named.
     """
+    if final_only and trades is None:
+        raise click.UsageError("--final-only selects the trades in a CSV; add --trades FILE")
     if any(map(is_tape_file, files)):
         if len(files) > 1:
             raise click.UsageError("replay a tape on its own; name one file")
         if peers is not None:
             raise click.UsageError("--peers is for cases; a tape says itself who wrote what")
-        met = replay_tape(files[0], check_signatures=not trust, trades=trades, as_json=as_json)
+        met = replay_tape(
+            files[0],
+            check_signatures=not trust,
+            trades=trades,
+            final_only=final_only,
+            as_json=as_json,
+        )
     elif trades is not None or trust:
         raise click.UsageError("--trades and --trust are for tapes; these files are cases")
     else:

@@ -3,6 +3,7 @@
 import gossipbook as gb
 from gossipbook.cli.answers import Answer, Line
 from gossipbook.cli.members import can_all_recover, not_voting, tell_witness
+from gossipbook.cli.upgrading import describe_upgrade, upgrade_fields
 from gossipbook.genesis import time_at
 from gossipbook.services.fields import Fields, exact, pick
 
@@ -12,6 +13,7 @@ def tell_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
     counts = peer.statistics()
     obstacle, roots = peer.submit_obstacle, (peer.root.hex(), peer.frontier_root.hex())
     history, reach = tell_history(peer)
+    ledger, backfill = tell_backfill(peer)
     lines = [
         f"can sign       {f'no: {obstacle}' if obstacle else 'yes'}",
         f"caught up      {'yes' if peer.caught_up else 'no: the books may lack orders'}",
@@ -25,6 +27,8 @@ def tell_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         *(f"not voting     {line.text}" for line in not_voting(peer)),
         f"checkpoint     {peer.checkpoint or 'none yet'}",
         f"history        {history}",
+        *(f"ledger         {text}" for text in ledger),
+        *(f"upgrade        {text}" for text in describe_upgrade(peer)),
         f"open orders    {open_orders:,}",
         f"cheats proven  {counts.fork_proofs:,}",
         f"store          {store or 'in memory'}",
@@ -41,6 +45,8 @@ def tell_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         "all_final": peer.finality is not None and peer.finality.complete,
         "checkpoint": peer.checkpoint,
         **reach,
+        "ledger": backfill,
+        "upgrade": upgrade_fields(peer),
         "sent_messages": sum(counts.gossip.sent_count.values()),
         "sent_bytes": counts.gossip.total_sent_bytes,
         "open_orders": open_orders,
@@ -49,6 +55,20 @@ def tell_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         "frontier_root": roots[1],
     }
     return Answer([Line(line) for line in lines], fields)
+
+
+def tell_backfill(peer: gb.Peer) -> tuple[list[str], Fields | None]:
+    """Describe how complete this peer's copy of the ledger is; nothing without witnesses."""
+    if not peer.finality:
+        return [], None
+    backfill, texts = peer.running.backfill, []
+    if backfill.is_running:
+        texts.append("being verified, and completed from other peers")
+    if backfill.missing_count:
+        texts.append(f"lacks up to {backfill.missing_count:,} trades that no linked peer has sent")
+    if not texts and peer.replica.is_upgraded:
+        texts.append("nothing to fetch")
+    return texts, {"backfilling": backfill.is_running, "missing_trades": backfill.missing_count}
 
 
 def tell_history(peer: gb.Peer) -> tuple[str, Fields]:

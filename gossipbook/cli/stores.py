@@ -18,6 +18,7 @@ from gossipbook.book.carried import decode_market
 from gossipbook.book.digest import book_root
 from gossipbook.book.level import Key
 from gossipbook.cli.answers import say, table
+from gossipbook.cli.ledger_audit import audit_ledger
 from gossipbook.cli.members import tell_members
 from gossipbook.cli.terminal import progress
 from gossipbook.identity import short
@@ -26,7 +27,7 @@ from gossipbook.replica.checkpoint import Checkpoint, Vouched, proven
 from gossipbook.services.fields import exact, pick
 from gossipbook.storage.archive import earlier_copies
 from gossipbook.storage.files import absolute, connect
-from gossipbook.storage.stored_peer import StoredPeer, read_store
+from gossipbook.storage.stored_peer import StoredPeer, open_whole_store, read_store
 from gossipbook.storage.tape import TapeReader, TapeSeal, is_tape, write_tape
 from gossipbook.storage.tape_markets import TapeMarkets
 
@@ -58,25 +59,32 @@ def keygen(file: str, show: bool) -> None:
 @click.argument("store", type=STORE)
 @click.option("--json", "as_json", is_flag=True, help="One JSON object on stdout.")
 def audit(store: str, as_json: bool) -> None:
-    """Verify every checksum, chain and signature of a STORE, replay it, and show what it holds.
+    """Verify every checksum, chain and signature of a STORE, replay it, verify its ledger of final
+    trades, and show what it holds.
 
     Exits with 1 if something is wrong or archived entries cannot be verified, and says what and
     where. Nothing in the store is changed. The peer that it belongs to must not be running.
     """
-    peer = read_store(store)
+    with open_whole_store(store) as (peer, stored_ledger):
+        ledger = audit_ledger(stored_ledger)
     unsigned, on_trust = _check_checkpoints(peer)
     problems = [*peer.loaded.damage, *_bad_signatures(peer), *unsigned]
     for part in peer.before_gaps:
         problems += [problem for problem in _bad_signatures(part) if problem not in problems]
+    in_store, problems = problems, [*problems, *ledger.problems]
     report = {"store": store, "sound": not problems, "problems": problems, **_holdings(peer)}
     report["begins_with"] = _beginning(peer.genesis, peer.replica.checkpoints[0], on_trust=on_trust)
     report["complete"] = _is_complete(peer)
     report["unread_entries"] = peer.unread_entries
+    report["ledger"] = ledger.fields()
     if as_json:
         click.echo(json.dumps(report))
     else:
-        _show_audit(report)
-        for line in [_verdict(peer, problems), *_coverage(peer, store, "this audit")]:
+        _show_audit(report, ledger.lines())
+        verdicts = [_verdict(peer, in_store)] if in_store or not problems else []
+        if ledger.problems:
+            verdicts.append(ledger.verdict())
+        for line in [*verdicts, *_coverage(peer, store, "this audit")]:
             click.echo(line)
     raise SystemExit(1 if problems or peer.unread_entries else 0)
 
@@ -216,7 +224,7 @@ def _holdings(peer: StoredPeer) -> dict[str, Any]:
     }
 
 
-def _show_audit(report: dict[str, Any]) -> None:
+def _show_audit(report: dict[str, Any], ledger_lines: Iterable[str]) -> None:
     own = report["peer_id"]
     click.echo(f"{report['store']}: peer {own[:8]} in network {report['network']!r}\n")
     rows = []
@@ -233,6 +241,8 @@ def _show_audit(report: dict[str, Any]) -> None:
         click.echo(f"{report['seals']:,} seals; {report['unsealed']:,} entries are not final yet")
     if report["held_back"]:
         click.echo(f"{report['held_back']} entries are dated in the future and not applied yet")
+    for line in ledger_lines:
+        click.echo(line)
     click.echo()
     for problem in report["problems"]:
         click.echo(f"DAMAGED: {problem}")
@@ -335,18 +345,27 @@ def is_tape_file(path: str) -> bool:
         return is_tape(file)
 
 
-def replay_tape(path: str, *, check_signatures: bool, trades: TextIO | None, as_json: bool) -> bool:
+def replay_tape(
+    path: str,
+    *,
+    check_signatures: bool,
+    trades: TextIO | None,
+    as_json: bool,
+    final_only: bool = False,
+) -> bool:
     """Replay a tape, print its books, and return whether the root is the recorded one.
 
     Memory does not grow with the tape: closed orders go to a temporary file. `trades` gets all
-    trades as CSV. Raises StoreError for a damaged tape.
+    trades as CSV, or with `final_only` the final ones. Raises StoreError for a damaged tape.
     """
     with open(path, "rb") as file, closing(connect(_temporary_database())) as database:
         tape = TapeReader(file)
         if trades is not None:
             csv.writer(trades, lineterminator="\n").writerow(TRADE_COLUMNS)
         on_trades = None if trades is None else partial(_write_trades, trades)
-        markets = TapeMarkets(tape, partial(_ClosedOrders, database), on_trades)
+        markets = TapeMarkets(
+            tape, partial(_ClosedOrders, database), on_trades, final_only=final_only
+        )
         seal_count = 0
         for entry in progress(tape.read(), "replay"):
             if isinstance(entry, TapeSeal):
@@ -382,6 +401,7 @@ def replay_tape(path: str, *, check_signatures: bool, trades: TextIO | None, as_
         "recorded_root": recorded.hex(),
         "signatures": check_signatures,
         "ok": root == recorded,
+        "tentative_trades": markets.tentative_count,
     }
     if as_json:
         click.echo(json.dumps(report))
@@ -396,9 +416,21 @@ def replay_tape(path: str, *, check_signatures: bool, trades: TextIO | None, as_
                 seals = f"a quorum signed each of {seal_count:,} seals"
                 checked = f"every signature holds, {seals}, and "
             click.echo(f"As recorded: {checked}the root is the one on the tape.")
+    if trades is not None and markets.tentative_count:
+        note = _tentative_note(markets.tentative_count, tape.genesis, are_left_out=final_only)
+        click.echo(note, err=True)
     if root != recorded:
         click.echo(f"{path}: the root differs from the one recorded", err=True)
     return root == recorded
+
+
+def _tentative_note(count: int, genesis: gb.Genesis, *, are_left_out: bool) -> str:
+    trades = f"{count:,} tentative trade{'s' * (count != 1)}"
+    cause = "not covered by a seal" if genesis.witnesses else "this network has no witnesses"
+    if are_left_out:
+        return f"left out {trades} ({cause})"
+    remedy = "; --final-only leaves these out" if genesis.witnesses else ""
+    return f"warning: the CSV includes {trades} ({cause}), which may be busted{remedy}"
 
 
 def _temporary_database() -> Literal["", ":memory:"]:

@@ -1,15 +1,16 @@
 """Reads the store of a peer that does not run.
 
 The store is locked and copied, and the copy is read: opening an SQLite file can change it, and
-damage must stay as it was found.
+damage must stay as it was found. ``open_ledger`` spares the copy if opening changes nothing.
 
 An archive is read from the earliest checkpoint from which it replays without a gap to its end.
 """
 
+import os
 import shutil
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
-from dataclasses import replace
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -19,6 +20,7 @@ from gossipbook.errors import StoreError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.interface import Finality, WitnessStatus
 from gossipbook.identity import PeerId
+from gossipbook.ledger.tree import Reference, block_id
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.entry import Entry
 from gossipbook.peer_view import PeerView
@@ -27,7 +29,8 @@ from gossipbook.replica.going_on import first_checkpoint
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState, restored
 from gossipbook.storage.archive import earlier_copies, read_bases
-from gossipbook.storage.files import absolute, lock, unlock
+from gossipbook.storage.files import WAL_VERSIONS, absolute, header_versions, lock, unlock
+from gossipbook.storage.ledger_file import LedgerFile, ledger_path
 from gossipbook.storage.log_file import LogFile
 from gossipbook.storage.reader import owner_of
 
@@ -106,17 +109,53 @@ class StoredPeer(PeerView):
         return []
 
 
+@dataclass(frozen=True, slots=True)
+class StoredLedger:
+    """A stopped peer with its recent history, and its ledger file. The store is locked."""
+
+    peer: StoredPeer
+    file: LedgerFile
+
+    def load(self, reference: Reference) -> bytes | None:
+        """Return a verified block; None if it is absent or corrupt. Raises StoreError."""
+        if (made := self.peer.replica.unwritten.get(reference.id)) is not None:
+            return made.data
+        data = self.file.get(reference.id)
+        return data if data is not None and block_id(data) == reference.id else None
+
+
 def read_store(path: str | Path) -> StoredPeer:
     """Read the peer in a store, and change nothing there.
 
     Raises StoreError if the file is missing, in use, or no store.
     """
+    with open_whole_store(path) as (peer, _):
+        return peer
+
+
+@contextmanager
+def open_whole_store(path: str | Path) -> Iterator[tuple[StoredPeer, StoredLedger]]:
+    """Lock a store for the block, and yield its peer, archive included, and its ledger. Changes
+    nothing, and raises as ``read_store``."""
+    path = _existing(path)
+    with _opened_copy(path) as (file, genesis), _ledger_file(path) as blocks:
+        recent = StoredPeer(genesis, file.peer_id, file.read())
+        yield _with_archive(recent, file, path), StoredLedger(recent, blocks)
+
+
+@contextmanager
+def open_ledger(path: str | Path) -> Iterator[StoredLedger]:
+    """Lock a store for the block, and yield its ledger, without replaying an archive. Changes
+    nothing, and raises as ``read_store``."""
+    path = _existing(path)
+    with _opened_unchanged(path) as (file, genesis), _ledger_file(path) as blocks:
+        yield StoredLedger(StoredPeer(genesis, file.peer_id, file.read()), blocks)
+
+
+def _existing(path: str | Path) -> Path:
     if not Path(path).is_file():
         raise StoreError(f"there is no store at {path}")
-    path = absolute(Path(path))
-    with _opened_copy(path) as (file, genesis):
-        recent = StoredPeer(genesis, file.peer_id, file.read())
-        return _with_archive(recent, file, path)
+    return absolute(Path(path))
 
 
 def _with_archive(recent: StoredPeer, file: LogFile, path: Path) -> StoredPeer:
@@ -215,6 +254,36 @@ def _opened_copy(path: Path) -> Iterator[tuple[LogFile, Genesis]]:
                 raise StoreError(str(error).replace(str(copy), str(path))) from error
     finally:
         unlock(held)
+
+
+@contextmanager
+def _opened_unchanged(path: Path) -> Iterator[tuple[LogFile, Genesis]]:
+    """Lock a store and open it; a copy of it, if SQLite would recover or repair the file."""
+    held = lock(path)
+    try:
+        is_clean = not Path(f"{path}-wal").exists() and header_versions(path) == WAL_VERSIONS
+        owner = owner_of(path) if is_clean and os.access(path, os.W_OK) else None
+    finally:
+        unlock(held)
+    if owner is None:
+        with _opened_copy(path) as opened:
+            yield opened
+    else:
+        with closing(LogFile(path, *owner)) as file:
+            yield file, owner[0]
+
+
+@contextmanager
+def _ledger_file(store: Path) -> Iterator[LedgerFile]:
+    """Open the ledger of a locked store; a copy of it, if SQLite would roll back a write."""
+    path = ledger_path(store)
+    with ExitStack() as stack:
+        if path.exists() and Path(f"{path}-journal").exists():
+            copy = Path(stack.enter_context(_temporary_folder(store.parent)), path.name)
+            for suffix in ("", "-journal"):
+                shutil.copyfile(f"{path}{suffix}", f"{copy}{suffix}")
+            path = copy
+        yield stack.enter_context(closing(LedgerFile(path, repairs=False)))
 
 
 def _temporary_folder(beside: Path) -> TemporaryDirectory[str]:

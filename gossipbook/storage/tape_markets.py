@@ -1,6 +1,7 @@
 """Matches a tape's entries as a peer would, in memory that does not grow with the tape."""
 
 from collections.abc import Callable
+from functools import partial
 
 from gossipbook.book.digest import MarketDigest
 from gossipbook.book.events import Trade
@@ -16,7 +17,7 @@ class TapeMarkets:
     """The markets of a tape, as far as it has been read.
 
     ``past_orders(index)`` keeps the closed orders of one market. ``on_trades`` receives all trades,
-    in batches of one market each.
+    in batches of one market each; with ``final_only``, those that a seal covers.
     """
 
     def __init__(
@@ -24,25 +25,31 @@ class TapeMarkets:
         tape: TapeReader,
         past_orders: Callable[[int], PastOrders],
         on_trades: Callable[[list[Trade]], None] | None = None,
+        *,
+        final_only: bool = False,
     ) -> None:
         self._tape = tape
         self._past_orders = past_orders
         self._on_trades = on_trades
+        self._final_only = final_only
         self._table = MarketTable(tape.genesis, tape.checkpoint.extension)
         self.markets: list[StreamingMarket] = []
+        self._final_counts: list[int] | None = None  # by market, once the unsealed tail has begun
         for begin in tape.checkpoint.market_parts:
             self._open(begin)
         self._stretch = self._new_stretch()
-        self._counts: list[int] = []  # of the commands in each entry that the next seal covers
+        self._length = 0  # of the entries that the next seal covers, as a stretch counts them
         self._approvals: list[Entry] = []
 
     def apply(self, entry: Entry) -> None:
         """Match the entry that the tape has just yielded."""
         commands = self._table.commands_in(entry)
-        if self._tape.genesis.witnesses:
-            self._counts.append(sum(len(keyed) for _, keyed in commands))
+        if self._tape.is_sealed:
+            self._length += max(1, sum(len(keyed) for _, keyed in commands))
             if entry.kind == KIND_APPROVAL:
                 self._approvals.append(entry)
+        elif self._final_counts is None:
+            self._final_counts = [market.totals.trades for market in self.markets]
         for index, keyed in commands:
             for key, instruction in keyed:
                 self.markets[index].apply(key, instruction, entry.time_ms, self._tape.not_before_ms)
@@ -53,8 +60,9 @@ class TapeMarkets:
         for market in self.markets if sealed.closed else ():
             market.close(sealed.closed, sealed.seal.time_ms)
         may_revise = table.advance(sealed.seal, self._approvals, sealed.membership)
-        is_certain = self._stretch.add(self._counts) or sealed.has_new_witnesses
-        self._counts, self._approvals = [], []
+        is_over = self._stretch.add([self._length] if self._length else [])
+        is_certain = is_over or sealed.has_new_witnesses
+        self._length, self._approvals = 0, []
         self._open_listed()
         if may_revise or is_certain:
             is_revised = table.revise(quorum, lambda index: self.markets[index].carried())
@@ -64,6 +72,21 @@ class TapeMarkets:
     def finish(self) -> list[MarketDigest]:
         """Deliver the last trades, and return the digest of each market."""
         return [market.finish() for market in self.markets]
+
+    @property
+    def tentative_count(self) -> int:
+        """The number of trades so far that no seal covers."""
+        return sum(map(self._tentative_in, range(len(self.markets))))
+
+    def _tentative_in(self, index: int) -> int:
+        finals = self._final_counts
+        return 0 if finals is None else self.markets[index].totals.trades - finals[index]
+
+    def _deliver(self, index: int, trades: list[Trade]) -> None:
+        """Pass on a batch, which ends with the market's latest trade."""
+        assert self._on_trades is not None
+        left_out = self._tentative_in(index) if self._final_only else 0
+        self._on_trades(trades[: max(0, len(trades) - left_out)])
 
     def _checkpoint(self) -> None:
         self._open_listed()
@@ -82,7 +105,8 @@ class TapeMarkets:
     def _open(self, begin: bytes) -> None:
         index = len(self.markets)
         market, past = self._table.genesis.markets[index], self._past_orders(index)
-        self.markets.append(StreamingMarket(market, past, self._on_trades, begin=begin))
+        on_trades = None if self._on_trades is None else partial(self._deliver, index)
+        self.markets.append(StreamingMarket(market, past, on_trades, begin=begin))
 
     def _new_stretch(self) -> Stretch:
         resting = sum(market.resting_count for market in self.markets)

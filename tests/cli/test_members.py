@@ -181,11 +181,12 @@ async def test_three_witnesses_list_sol_and_trade_it(tmp_path: Path) -> None:
         ].replace("1.0", "1")
         assert "SOL-USD" in " ".join(await bob.says("markets"))
         await until(lambda: len(bob.heard("network")) > 0, "bob hears of it")
-        assert "goes on as network" in bob.heard("network")[0]
+        assert bob.heard("network")[0].endswith("are now BTC-USD, eth-usd, SOL-USD")
         file = tmp_path / "today.network"
-        told = await bob.do(f"network {file}")
-        assert told.fields["checkpoint"] in told.lines[1].text
-        assert gb.Genesis.load(file) == carol.peer.genesis != GENESIS
+        assert await bob.says(f"network {file}") == [f"wrote {file}"]
+        written = gb.Genesis.load(file)
+        assert written.markets == (*MARKETS, gb.Market("SOL-USD", "0.01", "0.1"))
+        assert (written.network_id, written.names) == (GENESIS.network_id, GENESIS.names)
 
 
 async def test_finer_units_keep_what_is_not_said() -> None:

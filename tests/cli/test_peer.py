@@ -87,6 +87,7 @@ def files(tmp_path: Path) -> Files:
         (["--advertise", "a:1"], "without listen"),
         (["--log-file", "no/such/folder/log"], "cannot be written"),
         (["--keep", "some"], "'some' is not one of 'recent', 'all'"),
+        (["--keep-trades", "90"], "'90' is no length of time; write 30s, 10m, 2h or 1d"),
         (["--checkpoint", "latest"], "checkpoint='latest'; give what another peer's `checkpoint`"),
         (["--log-level", "loud"], "'loud' is not one of 'debug', 'info', 'warning', 'error'"),
     ],
@@ -421,6 +422,15 @@ async def test_an_empty_stdin_is_told_with_the_option_that_stays(
     with open(os.devnull) as nothing:
         assert await run_peer(opening(), Pipe(nothing).talk) == 0
     assert "with --serve it stays" in caplog.text
+
+
+def test_keep_trades_is_passed_to_the_peer(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*arguments: object, keep_trades: object, **options: object) -> None:
+        raise gb.UsageError(f"keeps {keep_trades}")
+
+    monkeypatch.setattr(gb, "open_peer", refuse)
+    assert "keeps 90 days, 0:00:00" in files.run("--keep-trades", "90d").stderr
+    assert "keeps None" in files.run().stderr
 
 
 # ------------------------------------------------------------------ the page

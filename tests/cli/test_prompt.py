@@ -519,7 +519,8 @@ async def test_a_trade_that_was_forgotten_meanwhile_is_not_called_busted() -> No
         alice.told.clear()
         await alice.do("wait equal within 120")
         await trio.sleep(1)
-        (told,) = alice.heard("busted", "order", "trade", "unknown")
+        told, outcome = alice.heard("busted", "order", "trade", "unknown")
+        assert outcome == "while away: #2 buy 1.0 at 50.0 in BTC-USD: filled"
         assert told.startswith("#2 bought 1.0 at 50.0 from bob in BTC-USD: this peer was away too")
 
 

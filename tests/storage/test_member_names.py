@@ -9,7 +9,6 @@ from twins.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.storage.member_names import remember_names, remembered_names
 
-pytestmark = virtual_time
 ALICE, BOB, CAROL = (keypair(number).peer_id for number in (1, 2, 3))
 
 
@@ -18,6 +17,7 @@ async def open_once(store: Path, members: dict[str, gb.PeerId] | list[gb.PeerId]
         pass
 
 
+@virtual_time
 async def test_names_follow_the_genesis_and_outlast_one_without_names(tmp_path: Path) -> None:
     store = tmp_path / "me.db"
     await open_once(store, [ALICE, BOB])
@@ -41,6 +41,7 @@ def test_corrupt_and_cut_off_lines_are_ignored(tmp_path: Path) -> None:
     assert remembered_names(tmp_path / "me.db") == {ALICE: "alice"}
 
 
+@virtual_time
 async def test_unwritable_file_is_logged_and_the_store_opens(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

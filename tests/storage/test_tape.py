@@ -1,5 +1,6 @@
 """A tape gives back its entries, and names the place of damage."""
 
+import csv
 import io
 from collections.abc import Sequence
 from pathlib import Path
@@ -167,3 +168,86 @@ MEMBERS = gb.Genesis("members", GENESIS.markets, members=[gb.Keypair.from_seed(b
 def test_what_no_peer_writes_is_refused_with_the_reason(tape: bytes, words: str) -> None:
     with pytest.raises(gb.StoreError, match=words):
         read(tape)
+
+
+# Listings
+
+
+def limit(side: gb.Side, price: str, quantity: str, market: str = "ONE") -> gb.LimitOrder:
+    return gb.LimitOrder(market, side, price=price, quantity=quantity)
+
+
+def replayed(peer: gb.sim.SimulatedPeer, path: Path, *, final_only: bool) -> list[list[str]]:
+    """Tape what the peer holds, replay it to the peer's root, and return the trades."""
+    replica, trades = peer.replica, io.StringIO()
+    root, first = peer.root, replica.checkpoints[0]
+    with open(path, "wb") as file:
+        options = {"seals": peer.final_seals, "checkpoint": first if first.number else None}
+        write_tape(file, peer.genesis, replica.merged_entries(), book_root=root, **options)
+    assert path.read_bytes().startswith(MAGIC) == replica.is_upgraded
+    assert replay_tape(
+        str(path), check_signatures=False, trades=trades, final_only=final_only, as_json=True
+    )
+    rows = list(csv.DictReader(trades.getvalue().splitlines()))
+    return sorted([row["market"], row["price"], row["quantity"]] for row in rows)
+
+
+def test_tape_converts_resting_and_late_orders_to_finer_units(tmp_path: Path) -> None:
+    cluster = cluster_of(2, witnesses=1)
+    witness, member = cluster.peers
+    witness.place(limit("sell", "10", "4"))
+    cluster.run_for(1)
+    cluster.partition([1])
+    cluster.submit(1, limit("buy", "10", "1"))  # signed in the old units, sealed in the new
+    cluster.approve(0, gb.ListMarket(gb.Market("ONE", "0.1", "0.5")))
+    cluster.approve(0, gb.ListMarket(gb.Market("NEW")))
+    cluster.run_for(1)
+    witness.place([limit("buy", "10.1", "0.5"), limit("sell", "3", "2", "NEW")])
+    cluster.heal()
+    cluster.run_until_converged()
+    cluster.run_for(1)
+    cluster.partition([1])
+    cluster.submit(1, [limit("buy", "10", "2"), limit("buy", "3", "1", "NEW")])
+    final = [["ONE", "10.0", "0.5"], ["ONE", "10.0", "1.0"]]
+    assert replayed(member, tmp_path / "tape", final_only=True) == final
+    tentative = [["NEW", "3", "1"], ["ONE", "10.0", "2.0"]]
+    assert replayed(member, tmp_path / "tape", final_only=False) == sorted(final + tentative)
+
+
+def test_tape_retries_a_blocked_revision_where_the_peer_did(tmp_path: Path) -> None:
+    genesis = GENESIS.changed(checkpoint_every=12, witnesses=[])
+    cluster = gb.sim.Cluster(genesis, peers=1, witnesses=1)
+    (peer,) = cluster.peers
+    absurd = cluster.submit(0, limit("sell", "9" * 18, "1"))
+    cluster.approve(0, gb.ListMarket(gb.Market("ONE", "0.01")))
+    cluster.run_for(1)
+    assert [listing.missing for listing in peer.listings] == [0]
+    cluster.submit(0, gb.CancelOrder(absurd.order_id))
+    while peer.listings:
+        peer.place([limit("sell", "5", "1"), limit("buy", "5", "1")])
+        replayed(peer, tmp_path / "tape", final_only=True)
+    peer.place([limit("sell", "5.01", "1"), limit("buy", "5.01", "1")])
+    assert ["ONE", "5.01", "1"] in replayed(peer, tmp_path / "tape", final_only=True)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
+def test_tape_from_any_moment_of_a_network_with_listings_gives_the_root(
+    tmp_path: Path, seed: int
+) -> None:
+    genesis = GENESIS.changed(checkpoint_every=25 + 20 * seed)
+    cluster = gb.sim.Cluster(genesis, peers=4, witnesses=3, seed=seed)
+    changes = [
+        gb.ListMarket(gb.Market("ONE", "0.5")),
+        gb.ListMarket(gb.Market("NEW")),
+        gb.Admit(cluster.peers[3].peer_id, True),
+        gb.ListMarket(gb.Market("TWO", "1", "0.1", "cancel-resting")),
+        gb.ListMarket(gb.Market("ONE", "0.1", "0.5")),
+    ]
+    for turn, change in enumerate(changes):
+        cluster.propose(change)
+        for step in range(3):
+            trade(cluster, 8, at=[0, 1, 2, 3], per_s=30, seed=100 * seed + 3 * turn + step)
+            replayed(cluster.peers[step], tmp_path / "tape", final_only=False)
+    cluster.run_for(2)
+    assert len(cluster.peers[0].genesis.revisions) == 6

@@ -1,0 +1,39 @@
+"""The prompt's `ledger`: one page of a market's final trades."""
+
+from datetime import datetime
+
+import gossipbook as gb
+from gossipbook.cli.answers import Answer, Line, Names, Tone, table
+from gossipbook.cli.settlement import buyer_and_seller, describe_beginning, trade_row
+from gossipbook.services.fields import exact
+
+HEADS = "time (UTC)", ">price", ">quantity", "buyer", "seller"
+
+
+async def tell_ledger(
+    peer: gb.Peer,
+    symbol: str,
+    count: int,
+    *,
+    start: int | None,
+    author: gb.PeerId | None,
+    after: datetime | None,
+    before: datetime | None,
+) -> Answer:
+    """Show up to ``count`` trades. Raises as ``Peer.ledger``."""
+    page = await peer.ledger(symbol, start, limit=count, author=author, after=after, before=before)
+    names, rows, tones = Names(peer), [], list[Tone]()
+    for trade in page:
+        sides = buyer_and_seller(trade)
+        time = f"{trade.time:%Y-%m-%d %H:%M:%S}"
+        rows.append((time, trade.price, trade.quantity, *map(names.peer, sides)))
+        tones.append("good" if peer.peer_id in sides else "plain")
+    lines = [Line(f"{symbol}: {len(page) or 'no'} final trade{'s' * (len(page) != 1)}")]
+    lines += table(HEADS, rows, tones) if rows else []
+    if page.begins is not None and start is None and after is None:
+        lines.insert(0, Line(describe_beginning(symbol, page.first, page.begins), "dim"))
+    if len(page) == count and page.next < peer.replica.market(symbol).final_trade_count:
+        lines.append(Line(f"for the next page, repeat it with `from {page.next}`", "dim"))
+    trades = [trade_row(trade, peer.names)._asdict() for trade in page]
+    extent = {"next": page.next, "first": page.first, "begins": exact(page.begins)}
+    return Answer(lines, {"market": symbol, "trades": trades, **extent})

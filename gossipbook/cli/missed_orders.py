@@ -1,0 +1,36 @@
+"""Finds the own orders that changed in history which this peer skipped while it was offline."""
+
+import gossipbook as gb
+
+
+class MissedOrderWatch:
+    """The orders whose outcome has yet to be reported. Some wait for the ledger's backfill."""
+
+    def __init__(self, peer: gb.Peer) -> None:
+        self._peer = peer
+        self._waiting = self._being_recovered()  # from before a restart
+
+    def note(self, update: gb.Update) -> None:
+        """Remember the own orders that an update after state sync takes back."""
+        if update.forgotten is not None:
+            self._waiting |= {
+                event.order_id
+                for event in update.undone
+                if isinstance(event, gb.Carried | gb.Accepted)
+                and event.order_id.author == self._peer.peer_id
+            }
+
+    def take_known(self) -> list[gb.OrderId]:
+        """Return the orders whose status is known now, oldest first, and forget them."""
+        if not self._waiting:
+            return []
+        ready = self._waiting - self._being_recovered()
+        self._waiting -= ready
+        return sorted(filter(self._peer.order, ready), key=lambda order_id: order_id[2:])
+
+    def _being_recovered(self) -> set[gb.OrderId]:
+        return {
+            gb.OrderId(missed.market.symbol, missed.owner, order.seq, order.place)
+            for missed in self._peer.replica.past.missed
+            for order in missed.orders
+        }
