@@ -24,7 +24,7 @@ for await (const text of stream.body.pipeThrough(new TextDecoderStream())) {
   const lines = (rest + text).split("\n");
   rest = lines.pop();
   for (const { type, bids, orders } of lines.filter((line) => line.startsWith("data: ")).map((line) => JSON.parse(line.slice(6)))) {
-    if (type === "snapshot") console.log(`the best bid is ${bids[0][0]}`);
+    if (type === "snapshot" && bids.length) console.log(`the best bid is ${bids[0][0]}`);
     if (orders?.some((one) => one.id === id && one.final)) process.exit(console.log("and it is final"));
   }
 }

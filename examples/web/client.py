@@ -21,7 +21,7 @@ with urlopen(f"{url}/api/stream?market={market}") as stream:
         if not line.startswith(b"data: "):
             continue
         message = json.loads(line[6:])
-        if message["type"] == "snapshot":
+        if message["type"] == "snapshot" and message["bids"]:
             print(f"the best bid is {message['bids'][0][0]}")
         if any(one["id"] == placed["id"] and one["final"] for one in message.get("orders", [])):
             print("and it is final")

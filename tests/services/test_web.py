@@ -10,7 +10,7 @@ import stat
 import subprocess
 import sys
 import threading
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -19,11 +19,12 @@ from pathlib import Path
 from random import Random
 from typing import Any
 from urllib.error import HTTPError
-from urllib.parse import parse_qs
+from urllib.parse import parse_qs, urlsplit
 from urllib.request import Request, urlopen
 
 import pytest
 import trio
+from twins.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea
 from twins.scenario import GENESIS, limit
 from twins.trio_peers import keypair, until
 from twins.virtual_time import real_time
@@ -296,6 +297,68 @@ async def test_the_stream_and_the_socket_tell_the_same_until_the_peer_closes() -
         assert reader_of(messages).sides == {"bids": {}, "asks": dict(book["asks"])}
 
 
+@pytest.mark.long
+@real_time
+async def test_stream_and_socket_continue_through_listings_and_signal_a_gap() -> None:
+    network, streams = gb.MemoryNetwork(), ([], [])
+
+    def of_type(kind: str, messages: list[Any]) -> list[Any]:
+        return [message for message in messages if message["type"] == kind]
+
+    async def until_both(what: str, holds: Callable[[list[Any]], object]) -> None:
+        await until(lambda: all(map(holds, streams)), what)
+
+    async with (
+        gb.open_peers(CO_OP, 2, witnesses=1, network=network) as (witness, peer),
+        web.serve(peer, port=0, token="secret") as link,
+    ):
+        site = Site(peer, urlsplit(link).port)
+        order_id = str((await peer.place(tea("buy", "10.00", 5))).order.order_id)
+        sources = site.events("market=TEA"), socket_messages(site, "market=TEA")
+        threads = [
+            threading.Thread(target=messages.extend, args=[source])
+            for messages, source in zip(streams, sources, strict=True)
+        ]
+        for thread in threads:
+            thread.start()
+        await until_both("they have begun", partial(of_type, "snapshot"))
+
+        await witness.submit(tea("sell", "10.00", 1))
+        await witness.approve(gb.ListMarket(gb.Market("RUM")))
+        await witness.approve(gb.ListMarket(FINER_TEA))
+        await until(lambda: witness.genesis.market("TEA") == FINER_TEA, "the units are finer")
+        await witness.place(tea("sell", "9.995", "0.5"))
+        markets = [
+            {"market": "TEA", "tick_size": "0.001", "lot_size": "0.5"},
+            {"market": "JAM", "tick_size": "1", "lot_size": "1"},
+            {"market": "RUM", "tick_size": "1", "lot_size": "1"},
+        ]
+        await until_both("new markets", lambda got: of_type("peer", got)[-1]["markets"] == markets)
+        await until_both(
+            "two final trades",
+            lambda got: [trade["final"] for trade in reader_of(got).trades.values()] == [True] * 2,
+        )
+        for messages in streams:
+            assert reader_of(messages).sides == {"bids": {"10.000": "3.5"}, "asks": {}}
+            assert len(of_type("snapshot", messages)) == 1
+        rum = {"market": "RUM", "side": "buy", "price": "7", "quantity": "1", "wait": "final"}
+        assert (await site.ask("/api/orders", "POST", rum))[1]["state"] == "open"
+
+        network.partition([peer])
+        await witness.place(tea("sell", "10.000", "3.5"))
+        await pass_live_checkpoints(witness)
+        network.heal()
+        await until_both(
+            "the order is filled",
+            lambda got: reader_of(got).orders.get(order_id, {}).get("state") == "filled",
+        )
+        assert await site.ask("/api/candles?market=TEA&interval=1d") == (200, [])
+    for thread, messages in zip(threads, streams, strict=True):
+        await trio.to_thread.run_sync(thread.join, 20)
+        assert len(of_type("snapshot", messages)) == 2
+        assert reader_of(messages).sides == {"bids": {}, "asks": {}}
+
+
 def reader_of(messages: list[Any]) -> WebReader:
     """A reader that follows the four rules, after these messages."""
     reader = WebReader()
@@ -305,10 +368,12 @@ def reader_of(messages: list[Any]) -> WebReader:
     return reader
 
 
-def socket_messages(site: Site, **headers: str) -> Iterator[Any]:
+def socket_messages(
+    site: Site, query: str = "market=ONE&candles=1s", **headers: str
+) -> Iterator[Any]:
     """The messages of the stream over WebSocket, until it is closed."""
     client = WSConnection(ConnectionType.CLIENT)
-    target = "/api/stream?market=ONE&candles=1s"
+    target = f"/api/stream?{query}"
     extra = [(name.encode(), value.encode()) for name, value in headers.items()]
     with closing(site.connect()) as connection:
         host = f"127.0.0.1:{site.port}"

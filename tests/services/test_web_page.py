@@ -10,6 +10,7 @@ from time import time
 from typing import TYPE_CHECKING
 
 import pytest
+from twins.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea
 from twins.trio_peers import keypair, linked_peers
 
 import gossipbook as gb
@@ -128,3 +129,37 @@ def test_two_pages_trade_while_links_are_cut() -> None:
         expect(taken_back).to_have_count(0)
         expect(bob.locator("#bids")).to_contain_text("100.0")  # his order is open again
         expect(bob.locator("#trades tbody tr")).to_have_count(1)
+
+
+@pytest.mark.long
+@pytest.mark.skipif(BROWSER is None, reason=f"needs a browser: {', '.join(BROWSERS)}")
+def test_open_page_follows_listings_finer_units_and_a_gap() -> None:
+    expect = playwright.expect
+    expect.set_options(timeout=PATIENCE_MS)
+    network = gb.MemoryNetwork()
+    opening = gb.open_peers(CO_OP, 2, witnesses=1, network=network)
+    with (
+        start_blocking_portal("trio") as portal,
+        portal.wrap_async_context_manager(opening) as (witness, peer),
+        portal.wrap_async_context_manager(web.serve(peer, port=0)) as link,
+        pages([link]) as (page,),
+    ):
+        bids = page.locator("#bids tr:not([data-price=''])")
+        portal.call(peer.place, tea("buy", "10.00", 5))
+        expect(bids).to_have_attribute("data-price", "10.00")
+
+        portal.call(witness.approve, gb.ListMarket(FINER_TEA))
+        portal.call(witness.approve, gb.ListMarket(gb.Market("RUM")))
+        expect(page.locator("#market option")).to_have_text(["TEA", "JAM", "RUM"])
+        expect(bids).to_have_attribute("data-price", "10.000")
+        expect(bids).to_have_class("own")
+        for key in ("b", "ArrowUp"):
+            page.keyboard.press(key)
+        expect(page.locator("[name=quantity]")).to_have_value("0.5")
+
+        portal.call(network.partition, [peer])
+        portal.call(witness.place, tea("sell", "10.000", 5))
+        portal.call(pass_live_checkpoints, witness)
+        portal.call(network.heal)
+        expect(page.locator("#orders .state")).to_have_text("filled")
+        expect(bids).to_have_count(0)

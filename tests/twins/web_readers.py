@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from datetime import timedelta
+from decimal import Decimal
 from typing import Any
 
 from twins.readers import AtEachPeer
@@ -50,6 +51,7 @@ class WebReader:
             if trade_id in self.trades:
                 self.trades[trade_id]["final"] = True
         self.candles.update({candle[0]: candle for candle in message.get("candles", [])})
+        self.candles = {ms: candle for ms, candle in self.candles.items() if candle[5]}
         self.orders.update({order["id"]: order for order in message.get("orders", [])})
 
 
@@ -58,10 +60,13 @@ class WebReaders(AtEachPeer):
 
     def __init__(self, cluster: Cluster, seed: int) -> None:
         super().__init__(cluster, seed)
-        self.seen = dict.fromkeys(("busted", "final", "changes"), 0)
+        self.seen = dict.fromkeys(("busted", "final", "changes", "gaps"), 0)
+        self._final: dict[str, dict[int, Trade]] = {}  # as any peer has had them, by number
         self._following: dict[tuple[int, int, str], tuple[MarketFeed, WebReader, int]] = {}
 
     def read(self, peer: SimulatedPeer, market: str) -> None:
+        if not peer.genesis.lists(market):
+            return  # the listing has not reached this peer
         peer.depth(market, 1)  # tells what is due
         life = peer.index, peer.incarnation, market
         if life not in self._following or self._random.chance(1_000):  # it connects, or again
@@ -76,38 +81,56 @@ class WebReaders(AtEachPeer):
             done = len(peer.updates)
             if (changes := feed.changes()) is not None:
                 reader.read(json.dumps(changes))
-                self.seen["changes"] += 1
+                self.seen["changes" if changes["type"] == "change" else "gaps"] += 1
                 self.seen["busted"] += len(changes.get("busted", []))
                 self.seen["final"] += len(changes.get("final", []))
         self._following[life] = feed, reader, done
         if not peer.replica.market(market).order.has_changed:  # or a replay waits for its turn
-            compare(peer, market, reader)
+            compare(peer, market, reader, self._pruned_trades(peer, market))
+
+    def _pruned_trades(self, peer: SimulatedPeer, market: str) -> list[Trade] | None:
+        """Return the trades before the peer's history, or None if some were never seen."""
+        final, trades = self._final.setdefault(market, {}), peer.trades(market, final=True)
+        count = peer.replica.market(market).final_trade_count - len(trades)
+        final.update(enumerate(trades, count))
+        pruned = [final[number] for number in range(count) if number in final]
+        return pruned if len(pruned) == count else None
 
 
-def compare(peer: SimulatedPeer, market: str, reader: WebReader) -> None:
-    """What the reader was told is what the peer holds."""
+def compare(
+    peer: SimulatedPeer, market: str, reader: WebReader, pruned: list[Trade] | None = None
+) -> None:
+    """What the reader was told is what the peer holds. With the ``pruned`` trades, check that its
+    candles are complete, and that none is left out unless trades are pruned."""
     bids, asks = (
         {f"{level.price:f}": f"{level.quantity:f}" for level in side}
         for side in peer.depth(market, LEVELS)
     )
     assert reader.sides == {"bids": bids, "asks": asks}, f"prices in {market}"
     trades = peer.trades(market)
-    known = {trade.id: (f"{trade.price:f}", f"{trade.quantity:f}", trade.final) for trade in trades}
+    known = {trade.id: (trade.price, trade.quantity, trade.final) for trade in trades}
     told = {
-        trade["id"]: (trade["price"], trade["quantity"], trade["final"])
+        trade["id"]: (Decimal(trade["price"]), Decimal(trade["quantity"]), trade["final"])
         for trade in reader.trades.values()
     }
     newest = {trade.id for trade in trades[-NEWEST_TRADES:]}
     assert newest <= told.keys(), "trades that were not told"
     for trade_id, trade in told.items():
         assert known.get(trade_id, (*trade[:2], True)) == trade, "a trade that does not stand"
-    for ms, candle in candles_of(trades).items():
-        if peer.replica.market(market).forgotten_count == 0:
-            assert reader.candles[ms] == candle
+    if pruned is not None:
+        whole = candles_of(pruned + trades)
+        assert reader.candles.items() <= whole.items(), "an incomplete candle"
+        if not pruned:
+            assert reader.candles == whole, "a missing candle"
+    open_prices = {str(order.order_id): f"{order.price:f}" for order in peer.orders(market)}
+    assert open_prices == {
+        order["id"]: order["price"] for order in reader.orders.values() if order["state"] == "open"
+    }
     for order in peer.orders(market) + peer.orders(market, closed=True, last=CLOSED_ORDERS):
         shown = reader.orders[str(order.order_id)]
-        expected = (order.state, f"{order.remaining:f}", f"{order.filled:f}", order.final)
-        assert (shown["state"], shown["remaining"], shown["filled"], shown["final"]) == expected
+        assert (shown["state"], shown["final"]) == (order.state, order.final)
+        assert Decimal(shown["remaining"]) == order.remaining
+        assert Decimal(shown["filled"]) == order.filled
 
 
 def candles_of(trades: list[Trade]) -> dict[int, Any]:

@@ -3,16 +3,23 @@
 A ``MarketFeed`` notes the updates of a subscription, and tells what has changed whenever it is
 asked. It knows neither network nor clock, so it is the same in simulated time. A reader that
 follows four rules then knows what the peer knows (docs/web.md).
+
+After a state sync the peer has skipped trades, so the next message is a snapshot. Own orders that
+closed in that gap follow in a change, once backfill has found their outcome.
 """
 
 from collections.abc import Iterable
+from datetime import datetime
 
 from gossipbook.book.commands import OrderId
 from gossipbook.book.events import Event, Trade
 from gossipbook.book.order_book import PriceLevel
+from gossipbook.genesis import time_at
 from gossipbook.market_data.windows import Candle, Candles
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.market import Update
+from gossipbook.replica.missed_orders import MissedOrders
+from gossipbook.replica.replica import Replica
 from gossipbook.services.fields import Fields, order_fields, trade_fields
 
 LEVELS = 200
@@ -46,6 +53,9 @@ class MarketFeed:
         self._touched: dict[OrderId, None] = {}
         self._not_final: dict[OrderId, None] = {}
         self._seal = 0
+        self._units = peer.replica.market(market).revision.market
+        self._missed: list[MissedOrders] = []
+        self._has_gap = False
         self._chart()
         self.changes()
 
@@ -55,6 +65,8 @@ class MarketFeed:
         self._candles, self._charted = Candles(self._candle), len(trades)
         if len(trades) == CHARTED_TRADES:
             self._candles.forget(max(trade.time for trade in trades[:OVERLAP]))
+        if (latest := _latest_pruned_trade(self._peer.replica, self._market)) is not None:
+            self._candles.forget(latest)
         for trade in trades:
             self._candles.add(trade)
         self._candles.changes()
@@ -64,6 +76,12 @@ class MarketFeed:
 
         It may have come in before the feed was made, so it counts only if it is news.
         """
+        if update.forgotten is not None:
+            for event in (*update.undone, *update.events):
+                self._touch(event)
+            self._has_gap = True
+            self._chart()
+            return
         for event in update.undone:
             self._touch(event)
             if isinstance(event, Trade):
@@ -81,27 +99,29 @@ class MarketFeed:
         self._final += [event.id for event in update.final if isinstance(event, Trade)]
 
     def changes(self) -> Fields | None:
-        """Everything that is different since the last call; None if nothing is."""
+        """Return the next message for readers: a change, a snapshot after a gap, or None."""
         bids, asks = map(prices, self._peer.depth(self._market, LEVELS))
-        if self._seal != (seal := self._peer.replica.sealed.number):
-            self._seal, self._touched = seal, self._touched | self._not_final
+        self._touch_silent_changes()
         found = {
             "bids": differences(self._bids, bids),
             "asks": differences(self._asks, asks),
             "busted": self._busted,
             "trades": self._told(self._trades.values()),
             "final": self._final,
-            "candles": self._candles.changes(),
+            "candles": self._changed_candles(),
             "orders": self._orders(self._touched),
         }
         self._bids, self._asks = bids, asks
         self._trades, self._busted, self._final, self._touched = {}, [], [], {}
-        if self._charted > MOST_CHARTED:
-            self._chart()
         told = {name: value for name, value in found.items() if value}
-        if not told:
+        if not (told or self._has_gap):
             return None
         self.number += 1
+        if self._has_gap:
+            self._has_gap, snapshot = False, self.snapshot()
+            # An order that closed in the gap may be older than those of a snapshot.
+            orders = {order["id"]: order for order in told.get("orders", []) + snapshot["orders"]}
+            return snapshot | {"orders": list(orders.values())}
         return {"type": "change", "market": self._market, "number": self.number, **told}
 
     def snapshot(self) -> Fields:
@@ -122,6 +142,30 @@ class MarketFeed:
 
     def candles(self, last: int) -> list[Candle]:
         return self._candles.rows[-last:]
+
+    def _changed_candles(self) -> list[Candle]:
+        changed = self._candles.changes() or []
+        if self._charted > MOST_CHARTED:
+            newest = self.candles(1)
+            self._chart()
+            if newest and not self.candles(1):  # its further trades are not counted: remove it
+                changed.append(Candle(newest[0].ms, None, None, None, None, 0.0))
+        return changed
+
+    def _touch_silent_changes(self) -> None:
+        """Note the own orders that have changed without an event: by a seal, by finer units, which
+        add decimals to their prices, or because backfill has found their outcome."""
+        peer, market, replica = self._peer, self._market, self._peer.replica
+        if self._seal != (seal := replica.sealed.number):
+            self._seal, self._touched = seal, self._touched | self._not_final
+        if self._units != (units := replica.market(market).revision.market):
+            self._units = units
+            self._touched |= dict.fromkeys(order.order_id for order in peer.orders(market))
+        missed = [gap for gap in replica.past.missed if gap.market.symbol == market]
+        for gap in self._missed:
+            for order in () if gap in missed else gap.orders:
+                self._touched[OrderId(market, peer.peer_id, order.seq, order.place)] = None
+        self._missed = missed
 
     def _touch(self, event: Event) -> None:
         """Note which of our own orders an event concerns."""
@@ -147,6 +191,18 @@ class MarketFeed:
                 if not order.final:
                     self._not_final[order_id] = None
         return told
+
+
+def _latest_pruned_trade(replica: Replica, market: str) -> datetime | None:
+    """Return a time after which the replica lacks no trade of the market; None if it lacks none."""
+    begin, index = replica.history_begin(replica.checkpoints), replica.market(market).index
+    if not begin.number or index >= len(begin.totals) or not begin.totals[index].trades:
+        return None
+    if begin.extension is None:
+        return time_at(begin.latest_entry_ms)
+    ledger = begin.extension.ledgers[index]
+    before_ledger_ms = begin.extension.origin.latest_ms if ledger.first else 0
+    return time_at(max([before_ledger_ms, *[root.span.latest_ms for root in ledger.roots]]))
 
 
 def prices(side: Iterable[PriceLevel]) -> Prices:

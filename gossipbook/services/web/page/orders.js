@@ -14,6 +14,7 @@ export const REASONS = {
   "market-remainder": "the book offers no more",
   "self-trade": "it met an order of your own",
   "reduced-to-zero": "reduced to nothing",
+  "out-of-range": "it is too large for the market's finer units",
   expired: "its time was over",
 };
 
