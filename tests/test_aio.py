@@ -14,6 +14,7 @@ import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 from datetime import datetime, timedelta
 from importlib import import_module
 from pathlib import Path
@@ -24,12 +25,14 @@ import pytest
 import trio
 from anyio.from_thread import BlockingPortal
 from trio.testing import MockClock, wait_all_tasks_blocked
+from twins.co_op import CO_OP, FILLER, FINER_TEA, pass_live_checkpoints, tea
 from twins.programs import ROOT, run_python
 from twins.scenario import GENESIS, limit
 from twins.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook import aio
+from gossipbook.storage.memory_ledger import MemoryLedger
 
 FOR_DEBUGGING = {"running", "replica", "final_seals"}
 """Live objects, which only trio's thread may read: ``Peer.call`` reaches them."""
@@ -125,6 +128,9 @@ async def main(genesis: gb.Genesis, keypair: gb.Keypair, order: gb.LimitOrder) -
         assert_type(await peer.submit([order]), list[gb.Receipt])
         assert_type(await peer.place([order]), list[gb.OrderResult])
         assert_type(await peer.book("TEA"), gb.Book)
+        assert_type(await peer.ledger("TEA", 0, limit=10), gb.LedgerPage)
+        assert_type(await peer.upgrade(), gb.UpgradeStatus | None)
+        assert_type(await peer.why_pending((await peer.listings())[0]), str)
         assert_type(await peer.root(), bytes)
         assert_type(await peer.caught_up(), bool)
         assert_type(await peer.call(lambda peer: peer.entry_count), int)
@@ -390,6 +396,128 @@ async def test_a_wrong_subscription_says_so() -> None:
         with pytest.raises(TypeError, match="finale"):
             async with peer.subscribe("ONE", finale=True):  # type: ignore[call-overload]
                 pass
+
+
+# ---------------------------------------------------------------- the ledger and listings
+
+WITNESSED = replace(CO_OP, witnesses=(keypair(1).peer_id,))
+
+
+@pytest.fixture
+def jumping_clock(clock: MockClock) -> None:
+    """Let trio's time pass whenever its thread is idle, which is also between two calls."""
+    clock.autojump_threshold = 0.000_1
+
+
+@asynccontextmanager
+async def peer_with_pruned_trades(**options: Any) -> AsyncIterator[aio.Peer]:
+    """A witness with five trades of the quantities 1 to 5, which only its ledger still has."""
+    async with aio.open_peer(WITNESSED, keypair(1), **options) as peer:
+        await peer.place([tea("sell", "10", 15), *[tea("buy", "10", n) for n in range(1, 6)]])
+        await peer.call(pass_live_checkpoints)
+        assert await peer.trades("TEA") == []
+        yield peer
+
+
+async def stall_next_ledger_read(
+    monkeypatch: pytest.MonkeyPatch, peer: aio.Peer
+) -> tuple[asyncio.Task[Any], trio.Event]:
+    """Return a call of ``ledger`` that waits for the disk, and the event that lets it answer."""
+    get, began, resumed = MemoryLedger.get, trio.Event(), trio.Event()
+
+    async def slow_get(ledger: MemoryLedger, id: bytes) -> bytes | None:
+        began.set()
+        await resumed.wait()
+        return await get(ledger, id)
+
+    monkeypatch.setattr(MemoryLedger, "get", slow_get)
+    reading = asyncio.create_task(peer.ledger("TEA"))
+    await peer.call(lambda _: began.wait())
+    return reading, resumed
+
+
+@asyncio_test
+async def test_ledger_is_read_page_by_page(jumping_clock: None) -> None:
+    async with peer_with_pruned_trades() as peer:
+        await peer.place([tea("sell", "10", 6), tea("buy", "10", 6)])
+        pages, start = [], None
+        while page := await peer.ledger("TEA", start, limit=4):
+            pages.append(([trade.quantity for trade in page], start := page.next))
+        assert pages == [([1, 2, 3, 4], 4), ([5, 6], 6)]
+        assert await peer.ledger("TEA", author=keypair(2).peer_id) == []
+        with pytest.raises(gb.UnknownMarket):
+            await peer.ledger("RUM")
+
+
+@asyncio_test
+async def test_cancelled_ledger_read_does_not_disturb_another(
+    jumping_clock: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with peer_with_pruned_trades() as peer:
+        cancelled, resumed = await stall_next_ledger_read(monkeypatch, peer)
+        other = asyncio.create_task(peer.ledger("TEA"))
+        cancelled.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await cancelled
+        await peer.call(lambda _: resumed.set())
+        assert [trade.quantity for trade in await other] == [1, 2, 3, 4, 5]
+
+
+@asyncio_test
+async def test_ledger_read_raises_peer_closed_during_and_after_closing(
+    jumping_clock: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with peer_with_pruned_trades() as peer:
+        waiting, _ = await stall_next_ledger_read(monkeypatch, peer)
+    with pytest.raises(gb.PeerClosed):
+        await waiting
+    with pytest.raises(gb.PeerClosed, match="inside its `async with` block"):
+        await peer.ledger("TEA")
+
+
+@asyncio_test
+async def test_trades_older_than_keep_trades_raise_history_forgotten(jumping_clock: None) -> None:
+    async with peer_with_pruned_trades(keep_trades=timedelta(seconds=10)) as peer:
+        await peer.call(lambda _: trio.sleep(11))
+        await peer.place([tea("sell", "10", 6), tea("buy", "10", 6)])
+        await peer.place(FILLER)
+        await peer.call(lambda _: trio.sleep(1))
+        with pytest.raises(gb.HistoryForgotten, match="lacks trades 0 to 4"):
+            await peer.ledger("TEA")
+
+
+@asyncio_test
+async def test_listing_is_pending_with_a_reason_until_a_quorum_approves(
+    jumping_clock: None,
+) -> None:
+    network = gb.MemoryNetwork()
+    genesis = replace(CO_OP, witnesses=(keypair(1).peer_id, keypair(2).peer_id))
+    async with (
+        aio.open_peer(genesis, keypair(1), transport=network.transport("alice")) as alice,
+        aio.open_peer(
+            genesis, keypair(2), transport=network.transport(), bootstrap=["alice"]
+        ) as bob,
+        bob.events() as events,
+    ):
+        await bob.wait_until_caught_up()
+        await alice.approve(gb.ListMarket(FINER_TEA))
+        await until(bob, lambda peer: peer.listings)
+        (listing,) = await bob.listings()
+        assert await bob.why_pending(listing) == "it lacks 1 of the 2 approvals needed"
+        assert await bob.upgrade() == gb.UpgradeStatus(is_active=True, outdated=(), ready=())
+        await bob.approve(gb.ListMarket(FINER_TEA))
+        while not isinstance(await anext(events), gb.NetworkContinued):
+            pass
+        assert (await bob.genesis()).market("TEA") == FINER_TEA
+        assert await bob.listings() == []
+
+
+@asyncio_test
+async def test_network_without_witnesses_has_no_ledger_and_no_upgrade() -> None:
+    async with aio.open_peer(GENESIS, keypair(1)) as peer:
+        assert await peer.upgrade() is None
+        with pytest.raises(gb.NoFinality):
+            await peer.ledger("ONE")
 
 
 # ---------------------------------------------------------------- opening and closing

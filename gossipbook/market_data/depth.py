@@ -17,7 +17,8 @@ class DepthChange(NamedTuple):
     """New quantities by price; zero if nothing rests there any more.
 
     ``number`` counts up by one. To follow the book, keep two dicts, update them with each change,
-    and drop the zeros. If a number is missing, take a new ``snapshot``.
+    and drop the zeros. If a number is missing, take a new ``snapshot``. Keep the prices as
+    Decimals: after a change to finer units, 10.00 may arrive as 10.000.
     """
 
     number: int
