@@ -9,9 +9,10 @@ import asyncio
 import importlib.util
 import json
 import re
+import sqlite3
 import sys
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, closing
 from decimal import Decimal
 from pathlib import Path
 from types import ModuleType
@@ -98,6 +99,18 @@ carol holds -5, gain -1\.50
 alice holds \+5, gain \+1\.50
 carol holds \+0, gain \+0\.00
 bob   holds -5, gain -1\.50
+""",
+    "settlement.py": r"""
+the treasurer comes online
+  TEA: 1 settled, the next trade is number 1
+  bob owes alice 38\.00
+alice has 0 recent trades left
+the treasurer comes online
+  TEA: 1 settled, the next trade is number 2
+  JAM: 1 settled, the next trade is number 1
+  bob owes alice 38\.00
+  bob owes alice 19\.10
+  alice owes bob 16\.00
 """,
     "three_processes.py": r"""
 alice sees (\d+) trades, (\d+) orders, ([0-9a-f]{16})
@@ -229,6 +242,34 @@ def test_the_web_service_places_orders_and_shows_the_book() -> None:
 def client_of(app: Any) -> httpx.AsyncClient:
     """A client that calls the app in this process, without a socket."""
     return httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://tea")
+
+
+# ---------------------------------------------------------------- the settlement
+
+
+@virtual_time
+async def test_settlement_that_fails_within_a_page_repeats_no_payment(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    settlement = load("settlement")
+    payment = settlement.payment
+
+    def fail_at_second(trade: gb.Trade) -> Any:
+        if trade.quantity == 2:
+            raise OSError("the disk is full")
+        return payment(trade)
+
+    async with gb.open_peer(settlement.GENESIS, settlement.KEYS["alice"]) as peer:
+        await peer.place([limit("sell", "10", 6), *[limit("buy", "10", n) for n in (1, 2, 3)]])
+        with closing(sqlite3.connect(":memory:")) as books:
+            books.executescript(settlement.TABLES)
+            with monkeypatch.context() as patch, pytest.raises(OSError, match="disk is full"):
+                patch.setattr(settlement, "payment", fail_at_second)
+                await settlement.settle(peer, books)
+            for _ in range(2):
+                await settlement.settle(peer, books)
+            amounts = [amount for (amount,) in books.execute("SELECT amount FROM payments")]
+    assert amounts == ["10.00", "20.00", "30.00"]
 
 
 # ---------------------------------------------------------------- the trader
