@@ -31,7 +31,7 @@ def problems(peer: PeerView) -> dict[str, str]:
 
 
 def warnings(peer: PeerView) -> dict[str, str]:
-    """What needs an operator although the peer can trade, by area: "upgrade", "ledger".
+    """Return the conditions that need an operator but leave the peer healthy, by area.
 
     "upgrade": linked peers run 0.3, and either delay the upgrade or receive no more seals.
     "ledger": this peer's ledger lacks trades, and no linked peer has sent them.
