@@ -32,7 +32,8 @@ class LedgerIo:
         self._is_closed = False
         self._corrupt: set[bytes] = set()
         self._repair_count = 0
-        self._failure = ""  # logged once, until the disk works again
+        self._failures: dict[str, str] = {}  # each is logged once, until the disk works again
+        self._report_repairs()
 
     async def load(self, reference: Reference) -> bytes | None:
         """Return a verified block; None if no linked peer has it either. Raises PeerClosed."""
@@ -61,8 +62,9 @@ class LedgerIo:
         data = None
         try:
             data = await self._store.get(read.id)
+            self._failures.pop("read", None)
         except (StoreError, OSError) as error:
-            self._log_failure(f"the ledger cannot be read: {error}")
+            self._log_failure("read", f"the ledger cannot be read: {error}")
         if data is not None and block_id(data) != read.id:
             data = None
             if read.id not in self._corrupt:
@@ -74,25 +76,30 @@ class LedgerIo:
     async def write(self, write: gossip.WriteBlocks) -> None:
         try:
             await self._store.put(write.blocks, drop_before_ms=write.horizon_ms)
-            self._failure = ""
+            self._failures.pop("write", None)
         except (StoreError, OSError) as error:
-            self._log_failure(f"the ledger cannot be written, so nothing is pruned: {error}")
-        self._give(gossip.BlocksWritten(is_durable=not self._failure))
+            failure = f"the ledger cannot be written, so nothing is pruned: {error}"
+            self._log_failure("write", failure)
+        self._give(gossip.BlocksWritten(is_durable="write" not in self._failures))
         self._notice_repairs()
 
     def _notice_repairs(self) -> None:
+        if self._report_repairs():
+            self._give(gossip.LedgerDamaged())
+
+    def _report_repairs(self) -> bool:
+        """Report the damage that the store has found since the last call; return whether any."""
         repairs = getattr(self._store, "damage", ())[self._repair_count :]
         self._repair_count += len(repairs)
         for repair in repairs:
             self._report(repair)
-        if repairs:
-            self._give(gossip.LedgerDamaged())
+        return bool(repairs)
 
     def _report(self, damage: str) -> None:
         self.damage.append(damage)
         log.warning("%s; what is lost is fetched again from other peers", damage)
 
-    def _log_failure(self, failure: str) -> None:
-        if failure != self._failure:
-            self._failure = failure
+    def _log_failure(self, operation: str, failure: str) -> None:
+        if failure != self._failures.get(operation):
+            self._failures[operation] = failure
             log.error("%s; check the disk", failure)

@@ -199,7 +199,7 @@ def remove(path: Path) -> None:
         Path(f"{path}{suffix}").unlink(missing_ok=True)
 
 
-def set_aside(path: Path, connection: sqlite3.Connection) -> Path:
+def set_aside(path: Path, connection: sqlite3.Connection | None = None) -> Path:
     """Copy a damaged file as it was found, close its connection, and return the copy's path."""
     number = 1
     while Path(f"{path}.damaged-{number}").exists():
@@ -219,7 +219,8 @@ def set_aside(path: Path, connection: sqlite3.Connection) -> Path:
             remove(copy)  # half a copy is none
             raise
         finally:  # before the originals: closing these drops the locks that SQLite has on them
-            connection.close()
+            if connection is not None:
+                connection.close()
     return copy
 
 

@@ -24,7 +24,7 @@ import logging
 import os
 import sqlite3
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Literal
@@ -88,12 +88,11 @@ class SqliteStore:
             await worker.run(partial(remember_names, opened._path, genesis.names))
             yield opened
         finally:
-            opened.ledger.end()
+            await opened.ledger.aclose()
             if worker.is_inherited:
                 opened.close()  # in a forked child this leaves the file and the lock alone
             else:
                 with trio.CancelScope(shield=True):
-                    await worker.run(opened.ledger.file.close)
                     await worker.run(opened.close)
             worker.end()
 
@@ -135,6 +134,8 @@ class OpenSqliteStore:
             prunes_archive = not self._keep_all and self._file.has_archive()
         except sqlite3.Error as error:
             raise StoreError(f"{self._path} cannot be synced: {error}; see to the disk") from error
+        if _names_blocks(self.stored.checkpoint):
+            self.ledger.file.expect()
         if prunes_archive:
             log.warning(
                 '%s holds an archive, which keep="recent" deletes at the next checkpoint; to keep '
@@ -155,7 +156,8 @@ class OpenSqliteStore:
             for what in stored.damage:
                 log.warning("%s: %s", self._path, what)
             moved = follow(held, stored, self._peer_id, self.genesis, is_vouched=self._is_vouched)
-            self.ledger.file.put(moved.blocks)
+            with closing(self.ledger.file) as ledger:
+                ledger.put(moved.blocks)
             try:
                 file.go_on(self.genesis, moved.write)
             except (sqlite3.Error, OSError) as error:
@@ -175,6 +177,10 @@ class OpenSqliteStore:
     async def write(self, write: Write) -> None:
         """Write this; it is on disk when the call returns. Raises WriteRolledBack,
         WriteUndecided."""
+        if _names_blocks(write.checkpoint):
+            # After state sync: so that the next start does not take the file for deleted.
+            with suppress(StoreError):
+                await self.ledger.create()
         await self._worker.run(partial(self._write, write))
 
     async def was_written(self, entries: Sequence[Entry]) -> bool:
@@ -250,6 +256,12 @@ class OpenSqliteStore:
         except (StoreError, OSError, sqlite3.Error) as error:
             self.close()
             raise WriteUndecided(f"{self._path} cannot be opened again: {error}") from error
+
+
+def _names_blocks(checkpoint: Checkpoint | None) -> bool:
+    """Return whether a store that begins with this checkpoint has a ledger file."""
+    extension = checkpoint.extension if checkpoint else None
+    return extension is not None and any(ledger.roots for ledger in extension.ledgers)
 
 
 def _remedy(error: Exception) -> str:

@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import itertools
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
 from functools import partial
 
 import pytest
@@ -18,14 +19,16 @@ import trio
 from twins.authors import GENESIS, TestAuthor, at
 from twins.cancellation import cancelled_after
 from twins.store_files import OWNER, proof_against, written_by
+from twins.store_ledgers import block
 
 import gossipbook as gb
 from gossipbook.errors import StoreError, WriteRolledBack
+from gossipbook.ledger.tree import MAX_BLOCK_BYTES, LedgerBlock
 from gossipbook.log.entry import Entry, encode_run
 from gossipbook.log.fork import ForkProof
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.stored import NEVER, StoredState, Write
-from gossipbook.storage.interface import Store
+from gossipbook.storage.interface import LedgerStore, Store
 
 ALICE = TestAuthor(2).author
 NEXT = GENESIS.changed(
@@ -48,6 +51,20 @@ async def kept_at(place: Place) -> StoredState:
     """The content of a store after opening."""
     async with place().open(GENESIS, OWNER) as store:
         return store.stored
+
+
+@asynccontextmanager
+async def ledger_at(place: Place, genesis: gb.Genesis = GENESIS) -> AsyncIterator[LedgerStore]:
+    """Open a store, and yield its ledger."""
+    async with place().open(genesis, OWNER) as store:
+        ledger = store.ledger  # type: ignore[attr-defined]
+        assert isinstance(ledger, LedgerStore)
+        yield ledger
+
+
+async def held(ledger: LedgerStore, blocks: Sequence[LedgerBlock]) -> list[LedgerBlock]:
+    """Return those of the blocks that the ledger returns unchanged."""
+    return [block for block in blocks if await ledger.get(block.id) == block.data]
 
 
 def check_entries(kept: StoredState, entries: Sequence[Entry]) -> None:
@@ -205,6 +222,66 @@ class StoreSuite:
             await store.write(Write([third]))
             assert await store.was_written([third])
         check_entries(await kept_at(place), [first, second, third])
+
+    # ---------------------------------------------------------------- the ledger
+
+    async def test_ledger_returns_its_blocks_after_reopening(self, place: Place) -> None:
+        blocks = [block(0, 1), block(5), block(5, 20_000), block(1 << 47, MAX_BLOCK_BYTES)]
+        async with ledger_at(place) as ledger:
+            assert await ledger.get(blocks[0].id) is None
+            await ledger.put(blocks[:3])
+            await ledger.put(blocks[1:])  # a repeated write is harmless
+            assert await held(ledger, blocks) == blocks
+        async with ledger_at(place) as ledger:
+            assert await held(ledger, blocks) == blocks
+            assert await ledger.get(block(6).id) is None
+
+    async def test_ledger_deletes_only_blocks_before_the_horizon(self, place: Place) -> None:
+        blocks = [block(time_ms) for time_ms in (7, 8, 9, 10, 11)]
+        async with ledger_at(place) as ledger:
+            await ledger.put([], drop_before_ms=99)
+            await ledger.put(blocks[1:])
+            await ledger.put(blocks[:1], drop_before_ms=9)
+            assert await held(ledger, blocks) == blocks[2:]
+            await ledger.put([], drop_before_ms=10)
+        async with ledger_at(place) as ledger:
+            assert await held(ledger, blocks) == blocks[3:]
+
+    async def test_ledger_overwrites_the_time_of_a_block(self, place: Place) -> None:
+        later = block(1)._replace(time_ms=9)
+        async with ledger_at(place) as ledger:
+            await ledger.put([block(1)])
+            await ledger.put([later], drop_before_ms=5)
+            assert await ledger.get(later.id) == later.data
+
+    async def test_ledger_serves_several_tasks_at_once(self, place: Place) -> None:
+        blocks, found = [block(time_ms) for time_ms in range(10)], []
+
+        async def put_and_get(ledger: LedgerStore, block: LedgerBlock) -> None:
+            await ledger.put([block])
+            found.extend(await held(ledger, [block]))
+
+        async with ledger_at(place) as ledger, trio.open_nursery() as nursery:
+            for added in blocks:
+                nursery.start_soon(put_and_get, ledger, added)
+        assert sorted(found) == sorted(blocks)
+
+    async def test_cancelled_ledger_write_adds_nothing(self, place: Place) -> None:
+        async with ledger_at(place) as ledger:
+            for step_count in itertools.count():
+                blocks = [block(step_count), block(step_count, 9_000)]
+                attempt = await cancelled_after(step_count, partial(ledger.put, blocks))
+                assert attempt.error is None
+                assert await held(ledger, blocks) == ([] if attempt.cancelled else blocks)
+                if not attempt.struck:
+                    break
+        assert step_count > 0
+
+    async def test_ledger_outlasts_a_continuation(self, place: Place) -> None:
+        async with ledger_at(place) as ledger:
+            await ledger.put([block(1)])
+        async with ledger_at(place, NEXT) as ledger:
+            assert await ledger.get(block(1).id) == block(1).data
 
     # ---------------------------------------------------------------- whose it is
 

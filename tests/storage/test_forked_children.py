@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from twins.store_files import opened
+from twins.store_ledgers import block, blocks_in
 
 pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
 
@@ -109,6 +110,36 @@ def test_child_cannot_write_through_the_parents_store(tmp_path: Path) -> None:
     with start(CHILD_UNWINDS, tmp_path / "peer.db") as parent:
         assert parent.wait() == -9
     assert len(opened(tmp_path / "peer.db").entries) == 4
+
+
+CHILD_USES_LEDGER = """
+import signal
+import trio
+import gossipbook as gb
+from twins.store_ledgers import block
+
+async def main():
+    try:
+        async with gb.SqliteStore(path).open(GENESIS, OWNER) as store:
+            await store.ledger.put([block(1)])
+            if os.fork() == 0:
+                await store.ledger.put([block(2)])
+                os._exit(1)
+            assert os.wait()[1] == 0
+            await store.ledger.put([block(3)])
+    except StoreError as error:
+        os._exit(0 if "after a fork" in str(error) else 1)
+
+signal.alarm(20)
+trio.run(main)
+"""
+
+
+@pytest.mark.long
+def test_child_cannot_write_through_the_parents_ledger(tmp_path: Path) -> None:
+    with start(CHILD_USES_LEDGER, tmp_path / "peer.db") as parent:
+        assert parent.wait() == 0
+    assert blocks_in(tmp_path / "peer.db.ledger") == [block(1), block(3)]
 
 
 LISTENERS = """

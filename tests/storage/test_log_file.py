@@ -145,7 +145,7 @@ def test_rows_are_laid_out_as_the_format_says(path: Path, whole: Contents) -> No
             (SEALING.asides[0].id, 1)
         ]
     header = path.read_bytes()[:100]
-    assert header[68:72] == b"gbs1" and header[60:64] == bytes([0, 0, 0, 6])
+    assert header[68:72] == b"gbs1" and header[60:64] == bytes([0, 0, 0, 7])
 
 
 def test_reading_a_sound_file_changes_nothing(path: Path, whole: Contents) -> None:
@@ -264,13 +264,13 @@ def of_version(version: int, path: Path) -> None:
     overwrite(path, 60, version.to_bytes(4))
 
 
-OTHER_VERSION = r"another version of gossipbook .*this one knows 4 to 6"
+OTHER_VERSION = r"another version of gossipbook .*this one knows 4 to 7"
 OTHER_FILES: dict[str, tuple[Callable[[Path], object], str]] = {
     "text": (lambda path: path.write_bytes(b"My diary, " * 1_000), "is no store of gossipbook"),
     "a database": (partial(database, "DELETE"), "database of another program"),
     "a database with a log": (partial(database, "WAL"), "database of another program"),
     "version 3": (partial(of_version, 3), OTHER_VERSION),
-    "version 7": (partial(of_version, 7), OTHER_VERSION),
+    "version 8": (partial(of_version, 8), OTHER_VERSION),
     "version 2^32 - 1": (partial(of_version, (1 << 32) - 1), OTHER_VERSION),
     # It may be the rest of an old store, whose seqs must not be used again.
     "nothing": (partial(os.truncate, length=0), "is empty"),

@@ -1,0 +1,79 @@
+"""Salvage of a ledger file: finds its blocks in the raw pages, without SQLite.
+
+One flipped bit in the header, the schema or an interior page makes SQLite refuse every row. Blocks
+verify themselves, so this scan needs none of those. It looks for the start of a row in each page,
+and follows the row's overflow pages (SQLite's file format, sections 1.6 and 2.1)::
+
+    row  = header size, type of id, type of time_ms, type of data, id, time_ms, data
+    page = ... the row's first bytes, number of the next page ...
+    next = number of the page after it, more of the row
+"""
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import BinaryIO
+
+from gossipbook.ledger.tree import MAX_BLOCK_BYTES, LedgerBlock, block_id
+
+PAGE_BYTES = 4096
+
+_ROW_HEADER = re.compile(rb"[\x04-\x06]\x4c([\x01-\x06\x08\x09])([\x80-\xff]{0,2}[\x00-\x7f])")
+"""0x4c is the type of a 32-byte blob. The groups are the types of the integer and of the data."""
+
+_INTEGER_BYTES = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8, 8: 0, 9: 0}
+_TYPE_OF_ONE = 9
+
+_MOST_LOCAL_BYTES = PAGE_BYTES - 35
+_LEAST_LOCAL_BYTES = (PAGE_BYTES - 12) * 32 // 255 - 23
+
+
+def salvage_blocks(path: Path) -> Iterator[LedgerBlock]:
+    """Yield every intact block in a ledger file. A block may come twice, or after its deletion.
+    Raises OSError."""
+    with open(path, "rb") as file:
+        number = 1
+        while page := _read_page(file, number):
+            for header in _ROW_HEADER.finditer(page):
+                if (block := _read_block(file, header)) is not None:
+                    yield block
+            number += 1
+
+
+def _read_block(file: BinaryIO, header: re.Match[bytes]) -> LedgerBlock | None:
+    time_type, data_type = header[1][0], 0
+    for byte in header[2]:
+        data_type = data_type << 7 | byte & 0x7F
+    data_bytes = (data_type - 12) // 2
+    if not 0 <= data_bytes <= MAX_BLOCK_BYTES:
+        return None
+    id_at = len(header[0])
+    data_at = id_at + 32 + _INTEGER_BYTES[time_type]
+    row = _read_row(file, header.string[header.start() :], data_at + data_bytes)
+    stored_id, time, data = row[id_at : id_at + 32], row[id_at + 32 : data_at], row[data_at:]
+    id = block_id(data)
+    if id[:16] != stored_id[:16] and id[16:] != stored_id[16:]:  # the id may be what is corrupt
+        return None
+    time_ms = int.from_bytes(time, "big", signed=True) if time else int(time_type == _TYPE_OF_ONE)
+    return LedgerBlock(id, time_ms, data)
+
+
+def _read_row(file: BinaryIO, start: bytes, size_bytes: int) -> bytes:
+    """Return the row with which ``start`` begins; less of it if a page is missing."""
+    if size_bytes <= _MOST_LOCAL_BYTES:
+        return start[:size_bytes]
+    local_bytes = _LEAST_LOCAL_BYTES + (size_bytes - _LEAST_LOCAL_BYTES) % (PAGE_BYTES - 4)
+    if local_bytes > _MOST_LOCAL_BYTES:
+        local_bytes = _LEAST_LOCAL_BYTES
+    row, link = start[:local_bytes], start[local_bytes : local_bytes + 4]
+    while len(row) < size_bytes and len(page := _read_page(file, int.from_bytes(link, "big"))) > 4:
+        row, link = row + page[4:], page[:4]
+    return row[:size_bytes]
+
+
+def _read_page(file: BinaryIO, number: int) -> bytes:
+    """Return the page with this number, counted from 1; nothing if the file has no such page."""
+    if not 0 <= (number - 1) * PAGE_BYTES < file.seek(0, 2):
+        return b""
+    file.seek((number - 1) * PAGE_BYTES)
+    return file.read(PAGE_BYTES)

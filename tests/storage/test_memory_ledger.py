@@ -1,0 +1,33 @@
+"""The ledger in memory: its bound and its backups. The store suite tests the rest."""
+
+from storage.suite import held
+from twins.store_ledgers import block
+from twins.virtual_time import virtual_time
+
+from gossipbook.storage.memory_ledger import MemoryLedger
+
+pytestmark = virtual_time
+
+
+async def test_full_ledger_drops_its_oldest_blocks_down_to_seven_eighths() -> None:
+    ledger, blocks = MemoryLedger(800), [block(time_ms, 100) for time_ms in range(9)]
+    await ledger.put(blocks[:0:-1])  # newest first, as backfill does
+    await ledger.put(blocks[1:])  # which takes no more room
+    assert await held(ledger, blocks) == blocks[1:]
+    await ledger.put(blocks[:1])
+    assert await held(ledger, blocks) == blocks[2:]
+
+
+async def test_retention_frees_room() -> None:
+    ledger, blocks = MemoryLedger(800), [block(time_ms, 100) for time_ms in range(12)]
+    await ledger.put(blocks[:8], drop_before_ms=4)
+    await ledger.put(blocks[8:])
+    assert await held(ledger, blocks) == blocks[4:]
+
+
+async def test_copy_is_independent_of_the_original() -> None:
+    ledger, blocks = MemoryLedger(), [block(1), block(2)]
+    await ledger.put(blocks[:1])
+    backup = ledger.copy()
+    await ledger.put(blocks[1:], drop_before_ms=2)
+    assert (await held(backup, blocks), await held(ledger, blocks)) == (blocks[:1], blocks[1:])
