@@ -113,12 +113,7 @@ class Process:
         """For certain, and for good."""
 
     async def run(self) -> None:
-        trace = self.folder / "trace" if self.task.trace else None
-        self.disk.arm(self.store_path.parent, self.task.fault, trace=trace)
-        if self.task.file_limit_bytes:
-            _limit_files(self.task.file_limit_bytes)
-        if self.task.scenario != "trade":
-            trio.lowlevel.spawn_system_task(_let_time_pass)
+        self._arm()
         async with AsyncExitStack() as stack:
             if self.task.absent:
                 await self._go_on_without_submitter(await self._open_others(stack))
@@ -133,6 +128,15 @@ class Process:
             chunks = submitter.running.statistics.received_count.get("Chunk", 0)
             self._check(submitter)
         self._leave(log, damage, history_begins=history_begins, chunks=chunks)
+
+    def _arm(self) -> None:
+        """Set up the faults of this task, and a limit on virtual time."""
+        trace = self.folder / "trace" if self.task.trace else None
+        self.disk.arm(self.store_path.parent, self.task.fault, trace=trace)
+        if self.task.file_limit_bytes:
+            _limit_files(self.task.file_limit_bytes)
+        if self.task.scenario != "trade":
+            trio.lowlevel.spawn_system_task(_let_time_pass)
 
     def _leave(
         self, log: Sequence[Entry], damage: Sequence[str], *, history_begins: int, chunks: int
@@ -152,9 +156,14 @@ class Process:
     # ---------------------------------------------------------------- opening and checking
 
     async def _open_submitter(self, stack: AsyncExitStack) -> gb.Peer:
-        """Open it; while the disk fails, again and again."""
+        return await self._open_failing(stack, SUBMITTER)
+
+    async def _open_failing(
+        self, stack: AsyncExitStack, keypair: gb.Keypair, **options: Any
+    ) -> gb.Peer:
+        """Open the peer on the failing disk; while that fails, again and again."""
         while True:
-            opened = self._open(SUBMITTER, "submitter", store=self.store_path)
+            opened = self._open(keypair, "submitter", store=self.store_path, **options)
             try:
                 return await stack.enter_async_context(opened)
             except gb.StoreError as error:

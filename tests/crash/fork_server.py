@@ -79,9 +79,10 @@ def serve() -> None:
     """Run the tasks that come in, until no more come."""
     import gc
 
-    from crash import child, next_network
+    from crash import child, ledger, next_network
 
     programs = dict.fromkeys(next_network.SCENARIOS, next_network)
+    programs |= dict.fromkeys(ledger.SCENARIOS, ledger)
     gc.collect()
     gc.freeze()  # a child need not copy what it does not change
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD})

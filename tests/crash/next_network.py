@@ -1,10 +1,10 @@
-"""The process that is killed while its network goes on as another.
+"""The process that is killed while its network is continued, or its markets change.
 
 Its operator does what the documentation says, and the same again after each death::
 
     continuing  `gossipbook continue`, and the first start of this peer, which alone has the state
     following   another peer made the next network: this one starts with its file and the old store
-    listing     the peers run, and two witnesses list a market
+    listing     the peers run, and two witnesses list a market, in-band
     last-word   this witness says its last word, and goes on in the old network without a vote
 
 All begin with the stores that ``prepare`` leaves. After that no order meets another: so the books
@@ -88,8 +88,7 @@ class Operator(Process):
         return self.folder / "has-said"
 
     async def run(self) -> None:
-        trace = self.folder / "trace" if self.task.trace else None
-        self.disk.arm(self.store_path.parent, self.task.fault, trace=trace)
+        self._arm()
         self.genesis = self._before_the_start()
         async with AsyncExitStack() as stack:
             submitter = await self._open_submitter(stack)
@@ -106,6 +105,8 @@ class Operator(Process):
                     await peer.wait_until_caught_up()
             broken = ["the peers do not agree"] if scope.cancelled_caught else []
             broken += self._broken(peers, self.notebook.read())
+            if (ledger := [trade.quantity for trade in await submitter.ledger("AAA")]) != [BOUGHT]:
+                broken.append(f"the ledger has trades of {ledger}, instead of one of {BOUGHT}")
             log, damage = submitter.replica.logs[SUBMITTER.peer_id].entries, submitter.damage
         for what in [*broken, *self._broken_files()]:
             self.notebook.violation(what)
@@ -115,7 +116,6 @@ class Operator(Process):
 
     def _before_the_start(self) -> gb.Genesis:
         """Returns what is in the network file with which the peer is started."""
-        stores = [self.store_path, self.folder / "witness.db", self.folder / "third.db"]
         match self.task.scenario:
             case "continuing":
                 made = continue_from(self.store_path, self.folder)
@@ -123,9 +123,6 @@ class Operator(Process):
                 return made
             case "following":
                 return gb.Genesis.load(self.folder / "next.network")
-            case "listing":  # who was away is given the network file of today
-                networks = [owner_of(store)[0] for store in stores]
-                return next((network for network in networks if network.continues), OLD)
             case "last-word" if not self._has_said.exists():
                 self._must_be_told(gb.last_word(self.store_path, SUBMITTER))
                 self._has_said.write_text(str(len(self.notebook.read().voted)))
@@ -156,10 +153,11 @@ class Operator(Process):
 
     async def _trade(self, trader: Trader, submitter: gb.Peer, others: Sequence[gb.Peer]) -> None:
         """Orders that rest; meanwhile the witnesses do what the scenario is about."""
-        is_listing = self.task.scenario == "listing" and LISTED not in self.genesis.markets
+        is_listing = self.task.scenario == "listing"
         for peer in others if is_listing else ():
             await until(lambda: peer.can_submit, "the witness may sign")  # noqa: B023
-            await peer.approve(gb.ListMarket(LISTED))
+            if LISTED not in peer.genesis.markets:
+                await peer.approve(gb.ListMarket(LISTED))
         last_seal = others[0].replica.sealed.number
         for _ in range(self.task.waves):
             await trader.submit([trader.order_that_rests()])
@@ -200,15 +198,16 @@ class Operator(Process):
         _, closed = orders_in(self.notebook.read())
         files = sorted(self.store_path.parent.iterdir())
         archives = [path for path in files if path.name.removeprefix("peer.db.until-").isdigit()]
-        if not archives and owner_of(self.store_path)[0] != OLD:
-            yield "there is no archive"
+        is_continued = self.task.scenario in ("continuing", "following")
+        if len(archives) != is_continued or (owner_of(self.store_path)[0] != OLD) != is_continued:
+            yield f"{len(archives)} archives, or the wrong network, after {self.task.scenario}"
         for path in archives:
             archive = read_store(path)
             missing = [place for place in closed if archive.order(own_order(*place)) is None]
             if archive.loaded.damage or archive.genesis != OLD or missing:
                 yield f"{path.name} lacks {missing}, and is damaged: {archive.loaded.damage}"
         for path in files:
-            known = path in archives or path.name in ("peer.db", "next.network")
+            known = path in archives or path.name in ("peer.db", "peer.db.ledger", "next.network")
             if not known and path.suffix != ".lock":
                 yield f"{path.name} is left over"
 

@@ -13,7 +13,7 @@ power; afterwards a process on a disk that works has to find everything as it wa
     returning      a witness was away, and takes over a checkpoint of the others
     joining        a newcomer does
 
-More scripts, in which the network goes on as another, are in ``next_network``.
+More scripts are in ``next_network`` (continuations and listings) and in ``ledger``.
 """
 
 from __future__ import annotations
@@ -27,12 +27,13 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from crash import ledger, next_network
 from crash.child import CHECKPOINT_EVERY, WITNESS
 from crash.faulty_io import BROKEN, NO_SPACE, SYNC, WRITE, Fault
 from crash.fork_server import ForkServer
 from crash.lives import Counts, Life
-from crash.next_network import prepare_others
 from crash.power_loss import Record
+from twins.store_ledgers import flip_bit
 
 SEED = 1
 PAGE_BYTES = 4096
@@ -77,10 +78,9 @@ class Script:
     damaged: bool = False
     checkpoint_every: int = 0
     scenario: str = "script"
-    """See ``child`` and ``next_network``."""
+    """See ``child``, ``next_network`` and ``ledger``."""
     calls: Sequence[Record] = ()
-    first: int = 1
-    last: int = 0
+    places: Sequence[int] = ()
     """The calls that cases are made for, counted from 1."""
 
     def cases(self) -> Iterator[Case]:
@@ -94,7 +94,7 @@ class Script:
 
     def kills(self) -> Iterator[Case]:
         """Death before, inside and after every call; every second time with the power."""
-        for at in range(self.first, self.last + 1):
+        for at in self.places:
             for action in KILLS:
                 if action != "kill-inside" or self.calls[at - 1].kind == WRITE:
                     for power_loss in (False, True):
@@ -105,7 +105,7 @@ class Script:
 
     def failures(self) -> Iterator[Case]:
         """Every call fails, once or from then on; while a network goes on, kills are enough."""
-        for at in range(self.first, self.last + 1) if self.scenario == "script" else ():
+        for at in () if self.scenario in next_network.SCENARIOS else self.places:
             for failure in FAILURES:
                 if self.calls[at - 1].kind & failure.kinds:
                     earlier = [call for call in self.calls[:at] if call.kind & failure.kinds]
@@ -140,9 +140,11 @@ class Stage:
         script.calls = life.calls
         assert life.result is not None, "a process that ended well leaves a result"
         assert bool(life.result.damage) == script.damaged, "the damage shows"
-        script.first, script.last = 1, len(script.calls)
+        script.places = range(1, len(script.calls) + 1)
         if name == "checkpointing":
-            script.first, script.last = _checkpoint(script.calls)
+            script.places = _checkpoint(script.calls)
+        elif name.startswith("ledger-"):
+            script.places = _ledger_calls(script.calls)
         life.remove()
         return script
 
@@ -232,11 +234,26 @@ class Stage:
     def going_on(self, name: str) -> Script:
         def prepared(life: Life) -> None:
             life.start("prepare")
-            prepare_others(life.folder, name)
+            next_network.prepare_others(life.folder, name)
 
         template = self._template(f"{name}-from", prepared, checkpoint_every=CHECKPOINT_EVERY)
         every = CHECKPOINT_EVERY
         return Script(name, waves=3, template=template, checkpoint_every=every, scenario=name)
+
+    def ledger(self, name: str) -> Script:
+        def prepared(life: Life) -> None:
+            is_absent = name == "ledger-backfill"
+            life.start("ledger-writing", waves=3 if is_absent else 7, absent=is_absent)
+            if name == "ledger-retention":  # the first trades become too old
+                life.start("ledger-writing", waves=1)
+            elif name == "ledger-repair":
+                flip_bit(life.folder / "disk" / "peer.db.ledger", 0)
+
+        if name == "ledger-writing":
+            return Script(name, waves=5, scenario=name)
+        template, is_damaged = self._template(f"{name}-from", prepared), name == "ledger-repair"
+        waves = 4 if name == "ledger-backlog" else 2
+        return Script(name, waves, template, damaged=is_damaged, scenario=name)
 
 
 PREPARE: dict[str, Callable[[Stage], Script]] = {
@@ -251,15 +268,30 @@ PREPARE: dict[str, Callable[[Stage], Script]] = {
     "following": partial(Stage.going_on, name="following"),
     "listing": partial(Stage.going_on, name="listing"),
     "last-word": partial(Stage.going_on, name="last-word"),
+    **{name: partial(Stage.ledger, name=name) for name in ledger.SCENARIOS},
 }
 
 
-def _checkpoint(calls: Sequence[Record]) -> tuple[int, int]:
+def _checkpoint(calls: Sequence[Record]) -> range:
     """The calls of the first checkpoint, and a few around it."""
     names = [(call.kind, call.name) for call in calls]
     first = names.index((WRITE, "peer.db"))
     last = names.index((SYNC, "peer.db"), first)
-    return first - 3, last + 15
+    return range(first - 3, last + 16)
+
+
+def _ledger_calls(calls: Sequence[Record]) -> list[int]:
+    """Return the calls that change the ledger's files, the syncs of the folder that follow them,
+    and the store's next sync, which commits what the ledger has allowed it to prune."""
+    places, follows_ledger = [], False
+    for at, call in enumerate(calls, 1):
+        if call.name.startswith("peer.db.ledger"):
+            follows_ledger = True
+            places.append(at)
+        elif follows_ledger and call.kind == SYNC:
+            follows_ledger = not call.name
+            places.append(at)
+    return places
 
 
 def _damage_an_entry(path: Path) -> None:

@@ -2,6 +2,7 @@
 
     --kills 1000      lives of stores whose process is killed again and again, until so many kills
     --scripts         besides, every script of ``scripted``: every call killed and failed (an hour)
+    --only ledger     of the scripts, those whose names begin so
 
 What was done is kept in a state file, so a soak that was interrupted goes on where it stopped. The
 first violation ends it with exit code 1: the folder of that life is kept, with the store as it was
@@ -70,9 +71,9 @@ def _live(server: ForkServer, folder: Path, seed: int) -> Counts:
     return live(server, folder, seed, kills=KILLS_PER_LIFE, checkpoint_every=checkpoint_every)
 
 
-def play_scripts(server: ForkServer, folder: Path, progress: Progress) -> None:
-    """Every case of every script, from where we stopped."""
-    for name in PREPARE:
+def play_scripts(server: ForkServer, folder: Path, progress: Progress, only: str) -> None:
+    """Every case of every script whose name begins with ``only``, from where we stopped."""
+    for name in [name for name in PREPARE if name.startswith(only)]:
         stage = Stage(server, folder)
         script = stage.script(name)
         for part, cases in (("kills", list(script.kills())), ("failures", list(script.failures()))):
@@ -90,6 +91,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(description="Kill peers, and fail their disks.")
     parser.add_argument("--kills", type=int, default=1_000, help="random kills (default 1000)")
     parser.add_argument("--scripts", action="store_true", help="every call of every script, too")
+    parser.add_argument("--only", default="", help="the scripts whose names begin so")
     parser.add_argument("--state", type=Path, default=Path("soak-crash.state"))
     parser.add_argument("--seed", type=int, help="live one life with this seed, and stop")
     parser.add_argument("--folder", type=Path, help="where the stores lie (default: in memory)")
@@ -117,7 +119,7 @@ def _soak(options: argparse.Namespace, server: ForkServer, folder: Path) -> int:
     def everything() -> None:
         live_until(server, folder, progress, options.kills)
         if options.scripts:
-            play_scripts(server, folder, progress)
+            play_scripts(server, folder, progress, options.only)
 
     code = _watch(everything)
     print(*progress.counts.lines(), sep="\n")

@@ -6,7 +6,7 @@ notes that contradict a log.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from random import Random
 
@@ -16,7 +16,7 @@ from crash.fork_server import ForkServer
 from crash.lives import Violation
 from crash.notes import WITHDRAWN, Acknowledged, Notebook, Voted
 from crash.sabotage import SABOTAGES, Sabotage
-from crash.scripted import Case, Stage
+from crash.scripted import Stage
 from twins.authors import GENESIS, START_MS, TestAuthor, at, buy
 from twins.repetition import repeated
 
@@ -37,16 +37,19 @@ def test_a_broken_promise_is_noticed(
     lives.mkdir()
     with ForkServer(library, package=broken.make(tmp_path)) as server:
         stage = Stage(server, lives)
-        script = stage.script(broken.script)
-        cases = [case for case in script.cases() if broken.strikes(case, script.call_of(case))]
-        Random(1).shuffle(cases)
-        violations = violations_of(stage, cases[:TRIES])
-        found = any(broken.violation in violation for violation in violations)
+        found = any(broken.violation in violation for violation in violations_of(stage, broken))
     assert found, f"a peer that {broken.name} passes for a good one"
 
 
-def violations_of(stage: Stage, cases: Iterable[Case]) -> Iterator[str]:
-    for case in cases:
+def violations_of(stage: Stage, broken: Sabotage) -> Iterator[str]:
+    try:
+        script = stage.script(broken.script)
+    except Violation as violation:  # it shows without any fault
+        yield violation.what
+        return
+    cases = [case for case in script.cases() if broken.strikes(case, script.call_of(case))]
+    Random(1).shuffle(cases)
+    for case in cases[:TRIES]:
         try:
             stage.play(case)
         except Violation as violation:
