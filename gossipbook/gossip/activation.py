@@ -6,11 +6,11 @@
 - Every member is linked to it, and is upgraded.
 - Its operator has approved ``Upgrade``, or a listing has a quorum.
 
-Pings announce readiness. A leader proposes the upgrade seal once a quorum is ready, and falls back
-to a plain seal if that fails, so a witness that lies about its readiness cannot stall finality.
-Safety depends on none of this: to consensus the upgrade seal is a value like any other.
+Pings announce readiness. A leader proposes the upgrade seal once a quorum is ready. If that fails,
+it proposes plain seals for a while, so a witness that lies about its readiness cannot stall
+finality. Safety depends on none of this: to consensus the upgrade seal is a value like any other.
 
-Checkpoints before the upgrade drop pending approvals, so each witness repeats its own.
+Until then each witness repeats the approvals that checkpoints drop (``replica/own_approvals.py``).
 """
 
 from dataclasses import dataclass
@@ -20,16 +20,16 @@ from gossipbook.gossip.interface import Submit, UpgradeStatus
 from gossipbook.gossip.own_log import OwnLog
 from gossipbook.gossip.peering import LinkedPart
 from gossipbook.identity import PeerId
-from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.log.seal import Seal, UpgradeSeal
-from gossipbook.replica.checkpoint import Checkpoint
-from gossipbook.replica.listing import UPGRADE_APPROVAL, encode_listing, listings_in
+from gossipbook.replica.own_approvals import OwnApprovals
 
 CALM_US = 600_000_000
 """Long enough for a 0.3 peer that is merely being restarted to come back."""
 
-RETRY_US = 60_000_000
-"""The pause after an upgrade seal has failed, which costs finality a few view timeouts."""
+RETRY_US = 5_000_000
+LONGEST_RETRY_US = 600_000_000
+"""The pause before a leader proposes the upgrade seal again. It doubles, because each failure costs
+finality a view timeout."""
 
 
 @dataclass(eq=False, repr=False)
@@ -39,16 +39,21 @@ class Activation(LinkedPart):
     _own: OwnLog
     is_ready: bool = False
     _calm_us: int | None = None  # from when on no 0.3 peer has been seen for long enough
+    _proposed_number: int = 0  # the seal for which we last proposed the upgrade
+    _pause_us: int = 0
     _retry_us: int = 0
-    _is_requested: bool = False
-    _own_read: int = 0  # our log was searched for that request up to here
-    _repeated_at: Checkpoint | None = None
+    _repeated_at: tuple[int, int] | None = None  # the latest seal and checkpoint
+
+    def __post_init__(self) -> None:
+        self._approvals = OwnApprovals(self._replica, self._own_id)
 
     def look(self) -> None:
         """At the end of each step: announce a change of readiness, and repeat dropped approvals."""
         replica = self._replica
-        if replica.checkpoints[-1] is not self._repeated_at and self._may_sign:
-            self._repeated_at = replica.checkpoints[-1]
+        self._approvals.read_log()
+        position = replica.sealed.number, replica.checkpoints[-1].number
+        if position != self._repeated_at and self._may_sign:
+            self._repeated_at = position
             self._repeat_approvals()
         is_ready = not replica.is_upgraded and self._judge_readiness()
         if is_ready != self.is_ready:
@@ -67,26 +72,38 @@ class Activation(LinkedPart):
     @property
     def is_due(self) -> bool:
         """Whether an upgrade seal should be finalized now, even an empty one."""
-        if not self.is_ready or self._outbox.now_us < self._retry_us:
+        if not self._may_propose:
             return False
-        sealed = self._replica.sealed
-        if self._is_new_network and not self._is_requested:
+        if self._is_new_network and not self._approvals.requests_upgrade:
             return False  # its first seal will do
-        return len(self._ready_witnesses()) >= sealed.membership.quorum
+        return len(self._ready_witnesses()) >= self._replica.sealed.membership.quorum
 
     def upgraded(self, seal: Seal, view: int) -> Seal:
         """Return the seal to propose in this view: the draft, or its upgrade."""
-        if not (self.is_due or (self.is_ready and self._is_new_network)):
-            return seal
         membership = self._replica.sealed.membership
-        if view > len(membership.witnesses) - membership.quorum and not self._is_new_network:
-            self._retry_us = self._outbox.now_us + RETRY_US  # a correct leader has had its turn
-            return seal
-        return UpgradeSeal.of(seal, self._replica.genesis.network_id, *self._sums())
+        # One of the first f + 1 leaders is correct. If it has failed, so would the later ones.
+        is_early = view <= len(membership.witnesses) - membership.quorum
+        if (self._may_propose and self._is_new_network) or (self.is_due and is_early):
+            return UpgradeSeal.of(seal, self._replica.genesis.network_id, *self._sums())
+        return seal
+
+    def note_proposal(self, seal: UpgradeSeal) -> None:
+        """Begin the pause that follows if this proposal of ours fails."""
+        self._proposed_number = seal.number
+        self._pause_us = min(2 * self._pause_us or RETRY_US, LONGEST_RETRY_US)
+        self._retry_us = self._outbox.now_us + self._pause_us
 
     def accepts(self, seal: UpgradeSeal) -> bool:
         """Return whether this witness would vote for this upgrade seal."""
         return self.is_ready and (seal.sums_since, seal.sums_digest) == self._sums()
+
+    @property
+    def _may_propose(self) -> bool:
+        return (
+            self.is_ready
+            and self._outbox.now_us >= self._retry_us
+            and self._replica.sealed.number >= self._proposed_number
+        )
 
     def _sums(self) -> tuple[int, bytes]:
         self._settling.settle_for_seal()  # a checkpoint may be due
@@ -109,10 +126,9 @@ class Activation(LinkedPart):
             return False
         if not (replica.has_begun and replica.past.is_agreed):
             return False
-        self._read_own_log()
         return (
             now_us >= self._calm_us
-            or self._is_requested
+            or self._approvals.requests_upgrade
             or self._are_all_upgraded()
             or any(not listing.missing for listing in replica.table.pending(membership.quorum))
         )
@@ -133,14 +149,6 @@ class Activation(LinkedPart):
             or (key in links and links[key].has(Capability.READY))
         )
 
-    def _read_own_log(self) -> None:
-        log = self._replica.logs.get(self._own_id)
-        if log is not None and log.length != self._own_read:
-            self._is_requested |= any(
-                map(_requests_upgrade, log.between(self._own_read, log.length))
-            )
-            self._own_read = log.length
-
     # ---------------------------------------------------------------- repeating approvals
 
     @property
@@ -148,31 +156,9 @@ class Activation(LinkedPart):
         return self._own.is_recovered and self._own.permission.is_granted
 
     def _repeat_approvals(self) -> None:
-        """Sign again what a checkpoint of 0.3 has dropped, and what we approved while running
-        0.3."""
-        replica = self._replica
-        log = replica.logs.get(self._own_id)
-        if log is None or self._own_id not in replica.sealed.membership.witnesses:
+        if self._own_id not in self._replica.sealed.membership.witnesses:
             return
-        plain = [checkpoint for checkpoint in replica.checkpoints if checkpoint.extension is None]
-        begin = plain[-1].begins.get(self._own_id) if plain else None
-        dropped_length = 0 if begin is None else begin.length
-        # Of several approvals of one market, the latest tells whether it still counts.
-        latest = {listing.market: (entry, listing) for entry, listing in listings_in(log.entries)}
-        payloads = [
-            encode_listing(market, replica.genesis)
-            for market, (entry, listing) in latest.items()
-            if (listing.is_legacy or entry.seq < dropped_length)
-            and not replica.table.has_taken_effect(listing)
-        ]
-        requests = [entry.seq for entry in log.entries if _requests_upgrade(entry)]
-        if requests and requests[-1] < dropped_length and not replica.is_upgraded:
-            payloads.append(UPGRADE_APPROVAL)
-        for payload in payloads:
+        for payload in self._approvals.dropped():
             if payload not in self._own.waiting_approvals:
                 token = -self._outbox.next_token()  # no caller waits for the answer
                 self._own.submit(Submit(token, (), payload), self._outbox.now_us)
-
-
-def _requests_upgrade(entry: Entry) -> bool:
-    return entry.kind == KIND_APPROVAL and entry.payload == UPGRADE_APPROVAL

@@ -452,8 +452,8 @@ class AgreedSums(LinkedPart):
         download = self._download
         if download is None or (link.id, part.digest) != (download.link, download.digest):
             return
-        if self._replica.is_upgraded:
-            return
+        if self._replica.is_upgraded or part.place in download.parts:
+            return  # a repeated part must not extend the link's time
         checkpoint = self._kept(download.number)
         if checkpoint is None:
             self._go_on_fetching(download)

@@ -334,6 +334,8 @@ class Witnessing(LinkedPart):
         seal = self.sealing.seals.get(vote.value)
         if isinstance(seal, UpgradeSeal):
             self._agreed_sums.pin(seal)
+            if vote.kind == ACCEPT and self.sealing.leader(vote.view) == self._own_id:
+                self._activation.note_proposal(seal)
         rests_on: list[Vote] = []
         if vote.kind == FINAL:
             accepted = self.sealing.votes[vote.number][vote.view, ACCEPT, vote.value]

@@ -1,4 +1,5 @@
-"""Sums of trades that are forgotten: all peers come to the same, whoever lies or is old."""
+"""Sums of pruned trades before the upgrade from 0.3: all peers come to the same, whoever lies or is
+old. ``test_activation.py`` covers the upgrade seal, after which checkpoints hold them."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable
@@ -13,6 +14,7 @@ from twins.scenario import limit, trade
 
 import gossipbook as gb
 from gossipbook.gossip import agreed_sums
+from gossipbook.gossip.activation import Activation
 from gossipbook.gossip.agreed_sums import SumsPart, SumVote, SumVotes
 from gossipbook.gossip.interface import Input, Received
 from gossipbook.gossip.messages import decode_message, encode_message
@@ -23,6 +25,12 @@ from gossipbook.replica.trade_sums import TradeSums
 GENESIS = gb.Genesis("sums", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=20)
 SECOND = timedelta(seconds=1)
 BEGAN = datetime(2026, 1, 1, tzinfo=UTC)
+
+
+@pytest.fixture(autouse=True)
+def never_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As in a network where a 0.3 peer stays linked."""
+    monkeypatch.setattr(Activation, "_judge_readiness", lambda _: False)
 
 
 def update(cluster: gb.sim.Cluster, *indexes: int) -> None:
