@@ -1,6 +1,6 @@
 """The upgrade seal: when witnesses finalize it, and what peers do that lack its positions.
 
-A peer here stands in for 0.3 by announcing no capability. ``tests/upgrade/`` runs the released code.
+A peer stands in for 0.3 by announcing no capability. ``tests/upgrade/`` runs the released code.
 """
 
 from __future__ import annotations

@@ -31,12 +31,16 @@ def readout(value: Any) -> Any:
             return value.total_seconds()
         case Mapping():
             return sorted([readout(key), readout(item)] for key, item in value.items())
-        case list() | tuple() if not hasattr(value, "_fields"):
+        case list() | tuple() | range() if not hasattr(value, "_fields"):
             return [readout(item) for item in value]
     attributes = {name: getattr(value, name) for name in dir(value) if not name.startswith("_")}
     if isinstance(value, gb.Receipt):
         attributes["seen_by"] = value.seen_by()
-    fields = {name: readout(item) for name, item in attributes.items() if not callable(item)}
+    fields = {
+        name: "itself" if item is value else readout(item)
+        for name, item in attributes.items()
+        if not callable(item)
+    }
     return {"class": type(value).__name__, **fields}
 
 
