@@ -16,6 +16,7 @@ from gossipbook.cli.ledger_requests import (
     snapshots_of,
 )
 from gossipbook.cli.settlement import describe_beginning, time_after
+from gossipbook.errors import ConnectionLost
 from gossipbook.genesis import time_at
 from gossipbook.ledger.query import Query, Reading, Snapshot, describe_gap
 from gossipbook.ledger.tree import Reference, block_id
@@ -30,7 +31,7 @@ class LedgerSource:
     snapshots: Sequence[Snapshot]
     authors: Sequence[gb.PeerId]
     load: Callable[[Reference], bytes | None]
-    """Returns a verified block, or None."""
+    """Returns a verified block, or None. Raises ConnectionLost and StoreError."""
     remedy: str
     """What to do about a block that cannot be loaded."""
     is_behind: bool = False
@@ -104,7 +105,10 @@ def _running(store: str) -> LedgerSource:
 
 
 def _load(store: str, reference: Reference) -> bytes | None:
-    data = bytes.fromhex(_request(store, block_request(reference))["block"] or "")
+    try:
+        data = bytes.fromhex(_request(store, block_request(reference))["block"] or "")
+    except gb.UsageError:
+        raise ConnectionLost(f"the peer of {store} stopped answering; export again") from None
     return data if block_id(data) == reference.id else None
 
 

@@ -65,7 +65,7 @@ def save(network: gb.Genesis, path: Path, *, replace: bool) -> str:
     if path.suffix == ".toml":
         raise gb.UsageError(f"{path} looks like a TOML that you wrote; name another --output")
     try:
-        old = gb.Genesis.load(path)
+        old = gb.Genesis.load(path).origin  # listings do not make it another network
     except gb.UsageError as error:
         raise gb.UsageError(f"{path} exists and is not overwritten: {error}") from None
     if old == network and old.names == network.names:

@@ -2,9 +2,11 @@
 
 import csv
 import json
+import os
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from functools import lru_cache
 from itertools import chain, islice
@@ -25,6 +27,7 @@ from gossipbook.cli.settlement import (
     read_time,
     trade_row,
 )
+from gossipbook.errors import ConnectionLost
 from gossipbook.genesis import time_at
 from gossipbook.ledger.query import Query, Snapshot
 from gossipbook.storage.files import absolute
@@ -77,18 +80,32 @@ def trades(
         author = None if member is None else _find_member(member, names, source.authors)
         query = Query(start=start, author=author, after=after, before=before)
         snapshots = _markets(source.snapshots, market)
-        try:
-            rows = _rows(source, snapshots, query, names, net=net)
+        rows = _rows(source, snapshots, query, names, net=net)
+        with _reporting_failures():
             if as_json:
                 sys.stdout.writelines(f"{json.dumps(row._asdict())}\n" for row in rows)
             else:
                 _write_csv(NetRow._fields if net else TradeRow._fields, rows)
-        except gb.HistoryForgotten as gap:
-            raise click.ClickException(printable(f"the export is incomplete: {gap}")) from None
-        finally:
-            sys.stdout.flush()  # click ends quietly at a broken pipe, which Python's exit would not
     if start is not None:
         click.echo(f"next export: --start {max(start, _end_of(snapshots[0]))}", err=True)
+
+
+@contextmanager
+def _reporting_failures() -> Iterator[None]:
+    """Flush stdout after the block, and exit with 1 if the export is incomplete."""
+    try:
+        try:
+            yield
+        finally:
+            sys.stdout.flush()
+    except (gb.HistoryForgotten, ConnectionLost) as error:
+        raise click.ClickException(printable(f"the export is incomplete: {error}")) from None
+    except OSError as error:
+        with suppress(OSError):  # or Python's exit tries to write the rest
+            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        if isinstance(error, BrokenPipeError):
+            raise SystemExit(1) from None
+        raise click.ClickException(f"the export cannot be written: {error.strerror}") from None
 
 
 def _rows(

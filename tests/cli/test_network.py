@@ -45,6 +45,12 @@ def test_the_same_again_changes_nothing(toml: Path) -> None:
     assert path.stat().st_mtime_ns == before
 
 
+def test_file_with_later_listings_counts_as_the_same_network(toml: Path) -> None:
+    GENESIS.with_revisions([gb.Market("SOL")]).save(toml.with_suffix(".network"))
+    result = run(toml)
+    assert result.exit_code == 0 and "holds this network already" in result.stderr
+
+
 def test_another_network_is_not_overwritten_unless_asked(toml: Path, tmp_path: Path) -> None:
     output = tmp_path / "out"
     run(toml, "--output", output)

@@ -177,6 +177,16 @@ def test_closed_pipe_ends_the_export_quietly(store: Path) -> None:
     assert (done.returncode, done.stderr) == (1, b"")
 
 
+@pytest.mark.long
+@pytest.mark.skipif(not os.path.exists("/dev/full"), reason="needs a device that is always full")
+def test_full_disk_is_an_error_without_a_traceback(store: Path) -> None:
+    command = [sys.executable, "-m", "gossipbook", "trades", str(store)]
+    with open("/dev/full", "wb") as full:
+        done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, timeout=60, check=False)
+    assert (done.returncode, done.stderr.count(b"\n")) == (1, 1)
+    assert b"the export cannot be written" in done.stderr
+
+
 # ------------------------------------------------------------------ filters
 
 
@@ -365,6 +375,39 @@ async def test_running_peer_fetches_what_it_does_not_keep(store: Path) -> None:
         await carol.wait_until_caught_up()
         assert (await run_beside("trades", own)).stdout == expected
     assert "lacks trades 0 to 3" in run("trades", own).stderr
+
+
+@needs_sockets
+@real_time
+async def test_peer_that_stops_during_the_export_makes_it_incomplete(
+    store: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def once(store: str, line: str) -> dict[str, object]:
+        reply = ask.exchange(store, line)
+        os.unlink(ask.socket_of(store))
+        return reply
+
+    monkeypatch.setattr(ledger_source, "exchange", once)
+    async with (
+        gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer,
+        ask.answer_clients(peer, str(store)),
+    ):
+        result = await run_beside("trades", store)
+    assert result.exit_code == 1 and "stopped answering; export again" in result.stderr
+
+
+@needs_sockets
+@real_time
+async def test_running_peer_of_0_3_is_named_as_the_cause(
+    store: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ask, "PREFIX", "\0")  # 0.3 passes every line to its prompt
+    async with (
+        gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer,
+        ask.answer_clients(peer, str(store)),
+    ):
+        result = await run_beside("trades", store)
+    assert result.exit_code == 2 and "runs 0.3, which has no ledger" in result.stderr
 
 
 @needs_sockets
