@@ -21,16 +21,14 @@ from gossipbook.genesis import ms_at
 
 
 class Checker:
-    def __init__(
-        self, history: History, tap: Tap, peers: list[gb.Peer], reference: Reference
-    ) -> None:
+    def __init__(self, history: History, tap: Tap, peers: list[gb.Peer]) -> None:
         self._history = history
         self._tap = tap
         self._peers = peers
-        self.reference = reference
+        self.reference = Reference(tap, peers[0])
 
-    async def check_all(self) -> None:
-        self._check_markets()
+    async def check_all(self, listings: list[gb.Market]) -> None:
+        self._check_markets(listings)
         self._check_end_state()
         self._check_forks()
         for intent in self._history.intents:
@@ -59,12 +57,16 @@ class Checker:
                         f"{peer!r} shows {shown} in {market}, not {summed}",
                     )
 
-    def _check_markets(self) -> None:
-        rule, counts = "all peers list the same markets at each seal", dict[int, int]()
+    def _check_markets(self, listings: list[gb.Market]) -> None:
+        proposed = (*self.reference.genesis.markets, *listings)
+        for revisions in (self.reference.revisions, *[of.genesis.revisions for of in self._peers]):
+            require(revisions == proposed, "each listing takes effect once", f"{revisions}")
         for sample in self._history.samples:
-            count = counts.setdefault(sample.seal, len(sample.revisions))
-            is_same = sample.revisions == self.reference.revisions[:count]
-            require(is_same, rule, f"{sample.revisions} at {sample.time_s:.3f} s")
+            require(
+                sample.markets == self.reference.seals[sample.seal].markets,
+                "markets equal the replay at each seal",
+                f"{sample.markets} at {sample.time_s:.3f} s",
+            )
 
     def _check_retention(self) -> None:
         """Only commands push history out: in a short run, all cursors and client ids stay valid."""
@@ -144,7 +146,11 @@ class Checker:
             require(is_excused, rule, f"{intent.command} got {receipt}, and is at {logged}")
             return
         (command,) = logged
-        wanted = to_instructions(intent.command, self.reference.genesis, intent.author)
+        origin, revisions = self.reference.genesis, self.reference.revisions
+        genesis = origin.with_revisions(
+            revisions[len(origin.markets) : command.instruction.market + 1]
+        )
+        wanted = to_instructions(intent.command, genesis, intent.author)
         (signed,) = dated(wanted, command.entry.hlc >> 16)
         require(command.instruction == signed, rule, f"{intent.command} became {command}")
         if (result := attempt.result) is not None:
@@ -238,8 +244,7 @@ class Checker:
     def _check_samples(self) -> None:
         for sample in self._history.samples:
             state, when = self.reference.seals[sample.seal], f"at {sample.time_s:.3f} s"
-            unlisted = {market: [] for market in state.books}
-            require(unlisted | sample.books == state.books, "books equal the replay", when)
+            require(sample.books == state.books, "books equal the replay", when)
             for market, shown in sample.positions.items():
                 summed = self.reference.position(
                     market, sample.author, state.command_counts[market]

@@ -109,7 +109,7 @@ class Sample:
     author: gb.PeerId
     time_s: float
     seal: int
-    revisions: tuple[gb.Market, ...]
+    markets: tuple[gb.Market, ...]
     books: dict[str, list[tuple]]
     positions: dict[str, Position]
     caught_up: bool

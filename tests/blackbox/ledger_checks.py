@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from math import inf
+from operator import attrgetter
 
 import trio
 from blackbox.history import History, Page, require
@@ -99,26 +100,28 @@ class LedgerChecker:
         with trio.move_on_after(BACKFILL_S):
             while not all(map(peer.order, order_ids)):
                 await trio.sleep(1)
-        rule, resting = (
-            "a member knows the outcome of each order",
-            self._reference.resting_after(-1),
-        )
+        rule = "a member knows the outcome of each order"
         for order_id in order_ids:
             order = peer.order(order_id)
             require(order is not None, rule, f"{peer!r} does not know {order_id}")
             if order.state == "open":
-                filled = self._reference.outcomes[order_id].filled
-                require(order_id in resting and order.filled == filled, rule, f"{order!r}")
+                require(order == self._reference.orders[order_id], rule, f"{order!r}")
             else:
                 self._history.outcomes.add(order)
 
     def _check_outcomes(self) -> None:
         for order in self._history.outcomes:
-            true = self._reference.outcomes.get(order.order_id)
-            is_true = true is not None and order.filled == true.filled
-            if is_true and (order.state, order.reason) == ("cancelled", None):
-                # No trade shows whether an order without one was rejected or cancelled.
-                is_true = true.state in ("cancelled", "rejected")
-            elif is_true:
-                is_true = (order.state, order.reason) == (true.state, true.reason)
-            require(is_true, "the outcome of an order is true", f"{order!r}, not {true}")
+            true = self._reference.orders.get(order.order_id)
+            is_true = true is not None and _is_outcome_of(order, true)
+            require(is_true, "the outcome of an order is true", f"{order!r}, not {true!r}")
+
+
+def _is_outcome_of(shown: gb.OrderStatus, true: gb.OrderStatus) -> bool:
+    """Compare a closed order with the replay, in which only a command removes an expired one."""
+    outcomes = [(true.state, true.reason)] if true.state != "open" else []
+    if true.expires is not None:
+        outcomes.append(("cancelled", "expired"))
+    if outcomes and true.state != "filled":
+        outcomes.append(("cancelled", None))  # the ledger shows neither reasons nor rejections
+    terms = attrgetter("side", "filled", "time")
+    return terms(shown) == terms(true) and (shown.state, shown.reason) in outcomes

@@ -210,7 +210,7 @@ class Recorder:
             peer.peer_id,
             trio.current_time(),
             peer.finality.seal,
-            peer.genesis.revisions,
+            peer.genesis.markets,
             {market: book_rows(peer.book(market, final=True)) for market in self._markets},
             {market: peer.position(market, final=True) for market in self._markets},
             peer.caught_up,

@@ -27,6 +27,7 @@ from hypothesis import strategies as st
 
 import gossipbook as gb
 from gossipbook import testing
+from gossipbook.book.payload import Placement
 from gossipbook.sim import filler
 from gossipbook.sim.schedule import Step
 
@@ -144,9 +145,9 @@ def check_case(case: Case) -> Counter[str]:
     ]
 
     async def check(peers: list[gb.Peer]) -> None:
-        reference = Reference(tap, peers[0], (*MARKETS, *listings))
-        await Checker(history, tap, peers, reference).check_all()
-        counts.update(_counts(history, reference))
+        checker = Checker(history, tap, peers)
+        await checker.check_all(listings)
+        counts.update(_counts(history, checker.reference))
 
     with TemporaryDirectory() as folder:
         paths = (Path(folder, f"{number}.db") for number in count())
@@ -202,7 +203,12 @@ def _counts(history: History, reference: Reference) -> dict[str, int]:
         ),
         "new symbols": len(reference.markets) - len(MARKETS),
         "finer units": len(reference.revisions) - len(reference.markets),
-        "orders in later revisions": reference.later_revision_count,
+        "orders in later revisions": sum(
+            isinstance(command.instruction, Placement)
+            and command.instruction.market >= len(MARKETS)
+            for commands in reference.commands.values()
+            for command in commands
+        ),
         "forks": len(reference.forked),
         "ended keys": len(reference.ended),
     }

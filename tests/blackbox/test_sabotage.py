@@ -158,11 +158,12 @@ def list_finer_units_twice(patch):
     patch(MarketTable, "_append", sabotaged)
 
 
-def show_a_revision_that_no_seal_made(patch):
+def show_the_original_markets(patch):
     def sabotaged(self):
-        genesis = self.replica.genesis
-        extra = () if self.peer_id in genesis.witnesses else genesis.markets[:1]
-        return genesis.with_revisions((*genesis.later_revisions, *extra))
+        genesis = copy(self.replica.genesis)
+        if self.peer_id not in genesis.witnesses:
+            object.__setattr__(genesis, "markets", (*genesis.origin.markets, *genesis.markets[2:]))
+        return genesis
 
     patch(gb.Peer, "genesis", property(sabotaged))
 
@@ -314,7 +315,7 @@ NEWCOMER = case_of(RunFor(5000), Begin(Join()), peers=3, witnesses=1, checkpoint
 SABOTAGES_IN_CASES = [
     (leave_resting_orders_in_the_old_units, LISTINGS, "books equal the replay"),
     (list_finer_units_twice, LISTINGS, "each listing takes effect once"),
-    (show_a_revision_that_no_seal_made, LISTINGS, "all peers list the same markets at each seal"),
+    (show_the_original_markets, LISTINGS, "markets equal the replay at each seal"),
     (compare_retries_in_the_signed_units, LISTINGS, "a true retry is accepted"),
     (look_up_receipts_by_the_original_markets, LISTINGS, "a call keeps its receipt"),
     (prune_at_every_revision, LISTINGS, "cursors and client ids survive listings"),
