@@ -60,7 +60,7 @@ class LedgerSource:
                 reference = reading.advance()
             except gb.HistoryForgotten:
                 yield from reading.page
-                gap = reading._stack[-1].span
+                gap = reading.pending
                 raise gb.HistoryForgotten(
                     f"{describe_gap(symbol, gap)}; {self.remedy}, or export the later ones with "
                     f"--market {symbol} --start {gap.end}"

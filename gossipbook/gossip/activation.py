@@ -8,7 +8,8 @@
 
 Pings announce readiness. A leader proposes the upgrade seal once a quorum is ready. If that fails,
 it proposes plain seals for a while, so a witness that lies about its readiness cannot stall
-finality. Safety depends on none of this: to consensus the upgrade seal is a value like any other.
+finality, unless it and the witnesses that still run 0.3 exceed the tolerated faults together.
+Safety depends on none of this: to consensus the upgrade seal is a value like any other.
 
 Until then each witness repeats the approvals that checkpoints drop (``replica/own_approvals.py``).
 """

@@ -84,6 +84,8 @@ class Attendance(LinkedPart):
         problem, until_us = self._told.get(link.peer_id, ("unknown", 0))
         if self._outbox.now_us < until_us:
             return problem
+        if link.is_outdated and self._replica.is_upgraded:
+            return "unknown"
         offset_us = link.clock.offset_us
         if offset_us is None:
             return None

@@ -454,7 +454,8 @@ class WitnessStatus:
     - "clock": its clock is further off than peers correct.
     - "unconfirmed": no other peer has confirmed its log yet.
     - "last word": it has given its last word (``gossipbook last-word``).
-    - "unknown": it runs a later version, and gives another reason.
+    - "unknown": it runs another version: 0.3 in an upgraded network, or a later one with a new
+      reason.
     """
 
     peer_id: PeerId

@@ -6,7 +6,7 @@ gets each seal with its certificate. A peer that has missed something learns of 
 or by the seal number that every ``Compare`` carries. Nothing is sent while nothing waits.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple
@@ -236,7 +236,7 @@ class Witnessing(LinkedPart):
         If too few others are linked, the end waits for the next entry: an agreement that cannot end
         would only hold that up.
         """
-        agreeing = 1 + len(self._witness_links())
+        agreeing = self._present
         return (
             agreeing >= self.quorum
             and self._replica.oldest_unsealed_ms() is None
@@ -632,13 +632,19 @@ class Witnessing(LinkedPart):
 
     @property
     def _present(self) -> int:
-        return len(self._witness_links()) + (self._own_id in self.witnesses)
+        return self._count_present(self.witnesses)
+
+    def _count_present(self, witnesses: Sequence[PeerId]) -> int:
+        """Count ourselves and the linked ones. After the upgrade seal, 0.3 peers cannot vote."""
+        links = map(self._peering.by_peer.get, witnesses)
+        is_upgraded = self._replica.is_upgraded
+        linked = sum(not (is_upgraded and link.is_outdated) for link in links if link is not None)
+        return linked + (self._own_id in witnesses)
 
     def would_stall(self, change: MemberChange) -> bool:
         """Whether too few witnesses were here to decide if this change held."""
         after = self._replica.sealed.membership.changed(change)
-        here = {self._own_id, *self._peering.by_peer}
-        return sum(witness in here for witness in after.witnesses) < after.quorum
+        return self._count_present(after.witnesses) < after.quorum
 
     def status(self) -> Finality | None:
         """The state of finality; None if there are no witnesses."""

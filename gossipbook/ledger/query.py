@@ -142,6 +142,11 @@ class Reading:
             self._stack.pop()
         return None
 
+    @property
+    def pending(self) -> Span:
+        """The trades at which ``advance`` has stopped: those of a block, or of a gap."""
+        return self._stack[-1].span
+
     def supply(self, data: bytes | None) -> None:
         """Take the verified block that ``advance`` asked for; None if it is unavailable."""
         reference = self._stack.pop()

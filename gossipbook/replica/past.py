@@ -28,6 +28,9 @@ from gossipbook.replica.trade_sums import NOTHING, SumsByAuthor, TradeSums, dige
 MAX_CLOSED: Final = 1_000
 """Own orders that are remembered after they ended: about 100 kB in the store."""
 
+MAX_RECOVERED: Final = 10_000
+"""Older own orders that are remembered besides, because they closed during an absence."""
+
 MAX_GAPS: Final = 4_096
 """Gaps, one for each market and state sync, whose closed orders may wait for the ledger."""
 
@@ -155,7 +158,7 @@ class Past:
         latest = self._at[max(self._at)]
         sums = latest.sums.plus([engine.final_sums() for engine in engines])
         sums = sums.revised([engine.market for engine in engines], markets)
-        return _Remembered(sums, newest([*latest.closed, *closed], MAX_CLOSED), markets)
+        return _Remembered(sums, _retained(latest.closed, closed), markets)
 
     def _closed_in(self, engines: Iterable[MatchingEngine]) -> Iterable[OrderStatus]:
         if self.owner is not None:
@@ -238,7 +241,7 @@ class Past:
         if orders:
             self.missed = [gap for gap in self.missed if not gap.is_complete]
             self._at = {
-                at: known._replace(closed=newest([*known.closed, *orders], MAX_CLOSED))
+                at: known._replace(closed=_retained(known.closed, orders, is_recovered=True))
                 for at, known in self._at.items()
             }
         return bool(orders)
@@ -345,6 +348,18 @@ class Past:
             time=time_at(time_ms),
             final=state < len(_STATES),
         )
+
+
+def _retained(
+    known: Sequence[OrderStatus], closed: Iterable[OrderStatus], *, is_recovered: bool = False
+) -> tuple[OrderStatus, ...]:
+    """Return the newest closed orders, after the older ones that were recovered from a gap. Their
+    owner never saw those close, so newer orders must not evict them."""
+    closed = list(closed)
+    recovered, recent = known[:-MAX_CLOSED], newest([*known[-MAX_CLOSED:], *closed], MAX_CLOSED)
+    if is_recovered:
+        recovered = newest({*recovered, *closed} - {*recent}, MAX_RECOVERED)
+    return (*recovered, *recent)
 
 
 def newest(orders: Iterable[OrderStatus], last: int | None) -> tuple[OrderStatus, ...]:

@@ -34,7 +34,7 @@ def warnings(peer: PeerView) -> dict[str, str]:
     """Return the conditions that need an operator but leave the peer healthy, by area.
 
     "upgrade": linked peers run 0.3, and either delay the upgrade or receive no more seals.
-    "ledger": this peer's ledger lacks trades, and no linked peer has sent them.
+    "ledger": this peer's ledger cannot be written, or lacks trades that no linked peer has sent.
     """
     found = dict[str, str]()
     if (upgrade := peer.upgrade) is not None and upgrade.outdated:
@@ -43,7 +43,12 @@ def warnings(peer: PeerView) -> dict[str, str]:
         if upgrade.is_active:
             effect = "they receive no more seals, so their books are stale"
         found["upgrade"] = f"these peers run 0.3 and must be upgraded: {names}; {effect}"
-    if missing_count := peer.running.backfill.missing_count:
+    if peer.running.blocks.is_failing:
+        found["ledger"] = (
+            "the ledger cannot be written, so no history is pruned; free disk space or repair the "
+            "disk"
+        )
+    elif missing_count := peer.running.backfill.missing_count:
         found["ledger"] = (
             f"the ledger lacks up to {missing_count:,} trades that no linked peer has sent; link a "
             "peer that keeps them"

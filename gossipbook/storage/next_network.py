@@ -1,8 +1,8 @@
 """A network that has to go on under other terms, made from the stores of peers that are stopped.
 
 This is the way if too few witnesses remember how they voted: the others say their last word, and
-one peer makes the next network (``docs/running.md``). As long as enough witnesses vote, they list a
-market without a stop (``ListMarket``).
+one peer makes the next network (``docs/continuing.md``). As long as enough witnesses vote, they
+list a market without a stop (``ListMarket``).
 """
 
 import os

@@ -52,8 +52,8 @@ class SqliteStore:
     """The logs of one peer in an SQLite file, which is created if it is missing. The ledger is
     kept beside it, in ``PATH.ledger``.
 
-    - ``keep``: "recent" deletes what came before the latest two checkpoints. "all" keeps everything
-      in the file, for tapes and audits, but not in memory.
+    - ``keep``: "recent" deletes the history that the peer has pruned. "all" keeps everything in the
+      file, for tapes and audits, but not in memory.
     - ``checkpoint``: as for ``open_peer``, if the network goes on with witnesses that the file does
       not know.
     """

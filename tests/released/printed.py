@@ -59,6 +59,7 @@ alice  order 1
 alice  orders
 alice  orders all
 alice  trades
+alice  ledger
 alice  market ONE
 alice  markets
 bob    buy 1 45
@@ -94,6 +95,7 @@ bob    news
 bob    list THREE tick 0.5 lot 2
 """
 WITNESS_OFFLINE = """\
+alice  upgrade
 alice  buy 1 40
 alice  wait seconds 20
 alice  status
@@ -131,6 +133,8 @@ def _reports(store: Path) -> dict[str, list[Any]]:
     demo = command("demo", "--json", "--page", "story.html", *story)
     return {
         "$ gossipbook audit": [_run("audit", store, "--json")],
+        "$ gossipbook trades": [_run("trades", store, "--json")],
+        "$ gossipbook trades --net": [_run("trades", store, "--json", "--net", "--member", "bob")],
         "$ gossipbook members": [_run("members", store, "--json")],
         "$ gossipbook replay TAPE": [_run("replay", "tape", "--json")],
         "$ gossipbook replay CASES": [_run("replay", "case", "--json", "--peers", 3)],

@@ -40,6 +40,8 @@ BESIDES = (
     "gossipbook.aio.Peer",
     "gossipbook.aio.Subscription",
     "gossipbook.services.health.problems",
+    "gossipbook.services.health.warnings",
+    "gossipbook.ledger.tree.LedgerBlock",
     "gossipbook.services.web.server.serve",
     "gossipbook.services.web.server.load_token",
     "gossipbook.services.metrics.serve",

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from twins.scenario import limit
 
 import gossipbook as gb
+from gossipbook.replica import past
 from gossipbook.sim import Cluster
 
 WITNESS, MEMBER = 0, 1
@@ -174,3 +175,18 @@ def test_gap_without_own_trades_hides_no_outcome():
     prune(cluster)
     witness.store.blocks.clear()
     assert come_back(cluster).order(order_id).reason == "requested"
+
+
+def test_newer_closed_orders_do_not_evict_a_recovered_one(monkeypatch):
+    monkeypatch.setattr(past, "MAX_CLOSED", 8)
+    cluster = cluster_of()
+    order_id = cluster.peers[MEMBER].place(limit("buy", 5, 3)).order.order_id
+    cluster.peers[MEMBER].place(FILLER)
+    cluster.crash(MEMBER)
+    cluster.peers[WITNESS].place(limit("sell", 5, 3))
+    prune(cluster)
+    member = come_back(cluster)
+    for _ in range(4):
+        member.place(FILLER)
+    assert member.order(order_id).filled == 3
+    assert len(member.replica.past.closed(member.replica.checkpoints[-1].number)) == 8 + 1

@@ -76,3 +76,29 @@ def test_trades_that_no_linked_peer_has_are_a_warning_until_they_arrive() -> Non
     witness.store.blocks = blocks
     cluster.run_for(30)
     assert warnings(member) == {}
+
+
+def test_ledger_that_cannot_be_written_is_a_warning(monkeypatch) -> None:
+    cluster = co_op()
+    witness = cluster.peers[0]
+    monkeypatch.setattr(type(witness.store), "write_blocks", lambda *_: False)
+    witness.place([tea("sell", "10.00", 1), tea("buy", "10.00", 1)])
+    pass_checkpoints(witness)
+    assert "cannot be written" in warnings(witness)["ledger"]
+    monkeypatch.undo()
+    cluster.run_for(30)
+    assert warnings(witness) == {}
+
+
+def test_outdated_witness_does_not_count_as_present_after_the_upgrade() -> None:
+    cluster = cluster_of(4, witnesses=4)
+    cluster.run_for(2)
+    peer, old = cluster.peers[0], cluster.peers[3]
+    peer.place(limit("buy", 1))
+    assert peer.upgrade.is_active and peer.finality.present == 4
+    announce_no_capabilities(old)
+    cluster.run_for(2)
+    assert peer.finality.present == 3
+    assert [(w.peer_id, w.problem) for w in peer.witnesses if w.problem] == [
+        (old.peer_id, "unknown")
+    ]

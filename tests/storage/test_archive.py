@@ -228,8 +228,7 @@ def test_first_checkpoint_is_recomputed_or_reported_missing(store: Path) -> None
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("has_base", [True, False])
-def test_archive_continues_after_a_listing(tmp_path: Path, has_base: bool) -> None:
+def test_archive_spans_a_listing(tmp_path: Path) -> None:
     store = tmp_path / "a.db"
 
     async def main() -> None:
@@ -240,9 +239,7 @@ def test_archive_continues_after_a_listing(tmp_path: Path, has_base: bool) -> No
             await place(peer, 10, 2)
 
     trio.run(main, clock=MockClock(autojump_threshold=0))
-    if not has_base:
-        next(tmp_path.glob("a.db.base-*")).unlink()
-    assert recorded(store)[0] == [2] * 10
+    assert recorded(store)[0] == [1] * 3 + [2] * 10
 
 
 @pytest.mark.long
