@@ -6,7 +6,9 @@ an answer costs what it returns. Commands that are about to be undone are taken 
 
 from array import array
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import TypeAlias, final
 
 from gossipbook.book.outcomes import History
@@ -96,17 +98,30 @@ class _RunningSums:
     def __init__(self, history: History) -> None:
         self._history = history
         self._end = 0
-        self._by_author: dict[PeerId, list[int]] = {}
+        self._by_author: dict[PeerId, list[int]] = defaultdict(lambda: [0, 0, 0, 0])
 
     def at(self, end: int) -> dict[PeerId, list[int]]:
         """The sums over so many commands, as [bought, sold, spent, received]. The cost is that of
         the commands between this question and the one before."""
         history, sign = self._history, 1 if end > self._end else -1
-        for fill, author, side in _fills(history, min(end, self._end), max(end, self._end)):
-            price, lots = history.codes[fill >> 1], sign * history.lots[fill >> 1]
-            sums = self._by_author.setdefault(author, [0, 0, 0, 0])
-            sums[side] += lots
-            sums[2 + side] += price * lots
+        low, high = sorted((self._end, end))
+        keys, codes, sizes, by_author = history.keys, history.codes, history.lots, self._by_author
+        bounds = [*history.starts[low:high], history.first_record(high)]
+        # Every checkpoint sums all its trades here, and `_fills` would take twice as long.
+        for position, (first, stop) in enumerate(pairwise(bounds), low):
+            taker = None
+            while first < stop:
+                if (price := codes[first]) > 0:
+                    if taker is None:
+                        (author, _, _), side, _ = history.taker(position)
+                        taker = by_author[author]
+                    maker, lots = by_author[keys[first][0]], sign * sizes[first]
+                    value = price * lots
+                    taker[side] += lots
+                    taker[2 + side] += value
+                    maker[1 - side] += lots
+                    maker[3 - side] += value
+                first += 1
         self._end = end
         return self._by_author
 
