@@ -20,6 +20,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from gossipbook.encoding import decode, encode
 from gossipbook.errors import EncodingError
+from gossipbook.genesis import MAX_START_MS
 from gossipbook.ledger.rows import MAX_ROWS_BYTES
 from gossipbook.merkle import hash_bytes
 
@@ -140,6 +141,8 @@ def unpack_references(packed: object) -> Roots:
     for _, rank, span in references:
         if rank > MAX_RANK or span.first >= span.end or span.earliest_ms > span.latest_ms:
             raise EncodingError("a reference to a block has an empty span, or too high a rank")
+        if span.latest_ms > MAX_START_MS:
+            raise EncodingError("a reference to a block has a time that is out of range")
     for older, newer in pairwise(references):
         if older.rank <= newer.rank or older.span.end != newer.span.first:
             raise EncodingError("references to blocks have falling ranks and adjacent spans")

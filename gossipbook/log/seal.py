@@ -101,8 +101,8 @@ class Seal:
         fields: Any = decode(data, max_size=MAX_SEAL_BYTES)
         upgrade = None
         match fields:
-            case [*fields, [level, int(since), bytes(digest)]] if level == LEVEL:
-                upgrade = since, digest
+            case [*covers, [level, int(since), bytes(digest)]] if level == LEVEL:
+                fields, upgrade = covers, (since, digest)
         match fields:
             case [int(number), bytes(parent), int(time_ms), bytes(packed), *proofs]:
                 pass

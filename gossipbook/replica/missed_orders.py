@@ -17,8 +17,8 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import FOK, IOC, POST_ONLY
 from gossipbook.book.payload import Placement, in_finer_units
 from gossipbook.encoding import MAX_INTEGER, decode, encode
-from gossipbook.errors import EncodingError
-from gossipbook.genesis import Market, time_at
+from gossipbook.errors import EncodingError, UsageError
+from gossipbook.genesis import MAX_START_MS, Market, time_at
 from gossipbook.identity import PeerId
 from gossipbook.ledger.rows import Rows
 from gossipbook.log.entry import Entry
@@ -131,8 +131,11 @@ class MissedOrders:
         first, end = max(rows.first, self.gap.first), min(rows.first + rows.count, self.gap.end)
         if rows.market.symbol != self.market.symbol or first >= end or rows.first in self._read:
             return
+        try:
+            factor = Units.between(rows.market, self.market).lots
+        except UsageError:  # the stored market is corrupt, so the outcome stays unknown
+            return
         self._read[rows.first] = end - first
-        factor = Units.between(rows.market, self.market).lots
         for place in rows.places_of(self.owner):
             if not first <= rows.first + place < end:
                 continue
@@ -238,7 +241,7 @@ class MissedOrders:
         fields: Any = decode(data, max_size=len(data))
         try:
             market, gap, orders, changes = fields
-            return MissedOrders(
+            missed = MissedOrders(
                 owner,
                 Market.read_strictly(market),
                 Gap._make(map(int, gap.split())),
@@ -247,6 +250,11 @@ class MissedOrders:
             )
         except (TypeError, ValueError, AttributeError):
             raise EncodingError("missed orders are [market, gap, orders, changes]") from None
+        if any(min(row) < 0 for row in (*missed.orders, *missed.changes)) or any(
+            order.side >= len(SIDES) or order.time_ms > MAX_START_MS for order in missed.orders
+        ):
+            raise EncodingError("a missed order has a side, a time or an amount out of range")
+        return missed
 
 
 def _digits(numbers: Iterable[int]) -> bytes:

@@ -182,6 +182,7 @@ def test_newer_closed_orders_do_not_evict_a_recovered_one(monkeypatch):
     cluster = cluster_of()
     order_id = cluster.peers[MEMBER].place(limit("buy", 5, 3)).order.order_id
     cluster.peers[MEMBER].place(FILLER)
+    cluster.run_for(1)
     cluster.crash(MEMBER)
     cluster.peers[WITNESS].place(limit("sell", 5, 3))
     prune(cluster)
