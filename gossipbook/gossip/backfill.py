@@ -150,6 +150,9 @@ class Backfill(Part):
 
     def _visit(self, current: _Pass, visit: _Visit, data: bytes | None) -> None:
         current.loading -= 1
+        if data is None and not self._catching_up.is_done:
+            heappush(current.queue, visit)  # the peers that have it may be among those lost
+            return
         if data is None:
             self._note_gap(current, visit)
             return

@@ -45,7 +45,7 @@ class Gap(NamedTuple):
     until_ms: int
     """No order that expires later has expired in it."""
     has_unknown_cancels: int
-    """1 if the owner's log was closed in it, or has entries there that the peer lacks."""
+    """1 if the owner's log was closed in it."""
 
 
 class _Order(NamedTuple):
@@ -214,6 +214,8 @@ class MissedOrders:
     def _other_outcomes(self, order: _Order, *, may_self_trade: bool) -> Iterator[Outcome]:
         """Yield the ways in which the order may have closed unfilled, besides by a known change."""
         may_be_rejected = order.is_placed_in_gap and not order.filled
+        if may_be_rejected and 0 < order.expires_ms <= self.gap.until_ms:
+            yield "rejected", "expired"
         if order.order_type == FOK:
             yield "rejected", "fok-unfillable"
             return

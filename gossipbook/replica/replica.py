@@ -915,9 +915,11 @@ class Replica:
         if owner is None or owner not in logs or sums is None or checkpoint.extension is None:
             return
         log, length = logs[owner], self.head(owner).length
+        if log.length < length:
+            return  # own entries that the store has lost may have replaced any order
         growth = sums.growth_since(known) if had_sums and sums.since == known.since else None
         until_ms = max(self.sealed.time_ms, checkpoint.latest_entry_ms)
-        has_unknown_cancels = int(self.is_closed(owner) or log.length < length)
+        has_unknown_cancels = int(self.is_closed(owner))
         entries = [
             entry for entry in log.between(log.sealed_length, length) if self.commands_in(entry)
         ]

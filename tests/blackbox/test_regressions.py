@@ -1,0 +1,89 @@
+"""Violations of the black-box checker's rules, each reduced to a hand-written run."""
+
+from datetime import timedelta
+
+import trio
+from twins.scenario import GENESIS, limit
+from twins.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook import testing
+from gossipbook.sim import filler
+
+pytestmark = virtual_time
+
+SMALL = GENESIS.changed(checkpoint_every=8)
+
+
+async def prune(peer):
+    """Make the peers that are linked with this one prune all that has happened."""
+    for _ in range(filler.ROUNDS):
+        for batch in filler.batches(SMALL, peer.peer_id):
+            await peer.submit(batch)
+        await trio.sleep(filler.ROUND_S)
+
+
+async def test_order_that_was_rejected_in_a_gap_gets_no_wrong_outcome():
+    async with testing.open_cluster(SMALL, 3, witnesses=1) as cluster:
+        witness, relay, member = cluster.peers
+        cluster.partition({0})
+        order = gb.LimitOrder("ONE", "buy", price=100, quantity=1, expires=timedelta(seconds=1))
+        order_id = (await member.submit(order)).order_id
+        await trio.sleep(1)
+        await cluster.leave(2)
+        await trio.sleep(3)
+        cluster.heal()
+        await cluster.wait_until_converged()
+        assert witness.order(order_id).state == "rejected"
+        await prune(relay)
+
+        member = await cluster.restart(2)
+        await cluster.wait_until_converged()
+        shown = member.order(order_id)
+        assert (shown.state, shown.reason) in [("rejected", "expired"), ("cancelled", None)]
+
+
+async def test_place_waits_for_its_result_while_a_partition_interrupts_backfill():
+    results = []
+
+    async def buy(peer):
+        results.append(await peer.place(limit("buy")))
+
+    async with testing.open_cluster(SMALL, 2, witnesses=1, store_delay=(0.2, 0.2)) as cluster:
+        witness, member = cluster.peers
+        await witness.place(limit("sell"))
+        cluster.partition({0}, one_way=True)
+        cluster.start_soon(1, buy, member)
+        await trio.sleep(1)
+        await prune(witness)
+        cluster.heal()
+        while not (member.caught_up and member.position("ONE").bought):
+            await trio.sleep(0.01)
+        await trio.sleep(0.05)
+        assert not results
+        cluster.partition({0})
+        await trio.sleep(30)
+        cluster.heal()
+        await trio.sleep(30)
+    assert [result.state for result in results] == ["filled"]
+
+
+async def test_order_whose_replacement_a_stale_store_lacks_gets_no_wrong_outcome():
+    async with testing.open_cluster(SMALL, 2, witnesses=1) as cluster:
+        witness, member = cluster.peers
+        order_id = (await member.place(limit("buy"))).order.order_id
+        for _ in range(3):  # so that a backup of half the store's age has the order
+            await member.place(limit("buy", market="TWO"))
+        await member.submit(gb.ReplaceOrder(order_id, quantity=5))
+        await cluster.wait_until_converged()
+        await witness.place(gb.LimitOrder("ONE", "sell", price=100, quantity=2))
+        await member.wait_until_final(await member.submit(gb.CancelOrder(order_id)))
+        await cluster.leave(1)
+        await prune(witness)
+
+        member = await cluster.restart(1, "stale")
+        assert member.order(order_id).quantity == 1
+        await cluster.wait_until_converged()
+        await trio.sleep(5)
+        shown = member.order(order_id)
+        assert shown is None or (shown.state, shown.filled) == ("cancelled", 2)
