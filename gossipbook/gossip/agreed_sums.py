@@ -225,8 +225,7 @@ class AgreedSums(LinkedPart):
         if self._download is not None:
             self._go_on_fetching(self._download)
         elif not past.is_agreed:
-            if self._links:
-                self._ask(number, [self._random.choice(list(self._links))])
+            self._ask(number, list(self._links))  # the votes count for one checkpoint only
             self._outbox.after("sums", ASK_US)
         elif number and self._gap_us:
             self._ask(number, list(self._links))

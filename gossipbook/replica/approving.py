@@ -6,7 +6,6 @@ An approval takes effect, stays visibly pending, or is refused here with the rea
 from collections.abc import Iterable
 from contextlib import suppress
 
-from gossipbook.book.matching import MatchingEngine
 from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
@@ -78,4 +77,4 @@ def _overflow(market: Market, replica: Replica) -> str | None:
     if not replica.genesis.lists(market.symbol):
         return None
     listed = replica.market(market.symbol)
-    return overflow(listed.as_sealed(MatchingEngine.carried), listed.revision.market, market)
+    return overflow(replica.carried(listed.index), listed.revision.market, market)

@@ -299,7 +299,7 @@ class Replica:
             del self._dirty[index]
             updates += self._settle(market, now_us, local_ms)
         is_due = self.sealed.checkpoint_is_due and not self._dirty
-        if is_due and self.sealed.decide_on_checkpoint(self._carried):
+        if is_due and self.sealed.decide_on_checkpoint(self.carried):
             updates += self._make_checkpoint()
             if self._dirty:  # a revision has made more entries readable
                 updates += self.settle(now_us=now_us, local_ms=local_ms, at_once=True)
@@ -668,9 +668,9 @@ class Replica:
             for author in [*proofs, *removed]
             if not self.is_closed(author)
         }
+        self._follow_table()  # first: closing a log removes its entries as the new table reads them
         if ended:
             self._close(seal, ended)
-        self._follow_table()
         for author, _, _ in seal.logs:
             self._advance(author)
 
@@ -794,7 +794,8 @@ class Replica:
         """The number of orders that rested at the latest checkpoint."""
         return sum(market.engine.first_position for market in self._markets)
 
-    def _carried(self, index: int) -> bytes:
+    def carried(self, index: int) -> bytes:
+        """Return a settled market as the latest seal left it, encoded as in a checkpoint."""
         market = self._markets[index]
         return self._guarded(market, lambda: market.as_sealed(MatchingEngine.carried))
 
@@ -907,6 +908,8 @@ class Replica:
     def _skip_to(self, checkpoint: Checkpoint) -> None:
         """Begin with a later checkpoint, and remember the own orders that closed in between."""
         owner, markets, logs = self.past.owner, self._markets, self.logs
+        for market in markets:
+            self.carried(market.index)  # replaces an engine that is too damaged to be read
         engines, had_sums = [market.engine for market in markets], self.past.is_agreed
         self._anchor_ledger()
         known = self.past.end(checkpoint.number, engines, checkpoint.network(self.genesis).markets)
