@@ -2,7 +2,9 @@
 
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from itertools import accumulate
+from operator import itemgetter
+from typing import Any, NamedTuple
 
 from gossipbook.book.level import Key
 from gossipbook.book.outcomes import History
@@ -53,43 +55,59 @@ def trade_columns(
     ``offset`` is added to positions. ``expires_ms`` gives an order's expiry after the command at a
     position; it is None if no order has one.
     """
-    starts, keys, codes, lots = history.starts, history.keys, history.codes, history.lots
-    low, high = bisect_right(starts, records[0]), bisect_right(starts, records[-1])
-    near = starts[low:high].tolist()  # bisecting an array would box every value that it compares
-    positions = [low - 1 + bisect_right(near, record) for record in records]
-    command_keys, instructions, times = history.command_keys, history.instructions, history.times
-    commands = [command_keys[position] for position in positions]
-    maker_keys = [keys[record] for record in records]
+    positions = _positions(history.starts, records)
+    of_commands, of_records = _picker(positions), _picker(records)
+    commands, maker_keys = of_commands(history.command_keys), of_records(history.keys)
     takers, command_seqs, command_indexes = zip(*commands, strict=True)
     makers, maker_seqs, maker_indexes = zip(*maker_keys, strict=True)
     zeros = [0] * len(records)
-    placements = [instructions[position] for position in positions]
-    taker_keys: Sequence[Key] = commands
+    placements = of_commands(history.instructions)
+    taker_expiries: Sequence[int]
     seq_xors = index_xors = taker_expiries = maker_expiries = zeros
     if {*map(type, placements)} == {Placement}:
-        _, sides, limits, *_ = zip(*placements, strict=True)
+        _, sides, limits, _, _, ends = zip(*placements, strict=True)
+        taker_expiries = ends  # an order that trades when it is placed has not been replaced
     else:
         taker_keys, sides, limits = zip(*map(history.taker, positions), strict=True)
         seq_xors = [key[1] ^ seq for key, seq in zip(taker_keys, command_seqs, strict=True)]
         index_xors = [key[2] ^ at for key, at in zip(taker_keys, command_indexes, strict=True)]
+        if expires_ms is not None:
+            taker_expiries = [*map(expires_ms, taker_keys, positions)]
     if expires_ms is not None:
-        taker_expiries = [*map(expires_ms, taker_keys, positions)]
         maker_expiries = [*map(expires_ms, maker_keys, positions)]
     return TradeColumns(
         takers=takers,
         makers=makers,
         positions=[offset + position for position in positions],
-        times_ms=[times[position] for position in positions],
+        times_ms=of_commands(history.times),
         command_seqs=command_seqs,
         command_indexes=command_indexes,
         taker_seq_xors=seq_xors,
         taker_index_xors=index_xors,
         maker_seqs=maker_seqs,
         maker_indexes=maker_indexes,
-        prices=[codes[record] for record in records],
-        lots=[lots[record] for record in records],
+        prices=of_records(history.codes),
+        lots=of_records(history.lots),
         taker_sides=sides,
         limits=limits,
         taker_expiries_ms=taker_expiries,
         maker_expiries_ms=maker_expiries,
     )
+
+
+def _positions(starts: Sequence[int], records: Sequence[int]) -> list[int]:
+    """Return the position of the command that made each of these ascending records."""
+    first, last = records[0], records[-1]
+    low, high = bisect_right(starts, first), bisect_right(starts, last)
+    steps = [low - 1] + [0] * (last - first)  # the commands that begin at each record
+    for start in starts[low:high]:
+        steps[start - first] += 1
+    by_record = [*accumulate(steps)]
+    return [by_record[record - first] for record in records]
+
+
+def _picker(indexes: Sequence[int]) -> Callable[[Sequence[Any]], Sequence[Any]]:
+    """Return a function that takes the items at these indexes from a sequence."""
+    if len(indexes) == 1:  # `itemgetter` would return the bare item
+        return itemgetter(slice(indexes[0], indexes[0] + 1))
+    return itemgetter(*indexes)

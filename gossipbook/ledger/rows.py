@@ -103,12 +103,14 @@ class Rows:
 
 
 def _pack_column(values: Sequence[int]) -> list[Encodable]:
-    if values.count(values[0]) == len(values):
+    if values[0] == values[-1] and values.count(values[0]) == len(values):
         return [values[0], b""]
     least = min(values)
     spread = max(values) - least
     code = next(code for width, code in _FORMATS.items() if spread < 1 << 8 * width)
     differences = [value - least for value in values] if least else values
+    if code == "B":
+        return [least, bytes(differences)]
     return [least, pack(f">{len(values)}{code}", *differences)]
 
 

@@ -1,0 +1,118 @@
+"""Fills the store and the ledger of a real witness, in virtual time.
+
+A gateway signs the orders of any number of authors, and sends them over one link. Most orders rest
+near the middle price; the others take slightly more than that, so the book stays small and nearly
+every order makes one trade.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+import trio
+from trio.testing import MockClock
+
+import gossipbook as gb
+from bench.worlds import GTC, IOC
+from bench.worlds._logs import EPOCH_MS, MIDDLE, Log
+from bench.worlds._requests import collect_rarely, keypair_of
+from gossipbook.book.payload import Placement
+from gossipbook.gossip.messages import News, encode_message
+from gossipbook.log.entry import encode_run
+from gossipbook.randomness import SeededRandom
+
+WITNESS = "witness"
+SETTINGS: dict[str, Any] = {
+    "trades": 30_000,  # at least so many are in the ledger file
+    "authors": 16,
+    "markets": 1,
+    "batch": 1,  # orders an entry
+    "sweep_size": 1,  # resting orders for each order that takes
+    "expiring": 0.0,  # the share of resting orders that have an expiry
+    "checkpoint_every": 16_384,
+    "directory": "",
+}
+ROUNDS = 16  # of one second each, between two checkpoints
+DAY_MS = 86_400_000
+
+
+def genesis_of(settings: dict[str, Any]) -> gb.Genesis:
+    """Return an open network with one witness."""
+    symbols = [f"M{number}-USD" for number in range(settings["markets"])]
+    return gb.Genesis(
+        "bench ledger",
+        [gb.Market(symbol, "0.01", "0.0001") for symbol in symbols],
+        witnesses=[keypair_of(WITNESS).peer_id],
+        checkpoint_every=settings["checkpoint_every"],
+    )
+
+
+def fill_store(folder: Path, settings: dict[str, Any], seed: int) -> int:
+    """Write ``witness.db`` and its ledger, and return the number of trades in that file.
+
+    Trading stops halfway between two checkpoints, so that every start replays as much.
+    """
+    collect_rarely()
+    return trio.run(_trade, folder, settings, seed, clock=MockClock(autojump_threshold=0))
+
+
+def ledger_bytes(folder: Path, name: str = WITNESS) -> int:
+    """Return the size of a peer's ledger file."""
+    return (folder / f"{name}.db.ledger").stat().st_size
+
+
+async def _trade(folder: Path, settings: dict[str, Any], seed: int) -> int:
+    genesis, network = genesis_of(settings), gb.MemoryNetwork()
+    options = {"store": folder / f"{WITNESS}.db", "transport": network.transport(WITNESS)}
+    async with (
+        gb.open_peer(genesis, keypair_of(WITNESS), alone=True, seed=seed, **options) as peer,
+        network.transport("gateway").open(genesis, keypair_of("gateway")) as gateway,
+        trio.open_nursery() as nursery,
+    ):
+        link, replica = await gateway.dial(WITNESS.encode(), None), peer.replica
+        nursery.start_soon(_discard, link)
+        rounds, rounds_left = _rounds(genesis, settings, seed), ROUNDS // 2
+        while rounds_left:
+            await trio.sleep(1)
+            await link.send([encode_message(News((run,))) for run in next(rounds)])
+            trades = sum(total.trades for total in replica.checkpoints[-1].totals)
+            rounds_left -= trades >= settings["trades"]
+        await trio.sleep(2)
+        assert replica.oldest_unsealed_ms() is None and not replica.unwritten
+        nursery.cancel_scope.cancel()
+        return sum(total.trades for total in replica.checkpoints[-1].totals)
+
+
+async def _discard(link: Any) -> None:
+    while True:
+        await link.receive()
+
+
+def _rounds(genesis: gb.Genesis, settings: dict[str, Any], seed: int) -> Iterator[list[bytes]]:
+    """Yield the encoded entries of each second since the start of virtual time."""
+    random, batch = SeededRandom(seed).child("venue"), settings["batch"]
+    logs = [Log(keypair_of(f"author-{at}"), genesis) for at in range(settings["authors"])]
+    orders, count = _orders(settings, random), max(1, genesis.checkpoint_every // ROUNDS // batch)
+    for start_ms in range(EPOCH_MS, EPOCH_MS + DAY_MS, 1_000):
+        times_ms = [start_ms + 1_000 * number // count for number in range(count)]
+        entries = [random.choice(logs).write(at, [*islice(orders, batch)]) for at in times_ms]
+        yield [encode_run([entry]) for entry in entries]
+
+
+def _orders(settings: dict[str, Any], random: SeededRandom) -> Iterator[Placement]:
+    """Yield resting orders within 300 ticks of the middle, and takers, of which a tenth have no
+    limit."""
+    size, below = settings["sweep_size"], random.below
+    while True:
+        market, side, lots = below(settings["markets"]), below(2), 1 + below(9_999)
+        inward = -1 if side else 1
+        if below(size + 1):
+            expires = below(100) < 100 * settings["expiring"]
+            end_ms = EPOCH_MS + DAY_MS + below(DAY_MS) if expires else 0
+            yield Placement(market, side, MIDDLE - inward * (1 + below(300)), lots, GTC, end_ms)
+        else:
+            limit = MIDDLE + inward * 300 if below(10) else 0
+            yield Placement(market, side, limit, lots * size * 6 // 5, IOC)

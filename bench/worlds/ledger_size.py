@@ -1,0 +1,18 @@
+"""The bytes that a final trade takes in ``STORE.ledger``, SQLite's indexes and free space included."""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from bench.worlds import Measures, _venue
+
+SETTINGS = _venue.SETTINGS
+
+
+def run(settings: dict[str, Any], seed: int) -> Measures:
+    """Let a witness seal the trades, and measure its ledger file."""
+    with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
+        trades = _venue.fill_store(Path(name), settings, seed)
+        return {"ledger_trades": trades, "trade_bytes": _venue.ledger_bytes(Path(name)) / trades}
