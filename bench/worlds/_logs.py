@@ -71,15 +71,16 @@ def order_flow(count: int, batch: int, seed: int) -> Iterator[tuple[Key, Instruc
 class Log:
     """The entries of one author."""
 
-    def __init__(self, keypair: gb.Keypair) -> None:
+    def __init__(self, keypair: gb.Keypair, genesis: gb.Genesis = GENESIS) -> None:
         self._keypair, self._length, self._head = keypair, 0, NO_ENTRY
+        self._network_id = genesis.network_id
         self.basket: list[Instruction] = []
 
     def write(self, now_ms: int, instructions: Sequence[Instruction] = ()) -> Entry:
         """The next entry, with these instructions or those in the basket."""
         entry = sign_entry(
             self._keypair,
-            network_id=GENESIS.network_id,
+            network_id=self._network_id,
             seq=self._length,
             prev=self._head,
             hlc=hlc_at(now_ms),

@@ -7,7 +7,9 @@ every order makes one trade.
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Iterator
+from contextlib import closing
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -16,7 +18,7 @@ import trio
 from trio.testing import MockClock
 
 import gossipbook as gb
-from bench.worlds import GTC, IOC
+from bench.worlds import GTC, IOC, Lacks
 from bench.worlds._logs import EPOCH_MS, MIDDLE, Log
 from bench.worlds._requests import collect_rarely, keypair_of
 from gossipbook.book.payload import Placement
@@ -31,7 +33,7 @@ SETTINGS: dict[str, Any] = {
     "markets": 1,
     "batch": 1,  # orders an entry
     "sweep_size": 1,  # resting orders for each order that takes
-    "expiring": 0.0,  # the share of resting orders that have an expiry
+    "expiring": 0.0,  # the share of orders that have an expiry
     "checkpoint_every": 16_384,
     "directory": "",
 }
@@ -55,8 +57,13 @@ def fill_store(folder: Path, settings: dict[str, Any], seed: int) -> int:
 
     Trading stops halfway between two checkpoints, so that every start replays as much.
     """
+    if not hasattr(gb.Peer, "ledger"):
+        raise Lacks("a ledger")
     collect_rarely()
-    return trio.run(_trade, folder, settings, seed, clock=MockClock(autojump_threshold=0))
+    trades = trio.run(_trade, folder, settings, seed, clock=MockClock(autojump_threshold=0))
+    with closing(sqlite3.connect(folder / f"{WITNESS}.db")) as store, store:
+        store.execute("DELETE FROM peers")  # a later start would wait for the gateway
+    return trades
 
 
 def ledger_bytes(folder: Path, name: str = WITNESS) -> int:
@@ -109,10 +116,10 @@ def _orders(settings: dict[str, Any], random: SeededRandom) -> Iterator[Placemen
     while True:
         market, side, lots = below(settings["markets"]), below(2), 1 + below(9_999)
         inward = -1 if side else 1
+        expires = below(100) < 100 * settings["expiring"]
+        end_ms = EPOCH_MS + DAY_MS + below(DAY_MS) if expires else 0
         if below(size + 1):
-            expires = below(100) < 100 * settings["expiring"]
-            end_ms = EPOCH_MS + DAY_MS + below(DAY_MS) if expires else 0
             yield Placement(market, side, MIDDLE - inward * (1 + below(300)), lots, GTC, end_ms)
         else:
             limit = MIDDLE + inward * 300 if below(10) else 0
-            yield Placement(market, side, limit, lots * size * 6 // 5, IOC)
+            yield Placement(market, side, limit, lots * size * 6 // 5, IOC, end_ms)

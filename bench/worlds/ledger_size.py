@@ -1,4 +1,4 @@
-"""The bytes that a final trade takes in ``STORE.ledger``, SQLite's indexes and free space included."""
+"""The bytes that a final trade takes in ``STORE.ledger``, with SQLite's overhead."""
 
 from __future__ import annotations
 
@@ -15,4 +15,4 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
     """Let a witness seal the trades, and measure its ledger file."""
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
         trades = _venue.fill_store(Path(name), settings, seed)
-        return {"ledger_trades": trades, "trade_bytes": _venue.ledger_bytes(Path(name)) / trades}
+        return {"trade_bytes": _venue.ledger_bytes(Path(name)) / trades}

@@ -1,0 +1,125 @@
+"""A peer with a long ledger, as a ratio to one with a tenth of the trades.
+
+Both stores come from the same flow of orders, and end halfway between two checkpoints. The two take
+turns, ``tries`` times each:
+
+- a fresh process opens a copy of the store, and at once reads pages of the ledger;
+- a newcomer with an empty store links to it over TLS, and catches up.
+
+In the first try both peers run until they have verified or fetched every block. Memory and the
+speed of backfill are from that try; times are the least of all tries.
+"""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from pathlib import Path
+from time import monotonic
+from typing import Any
+
+import trio
+
+import gossipbook as gb
+from bench.worlds import Measures, _venue
+from bench.worlds._peer_processes import PeerProcess, open_processes
+from bench.worlds._requests import POLL_S, Answer, peak_memory_bytes
+
+SETTINGS = _venue.SETTINGS | {"trades": 1_000_000, "batch": 256, "sweep_size": 8, "tries": 7}
+PAGE = 100
+PAGES = "first_page_ms", "middle_page_ms", "last_page_ms"
+RATIOS = {
+    "start_times": ("start_s",),
+    "memory_times": ("started_mb", "newcomer_mb"),
+    "page_times": PAGES,
+    "joined_times": ("joined_s",),
+}
+
+
+def run(settings: dict[str, Any], seed: int) -> Measures:
+    """Return the measures of the long ledger, and their ratios to those of the short one."""
+    with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
+        stores = {}
+        for divisor in (10, 1):
+            folder = Path(tempfile.mkdtemp(dir=name))
+            wanted = settings | {"trades": settings["trades"] // divisor}
+            stores[folder] = _venue.fill_store(folder, wanted, seed)
+        short, long = trio.run(_measure, stores, settings)
+    ratios = {name: max(long[one] / short[one] for one in of) for name, of in RATIOS.items()}
+    return long | ratios
+
+
+async def _measure(stores: dict[Path, int], settings: dict[str, Any]) -> list[Measures]:
+    """Return the best of all tries for each store; ``stores`` has the number of trades in each."""
+    genesis = _venue.genesis_of(settings)
+    tries: dict[Path, list[Measures]] = {folder: [] for folder in stores}
+    for number in range(settings["tries"]):
+        for folder, trades in stores.items():
+            tries[folder].append(await _try(folder, genesis, trades, is_first=number == 0))
+    return [
+        {name: min(one[name] for one in found if name in one) for name in found[0]}
+        for found in tries.values()
+    ]
+
+
+async def _try(folder: Path, genesis: gb.Genesis, trades: int, *, is_first: bool) -> Measures:
+    with tempfile.TemporaryDirectory(dir=folder.parent) as name:
+        copy = Path(shutil.copytree(folder, name, dirs_exist_ok=True))
+        async with open_processes(copy, genesis) as processes:
+            witness = await processes.start(_venue.WITNESS)
+            newcomer = await processes.start("newcomer")
+            opened = await witness.ask("open", listen="127.0.0.1:0", alone=True)
+            measures = await _call(witness, "read_pages")
+            measures["start_s"] = measures.pop("settled_s") - opened["began_s"]
+            began_s = (await newcomer.ask("open", bootstrap=[opened["address"]]))["began_s"]
+            caught_up_s = (await _call(newcomer, "catch_up"))["at_s"]
+            measures["joined_s"] = caught_up_s - began_s
+            if is_first:
+                fetched = await _call(newcomer, "complete_ledger")
+                verified = await _call(witness, "complete_ledger")
+                measures["started_mb"] = verified["peak_memory_bytes"] / 1e6
+                measures["newcomer_mb"] = fetched["peak_memory_bytes"] / 1e6
+                measures["backfill_per_s"] = trades / (fetched["at_s"] - caught_up_s)
+                measures["trade_bytes"] = _venue.ledger_bytes(folder) / trades
+            return measures
+
+
+async def _call(process: PeerProcess, function: str, **arguments: Any) -> Answer:
+    return await process.ask("call", function=f"ledger:{function}", limit_s=600, **arguments)
+
+
+# ==================================================================== in a peer's process
+
+
+async def read_pages(peer: gb.Peer) -> Answer:
+    """Read the book, and time pages of the ledger file. The number of blocks on the way to a page
+    varies with its place, so the time of a middle page is the mean of several."""
+    symbol = peer.genesis.markets[0].symbol
+    peer.book(symbol)
+    answer = {"settled_s": monotonic()}
+    assert not peer.replica.needs_settling
+    count = peer.replica.checkpoints[-1].totals[0].trades
+    last = count - PAGE
+    middle = [last * tenth // 10 for tenth in range(1, 10)]
+    for name, starts in zip(PAGES, ([0], middle, [last]), strict=True):
+        began_s = monotonic()
+        for start in starts:
+            page = await peer.ledger(symbol, start, limit=PAGE)
+            assert len(page) == PAGE and page.next == start + PAGE
+        answer[name] = 1_000 * (monotonic() - began_s) / len(starts)
+    return answer
+
+
+async def catch_up(peer: gb.Peer) -> Answer:
+    """Answer when the peer has caught up."""
+    await peer.wait_until_caught_up()
+    return {"at_s": monotonic()}
+
+
+async def complete_ledger(peer: gb.Peer) -> Answer:
+    """Answer when backfill has verified or fetched every block."""
+    backfill = peer.running.backfill
+    while backfill.is_running:
+        await trio.sleep(10 * POLL_S)
+    assert backfill.missing_count == 0 and not peer.damage
+    return {"at_s": monotonic(), "peak_memory_bytes": peak_memory_bytes()}
