@@ -9,10 +9,13 @@ from __future__ import annotations
 
 from collections import Counter
 
+from gossipbook.gossip.backfill import BLOCKS_AT_ONCE
+from gossipbook.gossip.block_exchange import MAX_READS_PER_LINK
 from gossipbook.gossip.divergence import MOST_REMEMBERED
 from gossipbook.gossip.forks import MAX_SEARCHES
 from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.joining import ANSWER_TIMEOUT_US
+from gossipbook.gossip.local_blocks import MAX_UNWRITTEN
 from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.gossip.requests import Requests
 from gossipbook.log.author_log import MAX_WAITING, MAX_WAITING_BYTES, AuthorLog
@@ -24,6 +27,11 @@ def most_firings(delta_us: int) -> int:
     return 60 + 1_200 * delta_us // 1_000_000
 
 
+def most_blocks(delta_us: int) -> int:
+    """Return how many blocks a link may get in this time: 400 at once, and 400 a second."""
+    return 400 + MAX_READS_PER_LINK + 400 * delta_us // 1_000_000
+
+
 def check_state(protocol: GossipProtocol, *, bootstrap: int) -> None:
     """Every rule of this page."""
     check_links(protocol)
@@ -33,6 +41,7 @@ def check_state(protocol: GossipProtocol, *, bootstrap: int) -> None:
     check_logs(protocol)
     check_timers(protocol)
     check_own(protocol)
+    check_ledger(protocol)
     at_most("audited cuts", len(protocol.divergences._audited), MOST_REMEMBERED)
     at_most("peers not heard for now", len(protocol.divergences._not_before_us), MOST_REMEMBERED)
 
@@ -174,6 +183,18 @@ def check_own(protocol: GossipProtocol) -> None:
         )
         waits_for = "ping" if is_early else "confirm"  # with each ping we look at the time again
         assert waits_for in protocol._outbox._due_us, "submits wait, and nobody will answer them"
+
+
+def check_ledger(protocol: GossipProtocol) -> None:
+    """Reads, fetches and unwritten blocks are bounded, and no fetch is forgotten."""
+    backfill = protocol.backfill
+    exchange = backfill._exchange
+    for link in protocol._peering.links.values():
+        at_most("block reads for a link", exchange._states[link].reads, MAX_READS_PER_LINK)
+    at_most("blocks that backfill loads", backfill._pass.loading, BLOCKS_AT_ONCE)
+    at_most("fetched blocks in memory", len(protocol.blocks._fetched), 2 * MAX_UNWRITTEN)
+    if exchange._fetches and not protocol._peering.has_left:
+        assert "fetch blocks" in protocol._outbox._due_us, "a block is waited for without end"
 
 
 def at_most(what: str, value: int, limit: int) -> None:

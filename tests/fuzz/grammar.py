@@ -13,17 +13,28 @@ from typing import Any, TypeVar
 
 from fuzz.draws import Draws
 from fuzz.pool import Pool
-from fuzz.world import Side
+from fuzz.world import CAPABILITY_SHIFT, Side
 from twins.authors import fresh
 
 from gossipbook.gossip import messages
 from gossipbook.gossip.agreed_sums import GetSums, GetSumVotes, SumsPart, SumVote, SumVotes
 from gossipbook.gossip.attendance import CannotVote
+from gossipbook.gossip.block_exchange import Block, GetBlock
 from gossipbook.gossip.messages import Message
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import NO_ENTRY, EntryId, encode_run, sign_entry
 from gossipbook.log.frontier import ALL_PARTS, Head
-from gossipbook.log.seal import NO_SEAL, SKIP, STATE, Seal, SealedLog, SealId, Vote, pack_votes
+from gossipbook.log.seal import (
+    NO_SEAL,
+    SKIP,
+    STATE,
+    Seal,
+    SealedLog,
+    SealId,
+    UpgradeSeal,
+    Vote,
+    pack_votes,
+)
 from gossipbook.replica.checkpoint import Vouched
 from gossipbook.replica.cuts import Cut
 from gossipbook.replica.next_seal import NextSeal
@@ -82,6 +93,9 @@ class Grammar:
                 self._bytes(32), self._small(), 1 << 40, self._bytes(self.random.below(60))
             ),
             lambda: messages.KeyInUse(),
+            lambda: messages.Ping(self.random.below(8) << CAPABILITY_SHIFT, number()),
+            lambda: GetBlock(self.block().id),
+            self.block,
         )
 
     def message(self) -> Message:
@@ -109,7 +123,7 @@ class Grammar:
         random, replica = self.random, self.side.replica
         log = replica.logs.get(self._author())
         if log is not None and log.entries and self._coin():
-            first = random.below(log.length)
+            first = random.below(len(log.entries))
             return encode_run(log.entries[first : first + 1 + random.below(5)])
         head = replica.head(self.keypair.peer_id)
         seq = random.choice([0, head.length, head.length + random.below(3_000), HIGHEST])
@@ -159,7 +173,17 @@ class Grammar:
         proofs = self.proofs() if self._coin() else ()
         time_ms = self.random.choice([0, self.side.protocol.local_ms, HIGHEST])
         network_id = replica.genesis.network_id
-        return Seal.make(network_id, number, replica.sealed.id, time_ms, logs, proofs)
+        seal = Seal.make(network_id, number, replica.sealed.id, time_ms, logs, proofs)
+        if time_ms == 0:  # it takes no draw, so recorded scripts keep their meaning
+            return UpgradeSeal.of(seal, network_id, len(logs), bytes(32))
+        return seal
+
+    def block(self) -> Block:
+        """A side's block or a made-up one, with its data, with none, or with wrong data."""
+        sides = self.side.world.sides.values()
+        known = self._one_of([block for side in sides for block in side.store.blocks.values()])
+        id, _, data = known or (self._bytes(32), 0, self._bytes(9))
+        return Block(id, self.random.choice([data, b"", data[1:]]))
 
     def vote(self, seal: Seal | None = None) -> Vote:
         """One of our own, as good as it may be."""

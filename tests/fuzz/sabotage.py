@@ -9,8 +9,10 @@ import io
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
+from unittest.mock import ANY
 
 from fuzz import targets
+from fuzz.ledger_targets import EXTENDED, ROWS
 from fuzz.pool import pool_of
 from fuzz.script import MEMBERS_ONLY, STRANGER_KEYS, STRANGERS
 from pytest import MonkeyPatch
@@ -20,12 +22,14 @@ from gossipbook import encoding, genesis
 from gossipbook.book import payload
 from gossipbook.book.payload import Placement, encode_payload
 from gossipbook.errors import EncodingError, ProtocolViolation
-from gossipbook.gossip import fetching, joining, protocol
+from gossipbook.gossip import block_exchange, fetching, joining, protocol
 from gossipbook.gossip.address_book import AddressBook
 from gossipbook.gossip.anti_entropy import AntiEntropy
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.interface import Verified
+from gossipbook.gossip.link import Link
+from gossipbook.gossip.local_blocks import LocalBlocks
 from gossipbook.gossip.messages import News
 from gossipbook.gossip.own_log import OwnLog
 from gossipbook.gossip.relay import Relay, _Checking
@@ -33,11 +37,12 @@ from gossipbook.gossip.requests import Requests
 from gossipbook.gossip.settling import Settling
 from gossipbook.gossip.signing import Signing
 from gossipbook.identity import PeerId
+from gossipbook.ledger import rows, tree
 from gossipbook.log import entry, fork
 from gossipbook.log.entry import Entry, encode_run, signed_header
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.seal import NO_SEAL, Seal
-from gossipbook.replica import market
+from gossipbook.replica import checkpoint, market
 from gossipbook.replica.replica import Replica
 from gossipbook.storage import tape
 from gossipbook.transport import address, handshake
@@ -105,6 +110,10 @@ def _remember_proofs(right: Any, self: Forks, link: Any, message: Any, news: Any
         self._proven[link][proof.author] = 0
 
 
+def _ask_any_link(right: Any, self: Any, id: bytes, fetch: Any, _: Any) -> None:
+    right(self, id, fetch, list(self._peering.links.values()))
+
+
 PROTOCOL: dict[str, tuple[Break, str]] = {
     "own entries leave too early": (instead(Signing, "_next_batch", _tell_now), "before the disk"),
     "signatures are not checked": (instead(Relay, "_check", _believe), "never verified"),
@@ -141,6 +150,31 @@ PROTOCOL: dict[str, tuple[Break, str]] = {
         replaced(OwnLog, "failed", lambda self, _: self._decide() and []),
         "not equal after 40 s: .* [1-9] submits",
     ),
+    "capabilities are not looked at": (
+        replaced(Link, "has", lambda *_: True),
+        "to a link without the capability",
+    ),
+    "blocks are asked of any link": (
+        instead(block_exchange.BlockExchange, "_ask", _ask_any_link),
+        "GetBlock.* to a link without the capability",
+    ),
+    "checkpoints are offered to 0.3": (
+        replaced(joining.Joining, "_is_extended", lambda *_: False),
+        "Handovers.* to a link without the capability",
+    ),
+    "blocks are read without limit": (
+        replaced(block_exchange, "MAX_READS_PER_LINK", 1_000),
+        "block reads for a link",
+    ),
+    "blocks are served without a budget": (
+        instead(block_exchange, "TokenBucket", lambda right, _: right(1_000_000)),
+        "blocks are served to one link",
+    ),
+    "blocks are not verified": (
+        replaced(block_exchange, "block_id", lambda _: ANY),
+        "forged block",
+    ),
+    "reads of blocks get no answer": (replaced(LocalBlocks, "read", _nothing), "[1-9] loads"),
 }
 """Rules of the protocol object, and what its target says when they are gone."""
 
@@ -187,6 +221,26 @@ def _tape_backwards() -> bytes:
     for frame in (GENESIS.encode(), b"", *runs, encoding.encode([len(runs), bytes(32)])):
         tape._write_frame(file, frame)
     return file.getvalue()
+
+
+def _children_with_a_gap() -> bytes:
+    spans = tree.Span(0, 2, 0, 0, 0), tree.Span(3, 4, 0, 0, 0)
+    children = [tree.Reference(bytes(32), 1 - at, span) for at, span in enumerate(spans)]
+    return encoding.encode([tree.pack_references(children), ROWS])
+
+
+def _too_many_rows() -> bytes:
+    market = GENESIS.markets[0].fields()
+    return encoding.encode([market, 0, 513, bytes(32), *[[0, b""]] * 16])
+
+
+def _ledger_with_a_further_trade() -> bytes:
+    assert EXTENDED.extension is not None
+    first, *others = EXTENDED.extension.ledgers
+    *roots, last = first.roots
+    last = last._replace(span=last.span._replace(end=last.span.end + 1))
+    ledgers = first._replace(roots=(*roots, last)), *others
+    return EXTENDED.extension._replace(ledgers=ledgers).encode()[1:]
 
 
 DECODERS: dict[str, tuple[str, bytes, Break, str]] = {
@@ -255,6 +309,24 @@ DECODERS: dict[str, tuple[str, bytes, Break, str]] = {
         _tape_backwards(),
         instead(tape.TapeReader, "_connect", _any_order_on_tape),
         "not in merge order",
+    ),
+    "children with a gap between them": (
+        "block",
+        _children_with_a_gap(),
+        replaced(tree, "pairwise", lambda _: ()),
+        "skip or repeat trades",
+    ),
+    "blocks of any length": (
+        "rows",
+        _too_many_rows(),
+        replaced(rows, "MAX_ROWS", 1 << 40),
+        "too many trades",
+    ),
+    "a ledger that disagrees with the totals": (
+        "extension",
+        _ledger_with_a_further_trade(),
+        replaced(checkpoint.Checkpoint, "check", _nothing),
+        "the ledger ends elsewhere",
     ),
 }
 """The same of the decoders: the target, an input, the rule that is gone, and what is said."""

@@ -11,7 +11,7 @@ what their readers were told.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import IntFlag
 
 from fuzz.draws import Draws
@@ -21,9 +21,11 @@ from fuzz.world import Far, Pipe, Side, World
 from twins.authors import GENESIS, START_MS
 from twins.message_examples import EXAMPLES
 
+from gossipbook.book.events import Carried
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
 from gossipbook.genesis import Genesis
 from gossipbook.gossip import messages
+from gossipbook.gossip.block_exchange import Block, GetBlock
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Learn
 from gossipbook.gossip.messages import Message, News, encode_message
@@ -44,6 +46,7 @@ MEMBERS_ONLY = Genesis(
     start=START_MS,
     witnesses=[A_KEY.peer_id, B_KEY.peer_id],
 )
+WITH_LEDGER = MEMBERS_ONLY.changed(name="ledger", checkpoint_every=2)
 WIDE = GossipConfig()
 TIGHT = GossipConfig(
     link_target=2,
@@ -65,6 +68,7 @@ TIGHT = GossipConfig(
 )
 
 DELAYS_US = (0, 1, 1_000, 5_000, 20_000, 100_000, 500_000, 1_000_000, 2_500_000, 6_000_000)
+FLOODS = (6, 6, 6, 450)
 OFFSETS_US = (0, 0, 0, 200_000, -200_000, 3_000_000, -3_000_000, 3_600_000_000)
 
 
@@ -89,6 +93,9 @@ class Pace(IntFlag):
     DELIVERS = 4
     ALL = 7
 
+
+LEDGER_SEEDS = 0xE0
+"""With a second byte from this on, a script begins after checkpoints, with blocks in the ledger."""
 
 STEPS = (
     "wait",
@@ -141,6 +148,8 @@ class Script:
         kind, seed = Kind(draws.below(256)), draws.below(256)
         self.pace = Pace(seed & Pace.ALL)
         genesis = MEMBERS_ONLY if Kind.MEMBERS_ONLY in kind else GENESIS
+        if seed >= LEDGER_SEEDS:
+            genesis = WITH_LEDGER
         self.world = World(
             genesis,
             TIGHT if Kind.TIGHT in kind else WIDE,
@@ -161,10 +170,22 @@ class Script:
             )
             self.world.sides[name] = side
         self.side = self.world.sides["A"]
-        if Kind.LINKED in kind:
+        if genesis is WITH_LEDGER:
+            self._make_ledger(stay_linked=Kind.LINKED in kind)
+        elif Kind.LINKED in kind:
             self.world.connect(self.world.sides["A"], self.world.sides["B"])
         if Kind.STRANGER in kind:
             self.link_stranger()
+
+    def _make_ledger(self, *, stay_linked: bool) -> None:
+        """Trade until the first blocks are only in the ledger."""
+        self.world.connect(self.side, self.world.other(self.side))
+        for _ in range(3):
+            self.side.submit((Placement(0, 0, 100, 1, 0), Placement(0, 1, 100, 1, 0)))
+            self._converge()
+        if not stay_linked:
+            for link in list(self.side.links):
+                self.side.lose(link)
 
     def step(self) -> None:
         """Take the step that the next bytes choose."""
@@ -179,6 +200,8 @@ class Script:
                 side.verify(0)
             while Pace.WRITES in self.pace and side.store.pending and not side.transaction:
                 side.land()
+            while Pace.WRITES in self.pace and side.ledger_calls:
+                side.answer_ledger_call()
         if Pace.DELIVERS in self.pace:
             self._deliver_all()
 
@@ -246,7 +269,7 @@ class Script:
                 return [far.heard[-1]]  # an echo
         return [self._damaged(self.grammar_of(far).message())]
 
-    def _let_say(self, words: Callable[[Far], Sequence[Message | bytes]]) -> None:
+    def _let_say(self, words: Callable[[Far], Iterable[Message | bytes]]) -> None:
         """A stranger that is linked says these words, until it is cut off."""
         linked = [(link, far) for link, far in self.side.links.items() if far.pipe is None]
         if linked:
@@ -302,6 +325,10 @@ class Script:
                 return [self._some_of(ranges)]
             case messages.GetHeads():
                 return [messages.AllHeads(tuple(replica.frontier.heads()))]
+            case GetBlock(id):
+                block = self.world.other(self.side).store.blocks.get(id)
+                data = b"" if block is None else block.data
+                return [Block(id, self.draws.choice([data, b"", data + b"!"]))]
         return []
 
     def _some_log(self, author: PeerId) -> list[Entry]:
@@ -338,10 +365,15 @@ class Script:
         return Placement(market, draws.below(2), 0, 1 + draws.below(9), 1)
 
     def land(self) -> None:
-        if self.side.store.pending:
+        if self.side.ledger_calls and self.draws.below(2):
+            self.side.answer_ledger_call()
+        elif self.side.store.pending:
             self.side.land()
 
     def fail_write(self) -> None:
+        if self.side.ledger_calls and self.draws.below(2):
+            self.side.answer_ledger_call(fails=True)
+            return
         if not self.side.store.pending:
             return
         if self.draws.below(2) and not self.side.transaction:
@@ -367,8 +399,28 @@ class Script:
                 self.side.give(Learn(self.draws.choice(ADDRESSES), known_as))
             case 3:
                 self.side.clock_offset_us = self.draws.choice(OFFSETS_US)
+            case 4 if self.world.genesis is WITH_LEDGER:
+                self._use_ledger()
             case _:
                 self.side.book("AAA")
+
+    def _use_ledger(self) -> None:
+        """The ledger is lost, its user reads it, or a stranger floods the side with requests."""
+        match self.draws.below(3):
+            case 0:
+                self.side.lose_ledger()
+            case 1:
+                for root in self.side.replica.ledger("AAA").roots:
+                    self.side.load(root)
+            case _:
+                self._let_say(self._flood)
+
+    def _flood(self, far: Far) -> Iterator[Message]:
+        request = GetBlock(self.grammar_of(far).block().id)
+        for _ in range(self.draws.choice(FLOODS)):
+            yield request
+            while Pace.WRITES in self.pace and self.side.ledger_calls:
+                self.side.answer_ledger_call()
 
     def restart(self) -> None:
         """The side is killed, and starts again with what is on its disk; or what is left of it."""
@@ -413,6 +465,20 @@ class Script:
             side.clock_offset_us = 0
             for link in [link for link, far in side.links.items() if far.pipe is None]:
                 side.lose(link)
+        self._converge()
+        check_replay(world)  # type: ignore[arg-type]
+        check_books(world)  # type: ignore[arg-type]
+        for side in world.sides.values():
+            check_readers(side)
+            if not side.may_fork:
+                check_own_log(side)
+        a, b = (side.replica for side in world.sides.values())
+        if a.held_ids() == b.held_ids():
+            assert a.book_root() == b.book_root(), "equal logs, unequal books"
+
+    def _converge(self) -> None:
+        """Let everything happen until the sides are equal, and nothing waits."""
+        world = self.world
         until_us = world.now_us + EQUAL_WITHIN_US
         for _ in range(MAX_ROUNDS):
             self._let_everything_happen()
@@ -424,15 +490,6 @@ class Script:
             assert world.now_us < until_us, f"not equal after 40 s: {self._difference()}"
         else:
             raise AssertionError(f"frames without end, and not equal: {self._difference()}")
-        check_replay(world)  # type: ignore[arg-type]
-        check_books(world)  # type: ignore[arg-type]
-        for side in world.sides.values():
-            check_readers(side)
-            if not side.may_fork:
-                check_own_log(side)
-        a, b = (side.replica for side in world.sides.values())
-        if a.held_ids() == b.held_ids():
-            assert a.book_root() == b.book_root(), "equal logs, unequal books"
 
     def _let_everything_happen(self) -> None:
         for side in self.world.sides.values():
@@ -443,6 +500,8 @@ class Script:
                 side.verify(0)
             while side.store.pending:
                 side.land()
+            while side.ledger_calls:
+                side.answer_ledger_call()
         self._deliver_all()
 
     def _deliver_all(self) -> None:
@@ -457,25 +516,25 @@ class Script:
         if a.genesis.witnesses and not self._is_final():
             return False
         return a.protocol.replica.frontier.root() == b.protocol.replica.frontier.root() and not any(
-            side.submits or side.store.pending for side in (a, b)
+            side.submits or side.store.pending or side.loads for side in (a, b)
         )
 
     def _is_final(self) -> bool:
         """Whether both have sealed all that is not dated ahead; where one may not sign, nobody can
         tell."""
+        seals = {side.replica.sealed.id for side in self.world.sides.values()}
         if not all(side.protocol.own.permission.is_confirmed for side in self.world.sides.values()):
-            return True
+            return len(seals) == 1 or self.world.genesis is not WITH_LEDGER  # roots depend on it
         oldest_ms = [
             (side.replica.oldest_unsealed_ms(), side.protocol.local_ms)
             for side in self.world.sides.values()
         ]
-        seals = {side.replica.sealed.id for side in self.world.sides.values()}
         return len(seals) == 1 and all(old is None or old > now for old, now in oldest_ms)
 
     def _difference(self) -> str:
         return "; ".join(
             f"{side.name}: {side.replica.frontier.heads()} {len(side.submits)} submits, "
-            f"seal {side.replica.sealed.number}, "
+            f"seal {side.replica.sealed.number}, {len(side.loads)} loads, "
             f"{len(side.links)} links"
             for side in self.world.sides.values()
         )
@@ -486,7 +545,12 @@ def check_readers(side: Side) -> None:
     for update in side.replica.snapshot() if side.readers else ():
         reader = side.readers[update.market]
         stands = {event.identity: event for event in update.events}
-        assert reader.events == stands or not reader.is_whole, f"{update.market} was told wrong"
+        told = reader.events
+        if side.replica.checkpoints[-1].number:  # the snapshot lacks what is pruned
+            pruned = {event.identity for event in reader.final} - stands.keys()
+            told = {identity: event for identity, event in told.items() if identity not in pruned}
+            stands = {key: event for key, event in stands.items() if not isinstance(event, Carried)}
+        assert told == stands or not reader.is_whole, f"{update.market} was told wrong"
 
 
 def check_own_log(side: Side) -> None:
@@ -494,5 +558,5 @@ def check_own_log(side: Side) -> None:
     own = side.replica.logs.get(side.keypair.peer_id)
     assert own is None or own.forked_at is None, "a fork by who never forked"
     for seq, entry_id in side.on_disk.items():
-        is_here = own is not None and own.id_at(seq) == entry_id
+        is_here = own is not None and (seq < own.first or own.id_at(seq) == entry_id)
         assert is_here or seq in side.damaged, f"own entry {seq} is lost"

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import io
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
+from fuzz.ledger_targets import EXTENDED, OWNER, ROWS
 from fuzz.pool import pool_of
 from fuzz.script import MEMBERS_ONLY, STRANGERS
 from fuzz.stories import scripts
@@ -25,17 +27,24 @@ from twins.message_examples import (
     SEAL,
     SEALED,
     STATE_VOTES,
+    UPGRADE_SEAL,
+    UPGRADED,
     WITNESSES,
 )
 from twins.scenario import trade
 
 import gossipbook as gb
 from gossipbook.book.payload import Cancellation, Placement, Replacement, encode_payload
+from gossipbook.book.trade_columns import TradeColumns
+from gossipbook.encoding import encode
 from gossipbook.gossip.messages import encode_message
 from gossipbook.identity import Keypair
+from gossipbook.ledger.rows import encode_rows
+from gossipbook.ledger.tree import Segment, Span, append, block_id, pack_references
 from gossipbook.log.entry import encode_run
 from gossipbook.log.seal import Seal, SealId, pack_votes
 from gossipbook.randomness import SeededRandom
+from gossipbook.replica.extension import MarketLedger
 from gossipbook.replica.last_word import LastWord
 from gossipbook.replica.listing import encode_listing
 from gossipbook.storage.tape import write_tape
@@ -70,6 +79,12 @@ WEB_ORDERS = (
     b'{"market":"TEA","side":"sell","quantity":"1e2","type":"market"}',
     b'{"market": "TEA", "side": "buy", "price": 0.1, "quantity": 1, "time_in_force": "ioc"}',
     b'{"market":"TEA","side":"buy","price":5,"quantity":1,"post_only":true,"expires_s":1.5}',
+)
+
+REVISIONS = (
+    b"revision BBB 0.01 5 allow",
+    b"revision AAA 0.001 0.5 cancel-both\nrevision AAA 0.0001 0.5 cancel-both",
+    b"a comment\nrevision BBB 1e2 1 cancel-resting\nrevision CCC 1 1 allow",
 )
 
 
@@ -126,7 +141,8 @@ def _geneses() -> Iterator[bytes]:
 def _listings() -> Iterator[bytes]:
     for size in ("0.01", "5", "1000"):
         for policy in ("allow", "cancel-both"):
-            yield encode_listing(gb.ListMarket(gb.Market("SOL", size, size, policy)), GENESIS)
+            market = gb.Market("SOL" if policy == "allow" else "AAA", size, size, policy)
+            yield from (encode_listing(market, GENESIS), encode([3, market.fields()]))
 
 
 def _words() -> Iterator[bytes]:
@@ -147,6 +163,7 @@ def _payloads() -> Iterator[bytes]:
 
 def _seals() -> Iterator[bytes]:
     yield SEAL.encode()
+    yield UPGRADE_SEAL.encode()
     yield pack_votes(CERTIFICATE)
     yield pack_votes([PROPOSAL])
     yield pack_votes(STATE_VOTES)
@@ -171,6 +188,59 @@ def _tapes() -> Iterator[bytes]:
     file, later = io.BytesIO(), WITNESSES[0].branch(2).write()
     write_tape(file, SEALED, [later], checkpoint=CHECKPOINT, book_root=bytes(32))
     yield file.getvalue()
+    file = io.BytesIO()
+    write_tape(file, SEALED, [], checkpoint=EXTENDED, book_root=bytes(32))
+    yield file.getvalue()
+
+
+def _trade_rows() -> Iterator[bytes]:
+    yield ROWS
+    takers, makers = [OWNER] * 3, [author.author for author in (*WITNESSES, WITNESSES[1])]
+    for spread in (1, 1 << 8, 1 << 16, 1 << 40):  # each width of a column
+        columns = TradeColumns(takers, makers, *[[7, 7 + spread, 8]] * 14)
+        yield encode_rows(SEALED.markets[0], spread, columns._replace(taker_sides=[0, 1, 0]))
+
+
+def _blocks() -> Iterator[bytes]:
+    segments = [Segment(Span(first, first + 2, first + 3, 5, 6), ROWS) for first in range(0, 16, 2)]
+    return (block.data for block in append((), segments, sealed_ms=7)[1])
+
+
+def _extensions() -> Iterator[bytes]:
+    extension = EXTENDED.extension
+    assert extension is not None
+    totals = [MarketLedger(total.trades, total.commands) for total in EXTENDED.totals]
+    variants = extension, extension._replace(approvals=()), extension._replace(ledgers=(*totals,))
+    return (variant.encode()[1:] for variant in variants)
+
+
+def _checkpoints() -> Iterator[bytes]:
+    yield from (checkpoint.encode() for checkpoint in UPGRADED.checkpoints)
+    yield replace(EXTENDED, beside=next(_besides())).encode()
+
+
+def _missed() -> Iterator[bytes]:
+    """An order of each type, with a cancellation and a replacement."""
+    changes = [b"9 7 0 0 0 0 0 0 0", b"9 8 0 5 1 101 4 0 0"]
+    for order_type in range(4):
+        orders = [b"0 0 0 100 5 %d 0 7 2 0" % order_type, b"5 1 1 99 3 %d 9 8 0 1" % order_type]
+        gap = b"1 3 %d 10 %d" % (order_type - 1, order_type % 2)
+        yield encode([SEALED.markets[0].fields(), gap, orders, changes[:order_type]])
+
+
+def _besides() -> Iterator[bytes]:
+    assert EXTENDED.extension is not None
+    closed = [0, 9, 0, 1, 0, b"100", b"5", b"2", b"requested", 7]
+    anchors = [[b"AAA", pack_references(EXTENDED.extension.ledgers[0].roots[:1])]]
+    for missed in _missed():
+        yield encode([1, b"", closed, [3, 0, b"late"], encode([[missed], anchors])])
+
+
+def _salvaged() -> Iterator[bytes]:
+    """Rows as SQLite lays them out, with a time of 0, 1 and 2 bytes."""
+    for time_type, time in ((8, b""), (1, b"\7"), (2, b"\1\0")):
+        yield bytes([4, 76, time_type, 12 + 2 * 4]) + block_id(b"data") + time + b"data"
+    yield bytes([6, 76, 1, 0x81, 0x80, 0]) + bytes(33)  # it overflows
 
 
 def _handshakes() -> Iterator[bytes]:
@@ -211,5 +281,13 @@ _SEEDS: dict[str, Callable[[], Iterable[bytes]]] = {
     "framing": _streams,
     "address": lambda: ADDRESSES,
     "web_order": lambda: WEB_ORDERS,
+    "rows": _trade_rows,
+    "block": _blocks,
+    "extension": _extensions,
+    "checkpoint": _checkpoints,
+    "beside": _besides,
+    "missed": _missed,
+    "revisions": lambda: REVISIONS,
+    "salvage": _salvaged,
     "protocol": scripts,
 }

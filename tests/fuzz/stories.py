@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from fuzz.script import STEPS, STRANGERS, Kind, Pace
+from fuzz.script import LEDGER_SEEDS, STEPS, STRANGERS, Kind, Pace
 
 from gossipbook.randomness import SeededRandom
 
@@ -19,7 +19,8 @@ MAIN, LATE, AHEAD, EARLY = range(4)
 
 RANDOM_SCRIPTS = 150
 
-_COMPARE, _PING, _EVIDENCE = 2, 7, 11  # where they stand among the kinds of messages
+# Where they stand among the kinds of messages.
+_COMPARE, _PING, _EVIDENCE, _GET_SEALS, _GET_HANDOVERS, _CAPABILITIES = 2, 7, 11, 15, 17, 26
 _ONE_ORDER = (0, 0, 0, 3, 4, 0)
 _TRUTH, _LIE, _NOTHING = (0,), (1, 0, 0), (2,)  # about a cut; there are four
 _SECOND, _MANY = 7, 7
@@ -48,6 +49,7 @@ def stories() -> Iterator[bytes]:
     yield from histories_that_meet()
     yield from claims_of_divergence()
     yield from claims_of_a_checkpoint()
+    yield from ledger_stories()
     yield proofs_about_strangers()
     yield submit_behind_a_fork()
     yield void_by_our_own_entry()
@@ -139,6 +141,21 @@ def claims_of_a_checkpoint() -> Iterator[bytes]:
         )
 
 
+def ledger_stories() -> Iterator[bytes]:
+    """A stranger, with or without the capability, asks for history and is asked for blocks."""
+    lose, read, flood = (step("use", 4, how) for how in range(3))
+    start = opening(Kind.STRANGER, LEDGER_SEEDS | Pace.ALL)
+    announce = step("say", _CAPABILITIES, 1, *_ZERO)
+    asking = step("say", _GET_SEALS, *_ZERO, 0) + step("say", _GET_HANDOVERS, *_ZERO)
+    for introduction in (step("wait", 0), announce):  # either lets the last blocks land
+        yield start + introduction + asking
+        for true_none_or_forged in range(3):
+            answer = step("answer", 0, true_none_or_forged)
+            yield start + introduction + lose + read + step("wait", 0) + answer
+    yield start + flood + bytes([0, 0, 3])
+    yield opening(Kind.STRANGER, LEDGER_SEEDS) + flood + bytes([0, 0, 0])  # the disk stalls
+
+
 def proofs_about_strangers() -> bytes:
     """Members hear that others forked their logs: as many as a stranger can make up."""
     return opening(Kind.STRANGER | Kind.MEMBERS_ONLY) + b"".join(
@@ -214,7 +231,7 @@ def openings() -> Iterator[bytes]:
 # -------------------------------------------------------------------- words
 
 
-def opening(kind: Kind, pace: Pace = Pace.ALL) -> bytes:
+def opening(kind: Kind, pace: int = Pace.ALL) -> bytes:
     """The first bytes of a script, with the first stranger where there is one."""
     return bytes([kind, pace]) + (bytes([0, 2]) if Kind.STRANGER in kind else b"")
 

@@ -16,7 +16,7 @@ from contextlib import suppress
 from itertools import groupby
 from typing import NamedTuple
 
-from fuzz import script
+from fuzz import ledger_targets, script
 from fuzz.draws import Draws
 from twins.authors import GENESIS
 
@@ -46,7 +46,7 @@ from gossipbook.log.entry import (
     restore_entry,
 )
 from gossipbook.log.fork import ForkProof, fork_seq
-from gossipbook.log.seal import FinalSeal, Seal, pack_votes, unpack_votes
+from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, pack_votes, unpack_votes
 from gossipbook.replica.last_word import LastWord
 from gossipbook.replica.listing import decode_listing
 from gossipbook.services.web.requests import as_order, read_object
@@ -155,10 +155,13 @@ def genesis(data: bytes) -> None:
 def listing(data: bytes) -> None:
     """Approvals of a market: one market, one approval."""
     try:
-        market = decode_listing(data)
+        market, base, is_legacy = decode_listing(data)
     except EncodingError:
         return
-    assert encode([3, market.fields()]) == data, "what is accepted is not what would be written"
+    fields = (
+        [3, market.fields()] if is_legacy else [4, market.fields(), 0 if base is None else base + 1]
+    )
+    assert encode(fields) == data, "what is accepted is not what would be written"
 
 
 def word(data: bytes) -> None:
@@ -224,6 +227,9 @@ def tape(data: bytes) -> None:
     seals = [FinalSeal(*item[:2]) for item in items if isinstance(item, TapeSeal)]
     copy, root, begin = io.BytesIO(), reader.end.book_root, reader.checkpoint
     write_tape(copy, reader.genesis, entries, seals=seals, checkpoint=begin, book_root=root)
+    is_upgraded = begin.extension or any(isinstance(seal, UpgradeSeal) for seal, _ in seals)
+    first_line = b"gossipbook tape 3\n" if is_upgraded else b"gossipbook tape 2\n"
+    assert copy.getvalue().startswith(first_line), "a tape names the wrong format"
     again = TapeReader(io.BytesIO(copy.getvalue()))
     assert again.checkpoint == begin
     assert [entry.id for entry in again.entries()] == [entry.id for entry in entries]
@@ -235,7 +241,11 @@ def seal(data: bytes) -> None:
         found = Seal.decode(data, NETWORK)
         assert found.encode() == data, "what is accepted is not what would be written"
         parts = found.number, found.parent, found.time_ms, found.logs, found.proofs
-        assert Seal.make(NETWORK, *parts) == found, "logs or proofs out of order"
+        made = plain = Seal.make(NETWORK, *parts)
+        if isinstance(found, UpgradeSeal):
+            made = UpgradeSeal.of(plain, NETWORK, found.sums_since, found.sums_digest)
+            assert len(found.sums_digest) == 32 and found.id != plain.id
+        assert made == found, "logs or proofs out of order"
     with suppress(ProtocolViolation):
         votes = unpack_votes(data)
         assert pack_votes(votes) == data, "what is accepted is not what would be written"
@@ -364,21 +374,29 @@ class Target(NamedTuple):
 
 
 TARGETS: dict[str, Target] = {
-    "encoding": Target(encoding, 2_100, 140),
-    "message": Target(message, 2_100, 230),
-    "run": Target(run, 1_024, 80),
+    "encoding": Target(encoding, 2_100, 100),
+    "message": Target(message, 2_100, 190),
+    "run": Target(run, 1_024, 60),
     "seal": Target(seal, 1_024, 20),
-    "proof": Target(proof, 640, 80),
+    "proof": Target(proof, 640, 60),
     "genesis": Target(genesis, 512, 60),
     "listing": Target(listing, 256, 20),
     "word": Target(word, 320, 20),
-    "payload": Target(payload, 512, 80),
+    "payload": Target(payload, 512, 70),
     "row": Target(row, 512, 20),
-    "tape": Target(tape, 2_048, 40),
-    "handshake": Target(handshake, 512, 80),
+    "tape": Target(tape, 4_096, 40),
+    "handshake": Target(handshake, 512, 60),
     "framing": Target(framing, 512, 50),
     "address": Target(address, 160, 30),
     "web_order": Target(web_order, 256, 30),
+    "rows": Target(ledger_targets.rows, 1_024, 30),
+    "block": Target(ledger_targets.block, 1_024, 20),
+    "extension": Target(ledger_targets.extension, 1_024, 20),
+    "checkpoint": Target(ledger_targets.checkpoint, 2_048, 20),
+    "beside": Target(ledger_targets.beside, 1_024, 20),
+    "missed": Target(ledger_targets.missed, 512, 20),
+    "revisions": Target(ledger_targets.revisions, 256, 10),
+    "salvage": Target(ledger_targets.salvage, 512, 10),
     "protocol": Target(protocol, 512, 50),
 }
 """By name. The shares add up to a thousand."""

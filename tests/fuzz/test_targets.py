@@ -20,6 +20,7 @@ from fuzz.seeds import seeds
 from fuzz.stories import (
     claims_of_a_checkpoint,
     claims_of_divergence,
+    ledger_stories,
     openings,
     random_scripts,
     stories,
@@ -62,6 +63,15 @@ def test_the_stories_lead_to_what_they_are_about() -> None:
             told.update(side.protocol.statistics.divergences)
     assert told["claimed"] and told["unresolved"], "nobody claimed that the books differ"
     assert sent["GetHandovers"], "nobody asked for what was claimed"
+
+
+@pytest.mark.long
+def test_ledger_stories_serve_fetch_and_refuse_blocks() -> None:
+    sides = [play(data).sides["A"] for data in ledger_stories()]
+    sent = sum((Counter(side.protocol.statistics.sent_count) for side in sides), Counter[str]())
+    assert sent["GetBlock"] and sent["Block"]
+    assert any(side.protocol.statistics.throttled_requests for side in sides)
+    assert all(side.replica.checkpoints[0].extension for side in sides)
 
 
 @pytest.mark.parametrize("path", sorted(REGRESSIONS.glob("*/*")), ids=lambda path: path.name)
@@ -148,6 +158,16 @@ STRUCTURED: dict[str, st.SearchStrategy[bytes]] = {
         st.one_of(st.integers(-1, 70_000).map(str), st.text(max_size=6)),
     ),
     "tape": damaged("tape"),
+    "salvage": damaged("salvage"),
+    "revisions": st.lists(
+        st.builds(
+            "revision {} {} {} {}".format,
+            st.sampled_from(("AAA", "BBB", "aaa", "?")),
+            *[st.sampled_from(("1", "0.01", "3", "1e400", "0", "NaN"))] * 2,
+            st.sampled_from(("allow", "cancel-both", "never")),
+        ),
+        max_size=3,
+    ).map(lambda lines: "\n".join(lines).encode()),
     "row": st.binary(min_size=20, max_size=120),
     "word": st.binary(min_size=170, max_size=174).map(b64encode),
     "web_order": st.fixed_dictionaries(

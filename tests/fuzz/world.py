@@ -12,24 +12,29 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 
-from fuzz.bounds import check_state, most_firings
+from fuzz.bounds import check_state, most_blocks, most_firings
 from twins.readers import Reader
 
 from gossipbook.book.payload import Instruction
+from gossipbook.errors import RemoteError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip import interface
+from gossipbook.gossip.block_exchange import Block, GetBlock
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Address, LinkId
-from gossipbook.gossip.messages import Message, News, decode_message
+from gossipbook.gossip.messages import Handovers, Message, News, Ping, Seals, Votes, decode_message
 from gossipbook.gossip.messages import encode_message as encoded
 from gossipbook.gossip.peering import MAX_ADDRESS_BYTES
 from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.identity import Keypair, PeerId
+from gossipbook.ledger.tree import Reference, block_id
 from gossipbook.limits import drop_oldest
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import EntryId, decode_run
+from gossipbook.log.seal import Seal, UpgradeSeal
 from gossipbook.log.verification import Verifier
 from gossipbook.peer_view import PeerView
 from gossipbook.randomness import SeededRandom
@@ -40,6 +45,9 @@ from gossipbook.sim.simulated_peer import SimulatedStore
 VERIFIER = Verifier()
 REMEMBERED = 8
 """Messages of a side to a stranger that the stranger can still answer."""
+
+CAPABILITY_SHIFT = 44
+"""A ping announces the ledger with this bit of its token (docs/WIRE.md)."""
 
 MAX_PIPE_FRAMES = 64
 """A full pipe loses what comes next, as a slow link does."""
@@ -65,6 +73,11 @@ class Far:
     peer_id: PeerId
     pipe: Pipe | None = None
     heard: deque[Message] = field(default_factory=lambda: deque(maxlen=REMEMBERED))
+    has_announced_ledger: bool = False
+    asked_blocks: list[bytes] = field(default_factory=list)
+    """The ids in its requests that have no answer yet."""
+    served_us: list[int] = field(default_factory=list)
+    """When it was sent each block."""
 
 
 @dataclass(eq=False)
@@ -114,7 +127,7 @@ class World:
             del side.links[link]
             side.give(interface.LinkDown(link))
         else:
-            side.give(interface.Received(link, frame))
+            side.hear(link, frame)
 
     def pipes(self) -> list[Pipe]:
         """The pipes that still carry something or could."""
@@ -156,6 +169,9 @@ class Side(PeerView):
     """How many of the waiting writes share the transaction whose outcome is undecided."""
     links: dict[LinkId, Far] = field(default_factory=dict)
     verifying: list[interface.Verify] = field(default_factory=list)
+    ledger_calls: list[interface.ReadBlock | interface.WriteBlocks] = field(default_factory=list)
+    loads: set[bytes] = field(default_factory=set)
+    """The blocks that its user waits for."""
     dialling: dict[Address, PeerId | None] = field(default_factory=dict)
     submits: dict[int, tuple[Instruction, ...]] = field(default_factory=dict)
     firings: int = 0
@@ -221,6 +237,8 @@ class Side(PeerView):
         self.store.crash()
         self.unwritten.clear()
         self.verifying.clear()
+        self.ledger_calls.clear()
+        self.loads.clear()
         self.dialling.clear()
         self.submits.clear()
         for far in self.links.values():
@@ -289,6 +307,13 @@ class Side(PeerView):
         self.give(interface.LinkUp(link, peer_id, address, dialled, process=process))
 
     def hear(self, link: LinkId, frame: bytes) -> None:
+        far = self.links[link]
+        with suppress(RemoteError):
+            match decode_message(frame, max_size=len(frame)):
+                case Ping(token) if token >> CAPABILITY_SHIFT & 1:
+                    far.has_announced_ledger = True
+                case GetBlock(id):
+                    far.asked_blocks.append(id)
         self.give(interface.Received(link, frame))
 
     def lose(self, link: LinkId, *, offence: bool = False) -> None:
@@ -347,6 +372,25 @@ class Side(PeerView):
         self.checked.update(entry.id for entry in found if entry is not None)
         self.give(interface.Verified(asked.token, found))
 
+    def answer_ledger_call(self, *, fails: bool = False) -> None:
+        """Carry out the oldest read or write of the ledger."""
+        call = self.ledger_calls.pop(0)
+        if isinstance(call, interface.WriteBlocks):
+            self.give(interface.BlocksWritten(not fails and self.store.write_blocks(call)))
+        else:
+            block = None if fails else self.store.blocks.get(call.id)
+            self.give(interface.BlockRead(call.id, None if block is None else block.data))
+
+    def load(self, reference: Reference) -> None:
+        """As the driver does: readers of one block share a request."""
+        if reference.id not in self.loads:
+            self.loads.add(reference.id)
+            self.give(interface.LoadBlock(reference))
+
+    def lose_ledger(self) -> None:
+        self.store.blocks.clear()
+        self.give(interface.LedgerDamaged())
+
     def refuse_dial(self, address: Address) -> None:
         del self.dialling[address]
         self.give(interface.DialFailed(address))
@@ -381,6 +425,15 @@ class Side(PeerView):
                     self.dialling[address] = expected
                 case interface.DropLink():
                     self._drop(output)
+                case interface.ReadBlock():
+                    assert output not in self.ledger_calls, "a block is read twice at once"
+                    self.ledger_calls.append(output)
+                case interface.WriteBlocks():
+                    self._write_blocks(output)
+                case interface.BlockLoaded(id, data):
+                    assert id in self.loads, "an answer to no reader"
+                    assert data is None or block_id(data) == id, "a reader gets a forged block"
+                    self.loads.remove(id)
                 case _:
                     raise AssertionError(f"no such output: {output!r}")
 
@@ -392,10 +445,46 @@ class Side(PeerView):
         assert encoded(said) == send.data
         if isinstance(said, News):
             self._check_own_words(said)
+        elif isinstance(said, Block):
+            self._check_served(said, far)
+        elif self._needs_ledger_capability(said):
+            assert far.has_announced_ledger, f"{said} goes to a link without the capability"
         if far.pipe is None:
             far.heard.append(said)
         else:
             far.pipe.put(self.world.other(self).name, send.data)
+
+    def _needs_ledger_capability(self, message: Message) -> bool:
+        """Return whether 0.3 would be unable to read the message, or what it offers."""
+        seals: Sequence[bytes] = ()
+        match message:
+            case GetBlock():
+                return True
+            case Handovers(contents, vouched) if contents:
+                kept = {kept.number: kept for kept in self.protocol.replica.checkpoints}
+                return kept[vouched[-1].number].extension is not None
+            case Votes():
+                seals = message.seals
+            case Seals():
+                seals = [seal for seal, _ in message.seals]
+        network_id = self.world.genesis.network_id
+        return any(isinstance(Seal.decode(seal, network_id), UpgradeSeal) for seal in seals)
+
+    def _check_served(self, block: Block, far: Far) -> None:
+        """A block answers a request, which shows that the link understands it."""
+        assert block.id in far.asked_blocks, "a block that the link has not asked for"
+        assert not block.data or block_id(block.data) == block.id, "a forged block is passed on"
+        far.asked_blocks.remove(block.id)
+        far.served_us.append(self.world.now_us)
+        limit = most_blocks(far.served_us[-1] - far.served_us[0])
+        assert len(far.served_us) <= limit, f"more than {limit} blocks are served to one link"
+
+    def _write_blocks(self, write: interface.WriteBlocks) -> None:
+        is_writing = any(isinstance(call, interface.WriteBlocks) for call in self.ledger_calls)
+        assert not is_writing, "a second write of blocks is in flight"
+        for block in write.blocks:
+            assert block_id(block.data) == block.id, "a forged block is stored"
+        self.ledger_calls.append(write)
 
     def _check_own_words(self, news: News) -> None:
         """Before others see entries, own ones are on the disk and others' ones are verified."""

@@ -1,0 +1,159 @@
+"""Fuzz targets for the ledger, for extended checkpoints, and for market revisions.
+
+Most of these bytes are certified by a quorum or come from the peer's own store, so they need not
+have one encoding only. But what is accepted must be usable: no later step may raise on it.
+"""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from contextlib import suppress
+from dataclasses import replace
+from itertools import pairwise
+
+from twins.message_examples import LEDGER_BLOCK, SEALED, UPGRADED, WITNESSES
+from twins.store_files import folder_in_memory
+
+from gossipbook.encoding import MAX_INTEGER, encode
+from gossipbook.errors import EncodingError, HistoryForgotten, RemoteError, UsageError
+from gossipbook.genesis import Genesis
+from gossipbook.ledger.query import Query, Reading
+from gossipbook.ledger.rows import MAX_ROWS, Rows, encode_rows
+from gossipbook.ledger.tree import Roots, block_id, decode_block, pack_references
+from gossipbook.merkle import hash_bytes
+from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.extension import MARKER, Extension
+from gossipbook.replica.missed_orders import MissedOrders
+from gossipbook.replica.replica import Replica
+from gossipbook.storage.ledger_salvage import PAGE_BYTES, salvage_blocks
+
+OWNER = WITNESSES[0].author
+EXTENDED = UPGRADED.checkpoints[-1]
+ROWS = decode_block(LEDGER_BLOCK.data)[1]
+
+
+def rows(data: bytes) -> None:
+    """Trades of a block: each can be read, and encoding them again gives the same trades."""
+    try:
+        found = Rows.decode(data)
+        columns = found.columns
+    except EncodingError:
+        return
+    assert 0 < found.count <= MAX_ROWS, "too many trades for a block"
+    assert {len(column) for column in columns} == {found.count}
+    places = sorted({0, found.count // 2, found.count - 1})
+    for place, trade in zip(places, map(found.trade, places), strict=True):
+        for author in (trade.taker.author, trade.maker.author):
+            assert place in found.places_of(author)
+    if max(map(max, columns[2:])) <= MAX_INTEGER:
+        again = Rows.decode(encode_rows(found.market, found.first, columns))
+        assert (again.market, again.first, again.columns) == (found.market, found.first, columns)
+
+
+def block(data: bytes) -> None:
+    """Blocks: one encoding, and children that cover consecutive trades."""
+    try:
+        children, encoded = decode_block(data)
+    except EncodingError:
+        return
+    again = encode([pack_references(children), encoded])
+    assert again == data, "what is accepted is not what would be written"
+    _check_references(children)
+
+
+def _check_references(references: Roots) -> None:
+    assert all(span.first < span.end for _, _, span in references), "a reference to no trades"
+    for older, newer in pairwise(references):
+        assert older.span.end == newer.span.first, "a reader would skip or repeat trades"
+        assert older.rank > newer.rank
+
+
+def extension(data: bytes) -> None:
+    """Extensions, without their marker: one encoding, and usable in a checkpoint that passes."""
+    try:
+        found = Extension.decode(MARKER + data)
+    except EncodingError:
+        return
+    assert found.encode() == MARKER + data, "what is accepted is not what would be written"
+    for ledger in found.ledgers:
+        _check_references(ledger.roots)
+    _use(replace(EXTENDED, parts=(*EXTENDED.parts[:-1], MARKER + data)))
+
+
+def checkpoint(data: bytes) -> None:
+    """Checkpoints: a replica can begin with each that passes ``check``."""
+    try:
+        found = Checkpoint.decode(data)
+    except RemoteError:
+        return
+    assert Checkpoint.decode(found.encode()) == found, "what is kept cannot be read again"
+    _use(found)
+
+
+def beside(data: bytes) -> None:
+    """Local metadata of a checkpoint: any bytes are ignored or usable, never fatal."""
+    assert _use(replace(EXTENDED, beside=data)), "local metadata makes a checkpoint invalid"
+
+
+def _use(found: Checkpoint) -> bool:
+    """Do what a peer does with a stored checkpoint. Return whether it passed ``check``."""
+    try:
+        found.check(SEALED)
+    except RemoteError:
+        return False
+    replica = Replica(SEALED, checkpoint=found, owner=OWNER)
+    for market, totals in zip(replica.genesis.markets, found.totals, strict=True):
+        reading = Reading(replica.ledger(market.symbol), Query())
+        with suppress(HistoryForgotten):
+            while reading.advance() is not None:
+                reading.supply(None)
+        end = Reading(replica.ledger(market.symbol), Query(start=totals.trades))
+        assert end.advance() is None and end.page.next == totals.trades, "the ledger ends elsewhere"
+        roots = replica.ledger(market.symbol).roots
+        assert not roots or roots[-1].span.end == totals.trades, "the ledger ends elsewhere"
+    replica.past.note_trades(Rows.decode(ROWS))
+    stored = Checkpoint.decode(replica.to_store(found).encode())
+    again = Replica(SEALED, checkpoint=stored, owner=OWNER).to_store(stored)
+    assert again.beside == stored.beside, "what is kept cannot be read again"
+    return True
+
+
+def missed(data: bytes) -> None:
+    """Orders that closed during an absence: each gets a final status, and can be stored again."""
+    try:
+        found = MissedOrders.decode(data, OWNER)
+    except EncodingError:
+        return
+    assert MissedOrders.decode(found.encode(), OWNER).encode() == found.encode()
+    found.note(Rows.decode(ROWS))
+    statuses = found.statuses()
+    assert len(statuses) == len(found.orders)
+    assert all(found.includes(status.order_id) and status.final for status in statuses)
+
+
+def revisions(data: bytes) -> None:
+    """Comments in a network file with a valid checksum: they never change the network."""
+    comments = [f"# {line}".strip() for line in data.decode(errors="replace").split("\n")]
+    lines = ["gossipbook network 1", "# sealed", f"id {SEALED.network_id.hex()}", *comments]
+    lines += ["genesis", b64encode(SEALED.encode()).decode()]
+    checksum = hash_bytes(b"gossipbook/1 network file", "\n".join(lines).encode()).hex()[:16]
+    with folder_in_memory() as folder:
+        (folder / "given").write_text("\n".join([*lines, f"end {checksum}"]), encoding="utf-8")
+        try:
+            found = Genesis.load(folder / "given")
+        except UsageError as error:
+            assert "checksum" not in str(error) or not data.isascii() or b"\r" in data, error
+            return
+        assert found.encode() == SEALED.encode(), "a comment changes the network"
+        found.save(folder / "saved")
+        assert Genesis.load(folder / "saved").revisions == found.revisions, "a revision is lost"
+    Replica(found).expected_genesis  # noqa: B018
+
+
+def salvage(data: bytes) -> None:
+    """Pages of a corrupt ledger file: every block that is found has its hash."""
+    with folder_in_memory() as folder:
+        (folder / "ledger").write_bytes(data.ljust(PAGE_BYTES, b"\1") + data)
+        for found in salvage_blocks(folder / "ledger"):
+            assert found.id == block_id(found.data), "a block with another hash"
+            assert -MAX_INTEGER - 1 <= found.time_ms <= MAX_INTEGER, "a time that SQLite refuses"
