@@ -29,9 +29,9 @@ class Released(NamedTuple):
     genesis: gb.Genesis
     keypair: gb.Keypair
 
-    def opening(self, at_s: float = READ_AT_S) -> Any:
-        """Its peer, with nobody to talk to."""
-        options: dict[str, Any] = {"store": self.store}
+    def opening(self, at_s: float = READ_AT_S, **options: Any) -> Any:
+        """Its peer, by default with nobody to talk to."""
+        options["store"] = self.store
         if self.store.stem in ("archive", "continued"):
             options["keep"] = "all"
         elif self.store.stem == "users-store":
