@@ -32,6 +32,7 @@ LOOK_S = 0.25
 SWEEP_S = 3.0
 SWEPT = 500
 """More than happens between two sweeps, also after a stall."""
+LEDGER_PAGE = 10_000
 
 
 class Club:
@@ -45,6 +46,7 @@ class Club:
         self.has_witnesses = True
         self.machines: list[Machine] = []
         self.symbols = [*MARKETS]
+        self.ticks = defaultdict[str, Decimal](lambda: Decimal(1))
         self.ledger = Ledger()
         self.refusals: dict[str, str] = {}
         """What each trader was told last instead of an acknowledgement."""
@@ -178,7 +180,8 @@ class Club:
     async def end(self, within_s: float = WELL_WITHIN_S) -> float:
         """Let all friends stop trading, and then their peers: how many seconds it takes until these
         have equal books, all of it final. Every order that was acknowledged has to be accounted
-        for, and the stores have to amount to what the peers told. Raises AssertionError."""
+        for, all ledgers have to be equal, and the stores have to amount to what the peers told.
+        Raises AssertionError."""
         for machine in [*self._traders]:
             self.retire(machine)
         start_s, told = trio.current_time(), dict[Machine, Answer]()
@@ -194,6 +197,9 @@ class Club:
         for machine in self.running:
             await self.sweep(machine)
         self.ledger.check_trades(await self._find_open())
+        for symbol in self.symbols if self.has_witnesses else ():
+            pages = [await _read_ledger(machine, symbol) for machine in self.running]
+            self.ledger.check_ledgers(symbol, pages)
         for machine in self.machines:
             await machine.stop()
         check_stores({machine.peer: status["root"] for machine, status in told.items()})
@@ -226,6 +232,15 @@ class Club:
                 order: Answer = (await machine.ask(f"order {order_id}"))["order"]
                 return order
         return None
+
+
+async def _read_ledger(machine: Machine, symbol: str) -> Answer:
+    """A market's whole ledger, as one page."""
+    whole = page = await machine.ask(f"ledger {LEDGER_PAGE} in {symbol}")
+    while len(page["trades"]) == LEDGER_PAGE:
+        page = await machine.ask(f"ledger {LEDGER_PAGE} in {symbol} from {page['next']}")
+        whole["trades"] += page["trades"]
+    return whole
 
 
 async def say(machine: Machine, line: str) -> str:

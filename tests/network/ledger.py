@@ -2,13 +2,14 @@
 
 Three promises are checked. An order that was acknowledged is never lost: it rests, or somebody says
 how it ended. What is final stays: neither a trade nor the end of an order changes. And an order
-that was written again with its client id is the same order.
+that was written again with its client id is the same order. In the end all peers have the same
+ledger, with every final trade that was reported since it began.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import TypeAlias
@@ -36,6 +37,8 @@ class Ledger:
     """The state of each order that its author was told last."""
     trades: dict[tuple[str, ...], Decimal] = field(default_factory=dict)
     """Each final trade that anybody was told, and its quantity."""
+    final_ids: dict[str, dict[str, tuple[Decimal, Decimal]]] = field(default_factory=dict)
+    """By market, the price and quantity of each final trade that was reported with an id."""
     traded: set[OrderId] = field(default_factory=set)
     """The orders of which anybody was told a trade, final or not."""
     by_client_id: dict[tuple[str, int], OrderId] = field(default_factory=dict)
@@ -78,6 +81,8 @@ class Ledger:
             if trade["final"]:
                 name = tuple(str(trade[key]) for key in ("taker", "maker", "time", "price"))
                 self.trades[name] = Decimal(trade["quantity"])
+                if "id" in trade:  # 0.1 reports none
+                    self.final_ids.setdefault(trade["market"], {})[trade["id"]] = _terms(trade)
 
     @property
     def unfinished(self) -> list[OrderId]:
@@ -97,3 +102,23 @@ class Ledger:
                     f"final trades of {order_id} were taken back: {quantity} were told, "
                     f"{filled[order_id]} are left"
                 )
+
+    def check_ledgers(self, symbol: str, pages: Sequence[Answer]) -> None:
+        """These are the whole ledgers of all peers. They may lack only the trades before their
+        beginning."""
+        first, *others = [
+            (page["first"], [(trade["id"], _terms(trade)) for trade in page["trades"]])
+            for page in pages
+        ]
+        if any(other != first for other in others):
+            extents = [(number, len(trades)) for number, trades in (first, *others)]
+            raise Broken(f"the ledgers of {symbol} differ; (first trade, length): {extents}")
+        missing = self.final_ids.get(symbol, {}).items() - set(first[1])
+        if len(missing) > first[0]:
+            raise Broken(
+                f"the ledger of {symbol} begins with trade {first[0]}, and lacks {missing}"
+            )
+
+
+def _terms(trade: Answer) -> tuple[Decimal, Decimal]:
+    return Decimal(trade["price"]), Decimal(trade["quantity"])

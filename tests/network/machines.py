@@ -60,7 +60,8 @@ class Machine:
         self.clock = self.home / "clock"
         self.clock.write_bytes(struct.pack("d", 0.0))
         self.peer = PeerProcess(self.name, network=self.network, key=self.key, store=self.store)
-        self.peer.program = [sys.executable, "-c", LAUNCHER, str(self.clock)]
+        # -P: the source in the working directory must not take the place of ``software``
+        self.peer.program = [sys.executable, "-P", "-c", LAUNCHER, str(self.clock)]
         self.peer.log = self.log
         self.runs = False
         self._asking = trio.Lock()

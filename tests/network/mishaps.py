@@ -60,20 +60,14 @@ async def rest(club: Club, machine: Machine) -> None:
 
 
 async def begin_anew(club: Club, machine: Machine) -> None:
-    """Start a peer with an empty store. If markets were listed since, its network file is old."""
+    """Start a peer with an empty store, and a network file that lacks the markets listed since."""
     await club.start(machine)
 
     async def read() -> str:
         links = (await machine.ask("status"))["links"]
         return f"{links} links\n{machine.peer.logged()}"
 
-    said = await until_said("[1-9] links|`network FILE`|does not count this one as a member", read)
-    if said[0] == "`network FILE`":
-        await machine.stop()
-        machine.network.unlink()
-        other = next(other for other in club.running if other is not machine)
-        await say(other, f"network {machine.network}")
-        await club.start(machine)
+    await until_said("[1-9] links|does not count this one as a member", read)
 
 
 # ---------------------------------------------------------------- processes and disks
@@ -263,7 +257,7 @@ async def approve(club: Club, line: str, about: Machine | None = None) -> None:
         if "done" in text:
             return
         text = await say(machine, advice("by witnesses who type `(.*?)`", text)[1])
-    if "counts once it is final" in text:  # the machine is busy
+    if "counts once it is final" in text or "waits for the witnesses" in text:  # a busy machine
         await club.until_well()
     elif "done" not in text:
         raise NoAdvice(f"all have typed `{line}`, and the last was told:\n{text}")
@@ -346,10 +340,20 @@ async def removed(club: Club, random: Random) -> None:
 
 
 async def market_listed(club: Club, random: Random) -> None:
-    """The witnesses agree on one more market, and all trade in it."""
-    symbol = f"TEA-{len(club.symbols)}"
-    await approve(club, f"list {symbol}")
+    """The witnesses agree on one more market, and all trade in it. One friend is offline meanwhile,
+    and returns with the same command and files."""
+    symbol, absent = f"TEA-{len(club.symbols)}", random.choice(club.machines)
+    await absent.stop()
+    await approve(club, f"list {symbol}", absent)
     club.symbols.append(symbol)
+    await club.start(absent)
+
+
+async def units_refined(club: Club, random: Random) -> None:
+    """The witnesses halve a market's tick size."""
+    symbol = random.choice(club.symbols)
+    club.ticks[symbol] /= 2
+    await approve(club, f"list {symbol} tick {club.ticks[symbol]:f}")
 
 
 NETWORK: dict[str, Mishap] = {
@@ -375,5 +379,6 @@ MISHAPS: dict[str, Mishap] = NETWORK | {
         admitted,
         removed,
         market_listed,
+        units_refined,
     )
 }

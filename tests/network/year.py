@@ -6,10 +6,11 @@
                       are no witnesses
 
 Five friends run a market with the version of commit ec9ea32, and update it: four together, then the
-last. Then disks, keys and clocks fail, members come and go, and a market is listed. They trade all
-the time. After each mishap they do what the product says, and all has to be well again. In the end
-every order that was acknowledged is accounted for. The first thing that goes wrong is shown, the
-folder with the logs and stores is kept, and the exit code is 1.
+last. Then disks, keys and clocks fail, members come and go, and markets are listed and refined.
+They trade all the time. After each mishap they do what the product says, and all has to be well
+again. In the end every order that was acknowledged is accounted for, and all ledgers are equal. The
+first thing that goes wrong is shown, the folder with the logs and stores is kept, and the exit code
+is 1.
 """
 
 from __future__ import annotations
