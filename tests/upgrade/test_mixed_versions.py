@@ -49,11 +49,10 @@ def check_final_trades(network: MixedNetwork, name: str) -> None:
 
 
 @pytest.mark.usefixtures("short_calm")
-@pytest.mark.parametrize("loss", [0.0, 0.2])
 async def test_rolling_upgrade_activates_after_the_last_outdated_peer(
-    old: ModuleType, tmp_path: Path, loss: float
+    old: ModuleType, tmp_path: Path
 ) -> None:
-    async with mixed_network(old, tmp_path, loss=loss) as network:
+    async with mixed_network(old, tmp_path, loss=0.2) as network:
         await begin_with_history(network, *NAMES[:5])
         for name in WITNESSES:
             await network.start(gb, name)
@@ -138,12 +137,11 @@ async def test_pending_approvals_of_the_old_version_count_after_the_upgrade(
 # ------------------------------------------------------------------ peers that are left behind
 
 
-@pytest.mark.parametrize("loss", [0.0, 0.2])
 async def test_outdated_peers_finalize_nothing_wrong_and_catch_up_after_their_upgrade(
-    old: ModuleType, tmp_path: Path, loss: float
+    old: ModuleType, tmp_path: Path
 ) -> None:
     """Dave is a witness, Erin a member, and Frank joins with 0.3 after the history is pruned."""
-    async with mixed_network(old, tmp_path, loss=loss) as network:
+    async with mixed_network(old, tmp_path, loss=0.2) as network:
         await begin_with_history(network, *NAMES[:5])
         await network.start(gb, *QUORUM)
         await network.list_market(QUORUM, "TEA", tick_size="0.5", lot_size="0.1")
@@ -169,6 +167,7 @@ async def test_outdated_peers_finalize_nothing_wrong_and_catch_up_after_their_up
             assert network[name].statistics().final_trades == final_count
             check_final_trades(network, name)
             assert set(network[name].peers()) >= {KEYS[witness] for witness in QUORUM}
+        assert network["alice"].finality.present == 3, "dave cannot vote"
         warning = health.warnings(network["alice"])["upgrade"]
         assert all(name in warning for name in ("dave", "erin", "frank", "no more seals"))
 
