@@ -102,7 +102,10 @@ class Forks(LinkedPart):
         if not self._peering.may_ask(link):
             return
         self._outbox.statistics.bisections += 1
-        search = self._searches[link.id, author] = Search(author, link.id, differs_at)
+        # Pruned entries are sealed, and have no ids. Of two peers, the one that has pruned more
+        # gets its answers.
+        low = min(self._replica.logs[author].first, differs_at)
+        search = self._searches[link.id, author] = Search(author, link.id, differs_at, low=low)
         self._go_on(link, search)
 
     def _go_on(self, link: Link, search: "Search") -> None:
