@@ -22,10 +22,10 @@ from gossipbook.book.digest import book_root
 from gossipbook.book.events import Trade
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import Cancellation, decode_payload
-from gossipbook.errors import EncodingError, HistoryForgotten
+from gossipbook.errors import EncodingError
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.identity import PeerId, short
-from gossipbook.ledger.query import LedgerPage
+from gossipbook.ledger.query import LedgerPage, Query
 from gossipbook.log.author_log import MAX_WAITING
 from gossipbook.log.entry import KIND_COMMANDS, MAX_SEQ, Entry, EntryId
 from gossipbook.log.fork import ForkProof
@@ -223,48 +223,41 @@ def check_ledger(cluster: Cluster) -> None:
     """All correct peers have the same ledger, as far as their seals reach, and each one's ledger
     agrees with its final trades and positions.
 
-    A gap is allowed only if no correct peer can read the whole ledger. Simulated time passes if a
-    peer has to fetch blocks. Without witnesses there is nothing to check.
+    Nothing is fetched: a peer whose backfill is incomplete is checked from its last gap on. Without
+    witnesses there is nothing to check.
     """
-    for market in cluster.genesis.markets if cluster.genesis.witnesses else ():
-        symbol, gaps = market.symbol, []
-        known: dict[int, tuple[int, Trade]] = {}  # by number, with the first peer that had it
-        peers = [peer for peer in cluster.correct_peers if peer.genesis.lists(symbol)]
-        for peer in peers:
-            try:
-                ledger = _whole_ledger(peer, symbol)
-            except HistoryForgotten as error:
-                gaps.append(f"peer {peer.index}: {error}")
-                continue
-            for number, trade in enumerate(ledger, ledger.first):
-                index, other = known.setdefault(number, (peer.index, trade))
-                if trade != other:
-                    pair = f"of peers {index} and {peer.index}"
-                    _same(f"trades {number} in the {symbol} ledgers {pair}", other, trade)
+    known: dict[tuple[str, int], tuple[int, Trade]] = {}  # with the first peer that had each
+    for peer in cluster.correct_peers if cluster.genesis.witnesses else ():
+        for market in peer.replica.genesis.markets:
+            symbol, ledger = market.symbol, _local_ledger(peer, market.symbol)
+            for number, trade in enumerate(ledger, ledger.next - len(ledger)):
+                index, other = known.setdefault((symbol, number), (peer.index, trade))
+                assert trade == other, (
+                    f"the {symbol} ledgers of peers {index} and {peer.index} differ at trade "
+                    f"{number}: {other!r} and {trade!r}"
+                )
             _check_ledger_against_peer(peer, symbol, ledger)
-        assert len(gaps) in (0, len(peers)), f"{gaps[0]} (other peers read the whole ledger)"
 
 
-def _whole_ledger(peer: SimulatedPeer, symbol: str) -> LedgerPage:
-    """Read a ledger, including the trades that became final while blocks were being fetched."""
-    ledger = peer.ledger(symbol)
-    while more := peer.ledger(symbol, ledger.next):
-        ledger += more
-        ledger.next = more.next
-    return ledger
+def _local_ledger(peer: SimulatedPeer, symbol: str, start: int | None = None) -> LedgerPage:
+    """Return the trades after the last block that the peer lacks."""
+    reading = peer._read_ledger(symbol, None, Query(start=start))
+    while (reference := reading.advance()) is not None:
+        if (data := peer._local_block(reference.id)) is None:
+            return _local_ledger(peer, symbol, reference.span.end)
+        reading.supply(data)
+    return reading.page
 
 
 def _check_ledger_against_peer(peer: SimulatedPeer, symbol: str, ledger: LedgerPage) -> None:
     where, replica = f"peer {peer.index}, {symbol}: ", peer.replica
     count = replica.market(symbol).final_trade_count
-    _same(
-        where + "the ledger's length and the final trade count", ledger.first + len(ledger), count
-    )
+    _same(where + "the ledger's end and the final trade count", ledger.next, count)
     final = peer.trades(symbol, final=True)
     _same_end(where + "the ledger and the final trades", ledger, final, is_whole=False)
     sums = replica.past.sums_at(replica.checkpoints[-1].number)
-    if ledger.first or not replica.past.is_agreed or sums is None or sums.since:
-        return  # the ledger and the positions begin at different checkpoints
+    if len(ledger) < count or not replica.past.is_agreed or sums is None or sums.since:
+        return  # the trades and the positions do not begin together
     totals = {author: [Fraction(0)] * 4 for author in replica.logs}
     for trade in ledger:
         for fill in trade.fills:

@@ -509,10 +509,11 @@ class Cluster:
         lines = [
             "import contextlib",
             "import datetime",
+            "from decimal import Decimal",
             "",
             "import gossipbook as gb",
             "from gossipbook import CancelOrder, LimitOrder, MarketOrder, OrderId, ReplaceOrder",
-            "from gossipbook import GossipConfig, ReplicaSettings",
+            "from gossipbook import GossipConfig, Market, ReplicaSettings",
             "from gossipbook.sim import Link",
             "",
             f"genesis = gb.Genesis.decode(bytes.fromhex({genesis.encode().hex()!r}))",

@@ -230,10 +230,13 @@ class SimulatedPeer(PeerView):
             reading.supply(self._load(reference))
         return reading.page
 
+    def _local_block(self, block_id: bytes) -> bytes | None:
+        block = self.store.blocks.get(block_id) or self.replica.unwritten.get(block_id)
+        return None if block is None else block.data
+
     def _load(self, reference: Reference) -> bytes | None:
-        block = self.store.blocks.get(reference.id) or self.replica.unwritten.get(reference.id)
-        if block is not None:
-            return block.data
+        if (data := self._local_block(reference.id)) is not None:
+            return data
         protocol = self.running
         self._cluster._give(self, LoadBlock(reference))
         while reference.id not in self.loaded_blocks:

@@ -24,8 +24,19 @@ from gossipbook.gossip.sealing import MAX_VIEWS_AHEAD
 from gossipbook.gossip.witnessing import MAX_VOTES
 from gossipbook.log.entry import EntryId, encode_run
 from gossipbook.log.frontier import Head
-from gossipbook.log.seal import ACCEPT, FINAL, MAX_LOGS, NO_SEAL, Seal, SealedLog, SealId, Vote
+from gossipbook.log.seal import (
+    ACCEPT,
+    FINAL,
+    MAX_LOGS,
+    NO_SEAL,
+    Seal,
+    SealedLog,
+    SealId,
+    UpgradeSeal,
+    Vote,
+)
 from gossipbook.log.seal import pack_votes as packed
+from gossipbook.sim.adversaries import FalseBlocks, FalseUpgrades
 from gossipbook.sim.checkers import check_all
 
 LIAR, STRANGER = 3, 4
@@ -253,3 +264,33 @@ def test_an_invented_seal_is_not_talked_about_for_long() -> None:
     assert kinds, "peers talk about other things"
     about_seals = [kind for kind in kinds if kind in ("Votes", "Seals", "GetSeals")]
     assert len(about_seals) <= 8, "with each comparison, all known votes are told"
+
+
+# ==================================================================== the ledger
+
+
+def test_a_second_upgrade_seal_is_never_final() -> None:
+    world = World()
+    liar = FalseUpgrades(world.cluster, LIAR, interval_s=0.3)
+    liar.begin()
+    for _ in range(4):  # the witnesses lead in turn
+        world.victim.place(limit())
+    assert liar.lies > 0
+    upgrades = [seal for seal, _ in world.victim.final_seals if isinstance(seal, UpgradeSeal)]
+    assert [seal.number for seal in upgrades] == [1]
+
+
+def test_false_blocks_neither_enter_a_ledger_nor_block_its_backfill() -> None:
+    genesis = gb.Genesis("blocks", [gb.Market("ONE")], checkpoint_every=3)
+    cluster = gb.sim.Cluster(genesis, peers=3, witnesses=1)
+    cluster.run_for(0.5)
+    for price in range(1, 13):
+        cluster.peers[0].place([limit("sell", price), limit("buy", price)])
+    liars = [FalseBlocks(cluster, index) for index in (1, 2)]
+    for liar in liars:
+        liar.begin()
+    newcomer = cluster.peers[cluster.join()]
+    cluster.run_for(15)
+    assert all(liar.lies for liar in liars)
+    assert newcomer.store.blocks == cluster.peers[0].store.blocks
+    assert [trade.price for trade in newcomer.ledger("ONE")] == [*range(1, 13)]

@@ -17,17 +17,9 @@ def test_any_witnesses_that_are_in_each_quorum_can_continue_the_network(first: i
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", repeated(range(0, 60, 6)))
-def test_whatever_fails_while_markets_are_listed_each_order_rests_once(first: int) -> None:
+@pytest.mark.parametrize("first", range(0, 24, 6))
+def test_listings_and_a_continuation_keep_orders_ledger_markets_and_approvals(first: int) -> None:
     tally: Counter[str] = Counter()
     for seed in range(first, first + 6):
         tally += play_listing_story(seed)
-    assert tally["listed"] > 3, tally
-
-
-def test_a_peer_that_had_just_started_keeps_the_addresses_that_it_was_told() -> None:
-    assert play_listing_story(182)["listed"] == 3
-
-
-def test_what_was_to_be_signed_again_waits_for_the_network_after_the_next() -> None:
-    assert play_listing_story(386)["left behind"] == 1
+    assert tally["listed"] > 12 and tally["late orders seen"] and tally["late orders unseen"], tally

@@ -10,12 +10,14 @@ from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import Placement
 from gossipbook.gossip.requests import Range
 from gossipbook.log.entry import encode_run, sign_entry
+from gossipbook.sim.adversaries import _forged_block
 from gossipbook.sim.checkers import (
     OwnWordsFirst,
     check_all,
     check_books,
     check_bounds,
     check_equal,
+    check_ledger,
     check_no_false_forks,
     check_proofs,
     check_rebuilds,
@@ -168,3 +170,39 @@ def test_cheats_are_not_checked() -> None:
     assert run
     cheat.replica.add([entry], local_ms=cheat.running.local_ms)
     check_all(cluster)
+
+
+@pytest.fixture
+def sealed() -> gb.sim.Cluster:
+    """Two peers whose ledgers have blocks, and trades after the latest checkpoint."""
+    genesis = gb.Genesis("sealed", [gb.Market("ONE")], checkpoint_every=6)
+    cluster = gb.sim.Cluster(genesis, peers=2, witnesses=1)
+    cluster.run_for(0.5)
+    for price in range(1, 8):
+        cluster.peers[0].place([limit("sell", price), limit("buy", price)])
+    cluster.run_for(2)
+    check_all(cluster)
+    return cluster
+
+
+def test_a_forged_ledger_block_is_noticed(sealed: gb.sim.Cluster) -> None:
+    blocks = sealed.peers[1].store.blocks
+    first = next(iter(blocks.values()))
+    blocks[first.id] = first._replace(data=_forged_block(first.data))
+    breaks(check_ledger, sealed, "the ONE ledgers of peers 0 and 1 differ at trade 0")
+    sealed.leave(0)
+    breaks(check_ledger, sealed, "peer 1, ONE: the ledger and the position of")
+
+
+def test_a_ledger_that_contradicts_the_final_trades_is_noticed(sealed: gb.sim.Cluster) -> None:
+    blocks = sealed.peers[0].store.blocks
+    last = [*blocks.values()][-1]
+    blocks[last.id] = last._replace(data=_forged_block(last.data))
+    breaks(check_ledger, sealed, "peer 0, ONE: the ledger and the final trades differ")
+
+
+def test_check_ledger_fetches_no_missing_block(sealed: gb.sim.Cluster) -> None:
+    sealed.peers[1].store.blocks.clear()
+    trace = sealed.trace_hash
+    check_ledger(sealed)
+    assert sealed.trace_hash == trace

@@ -350,3 +350,14 @@ def test_a_large_cluster_converges_although_not_all_are_linked() -> None:
         cluster.submit(index, limit())
     cluster.run_until_converged(20)
     assert {peer.entry_count for peer in cluster.peers} == {40}
+
+
+def test_the_transcript_includes_listings() -> None:
+    cluster = gb.sim.Cluster(GENESIS, peers=2, witnesses=1)
+    cluster.run_for(0.5)
+    cluster.approve(0, gb.ListMarket(gb.Market("ONE", "0.5")))
+    cluster.run_for(1)
+    cluster.submit(1, gb.LimitOrder("ONE", "buy", price="2.5", quantity=1))
+    again: dict[str, gb.sim.Cluster] = {}
+    exec(cluster.transcript(), again)
+    assert again["cluster"].trace_hash == cluster.trace_hash

@@ -19,6 +19,8 @@ class RollingUpgrade(Cluster):
         self.outdated: set[int] = set()
         self.withholds_sums = False
         """Whether votes on positions are lost, so that a peer lacks them after state sync."""
+        self.failing_ledgers: set[int] = set()
+        """The peers whose writes to the ledger fail, while those to the store succeed."""
         self.unledgered: dict[int, int] = {}
         """By peer, the length of its log when it last skipped trades that precede the ledger."""
         self.tally: Counter[str] = Counter()
@@ -69,6 +71,12 @@ class RollingUpgrade(Cluster):
             return has_sums
 
         replica.go_on_from, sums.obtain = counted_go_on_from, counted_obtain
+
+    def _use_ledger(self, peer: SimulatedPeer, request: Any) -> gossip.Input:
+        if isinstance(request, gossip.WriteBlocks) and peer.index in self.failing_ledgers:
+            self.tally["failed ledger writes"] += 1
+            return gossip.BlocksWritten(False)
+        return super()._use_ledger(peer, request)
 
     def _transmit(self, peer: SimulatedPeer, send: gossip.Send) -> None:
         kind = SentMessage(0, 0, 0, (), send.data).kind

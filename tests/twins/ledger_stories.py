@@ -99,7 +99,9 @@ class LedgerStory(ChangingStory):
             self.wanted.setdefault(self._any_listing(), set())
         elif dice < 28:
             self._stay_away(peer)
-        elif dice < 33:
+        elif dice < 31:
+            cluster.failing_ledgers.add(peer.index)
+        elif dice < 35:
             cluster.set_store_failing(peer.index, True)
             self.tally["full disks"] += 1
         elif dice < 45:
@@ -138,6 +140,7 @@ class LedgerStory(ChangingStory):
                 self.cluster.restart(index)
 
     def _free_disks(self) -> None:
+        self.cluster.failing_ledgers.clear()
         for peer in self.cluster.peers:
             if peer.store.failing:
                 self.cluster.set_store_failing(peer.index, False)

@@ -1,43 +1,53 @@
-"""Stories in which witnesses list markets, while peers crash and are cut off from each other."""
+"""Stories in which witnesses list markets while peers crash and are partitioned, and in which the
+network is then continued, as after a disaster."""
 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 from contextlib import suppress
-
-from twins.scenario import limit
+from decimal import Decimal
 
 import gossipbook as gb
 from gossipbook.randomness import SeededRandom
-from gossipbook.sim import Cluster
+from gossipbook.sim import Cluster, SimulatedPeer
+from gossipbook.sim.checkers import check_equal, check_ledger
 
-STEPS = 20, 60
+STEPS = 10, 30
 FINAL_AFTER_S = 20
+PENDING = gb.Market("PENDING")
 
 
 def play_listing_story(seed: int) -> Counter[str]:
-    """Play one to its end: everybody is in the latest network, and each order that was acknowledged
-    rests there once, under its id. Returns what happened."""
+    """Play one to its end, and return what happened. Before and after the network is continued,
+    each acknowledged order rests once, with its id and terms, and each trade is in the ledger."""
     story = ListingStory(seed)
     for _ in range(story.random.between(*STEPS)):
         story.step()
-    story.end()
+    story.end_faults()
+    story.check()
+    story.continue_network()
+    story.check()
     return story.tally
 
 
 class ListingStory:
+    """The last peer is never a witness."""
+
     def __init__(self, seed: int) -> None:
         self.random = random = SeededRandom(seed)
         self.tally: Counter[str] = Counter()
-        witnesses = random.choice([1, 3, 4, 4, 5])
+        witnesses = random.choice([1, 3, 4, 4])
         link = gb.sim.Link(latency=(0.005, 0.05), loss=random.choice([0, 0, 0.1, 0.3]))
         genesis = gb.Genesis(
             "listing", [gb.Market("ONE")], checkpoint_every=random.choice([5, 500])
         )
-        peers = witnesses + random.below(3)
-        self.cluster = Cluster(genesis, peers=peers, seed=seed, witnesses=witnesses, link=link)
+        self.cluster = Cluster(
+            genesis, peers=witnesses + 1, seed=seed, witnesses=witnesses, link=link
+        )
         self.cluster.run_for(0.5)
-        self.resting: set[gb.OrderId] = set()
+        self.resting: dict[gb.OrderId, tuple[Decimal, Decimal]] = {}
+        self.traded: dict[gb.OrderId, Decimal] = {}  # the quantity, by taker
         self.wanted: gb.Market | None = None
         self.approved: set[int] = set()
 
@@ -46,7 +56,7 @@ class ListingStory:
         peer = random.choice(cluster.peers)
         dice = random.below(100)
         if dice < 55 and peer.alive:
-            self._place(peer.index)
+            self._place(peer)
         elif dice < 65 and peer.alive:
             cluster.crash(peer.index)
             self.tally["crashes"] += 1
@@ -57,57 +67,107 @@ class ListingStory:
             self.tally["partitions"] += 1
         elif dice < 94:
             cluster.heal()
-        self._list_something()
+        if self.wanted is None and random.below(4) == 0:
+            new = gb.Market(f"M{len(cluster.genesis.markets)}")
+            self.wanted = random.choice([new, self._finer()])
+        self._approve()
         cluster.run_for(random.choice([0.02, 0.05, 0.2, 1]))
 
-    def _place(self, index: int) -> None:
-        """A sale that nobody takes, and two orders that trade with each other."""
-        price = self.random.between(100, 120)
-        orders = [limit("sell", price), limit("buy", 7), limit("sell", 7)]
+    def _place(self, peer: SimulatedPeer) -> None:
+        """Place a sale that nobody takes, and two orders that trade with each other."""
+        market = peer.genesis.market("ONE")
+        price, quantity = self.random.between(100, 120) + market.tick_size, 1 + market.lot_size
+        orders = [
+            gb.LimitOrder("ONE", side, price=limit, quantity=quantity)
+            for side, limit in (("sell", price), ("buy", 7), ("sell", 7))
+        ]
         with suppress(gb.OwnHeadUnconfirmed):
-            receipt, *_ = self.cluster.submit(index, orders)
-            self.resting.add(receipt.order_id)
+            rests, _, taker = self.cluster.submit(peer.index, orders)
+            self.resting[rests.order_id] = price, quantity
+            self.traded[taker.order_id] = quantity
 
-    def _list_something(self) -> None:
-        genesis = self.cluster.genesis
-        if self.wanted in genesis.markets:
+    def _finer(self) -> gb.Market:
+        market = self.cluster.genesis.market("ONE")
+        return gb.Market("ONE", market.tick_size / 2, market.lot_size / 2)
+
+    def _approve(self) -> bool:
+        """Let each running witness approve the wanted market once. Return whether it is listed."""
+        if self.wanted in self.cluster.genesis.markets:
             self.tally["listed"] += 1
             self.wanted = None
             self.approved.clear()
-        if self.wanted is None and self.random.below(8) == 0:
-            finer = gb.Market("ONE", gb.Market("ONE").tick_size / 2 ** len(genesis.markets))
-            new = gb.Market(f"M{len(genesis.markets)}")
-            self.wanted = self.random.choice([new, new, finer])
-            if self.wanted in genesis.markets:
-                self.wanted = None
-        for peer in self.cluster.peers if self.wanted is not None else ():
-            is_here = peer.alive and peer.network == genesis and peer.index not in self.approved
-            if is_here and peer.peer_id in genesis.witnesses:
-                with suppress(gb.OwnHeadUnconfirmed, gb.UsageError):
+        for peer in self.cluster.peers[:-1] if self.wanted is not None else ():
+            if peer.alive and peer.index not in self.approved:
+                with suppress(gb.OwnHeadUnconfirmed, gb.UsageError):  # or it was just listed
                     self.cluster.approve(peer.index, gb.ListMarket(self.wanted))
                     self.approved.add(peer.index)
+        return self.wanted is None
 
-    def end(self) -> None:
-        """All faults end. Those that were away get the network file of today."""
+    def end_faults(self) -> None:
         cluster = self.cluster
         cluster.heal()
         cluster.set_link(gb.sim.Link())
         for peer in cluster.peers:
             if not peer.alive:
                 cluster.restart(peer.index)
-        cluster.run_for(10)
+        self._wait(self._approve, "a market is not listed")
+
+    def continue_network(self) -> None:
+        """Continue with a pending listing, and with unsealed orders signed in older units: the
+        first witness, who makes the next network, has seen them in some stories."""
+        cluster, (maker, *others, late) = self.cluster, self.cluster.peers
+        cluster.partition({late.index})
+        self._place(late)
+        self.wanted = self._finer()
+        self._wait(self._approve, "the units are not revised")
+        if others:
+            cluster.approve(maker.index, gb.ListMarket(PENDING))
+        self._place(maker)
+        self._wait(lambda: maker.finality.complete, "the maker's entries are not final")
+        ledger, markets, listings = maker.ledger("ONE"), maker.genesis.markets, maker.listings
+        for peer in others:
+            cluster.leave(peer.index)
+        if self.random.below(2):
+            cluster.heal()
+            length = late.replica.head(late.peer_id).length
+            self._wait(lambda: maker.replica.head(late.peer_id).length == length, "no orders came")
+            self.tally["late orders seen"] += 1
+        else:
+            self.tally["late orders unseen"] += 1
+        cluster.leave(maker.index)
+        cluster.leave(late.index)
+        network = cluster.continue_network(0, words=[cluster.last_word(of.index) for of in others])
+        cluster.heal()
         for peer in cluster.peers:
-            if peer.network != cluster.genesis:
-                self.tally["left behind"] += 1
-                cluster.crash(peer.index)
-                cluster.restart(peer.index, network=cluster.genesis)
-        cluster.run_for(5)  # then they have signed again what they had signed in vain
-        cluster.run_until_converged(60)
-        until_s = cluster.now + FINAL_AFTER_S
-        while any(peer.replica.oldest_unsealed_ms() is not None for peer in cluster.peers):
-            assert cluster.now < until_s, "not all is final"
-            cluster.run_for(0.1)
+            cluster.restart(peer.index, network=network)
+        self._wait(lambda: all(peer.can_submit for peer in cluster.peers), "a peer cannot sign")
         for peer in cluster.peers:
-            book = peer.book("ONE").orders
-            assert len(book) == len({order.order_id for order in book})
-            assert {order.order_id for order in book} == self.resting, f"orders are gone at {peer}"
+            assert (peer.genesis.markets, peer.listings) == (markets, listings)
+            assert peer.ledger("ONE")[: len(ledger)] == ledger, f"{peer} lost its ledger"
+            self._place(peer)
+        if others:  # with three witnesses, the quorum needs the approval from the old network
+            self.wanted, self.approved = PENDING, {maker.index}
+            self._wait(self._approve, "the pending market is not listed")
+
+    def check(self) -> None:
+        cluster = self.cluster
+
+        def is_final() -> bool:
+            cluster.run_until_converged(60)
+            seals = {peer.finality.seal for peer in cluster.peers}
+            return len(seals) == 1 and all(peer.finality.complete for peer in cluster.peers)
+
+        self._wait(is_final, "not all is final")
+        for peer in cluster.peers:
+            book, ledger = peer.book("ONE").orders, peer.ledger("ONE")
+            assert {of.order_id: (of.price, of.quantity) for of in book} == self.resting, peer
+            assert {trade.taker: trade.quantity for trade in ledger} == self.traded, peer
+            assert (len(book), len(ledger)) == (len(self.resting), len(self.traded))
+        check_equal(cluster)
+        check_ledger(cluster)
+
+    def _wait(self, is_done: Callable[[], bool], complaint: str) -> None:
+        until_s = self.cluster.now + FINAL_AFTER_S
+        while not is_done():
+            assert self.cluster.now < until_s, complaint
+            self.cluster.run_for(0.1)

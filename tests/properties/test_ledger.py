@@ -1,0 +1,156 @@
+"""Under faults and market changes, every peer's ledger and positions equal an independent replay.
+
+``twins/ledger_stories.py`` has the schedules, and the command that plays thousands.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from typing import Any
+from unittest.mock import ANY
+
+import pytest
+from twins.late_activation import RollingUpgrade
+from twins.ledger_stories import play_ledger_story
+from twins.scenario import limit
+
+import gossipbook as gb
+from gossipbook.book.order_types import GTC
+from gossipbook.book.payload import BUY, Placement, in_units
+from gossipbook.gossip.checkpoints import Checkpoints
+from gossipbook.gossip.witnessing import Witnessing
+from gossipbook.log.seal import Seal, UpgradeSeal
+from gossipbook.replica.market_table import MarketTable
+from gossipbook.replica.trade_sums import TradeSums
+from gossipbook.replica.unwritten_blocks import UnwrittenBlocks
+from gossipbook.sim.adversaries import Adversary
+from gossipbook.sim.checkers import check_all
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_ledger_and_positions_equal_the_replay(seed: int) -> None:
+    assert play_ledger_story(seed)["trades"] > 0
+
+
+@pytest.mark.long
+def test_ledger_and_positions_equal_the_replay_under_every_kind_of_fault() -> None:
+    tally: Counter[str] = Counter()
+    for seed in range(24):
+        tally += play_ledger_story(seed)
+    expected = (
+        "new symbols", "revisions", "commands in older units", "late activations", "state syncs",
+        "blocks served", "Remove", "Replace", "lost stores", "damaged memories",
+        "acts of FalseUpgrades", "acts of FalseBlocks", "acts of RevisionGuesser",
+    )  # fmt: skip
+    assert [what for what in expected if not tally[what]] == []
+
+
+def test_history_is_not_pruned_while_the_ledger_cannot_be_written() -> None:
+    genesis = gb.Genesis("alone", [gb.Market("ONE")], checkpoint_every=4)
+    cluster = RollingUpgrade(genesis, peers=1, witnesses=1)
+    cluster.failing_ledgers.add(0)
+    for price in range(1, 9):
+        cluster.peers[0].place([limit("sell", price), limit("buy", price)])
+    cluster.run_for(1)
+    cluster.crash(0)
+    cluster.restart(0)
+    assert cluster.tally["failed ledger writes"] > 0
+    assert [trade.price for trade in cluster.peers[0].ledger("ONE")] == [*range(1, 9)]
+
+
+def test_one_seal_lists_a_market_and_removes_an_author_with_an_unsealed_order_in_it() -> None:
+    cluster = gb.sim.Cluster(gb.Genesis("race", [gb.Market("ONE")]), peers=2, witnesses=1)
+    cluster.run_for(1)
+    witness, author = cluster.peers
+    cluster.approve(0, gb.ListMarket(gb.Market("NEW")))
+    cluster.approve(0, gb.Remove(author.peer_id))
+    cluster.run_for(0.01)
+    guesser = Adversary(cluster, 1)
+    entry = guesser._write(guesser._now_hlc(), [Placement(1, BUY, 5, 1, GTC)])
+    witness.replica.add([entry], local_ms=witness.running.local_ms)
+    cluster.run_for(2)
+    assert witness.replica.is_closed(author.peer_id)
+    assert witness.commands("NEW") == []
+    check_all(cluster)
+
+
+# ==================================================================== broken rules
+
+MIGHT_PROPOSE, PRUNE, RESOLVE = Witnessing.might_propose, Checkpoints.prune, MarketTable._resolve
+
+
+def accept_second_upgrade(witnessing: Witnessing, seal: Seal) -> bool:
+    if isinstance(seal, UpgradeSeal) and witnessing._replica.is_upgraded:
+        return (seal.sums_since, seal.sums_digest) == witnessing._activation._sums()
+    return MIGHT_PROPOSE(witnessing, seal)
+
+
+def skip_unknown_revisions(table: MarketTable, decoded: Any) -> Any:
+    return RESOLVE(table, tuple(of for of in decoded if of[0] < len(table.genesis.revisions)))
+
+
+def only_add_markets(sums: TradeSums, old: Any, new: Any) -> TradeSums:
+    return sums.plus([{}] * len(new))
+
+
+def do_nothing(*_: object) -> None:
+    pass
+
+
+SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
+    "commands are not converted": (
+        "replica.market_table.in_finer_units",
+        lambda command, market, *_: command._replace(market=market),
+        0,
+    ),
+    "oversized commands are capped": ("replica.market_table.in_finer_units", in_units, 0),
+    "resting orders are not converted": ("replica.market.converted", lambda part, *_: part, 0),
+    "positions are not converted": ("replica.trade_sums.TradeSums.revised", only_add_markets, 0),
+    "an unknown revision voids only its command": (
+        "replica.market_table.MarketTable._resolve",
+        skip_unknown_revisions,
+        0,
+    ),
+    "a block's hash is not checked": ("gossip.block_exchange.block_id", lambda _: ANY, 0),
+    "the upgrade seal's digest is not checked": (
+        "gossip.activation.Activation.accepts",
+        lambda activation, _: activation.is_ready,
+        0,
+    ),
+    "a second upgrade seal is accepted": (
+        "gossip.witnessing.Witnessing.might_propose",
+        accept_second_upgrade,
+        0,
+    ),
+    "dropped approvals are not repeated": (
+        "gossip.activation.Activation._repeat_approvals",
+        do_nothing,
+        0,
+    ),
+    "there is no backfill": ("gossip.backfill.Backfill.look", do_nothing, 0),
+    "missed orders get no fills": ("replica.missed_orders.MissedOrders._add_fill", do_nothing, 0),
+}
+"""What is replaced, by what, and a seed that shows it. Should the protocol change so that this seed
+passes, the following ones are tried."""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rule", SABOTAGE)
+def test_schedules_notice_a_broken_rule(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    target, replacement, first = SABOTAGE[rule]
+    monkeypatch.setattr(f"gossipbook.{target}", replacement)
+    with pytest.raises((AssertionError, gb.NotConverged)):
+        for seed in range(first, first + 100):
+            play_ledger_story(seed)
+
+
+def test_pruning_before_the_ledger_is_written_loses_trades(monkeypatch: pytest.MonkeyPatch) -> None:
+    def prune_at_once(checkpoints: Checkpoints) -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(UnwrittenBlocks, "until", lambda *_: [])
+            PRUNE(checkpoints)
+
+    monkeypatch.setattr(Checkpoints, "prune", prune_at_once)
+    with pytest.raises(gb.HistoryForgotten, match="lacks trades"):
+        test_history_is_not_pruned_while_the_ledger_cannot_be_written()
