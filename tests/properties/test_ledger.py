@@ -102,34 +102,34 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
     "commands are not converted": (
         "replica.market_table.in_finer_units",
         lambda command, market, *_: command._replace(market=market),
-        0,
+        2,
     ),
-    "oversized commands are capped": ("replica.market_table.in_finer_units", in_units, 0),
+    "oversized commands are capped": ("replica.market_table.in_finer_units", in_units, 10),
     "resting orders are not converted": ("replica.market.converted", lambda part, *_: part, 0),
     "positions are not converted": ("replica.trade_sums.TradeSums.revised", only_add_markets, 0),
     "an unknown revision voids only its command": (
         "replica.market_table.MarketTable._resolve",
         skip_unknown_revisions,
-        0,
+        2,
     ),
-    "a block's hash is not checked": ("gossip.block_exchange.block_id", lambda _: ANY, 0),
+    "a block's hash is not checked": ("gossip.block_exchange.block_id", lambda _: ANY, 8),
     "the upgrade seal's digest is not checked": (
         "gossip.activation.Activation.accepts",
         lambda activation, _: activation.is_ready,
-        0,
+        13,
     ),
     "a second upgrade seal is accepted": (
         "gossip.witnessing.Witnessing.might_propose",
         accept_second_upgrade,
-        0,
+        8,
     ),
     "dropped approvals are not repeated": (
         "gossip.activation.Activation._repeat_approvals",
         do_nothing,
-        0,
+        4,
     ),
-    "there is no backfill": ("gossip.backfill.Backfill.look", do_nothing, 0),
-    "missed orders get no fills": ("replica.missed_orders.MissedOrders._add_fill", do_nothing, 0),
+    "there is no backfill": ("gossip.backfill.Backfill.look", do_nothing, 2),
+    "missed orders get no fills": ("replica.missed_orders.MissedOrders._add_fill", do_nothing, 8),
 }
 """What is replaced, by what, and a seed that shows it. Should the protocol change so that this seed
 passes, the following ones are tried."""
