@@ -18,7 +18,8 @@ class RollingUpgrade(Cluster):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self.outdated: set[int] = set()
         self.withholds_sums = False
-        """Whether votes on positions are lost, so that a peer lacks them after state sync."""
+        """Whether votes on positions are lost, so that peers lack them after state sync. Of the
+        witnesses it affects only peer 0: if a quorum lacked them, positions would restart at 0."""
         self.failing_ledgers: set[int] = set()
         """The peers whose writes to the ledger fail, while those to the store succeed."""
         self.unledgered: dict[int, int] = {}
@@ -82,8 +83,11 @@ class RollingUpgrade(Cluster):
         kind = SentMessage(0, 0, 0, (), send.data).kind
         if kind == "Block" and peer.correct and len(send.data) > 64:
             self.tally["blocks served"] += 1
-        if kind != "SumVotes" or not self.withholds_sums:
-            super()._transmit(peer, send)
+        if kind == "SumVotes" and self.withholds_sums and send.link in peer.connections:
+            receiver = self.peers[peer.connections[send.link].other_end(peer.index)[0].peer]
+            if receiver.index == 0 or receiver.peer_id not in peer.membership.witnesses:
+                return
+        super()._transmit(peer, send)
 
 
 def _final_trade_counts(replica: Replica) -> list[int]:

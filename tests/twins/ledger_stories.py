@@ -72,7 +72,7 @@ class LedgerStory(ChangingStory):
             self.unsound.add(index)
             self._begin(RevisionGuesser(self.cluster, index), FalseBlocks(self.cluster, index))
         if self.random.below(2):
-            self.cluster.begin_outdated(withhold_sums=self.random.below(2) == 0)
+            self.cluster.begin_outdated(withhold_sums=self.random.below(3) > 0)
             for _ in range(self.random.between(2, 5)):
                 self._trade_round()
 
@@ -256,7 +256,7 @@ class LedgerStory(ChangingStory):
         until_s = self.cluster.now + 2
         while not is_upgraded() and self.cluster.now < until_s:
             self.cluster.run_for(0.1)
-        self.cluster.withholds_sums = False  # a quorum may lack them
+        self.cluster.withholds_sums = False  # the quorum may need peer 0
         self._wait(is_upgraded, "the upgrade is not activated", within_s=90)
 
     def _repair_memories(self) -> None:
