@@ -249,7 +249,8 @@ class LedgerStory(ChangingStory):
 
         def is_upgraded() -> bool:
             for peer in self._up():
-                if peer.index not in asked and self._try_to_approve(peer, gb.Upgrade()):
+                is_due = peer.index not in asked and peer.peer_id in peer.membership.witnesses
+                if is_due and self._try_to_approve(peer, gb.Upgrade()):
                     asked.add(peer.index)
             return any(peer.replica.is_upgraded for peer in self._up())
 
