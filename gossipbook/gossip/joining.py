@@ -209,8 +209,12 @@ class Joining(LinkedPart):
                 self._asked_us[link] = -ANSWER_TIMEOUT_US
                 self._ask(link)
             return
-        if contents_hash(message.contents) != latest.contents_hash:
+        # Since we asked, another link may have told us of a later checkpoint than this one has.
+        offered = message.vouched[-1] if message.vouched[-1].number < latest.number else latest
+        if contents_hash(message.contents) != offered.contents_hash:
             raise ProtocolViolation("contents that are not those of the signed checkpoint")
+        if offered is not latest:
+            return
         if self._goal is None or self._goal.vouched.number < latest.number:
             self._goal = _Goal(latest, Contents.decode(message.contents))
             self._go_on()
