@@ -148,7 +148,8 @@ class LedgerProcess(Process):
                 raise
 
     async def _check_ledger(self, peer: gb.Peer) -> None:
-        self.heal()
+        if not self.task.fault.action.startswith("kill"):  # a kill may still come in closing
+            self.heal()
         first, count = 0, trade_count(peer)
         batches = self._acknowledged_batches()
         if self.task.scenario == "ledger-retention":
