@@ -28,7 +28,7 @@ from gossipbook.randomness import SeededRandom
 
 WITNESS = "witness"
 SETTINGS: dict[str, Any] = {
-    "trades": 30_000,  # at least so many are in the ledger file
+    "trades": 10_000,  # at least so many are in the ledger file
     "authors": 16,
     "markets": 1,
     "batch": 1,  # orders an entry
