@@ -1,4 +1,4 @@
-"""Where an export reads the ledger: a running peer's socket, or a stopped peer's files."""
+"""The source of an export: a running peer's socket, or a stopped peer's files."""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -951,7 +951,7 @@ class Cluster:
         """Give the peer a new disk with the first write of the next network."""
         if following.genesis.follows(self.genesis.network_id):
             self.genesis = following.genesis
-        peer.begin(following)
+        peer.begin(following.genesis, following.write, following.blocks)
 
     def _stop(self, peer: SimulatedPeer) -> None:
         self.counters.commands_undone += peer.replica.undone_count

@@ -8,7 +8,7 @@ simulator.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Protocol
@@ -35,10 +35,9 @@ from gossipbook.log.entry import Entry
 from gossipbook.log.seal import Seal
 from gossipbook.peer_view import Order, PeerView
 from gossipbook.randomness import SeededRandom
-from gossipbook.replica.going_on import NextNetwork
 from gossipbook.replica.market import Update
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.stored import NEVER, StoredState
+from gossipbook.replica.stored import NEVER, StoredState, Write
 from gossipbook.sim.connection import Connection
 
 STEP_S = 0.05
@@ -247,11 +246,11 @@ class SimulatedPeer(PeerView):
 
     # ---------------------------------------------------------------- what the simulator sees
 
-    def begin(self, following: NextNetwork) -> None:
-        """Continue in another network, with a new store. The ledger stays."""
-        blocks = self.store.blocks | {block.id: block for block in following.blocks}
-        self.network, self.store = following.genesis, SimulatedStore(blocks=blocks)
-        self.store.add(following.write)
+    def begin(self, network: Genesis, write: Write, blocks: Iterable[LedgerBlock] = ()) -> None:
+        """Continue in another network, with a new store. The ledger stays, and gains ``blocks``."""
+        ledger = self.store.blocks | {block.id: block for block in blocks}
+        self.network, self.store = network, SimulatedStore(blocks=ledger)
+        self.store.add(write)
 
     @property
     def running(self) -> GossipProtocol:
