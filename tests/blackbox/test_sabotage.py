@@ -27,7 +27,7 @@ from gossipbook.replica.missed_orders import MissedOrders
 from gossipbook.replica.own_calls import OwnCalls
 from gossipbook.replica.past import Past
 from gossipbook.replica.replica import Replica
-from gossipbook.testing import Absence, Begin, Crash, End, Join, MarketListing, RunFor
+from gossipbook.testing import Absence, Begin, Crash, End, Join, Leave, MarketListing, RunFor
 
 
 def acknowledge_another_place(patch):
@@ -355,4 +355,4 @@ def test_checker_finds_a_peer_that_does_not_close(monkeypatch):
     monkeypatch.setattr(Driver, "close", lambda *_, **__: trio.sleep_forever())
 
     with pytest.raises(gb.NotConverged, match="a peer does not close"):
-        search(("restart",), lambda _: True)
+        check_case(case_of(Begin(Leave(0)), peers=1, witnesses=1))
