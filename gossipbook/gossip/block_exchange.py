@@ -63,7 +63,7 @@ class Block(NamedTuple):
 @dataclass(eq=False)
 class _Fetch:
     began_us: int
-    waiting: list[OnBlock] = field(default_factory=list)
+    waiting: list[tuple[int, OnBlock]] = field(default_factory=list)  # each since when
     asked: dict[LinkId, int] = field(default_factory=dict)  # how often
     denied: set[LinkId] = field(default_factory=set)
     next_us: int = 0  # when to ask another link
@@ -90,7 +90,10 @@ class BlockExchange(LinkedPart):
 
     def fetch(self, id: bytes, then: OnBlock) -> None:
         """Ask the links for a block, one after another."""
-        self._fetches.setdefault(id, _Fetch(self._outbox.now_us)).waiting.append(then)
+        self._wait_for(id, self._outbox.now_us, then)
+
+    def _wait_for(self, id: bytes, since_us: int, then: OnBlock) -> None:
+        self._fetches.setdefault(id, _Fetch(since_us)).waiting.append((since_us, then))
         self._outbox.after("fetch blocks", 0)
 
     def _advance(self) -> None:
@@ -146,8 +149,13 @@ class BlockExchange(LinkedPart):
         self._outbox.after("fetch blocks", 0)
 
     def _finish(self, id: bytes, data: bytes | None) -> None:
-        for then in self._fetches.pop(id).waiting:
-            then(data)
+        """Callers that joined a failed fetch get their own: its denials may predate them."""
+        fetch = self._fetches.pop(id)
+        for since_us, then in fetch.waiting:
+            if data is None and since_us > fetch.began_us:
+                self._wait_for(id, since_us, then)
+            else:
+                then(data)
 
     def on_get_block(self, link: Link, request: GetBlock) -> None:
         state = self._states[link]

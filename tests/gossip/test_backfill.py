@@ -103,6 +103,16 @@ def test_silent_links_hold_a_reader_until_the_deadline_only():
     assert cluster.now - began <= DEADLINE_US / 1e6 + 0.5
 
 
+def test_reader_does_not_inherit_the_deadline_and_denials_of_backfill():
+    cluster, trades = traded()
+    answer_with(cluster, 0, lambda _: None)
+    answer_with(cluster, 1, lambda block: Block(block.id, b""))
+    newcomer = cluster.peers[cluster.join()]
+    cluster.run_for(15)
+    answer_with(cluster, 1, lambda block: block)
+    assert newcomer.ledger("ONE") == trades
+
+
 def test_backfill_completes_under_loss():
     cluster, _ = traded()
     cluster.set_link(gb.Link(loss=0.3))
