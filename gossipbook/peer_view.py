@@ -41,6 +41,7 @@ from gossipbook.log.fork import ForkProof
 from gossipbook.log.seal import FinalSeal
 from gossipbook.market_data.exact import ZERO, add, average, multiply
 from gossipbook.market_data.positions import Position, position_of
+from gossipbook.pickles import with_defaults_for_old_pickles
 from gossipbook.replica.approving import approval_of, pending_listings, require_room, why_pending
 from gossipbook.replica.final_position import is_position, unpack_position
 from gossipbook.replica.listing import UPGRADE_APPROVAL, Listing, ListMarket, Upgrade
@@ -107,6 +108,7 @@ class PeerStatistics:
     is forgotten."""
 
 
+@with_defaults_for_old_pickles(book_equal=None, via=None)
 @dataclass(frozen=True, slots=True)
 class LinkStatus:
     """A link to another peer; a copy that does not change any more."""
@@ -122,9 +124,9 @@ class LinkStatus:
     """The suspicion that its silence raises: at 3, a working link is silent for so long once in
     1,000 times. A link is given up at ``GossipConfig.phi_threshold_milli`` / 1,000."""
     round_trip_s: float | None
-    """The duration of the fastest recent ping; None before the first came back."""
+    """The median duration of the latest pings; None before the first came back."""
     clock_offset_s: float | None
-    """The peer's clock minus ours, by the same ping."""
+    """The peer's clock minus ours, by the fastest recent ping."""
     entries_ahead: int | None
     """Entries that the peer claims to hold and we do not; None until it has told what it holds."""
     entries_behind: int
@@ -134,6 +136,8 @@ class LinkStatus:
     book_equal: bool | None = None
     """Whether its books were like ours when they were last compared, about a second ago; None
     before the first time."""
+    via: PeerId | None = None
+    """The relay, if this is a tunnel between two witnesses."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -734,12 +738,13 @@ def link_status(
         dialled=link.dialled,
         since_s=(now_us - link.opened_us) / 1e6,
         phi=max(0, link.detector.phi_milli(now_us)) / 1000,
-        round_trip_s=link.clock.round_trip_us / 1e6 if pinged else None,
+        round_trip_s=link.round_trip_us / 1e6 if pinged else None,
         clock_offset_s=None if offset_us is None else offset_us / 1e6,
         entries_ahead=ahead if link.has_told else None,
         entries_behind=behind,
         queued_bytes=queued_bytes,
         book_equal=book_equal,
+        via=link.via,
     )
 
 

@@ -3,9 +3,12 @@
 Peers are learnt from bootstrap addresses, from each other and from links that stand. A peer that
 cannot be reached is tried again at growing intervals and in the end forgotten; a bootstrap
 address is tried for ever, so two halves of a network find each other after any partition.
+
+Most gossiped addresses of peers behind NAT never answer. So only an address that has worked is
+retried quickly, and dials to the others slow down, all together, while they keep failing.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 
 from gossipbook.gossip.config import GossipConfig
@@ -18,6 +21,17 @@ NEEDED_REDIAL_US = 500_000
 """Finality may wait for a witness. With the usual pause, of up to 30 s, it went on 16 s after a
 long partition had ended."""
 
+UNPROVEN_REDIAL_US = 2_000_000
+"""The longest pause for a needed address that has never worked, until ``forget_after_failures``."""
+
+LONGEST_REDIAL_US = 600_000_000
+"""For an address that has never worked and cannot be forgotten, and for a crowded peer."""
+
+FREE_FAILURES = 8
+LONGEST_UNPROVEN_GAP_US = 60_000_000
+"""After so many failures in a row of gossiped addresses that have never worked, the gap between two
+dials to such addresses doubles up to this."""
+
 
 @dataclass(slots=True)
 class KnownPeer:
@@ -29,7 +43,10 @@ class KnownPeer:
     failures: int = 0
     answers: bool = True
     """Whether the latest that we know of it is good: it was not tried, or a link came of it."""
+    has_worked: bool = False
+    """Whether a dial to it has led to a link."""
     not_before_us: int = 0
+    crowded_until_us: int = 0
     problem: str = ""
     """Why there is no link, as a sentence that names the address."""
 
@@ -44,6 +61,8 @@ class AddressBook:
     _peers: dict[Address, KnownPeer] = field(default_factory=dict)
     _by_id: dict[PeerId, Address] = field(default_factory=dict)
     _nameless_count: int = 0  # addresses that were never reached
+    _unproven_failures: int = 0  # in a row
+    _unproven_not_before_us: int = 0
     _banned_until_us: dict[PeerId, int] = field(default_factory=dict)
 
     def __len__(self) -> int:
@@ -84,6 +103,12 @@ class AddressBook:
             self._peers[address] = KnownPeer(address, peer_id, bootstrap=False)
             self._by_id[peer_id] = address
 
+    def restore(self, peer_id: PeerId, address: Address) -> None:
+        """Add the address of a peer that was linked before the last restart."""
+        self.learn(peer_id, address)
+        if address in self._peers:
+            self._peers[address].has_worked = True
+
     def claimed(self, peer_id: PeerId, address: Address) -> None:
         """``peer_id``, linked and proven, says that it can be dialled at ``address``: that outranks
         what others say, and it lives. It cannot take a bootstrap address nor another's."""
@@ -111,7 +136,9 @@ class AddressBook:
         elif known.peer_id != peer_id:
             self._unname(known.peer_id, address)
         known.peer_id = peer_id
-        known.answers = True
+        if not (known.has_worked or known.bootstrap):
+            self._unproven_failures = self._unproven_not_before_us = 0
+        known.answers = known.has_worked = True
         known.problem = ""
         self._by_id[peer_id] = address
 
@@ -136,41 +163,86 @@ class AddressBook:
         problem: str = "",
         *,
         needed: Collection[PeerId] = (),
+        kept: Collection[PeerId] = (),
     ) -> None:
         """A dial failed, or the link was given up for dead. Peers that are ``needed`` are dialled
-        again soon, and never forgotten."""
-        known = self._peers.get(address)
+        again soon. These and the ``kept`` ones are never forgotten."""
+        known, config = self._peers.get(address), self._config
         if known is None:
             return
         known.failures += 1
         known.answers = False
         known.problem = problem
-        if known.peer_id in needed:
-            known.not_before_us = now_us + jittered(NEEDED_REDIAL_US, self._random)
-            return
-        forget = known.failures >= self._config.forget_after_failures
-        if forget and not known.bootstrap and len(self._peers) > self._config.link_target:
+        is_needed, is_dead = known.peer_id in needed, known.failures >= config.forget_after_failures
+        is_kept = known.bootstrap or is_needed or known.peer_id in kept
+        if not (is_kept or known.has_worked):
+            self._slow_down(now_us)
+        if is_dead and not is_kept and len(self._peers) > config.link_target:
             self._remove(address)
             return
-        pause = min(
-            self._config.dial_backoff_us << min(known.failures, 16),
-            self._config.dial_backoff_limit_us,
-        )
-        known.not_before_us = now_us + jittered(pause, self._random)
-
-    def left(self, peer_id: PeerId, now_us: int) -> None:
-        """The peer said goodbye: forget it. A bootstrap address is only left alone for long, and so
-        is one of the last that we know: the peer may come back, and nobody else would tell us."""
-        address = self._by_id.get(peer_id)
-        if address is None:
-            return
-        if self._peers[address].bootstrap or len(self._peers) <= self._config.link_target:
-            self._peers[address].failures += 1
-            self._peers[address].answers = False
-            self._peers[address].not_before_us = now_us + self._config.dial_backoff_limit_us
-            self._peers[address].problem = f"{shown(address)} has left"
+        pause_us = config.dial_backoff_us << min(known.failures, 16)
+        if is_needed and known.has_worked:
+            pause_us = NEEDED_REDIAL_US
+        elif is_dead and not (known.has_worked or known.bootstrap):
+            pause_us = LONGEST_REDIAL_US
         else:
-            self._remove(address)
+            pause_us = min(
+                pause_us,
+                UNPROVEN_REDIAL_US if is_needed else pause_us,
+                config.dial_backoff_limit_us,
+            )
+        known.not_before_us = now_us + jittered(pause_us, self._random)
+
+    def _slow_down(self, now_us: int) -> None:
+        self._unproven_failures += 1
+        if (excess := self._unproven_failures - FREE_FAILURES) > 0:
+            gap_us = min(
+                self._config.dial_backoff_us << min(excess // 2, 16), LONGEST_UNPROVEN_GAP_US
+            )
+            self._unproven_not_before_us = now_us + gap_us
+
+    def unproven_room(self, now_us: int) -> tuple[int | None, int]:
+        """Return how many dials to addresses that have never worked may be in flight, None for any
+        number; and from when on."""
+        if self._unproven_failures <= FREE_FAILURES:
+            return None, now_us
+        return 1, max(now_us, self._unproven_not_before_us)
+
+    def retry(self, peer_id: PeerId) -> None:
+        """The peer is needed now: skip the pause, unless its address has never worked for long."""
+        known = self._known(peer_id)
+        if known and (known.has_worked or known.failures < self._config.forget_after_failures):
+            known.not_before_us = 0
+
+    def may_answer(self, peer_id: PeerId) -> bool:
+        """Return whether the peer has an address that has worked, or has not failed yet."""
+        known = self._known(peer_id)
+        return known is not None and (known.has_worked or not known.failures)
+
+    def crowded(self, address: Address, now_us: int) -> None:
+        """The peer there has asked us to link to others."""
+        if (known := self._peers.get(address)) is not None:
+            known.crowded_until_us = now_us + jittered(LONGEST_REDIAL_US, self._random)
+
+    def left(self, peer_id: PeerId, now_us: int, *, is_needed: bool = False) -> None:
+        """The peer said goodbye: forget it. A bootstrap address is only left alone for long, and so
+        is one of the last that we know: the peer may come back, and nobody else would tell us. One
+        that ``is_needed`` is dialled again soon, since it may be unable to dial us."""
+        known = self._known(peer_id)
+        if known is None:
+            return
+        is_needed &= known.has_worked
+        if is_needed or known.bootstrap or len(self._peers) <= self._config.link_target:
+            pause_us = NEEDED_REDIAL_US if is_needed else self._config.dial_backoff_limit_us
+            known.failures += 1
+            known.answers = False
+            known.not_before_us = now_us + pause_us
+            known.problem = f"{shown(known.address)} has left"
+        else:
+            self._remove(known.address)
+
+    def _known(self, peer_id: PeerId) -> KnownPeer | None:
+        return self._peers[self._by_id[peer_id]] if peer_id in self._by_id else None
 
     def ban(self, peer_id: PeerId, now_us: int) -> None:
         """The peer broke a rule: have nothing to do with it for a while."""
@@ -200,6 +272,12 @@ class AddressBook:
         more = len(unlinked) - count
         return problems + ([f"{more} more addresses lead nowhere"] if more > 0 else [])
 
+    def bootstrap_peers(self) -> list[PeerId]:
+        """Return the peers that have answered at the addresses which the user named."""
+        return [
+            known.peer_id for known in self._peers.values() if known.bootstrap and known.peer_id
+        ]
+
     def address_of(self, peer_id: PeerId) -> Address | None:
         return self._by_id.get(peer_id)
 
@@ -227,14 +305,25 @@ class AddressBook:
             return known.not_before_us
         return max(known.not_before_us, self._banned_until_us.get(known.peer_id, 0))
 
-    def sample(self, count: int, *, leave_out: PeerId) -> list[tuple[PeerId, Address]]:
-        """Random peers to tell ``leave_out`` about."""
+    def sample(
+        self,
+        count: int,
+        *,
+        leave_out: PeerId,
+        may_share: Callable[[Address], bool] = lambda _: True,
+    ) -> list[tuple[PeerId, Address]]:
+        """Random peers to tell ``leave_out`` about. Half of them are such that we have reached, if
+        there are so many: among a crowd behind NAT, the others would hide these."""
         known = [
             (peer.peer_id, peer.address)
             for peer in self._peers.values()
             if peer.peer_id is not None and peer.peer_id != leave_out and peer.answers
         ]
-        return random_subset(known, count, self._random)
+        known = [peer for peer in known if may_share(peer[1])]
+        reached = [peer for peer in known if self._peers[peer[1]].has_worked]
+        chosen = random_subset(reached, count // 2, self._random) if len(known) > count else []
+        others = [peer for peer in known if peer not in chosen]
+        return chosen + random_subset(others, count - len(chosen), self._random)
 
     @property
     def peer_count(self) -> int:

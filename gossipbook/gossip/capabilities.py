@@ -24,6 +24,21 @@ class Capability(IntFlag):
     READY = 2
     """The peer is a witness, and would accept an upgrade seal now."""
 
+    SEEKING = 4
+    """The peer understands ``Seeking`` and ``TunnelCall``."""
+
+    TUNNELS = 8
+    """The peer's transport can open tunnels."""
+
+    RELAY = 16
+    """The peer relays tunnels between witnesses."""
+
+    CROWDED = 32
+    """This link is beyond the peer's ``link_limit``: give it up if you have others."""
+
+    FULL = 64
+    """The peer has reached its ``crowd_limit``, and closes this link."""
+
 
 def ping_token(capabilities: Capability, counter: int) -> int:
     """Return the token that announces these capabilities."""

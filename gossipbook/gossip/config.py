@@ -28,8 +28,11 @@ class GossipConfig:
     """Links that we dial ourselves even if enough others have dialled us: an attacker that holds
     all of those does not hold these."""
     link_limit: int = 16
-    """A peer with this many links refuses newcomers, and tells them the addresses of others."""
+    """A peer with this many links asks newcomers to move to other peers, whose addresses it sends.
+    Those that can reach no other stay, up to ``crowd_limit``."""
     dial_timeout_us: int = 3_000_000
+    """After this long a dial counts as failed, and is repeated. It still counts if it succeeds
+    later."""
     dial_backoff_us: int = 250_000
     dial_backoff_limit_us: int = 30_000_000
     stood_us: int = 3_000_000
@@ -176,6 +179,17 @@ class GossipConfig:
     """After this long without a seal that is needed, the user is told that nothing becomes
     final."""
 
+    # Crowds and tunnels
+    crowd_limit: int = 256
+    """A peer with this many links, or ``link_limit`` if that is more, refuses all but witnesses."""
+    relay_tunnels: int = 128
+    """The most tunnels that this peer relays between witnesses; 0 switches the relay off. Each
+    takes two sockets, and n witnesses behind NAT need n (n - 1) / 2."""
+    tunnel_bytes_per_s: int = 2_000_000
+    """The most that is relayed in one direction of one tunnel."""
+    relay_bytes_per_s: int = 16_000_000
+    """The most that is relayed in all tunnels together."""
+
     def __post_init__(self) -> None:
         for name in [field.name for field in fields(self)]:
             given, least = getattr(self, name), _LEAST.get(name, 0)
@@ -201,6 +215,8 @@ _LEAST = {
     "requests_per_s": 1,
     "max_frame_bytes": 1,
     "audit_slice_commands": 1,
+    "tunnel_bytes_per_s": 1,
+    "relay_bytes_per_s": 1,
 }
 
 

@@ -17,6 +17,9 @@ The driver's duties (``peer/driver.py`` with trio, ``sim/cluster.py`` with a hea
    ``LinkDown`` is wanted for it.
 8. ``ReadBlock``, ``WriteBlocks``: use the ledger's store, independently of ``Persist``, and answer
    with ``BlockRead`` and ``BlocksWritten``. A block that does not have its hash counts as missing.
+9. ``OpenTunnel``, if the transport can: answer with ``LinkUp`` or ``TunnelFailed``. As a relay,
+give
+   ``TunnelRequested`` for a witness that waits, and join the two that ``may_relay`` allows.
 """
 
 from collections.abc import Callable, Iterable
@@ -42,6 +45,10 @@ Address = bytes
 
 MAX_ADDRESS_BYTES = 128
 
+PUBLIC = ""
+"""The scope of an address that means the same everywhere."""
+LOOPBACK = "loopback"
+
 LINK_VERSIONS = (4,)
 """Versions of the messages on a link that we know; both sides use the highest that they share."""
 
@@ -63,6 +70,10 @@ class LinkUp(NamedTuple):
     dialled: bool
     process: bytes = b""
     """Tells two processes with one key apart; empty if the connection does not say it."""
+    via: PeerId | None = None
+    """The relay, if this is a tunnel. It has no address, and does not count as dialled."""
+    scope: str = PUBLIC
+    """The kind of network in which the other end is, such as "loopback" or "private"."""
 
 
 class LinkDown(NamedTuple):
@@ -78,6 +89,20 @@ class DialFailed(NamedTuple):
 
     address: Address
     reason: str = ""
+
+
+class TunnelFailed(NamedTuple):
+    """An ``OpenTunnel`` led to no link."""
+
+    witness: PeerId
+    relay: PeerId
+
+
+class TunnelRequested(NamedTuple):
+    """A witness has dialled this peer, and waits for a tunnel to another."""
+
+    caller: PeerId
+    target: PeerId
 
 
 class Learn(NamedTuple):
@@ -177,6 +202,8 @@ Input = (
     LinkUp
     | LinkDown
     | DialFailed
+    | TunnelFailed
+    | TunnelRequested
     | Learn
     | Received
     | TimerFired
@@ -219,6 +246,15 @@ class SetTimer(NamedTuple):
 class Dial(NamedTuple):
     address: Address
     expected: PeerId | None
+
+
+class OpenTunnel(NamedTuple):
+    """Dial the relay at ``address``, and wait there for a link with ``witness``."""
+
+    witness: PeerId
+    relay: PeerId
+    address: Address
+    timeout_us: int
 
 
 class DropLink(NamedTuple):
@@ -272,6 +308,7 @@ Output = (
     | Send
     | SetTimer
     | Dial
+    | OpenTunnel
     | DropLink
     | Submitted
     | Refused

@@ -10,13 +10,19 @@ from typing import Any, Generic, TypeVar
 
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import Address, LinkId
+from gossipbook.gossip.interface import PUBLIC, Address, LinkId
 from gossipbook.identity import PeerId
-from gossipbook.limits import TokenBucket
+from gossipbook.limits import TokenBucket, drop_oldest
 
 OFFSET_SAMPLES = 8
 LOG10_E_MILLI = 434
 INTERVALS = 32
+ROUND_TRIP_SAMPLES = 5
+MAX_UNANSWERED_PINGS = 64
+
+STALE_LINK_US = 1_500_000
+"""A link that is silent for so long, plus a round trip, loses against a new one to the same
+peer."""
 
 State = TypeVar("State")
 
@@ -78,6 +84,40 @@ class ClockOffset:
             self.offset_us += by_us
 
 
+class RoundTrips:
+    """Measures a link's round trip by its pings, including the time that they wait in queues."""
+
+    __slots__ = ("_samples", "_unanswered", "answered_sent_us", "typical_us")
+
+    def __init__(self) -> None:
+        self._unanswered: dict[int, int] = {}  # when each token was sent, oldest first
+        self._samples: list[int] = []
+        self.typical_us = 0
+        """The median of the latest round trips; 0 before the first."""
+        self.answered_sent_us = -1
+        """When the latest ping that has been answered was sent. On an ordered link, every request
+        before it has been answered, too, or never will be."""
+
+    def sent(self, token: int, now_us: int) -> None:
+        self._unanswered[token] = now_us
+        drop_oldest(self._unanswered, MAX_UNANSWERED_PINGS)
+
+    def answered(self, token: int, now_us: int) -> int | None:
+        """Return the round trip of this ping; None if it is unknown, or a later one came first."""
+        if token not in self._unanswered:
+            return None
+        self.answered_sent_us = self._unanswered[token]
+        drop_oldest(self._unanswered, len(self._unanswered) - [*self._unanswered].index(token) - 1)
+        self._samples = [*self._samples[1 - ROUND_TRIP_SAMPLES :], now_us - self.answered_sent_us]
+        self.typical_us = sorted(self._samples)[len(self._samples) // 2]
+        return self._samples[-1]
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether the latest ping has not been answered."""
+        return bool(self._unanswered)
+
+
 @dataclass(slots=True)
 class Link:
     """One connection to one peer."""
@@ -89,12 +129,16 @@ class Link:
     opened_us: int
     config: InitVar[GossipConfig]
     process: bytes = b""  # see ``key_use``
+    via: PeerId | None = None
+    """The relay, if this is a tunnel."""
+    scope: str = PUBLIC
+    is_guest: bool = False
+    """Whether it is beyond our ``link_limit``. Only ``peering`` writes it."""
     detector: FailureDetector = field(init=False)
     serving: TokenBucket = field(init=False)  # bytes
     requests: TokenBucket = field(init=False)
     clock: ClockOffset = field(default_factory=ClockOffset)
-    ping_token: int = 0
-    ping_sent_us: int = 0
+    trips: RoundTrips = field(default_factory=RoundTrips)
     known: dict[PeerId, int] = field(default_factory=dict)
     """The length of each author's log there. Only ``fetching`` writes it."""
     seal_number: int = -1
@@ -109,6 +153,15 @@ class Link:
         self.detector = FailureDetector(self.opened_us, expected_interval_us=config.ping_us // 2)
         self.serving = TokenBucket(config.serve_bytes_per_s)
         self.requests = TokenBucket(config.requests_per_s)
+
+    @property
+    def round_trip_us(self) -> int:
+        """The round trip that timeouts follow; 0 before the first ping is answered."""
+        return self.trips.typical_us
+
+    def is_stale(self, now_us: int) -> bool:
+        """Return whether it has been silent for longer than a working link is."""
+        return now_us - self.detector.last_us > STALE_LINK_US + self.round_trip_us
 
     def has(self, capability: Capability) -> bool:
         """Return whether the peer has announced this capability."""

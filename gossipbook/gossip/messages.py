@@ -26,6 +26,7 @@ from gossipbook.gossip.joining import Chunk, GetChunk, GetHandovers, Handovers
 from gossipbook.gossip.may_sign import YourHead
 from gossipbook.gossip.outbox import Message
 from gossipbook.gossip.peering import Goodbye, KeyInUse, Peers, Ping, Pong
+from gossipbook.gossip.tunnels import Seeking, TunnelCall
 from gossipbook.gossip.witnessing import GetSeals, Seals, Votes
 
 KINDS: tuple[Any, ...] = (
@@ -58,6 +59,8 @@ KINDS: tuple[Any, ...] = (
     CannotVote,
     GetBlock,
     Block,
+    Seeking,
+    TunnelCall,
 )
 """A kind's place here is its number: another order is another version of the links. `Rule` in
 ``protocol`` says how each is taken. The kinds from ``GetBlock`` on need a capability."""

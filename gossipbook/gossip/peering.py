@@ -3,21 +3,27 @@
 A peer keeps links to all others up to eight, to eight random ones beyond. A link that is silent for
 too long is given up. A peer that breaks a rule loses its link (``punish``) and is banned for a
 minute. Two processes with one key have a link each (``key_use``).
+
+Links beyond ``link_limit`` are *guests*. Their pings ask them to leave, which a peer does if it has
+dialled enough others. So an overlay keeps its degree, and a crowd behind NAT keeps its only server.
 """
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from gossipbook.gossip.address_book import AddressBook
+from gossipbook.gossip.address_book import AddressBook, KnownPeer
 from gossipbook.gossip.capabilities import Capability, flags_in, ping_token
 from gossipbook.gossip.fields import read_bytes, read_peer_id, require
 from gossipbook.gossip.interface import (
+    LOOPBACK,
     MAX_ADDRESS_BYTES,
+    PUBLIC,
     Address,
     ClockSkew,
     Dial,
     DialFailed,
+    DialRefused,
     DropLink,
     LinkDown,
     LinkId,
@@ -38,8 +44,8 @@ from gossipbook.randomness import jittered, random_subset
 DOUBLE_DIAL_US = 3_000_000
 """Two peers that dial each other at once are through with it after so long."""
 
-STALE_LINK_US = 1_500_000
-"""A link silent for so long loses against a new one of the same peer, whichever side dialled it."""
+LONGEST_EXCUSE_US = 20_000_000
+"""A link's silence counts only after two round trips, in which TCP retransmits, or after this."""
 
 SKEW_STEP_US = 5_000_000
 """By how much a clock beyond the bound has to move until the user is told again."""
@@ -48,6 +54,12 @@ WITNESS_REDIAL_US = 1_000_000
 """The time between two looks of a witness for other witnesses that it could dial."""
 
 MAX_PEERS = 64
+MAX_RELAYS_KEPT = 8
+
+NO_ROOM = (
+    "it has no room for another link; join another peer, or ask its operator to raise its limit "
+    "(--max-links)"
+)
 
 
 class Ping(NamedTuple):
@@ -100,6 +112,7 @@ class Peering(Part):
 
     _saver: Saver
     _settling: Settling
+    _scope_of: Callable[[Address], str] = lambda _: PUBLIC
     links: dict[LinkId, Link] = field(default_factory=dict)
     by_peer: dict[PeerId, Link] = field(default_factory=dict)
     """The link to each peer: if two processes have its key, to the one that lives for certain."""
@@ -110,7 +123,13 @@ class Peering(Part):
     """Called when a link is gone, for what other parts keep of it."""
     when_pinged: list[Callable[[Link], None]] = field(default_factory=list)
     """Called about once a second for each link, for what may have to be asked again."""
-    _capabilities: Capability = Capability.LEDGER
+    relays: dict[PeerId, None] = field(default_factory=dict)
+    """The peers that have carried our latest tunnels."""
+    reached_ms: dict[str, int] = field(default_factory=dict)
+    """By scope: when another peer last dialled this one from there."""
+    _capabilities: Capability = Capability.LEDGER | Capability.SEEKING
+    _refused_by: dict[Address, None] = field(default_factory=dict)  # reported, for lack of room
+    _unproven: set[Address] = field(default_factory=set)  # of the addresses being dialled
     _has_changed: bool = False
     _remembered: dict[PeerId, Address] = field(default_factory=dict)  # as they stand in the store
     _is_catching_up: bool = True
@@ -139,13 +158,28 @@ class Peering(Part):
         """Peers that were linked in an earlier life."""
         for peer_id, address in peers:
             self._remembered[peer_id] = address
-            self.address_book.learn(peer_id, address)
+            self.address_book.restore(peer_id, address)
 
     @property
     def _witnesses(self) -> tuple[PeerId, ...]:
         """Witnesses keep links to all witnesses, beside the others; nobody else has to."""
         witnesses = self._replica.sealed.membership.witnesses
         return witnesses if self._own_id in witnesses else ()
+
+    @property
+    def _needed(self) -> set[PeerId]:
+        """The peers to redial quickly: missing witnesses and our relays, and without any link also
+        the peers that the user named and the witnesses."""
+        needed = {*self.missing_witnesses(), *(self.relays if self._witnesses else ())}
+        if not self.links:
+            needed.update(
+                self.address_book.bootstrap_peers(), self._replica.sealed.membership.witnesses
+            )
+        return needed
+
+    def is_in_scope(self, address: Address, scope: str) -> bool:
+        """Return whether an address means the same at both ends of a link with this scope."""
+        return scope == LOOPBACK or self._scope_of(address) in (PUBLIC, scope)
 
     def may_link(self, peer_id: PeerId, *, dialled: bool) -> bool:
         """Whether to have a link with this peer. While we catch up, a peer that
@@ -236,19 +270,24 @@ class Peering(Part):
             waiting = next(link for link in others if not self.key_use.has_key(link, now_us))
             others.remove(waiting)
             self._drop(waiting, "yet another process has its key")
-        elif (
-            not others
-            and len(self.links) >= self._config.link_limit
-            and not up.dialled
-            and up.peer_id not in self._witnesses
-        ):
-            self._tell_peers_to(up.link, up.peer_id)
+        elif not others and not self._has_room_for(up):
+            self._tell_peers_to(up.link, up.peer_id, up.scope)
+            token = ping_token(self._capabilities | Capability.FULL, 0)
+            self._outbox.send(up.link, Ping(token, self._outbox.now.wall_us))
             self._outbox.put(DropLink(up.link, "no room for another link"))
             self._turned_away = True
             return None
         address = up.address if up.dialled else None
         link = Link(up.link, up.peer_id, address, up.dialled, now_us, self._config, up.process)
+        link.via, link.scope = up.via, up.scope
         self.links[up.link] = self.by_peer[up.peer_id] = link
+        self._mark_guests()
+        if up.via is not None:
+            self.relays.pop(up.via, None)
+            self.relays[up.via] = None
+            drop_oldest(self.relays, MAX_RELAYS_KEPT)
+        elif not up.dialled:
+            self.reached_ms[up.scope] = self._outbox.local_ms
         self.key_use.linked(link)
         if known is None and not others:
             self._outbox.emit(PeerUp(up.peer_id))
@@ -256,13 +295,27 @@ class Peering(Part):
             self._send_ping(other)
         return link
 
+    def _has_room_for(self, up: LinkUp) -> bool:
+        """Witnesses always find room, since they may need this peer as their relay."""
+        limit = max(self._config.link_limit, self._config.crowd_limit)
+        is_witness = up.peer_id in self._replica.sealed.membership.witnesses
+        return len(self.links) < limit or up.dialled or is_witness
+
+    def _mark_guests(self) -> None:
+        """Make guests of the newest inbound links beyond the limit."""
+        links = [link for link in self.links.values() if link.peer_id not in self._witnesses]
+        excess = len(links) - self._config.link_limit
+        for link in reversed(links):
+            link.is_guest = excess > 0 and not link.dialled
+            excess -= link.is_guest
+
     def _links_to(self, peer_id: PeerId) -> list[Link]:
         """One for each process that has the key, the oldest first: at most two."""
         return [link for link in self.links.values() if link.peer_id == peer_id]
 
     def greet(self, link: Link) -> None:
         self._send_ping(link)
-        self._tell_peers_to(link.id, link.peer_id)
+        self._tell_peers_to(link.id, link.peer_id, link.scope)
 
     def _why_not_link(self, up: LinkUp) -> str | None:
         if up.peer_id == self._own_id:
@@ -283,13 +336,16 @@ class Peering(Part):
             self._saver.add_peer(peer_id, address)
 
     def _replaces(self, up: LinkUp, known: Link) -> bool:
-        """Of two links to one peer keep the one dialled by the lower id, or the live one."""
+        """Of two links to one peer keep the one dialled by the lower id, or the live one. A direct
+        link outranks a tunnel."""
+        if up.via is not None or known.via is not None:
+            return known.via is not None or known.is_stale(self._outbox.now_us)
         if up.dialled == known.dialled:
             return True  # its dialler has given the old one up
         now_us = self._outbox.now_us
-        if now_us - known.opened_us > DOUBLE_DIAL_US:
+        if now_us - known.opened_us > DOUBLE_DIAL_US + 3 * known.round_trip_us:
             return True  # no double dial: the peer began anew, or another process has its key
-        if now_us - known.detector.last_us > STALE_LINK_US:
+        if known.is_stale(now_us):
             return True
         return up.dialled == (self._own_id < up.peer_id)
 
@@ -303,7 +359,8 @@ class Peering(Part):
     def on_goodbye(self, link: Link, _: Goodbye) -> None:
         self._drop(link, "it left", for_good=True)
         if link.peer_id not in self.by_peer:
-            self.address_book.left(link.peer_id, self._outbox.now_us)
+            is_needed = link.peer_id in self._needed
+            self.address_book.left(link.peer_id, self._outbox.now_us, is_needed=is_needed)
         self._tell_down(link, "it left")
         self._outbox.after("dial", 0)
         self._has_changed = True
@@ -331,9 +388,9 @@ class Peering(Part):
         self._forget(link)
         self._outbox.statistics.links_lost += 1
         if link.address is not None:
-            problem = f"the link to {shown(link.address)} was lost: {reason}"
-            now_us = self._outbox.now_us
-            self.address_book.failed(link.address, now_us, problem, needed=self._witnesses)
+            self._fail(link.address, f"the link to {shown(link.address)} was lost: {reason}")
+        elif link.via is not None:
+            self.address_book.retry(link.peer_id)
         self._tell_down(link, reason)
         self._outbox.after("dial", 0)
         self._has_changed = True
@@ -365,10 +422,13 @@ class Peering(Part):
 
     def on_dial_failed(self, failed: DialFailed) -> None:
         self.dialling.pop(failed.address, None)
-        now_us = self._outbox.now_us
-        self.address_book.failed(failed.address, now_us, failed.reason, needed=self._witnesses)
+        self._fail(failed.address, failed.reason)
         self._outbox.after("dial", 0)
         self._has_changed = True
+
+    def _fail(self, address: Address, problem: str) -> None:
+        now_us, needed = self._outbox.now_us, self._needed
+        self.address_book.failed(address, now_us, problem, needed=needed, kept=self._witnesses)
 
     def learn(self, address: Address, peer_id: PeerId | None) -> None:
         """A peer can be dialled there; without ``peer_id`` the user has named the address."""
@@ -383,34 +443,60 @@ class Peering(Part):
         """Keep links to everyone, or to enough random peers."""
         if self.has_left:
             return
-        now_us, room = self._outbox.now_us, self._dial_room()
-        if missing := self._missing_witnesses():
+        now_us, room, book = self._outbox.now_us, self._dial_room(), self.address_book
+        missing = self.missing_witnesses()
+        if missing or any(link.via for link in self.links.values()):
             self._outbox.after("dial", WITNESS_REDIAL_US)
-            is_unknown = None in map(self.address_book.address_of, missing)
-            if self.links and is_unknown and now_us >= self._asked_us + WITNESS_REDIAL_US:
-                self._asked_us = now_us  # the answer may not help: do not ask again with each
-                asked = self._random.choice(list(self.links.values()))
-                self._outbox.send(asked.id, Peers(()))
+            self._ask_for_witnesses(missing)
         elif room <= 0:
             return
-        linked, dialling = set(self.by_peer), set(self.dialling)
-        candidates = self.address_book.candidates(linked, dialling, now_us)
-        # Those that the user named come first: gossip may bring a flood of addresses.
-        chosen = [known for known in candidates if known.peer_id in self._witnesses]
-        rest = [known for known in candidates if known.peer_id not in self._witnesses]
-        named = [known for known in rest if known.bootstrap]
-        chosen += random_subset(named, max(0, room - len(chosen)), self._random)
-        others = [known for known in rest if not known.bootstrap]
-        chosen += random_subset(others, max(0, room - len(chosen)), self._random)
+        linked = {key for key, link in self.by_peer.items() if link.via is None}
+        candidates = book.candidates(linked, set(self.dialling), now_us)
+        first = {*self._witnesses, *(self.relays if missing else ())}
+        chosen = [known for known in candidates if known.peer_id in first]
+        rest = [known for known in candidates if known.peer_id not in first]
+        chosen += self._choose(rest, room - len(chosen))
         for known in chosen:
             self.dialling[known.address] = None
             self._outbox.put(Dial(known.address, known.peer_id))
-        if len(candidates) <= room:
-            due_us = self.address_book.next_due_us(linked, set(self.dialling))
-            if due_us is not None:
-                self._outbox.at("dial", max(due_us, now_us + 1_000))
+        if len(chosen) < room or len(candidates) <= room:
+            due_us = book.next_due_us(linked, set(self.dialling))
+            if due_us is not None:  # if it is overdue, it is held back: see `_choose`
+                self._outbox.at("dial", due_us if due_us > now_us else now_us + WITNESS_REDIAL_US)
 
-    def _missing_witnesses(self) -> list[PeerId]:
+    def _choose(self, candidates: list[KnownPeer], room: int) -> list[KnownPeer]:
+        """Choose whom to dial. Those that the user named come first: gossip may bring a flood of
+        addresses. Crowded peers are spared, unless we have too few links."""
+        now_us = self._outbox.now_us
+        if len(self._dialled_links()) >= self._config.links_dialled:
+            candidates = [known for known in candidates if known.crowded_until_us <= now_us]
+        named = [known for known in candidates if known.bootstrap]
+        chosen = random_subset(named, max(0, room), self._random)
+        others = [known for known in candidates if not known.bootstrap]
+        most, from_us = self.address_book.unproven_room(now_us)
+        self._unproven &= self.dialling.keys()
+        if most is not None and self.links:
+            unproven = [known for known in others if not known.has_worked]
+            free = most - len(self._unproven) if now_us >= from_us else 0
+            others = [known for known in others if known.has_worked]
+            others += random_subset(unproven, max(0, free), self._random)
+        others = random_subset(others, max(0, room - len(chosen)), self._random)
+        self._unproven.update(known.address for known in others if not known.has_worked)
+        return chosen + others
+
+    def _dialled_links(self) -> list[Link]:
+        return [link for link in self.links.values() if link.dialled and link.flags is not None]
+
+    def _ask_for_witnesses(self, missing: list[PeerId]) -> None:
+        """Ask a link that runs 0.3 for addresses. The others forward a ``Seeking``."""
+        now_us = self._outbox.now_us
+        links = [link for link in self.links.values() if not link.has(Capability.SEEKING)]
+        is_unknown = None in map(self.address_book.address_of, missing)
+        if links and is_unknown and now_us >= self._asked_us + WITNESS_REDIAL_US:
+            self._asked_us = now_us  # the answer may not help: do not ask again with each
+            self._outbox.send(self._random.choice(links).id, Peers(()))
+
+    def missing_witnesses(self) -> list[PeerId]:
         """The other witnesses that we have no link to, if we are a witness."""
         return [
             witness
@@ -430,31 +516,40 @@ class Peering(Part):
 
     def on_peers(self, link: Link, peers: Peers) -> None:
         if not peers.peers:
-            self._tell_peers_to(link.id, link.peer_id)
+            self._tell_peers_to(link.id, link.peer_id, link.scope)
         for peer_id, address in peers.peers:
-            if self.may_link(peer_id, dialled=True):
+            if self.may_link(peer_id, dialled=True) and self.is_in_scope(address, link.scope):
                 self.address_book.learn(peer_id, address)
-        if self._missing_witnesses() or self._dial_room() > 0:
+        if self.missing_witnesses() or self._dial_room() > 0:
             self._outbox.after("dial", 0)
 
     def tell_peers(self) -> None:
         self._outbox.after("peers", jittered(self._config.peers_us, self._random))
         if self.links:
             link = self._random.choice(list(self.links.values()))
-            self._tell_peers_to(link.id, link.peer_id)
+            self._tell_peers_to(link.id, link.peer_id, link.scope)
 
-    def _tell_peers_to(self, link: LinkId, peer_id: PeerId) -> None:
-        sample = self.address_book.sample(self._config.peers_sample, leave_out=peer_id)
+    def _tell_peers_to(self, link: LinkId, peer_id: PeerId, scope: str) -> None:
+        sample = self.address_book.sample(
+            self._config.peers_sample,
+            leave_out=peer_id,
+            may_share=lambda address: self.is_in_scope(address, scope),
+        )
         if sample:
             self._outbox.send(link, Peers(tuple(sample)))
 
     def renew(self) -> None:
-        """In a large network, give up a random link for a new one now and then."""
+        """In a large network, give up a random link for a new one now and then. A peer that has
+        dialled us may reach no other, so its link goes only if newcomers find no room."""
         self._outbox.after("renew", jittered(self._config.renew_us, self._random))
         more = self.address_book.peer_count > len(self.links) or self._turned_away
         if len(self.links) >= self._config.link_target and more:
-            self._turned_away = False
-            links = [link for link in self.links.values() if link.peer_id not in self._witnesses]
+            is_full, self._turned_away = self._turned_away, False
+            links = [
+                link
+                for link in self.links.values()
+                if (link.dialled or is_full) and not self._is_essential(link)
+            ]
             if not links:
                 return
             link = self._random.choice(links)
@@ -464,21 +559,29 @@ class Peering(Part):
             self._tell_down(link, reason)
             self._outbox.after("dial", 0)
 
+    def _is_essential(self, link: Link) -> bool:
+        """Return whether consensus may need this link: it leads to a witness, or to our relay."""
+        if not link.dialled and link.peer_id in self._replica.sealed.membership.witnesses:
+            return True
+        return link.peer_id in self._witnesses or link.peer_id in self.relays
+
     # ---------------------------------------------------------------- who is alive
 
     def ping(self) -> None:
         self._outbox.after("ping", jittered(self._config.ping_us, self._random))
         if self._outbox.clock.jump_us and self._outbox.now_us >= self._outbox.clock.judge_us:
             self._judge_jump()
+        self._mark_guests()
         for link in self.links.values():
             self._send_ping(link)
             for ask in self.when_pinged:
                 ask(link)
 
     def _send_ping(self, link: Link) -> None:
-        link.ping_token = ping_token(self._capabilities, self._outbox.next_token())
-        link.ping_sent_us = self._outbox.now_us
-        self._outbox.send(link.id, Ping(link.ping_token, self._outbox.now.wall_us))
+        flags = self._capabilities | Capability.CROWDED if link.is_guest else self._capabilities
+        token = ping_token(flags, self._outbox.next_token())
+        link.trips.sent(token, self._outbox.now_us)
+        self._outbox.send(link.id, Ping(token, self._outbox.now.wall_us))
 
     def announce(self, capability: Capability, is_set: bool, *, at_once: bool) -> None:
         """Set or clear a flag of our pings."""
@@ -491,17 +594,41 @@ class Peering(Part):
     def on_ping(self, link: Link, ping: Ping) -> None:
         link.flags = flags_in(ping.token)
         self._outbox.send(link.id, Pong(ping.token, self._outbox.now.wall_us))
+        if link.address is not None and link.has(Capability.FULL):
+            self._on_refused(link, link.address)
+        elif link.address is not None and link.has(Capability.CROWDED):
+            self._leave_crowd(link, link.address)
+
+    def _on_refused(self, link: Link, address: Address) -> None:
+        self._outbox.put(DropLink(link.id, NO_ROOM))
+        self._lose(link, NO_ROOM)
+        if address not in self._refused_by:
+            self._refused_by[address] = None
+            drop_oldest(self._refused_by, self._config.address_book_limit)
+            self._outbox.emit(DialRefused(shown(address), NO_ROOM))
+
+    def _leave_crowd(self, link: Link, address: Address) -> None:
+        """Give up a link to a crowded peer, if enough others remain and nothing depends on it."""
+        has_others = len(self._dialled_links()) > max(1, self._config.links_dialled)
+        if has_others and not (self._is_catching_up or self._is_essential(link)):
+            reason = "it is crowded, and other peers are linked"
+            self.address_book.crowded(address, self._outbox.now_us)
+            self._drop(link, reason)
+            self._tell_down(link, reason)
+            self._outbox.after("dial", 0)
 
     def on_pong(self, link: Link, pong: Pong) -> None:
         """The link lives, and tells what time it is there."""
-        if not link.ping_token or pong.token != link.ping_token:
+        round_trip_us = link.trips.answered(pong.token, self._outbox.now_us)
+        if round_trip_us is None:
             return
-        link.ping_token = 0
-        round_trip_us = self._outbox.now_us - link.ping_sent_us
         here_us = self._outbox.now.wall_us - self._outbox.clock.jump_us
         offset_us = pong.wall_us + round_trip_us // 2 - here_us
         self._has_changed |= link.clock.offset_us is None
-        link.clock.add(round_trip_us=round_trip_us, offset_us=offset_us)
+        # A ping that has waited in a queue in one direction says little about the time.
+        known_us, is_quick = link.clock.offset_us, round_trip_us < self._config.ping_us
+        if known_us is None or is_quick or abs(offset_us - known_us) > round_trip_us // 2:
+            link.clock.add(round_trip_us=round_trip_us, offset_us=offset_us)
         self._correct_clock()
         self._tell_skew()
         others = self._links_to(link.peer_id)
@@ -515,7 +642,8 @@ class Peering(Part):
         """Correct our clock by those of the links."""
         if self._outbox.clock.is_in_doubt:
             return  # if we slept, they seem to be hours ahead
-        offsets = [link.clock.offset_us for link in self.links.values()]
+        # A relay could shift the clocks of all its tunnels by delaying one direction.
+        offsets = [link.clock.offset_us for link in self.links.values() if link.via is None]
         self._outbox.clock.update([offset for offset in offsets if offset is not None])
         self._settling.schedule_release()  # in the corrected time
 
@@ -532,13 +660,13 @@ class Peering(Part):
     def _judge_jump(self) -> None:
         """Our wall clock has jumped: believe it, unless most links confirm the time before."""
         clock, links = self._outbox.clock, list(self.links.values())
-        told = [link.clock.offset_us or 0 for link in links if not link.ping_token]
+        told = [link.clock.offset_us or 0 for link in links if not link.trips.is_awaited]
         refuting = [offset for offset in told if abs(offset) < abs(offset - clock.jump_us)]
         if clock.is_in_doubt and 2 * len(refuting) > len(told):
             clock.is_in_doubt, clock.judge_us = False, self._outbox.now_us + REFUTED_JUMP_US
         else:
             for link in links:
-                if link.ping_token:  # it told the time before, and perhaps we slept
+                if link.trips.is_awaited:  # it told the time before, and perhaps we slept
                     link.clock = ClockOffset()
                 link.clock.shift(-clock.jump_us)
             clock.believe_jump()
@@ -554,12 +682,14 @@ class Peering(Part):
         if slept_us > self._config.ping_us:
             return  # we were not running ourselves: what came meanwhile has to be read first
         for link in list(self.links.values()):
-            if link.detector.phi_milli(now_us) > self._config.phi_threshold_milli:
+            excused_us = min(2 * link.round_trip_us, LONGEST_EXCUSE_US)
+            if link.detector.phi_milli(now_us - excused_us) > self._config.phi_threshold_milli:
                 reason = "it has been silent for too long"
                 self._outbox.put(DropLink(link.id, reason))
                 self._lose(link, reason)
             elif link.dialled and now_us - link.opened_us > self._config.stood_us:
                 self.address_book.stood(link.peer_id)
+                self._refused_by.pop(link.address or b"", None)
 
 
 @dataclass(eq=False, repr=False)

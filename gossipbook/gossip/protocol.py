@@ -12,6 +12,7 @@ timers and state of one idea, and uses only the parts above it:
     outbox        the outputs of a step, and the timers
     settling      when the books are brought up to date
     peering       which links to keep, whom to dial next, which links to end (address_book, link)
+    tunnels       how witnesses find each other, and connect through a relay
     fetching      missing entries, and which link to ask for them            (requests)
     forks         where an author's log forks, and the proof of it
     relay         entries that come in are checked, and passed on
@@ -60,6 +61,7 @@ from gossipbook.gossip.peering import Goodbye, KeyInUse, Peering, Peers, Ping, P
 from gossipbook.gossip.relay import Relay
 from gossipbook.gossip.settling import Settling
 from gossipbook.gossip.signing import Signing
+from gossipbook.gossip.tunnels import Seeking, TunnelCall, Tunnels
 from gossipbook.gossip.witnessing import GetSeals, Seals, Votes, Witnessing
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.clock import Instant
@@ -82,6 +84,14 @@ class Rule(NamedTuple):
     ignored. Votes cost something only if they are new, so those who take them count."""
     sender: Callable[[PeerId], bool] = lambda _: True
     """Whose messages count; others are ignored."""
+
+
+class TransportTraits(NamedTuple):
+    """What the protocol has to know of its transport."""
+
+    opens_tunnels: bool = False
+    relays_tunnels: bool = False
+    scope_of: Callable[[interface.Address], str] = lambda _: interface.PUBLIC
 
 
 def one(_: Any) -> int:
@@ -111,6 +121,7 @@ class GossipProtocol:
         trusted: tuple[int, bytes] | None = None,
         keep_trades_ms: int | None = None,
         backfill_bytes: int | None = None,
+        transport: TransportTraits = TransportTraits(),  # noqa: B008  (immutable)
     ) -> None:
         """``trusted``: number and root of a checkpoint that the user vouches for.
         ``keep_trades_ms`` and ``backfill_bytes`` limit this peer's copy of the ledger."""
@@ -129,11 +140,17 @@ class GossipProtocol:
         common = (own_id, replica, config, outbox, random)
         self._saver = saver = Saver(*common)
         self._settling = settling = Settling(*common)
-        self._peering = peering = Peering(*common, saver, settling)
+        self._peering = peering = Peering(*common, saver, settling, transport.scope_of)
         self.address_book = peering.address_book
         for address in bootstrap:
             self.address_book.add_bootstrap(address)
         linked = (*common, saver, settling, peering)
+        self.tunnels = tunnels = Tunnels(
+            *linked,
+            _keypair=keypair,
+            _can_open=transport.opens_tunnels,
+            _can_relay=transport.relays_tunnels,
+        )
         self._fetching = fetching = Fetching(*linked)
         self._forks = forks = Forks(*linked)
         self._relay = relay = Relay(*linked, _fetching=fetching, _forks=forks)
@@ -222,6 +239,8 @@ class GossipProtocol:
             interface.LinkUp: self._on_link_up,
             interface.LinkDown: peering.on_link_down,
             interface.DialFailed: peering.on_dial_failed,
+            interface.TunnelFailed: tunnels.on_failed,
+            interface.TunnelRequested: tunnels.on_requested,
             interface.Learn: self._on_learn,
             interface.BlockRead: blocks.on_read,
             interface.BlocksWritten: blocks.on_written,
@@ -260,6 +279,8 @@ class GossipProtocol:
             SumsPart: Rule(self._on_sums_part),
             GetBlock: Rule(exchange.on_get_block, sender=may_read),  # it has a budget of its own
             Block: Rule(exchange.on_block),
+            Seeking: Rule(tunnels.on_seeking),
+            TunnelCall: Rule(tunnels.on_call, one),
         }
 
     # ---------------------------------------------------------------- what the driver calls
@@ -302,6 +323,7 @@ class GossipProtocol:
         if has_witnesses := self.replica.has_witnesses:
             self._look_for_checkpoint()
             self.activation.look()
+            self.tunnels.look()
         self._signing.look()
         if has_witnesses:
             self.checkpoints.look()
@@ -406,7 +428,10 @@ class GossipProtocol:
             if self.replica.has_witnesses:
                 self.agreed_sums.greet(link)
                 self.backfill.on_link_up()
+                self.tunnels.on_link_up(link)
             self._outbox.after("dial", 0)
+        elif up.via is not None:
+            self.tunnels.on_failed(interface.TunnelFailed(up.peer_id, up.via))
 
     def _on_learn(self, learn: interface.Learn) -> None:
         if learn.peer_id is None:

@@ -28,6 +28,7 @@ import logging
 import os
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from math import inf
@@ -47,22 +48,23 @@ from gossipbook.errors import (
 )
 from gossipbook.genesis import time_at
 from gossipbook.gossip import interface as gossip
-from gossipbook.gossip.interface import Address, LinkId
+from gossipbook.gossip.interface import PUBLIC, Address, LinkId
 from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.histogram import Histogram
-from gossipbook.identity import short
+from gossipbook.identity import PeerId, short
 from gossipbook.limits import drop_oldest
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry
 from gossipbook.log.verification import Verifier
 from gossipbook.peer.event_log import EventLog
+from gossipbook.peer.junction import Junction
 from gossipbook.peer.ledger_io import LedgerIo
 from gossipbook.peer.subscriptions import Audience
 from gossipbook.peer_view import COMMIT_TIMES_S
 from gossipbook.replica.market import Update
 from gossipbook.replica.stored import Write
 from gossipbook.storage.interface import LedgerStore, OpenStore
-from gossipbook.transport.interface import Connection, Endpoint
+from gossipbook.transport.interface import Connection, Endpoint, TunnelEndpoint
 
 log = logging.getLogger("gossipbook.links")
 
@@ -85,6 +87,10 @@ FLUSH_POLL_S = 0.005
 
 LOOK_AGAIN_S = 1.0
 """The pause before a failed store is tried again."""
+
+SLOW_DIAL_S = 20.0
+"""A dial that has timed out for the protocol runs on for so long, one for each address. Its line
+may be slow, while a fresh dial finds a peer that was unreachable sooner."""
 
 FAREWELL_S = 1.0
 """The time for which a closing link may still send its queue."""
@@ -130,6 +136,7 @@ class Driver:
     ) -> None:
         self.protocol = protocol
         self.ledger = LedgerIo(ledger, self.give)
+        self.junction = Junction(protocol, self.give)
         self.updates: Audience[Update] = Audience()
         self.events: Audience[gossip.PeerEvent] = Audience()
         self.queue_drops = 0
@@ -164,6 +171,7 @@ class Driver:
         self.refusals: dict[Address, gossip.DialRefused] = {}
         """The latest refusal by address, until a dial there succeeds."""
         self._unreachable: set[Address] = set()  # among the addresses that the user named
+        self._dials: dict[Address, list[trio.CancelScope]] = {}  # oldest first
         self._inputs: deque[gossip.Input] = deque()
         self._handling = False
         self._nursery: trio.Nursery | None = None
@@ -184,6 +192,8 @@ class Driver:
                     self._nursery.start_soon(self._run_writer)
                     if self.endpoint is not None:
                         self._nursery.start_soon(self._accept, self.endpoint)
+                    if isinstance(self.endpoint, TunnelEndpoint):
+                        self._nursery.start_soon(self.junction.run, self.endpoint)
                     self._carry_out(self.protocol.start(self.now()))
                     self.started.set()
         finally:
@@ -320,6 +330,8 @@ class Driver:
                 self._answer(token, error)
             case gossip.Dial():
                 self._nursery.start_soon(self._dial, output)
+            case gossip.OpenTunnel():
+                self._nursery.start_soon(self._open_tunnel, output)
             case gossip.DropLink(link, reason, violation):
                 self._drop(link, reason, violation)
             case gossip.ReadBlock():
@@ -457,27 +469,64 @@ class Driver:
             self._nursery.start_soon(self._run_link, connection, connection.address, False)
 
     async def _dial(self, dial: gossip.Dial) -> None:
-        connection: Connection | None = None
-        where, problem = gossip.shown(dial.address), ""
-        if self.endpoint is not None:
-            try:
-                with trio.move_on_after(self.protocol.config.dial_timeout_us / 1e6) as patience:
-                    connection = await self.endpoint.dial(dial.address, dial.expected)
-                if patience.cancelled_caught:
-                    problem = f"nobody answers at {where}"
-                    self._tell_unreachable(dial.address, problem)
-            except Unreachable as error:
-                problem = str(error)
-                self._tell_unreachable(dial.address, problem)
-            except RemoteError as error:
-                problem = f"no link to {where}: {error}"
-                self._tell_refusal(dial.address, str(error))
+        address, where, is_reported = dial.address, gossip.shown(dial.address), False
+        timeout_s = self.protocol.config.dial_timeout_us / 1e6
+        scope = trio.CancelScope(deadline=trio.current_time() + timeout_s + SLOW_DIAL_S)
+        dials = self._dials.setdefault(address, [])
+        dials.append(scope)
+
+        def report(problem: str) -> None:
+            nonlocal is_reported
+            if not is_reported:
+                is_reported = True
+                self.give(gossip.DialFailed(address, problem))
+
+        async def time_out() -> None:
+            await trio.sleep(timeout_s)
+            if dials[0] is not scope:
+                scope.cancel()
+            self._tell_unreachable(address, f"nobody answers at {where}")
+            report(f"nobody answers at {where}")
+
+        outcome: Connection | str = ""
+        with scope:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(time_out)
+                outcome = await self._connect(dial)
+                nursery.cancel_scope.cancel()
+        dials.remove(scope)
+        if not dials:
+            del self._dials[address]
+        if isinstance(outcome, str):
+            report(outcome)
+            return
+        for other in dials:
+            other.cancel()
+        self.refusals.pop(address, None)
+        self._unreachable.discard(address)
+        await self._run_link(outcome, address, True)
+
+    async def _connect(self, dial: gossip.Dial) -> Connection | str:
+        """Return a connection, or why there is none."""
+        try:
+            return "" if self.endpoint is None else await self.endpoint.dial(*dial)
+        except Unreachable as error:
+            self._tell_unreachable(dial.address, str(error))
+            return str(error)
+        except RemoteError as error:
+            self._tell_refusal(dial.address, str(error))
+            return f"no link to {gossip.shown(dial.address)}: {error}"
+
+    async def _open_tunnel(self, tunnel: gossip.OpenTunnel) -> None:
+        assert isinstance(self.endpoint, TunnelEndpoint), "the protocol was told that it is one"
+        witness, relay, address, timeout_us = tunnel
+        connection = None
+        with trio.move_on_after(timeout_us / 1e6), suppress(Unreachable, RemoteError):
+            connection = await self.endpoint.open_tunnel(address, relay, witness)
         if connection is None:
-            self.give(gossip.DialFailed(dial.address, problem))
+            self.give(gossip.TunnelFailed(witness, relay))
         else:
-            self.refusals.pop(dial.address, None)
-            self._unreachable.discard(dial.address)
-            await self._run_link(connection, dial.address, True)
+            await self._run_link(connection, None, False, relay)
 
     def _tell_unreachable(self, address: Address, reason: str) -> None:
         """Log that no peer answers at an address that the user named: once, until one has
@@ -496,14 +545,20 @@ class Driver:
             self._emit(refusal)
 
     async def _run_link(
-        self, connection: Connection, address: Address | None, dialled: bool
+        self,
+        connection: Connection,
+        address: Address | None,
+        dialled: bool,
+        via: PeerId | None = None,
     ) -> None:
         """One link, from its first frame to its last."""
         link_id = self._next_link
         self._next_link += 1
         link = self._links[link_id] = _Link(connection)
         process = getattr(connection, "process", b"")  # a user's transport may lack it
-        self.give(gossip.LinkUp(link_id, connection.peer_id, address, dialled, process))
+        scope = getattr(connection, "scope", PUBLIC)
+        scope = scope if isinstance(scope, str) else PUBLIC
+        self.give(gossip.LinkUp(link_id, connection.peer_id, address, dialled, process, via, scope))
         if link.drop_reason:
             now_s = trio.current_time()
             self.log.refused(connection.peer_id, link.drop_reason, address, now_s)

@@ -15,7 +15,6 @@ from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from datetime import datetime, timedelta
-from functools import partial
 from math import inf
 from threading import get_ident
 from typing import Any, Literal, overload
@@ -38,7 +37,7 @@ from gossipbook.errors import (
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Address, CaughtUp, Learn, LinkId, PeerEvent, PeerUp
-from gossipbook.gossip.protocol import GossipProtocol
+from gossipbook.gossip.protocol import GossipProtocol, TransportTraits
 from gossipbook.histogram import Distribution
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.ledger.query import LedgerPage, Query
@@ -59,8 +58,8 @@ from gossipbook.peer_view import (
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.replica.final_position import is_position
-from gossipbook.replica.going_on import listed_network
-from gossipbook.replica.listing import ListMarket, Upgrade
+from gossipbook.replica.going_on import listed_network, replica_of
+from gossipbook.replica.listing import ListMarket, Upgrade, listings_in
 from gossipbook.replica.market import ReplicaSettings, Update
 from gossipbook.replica.membership import MemberChange
 from gossipbook.replica.own_orders import orders_that_may_rest
@@ -69,7 +68,7 @@ from gossipbook.replica.stored import StoredState
 from gossipbook.storage.interface import LedgerStore, OpenStore, Store
 from gossipbook.storage.memory import MemoryStore
 from gossipbook.storage.memory_ledger import MemoryLedger
-from gossipbook.transport.interface import Transport
+from gossipbook.transport.interface import Endpoint, Transport, TunnelEndpoint
 
 POLL_S = 0.02
 
@@ -156,25 +155,28 @@ async def open_peer(
             ledger = MemoryLedger()
         if alone is None and _may_have_a_past(keypair.peer_id, genesis, opened.stored, place):
             alone = False
-        make_protocol = partial(
-            GossipProtocol,
-            keypair=keypair,
+        if _ends_at_legacy_listing(genesis, opened.stored, keypair.peer_id):
+            genesis, checkpoint = (
+                await _follow_legacy_listing(genesis, opened, keypair.peer_id),
+                None,
+            )
+        endpoint = None
+        if transport is not None:
+            endpoint = await stack.enter_async_context(transport.open(genesis.origin, keypair))
+        protocol = GossipProtocol(
+            genesis,
+            keypair,
             random=SeededRandom(secrets.token_bytes(32) if seed is None else seed),
             bootstrap=addresses,
+            stored=opened.stored,
             alone=alone,
             config=config,
             settings=settings,
             trusted=None if checkpoint is None else parse_checkpoint(checkpoint),
             keep_trades_ms=keep_trades_ms,
             backfill_bytes=getattr(ledger, "max_bytes", None),
+            transport=_traits_of(endpoint),
         )
-        protocol = make_protocol(genesis, stored=opened.stored)
-        if protocol.replica.sealed.listed:
-            genesis = await _follow_legacy_listing(protocol.replica, opened)
-            protocol = make_protocol(genesis, stored=opened.stored, trusted=None)
-        endpoint = None
-        if transport is not None:
-            endpoint = await stack.enter_async_context(transport.open(genesis.origin, keypair))
         driver = Driver(
             protocol,
             store=opened,
@@ -761,9 +763,23 @@ def _retention_ms(keep_trades: timedelta | None) -> int | None:
     return keep_trades // timedelta(milliseconds=1)
 
 
-async def _follow_legacy_listing(replica: Replica, opened: OpenStore) -> Genesis:
+def _traits_of(endpoint: Endpoint | None) -> TransportTraits:
+    opens_tunnels = isinstance(endpoint, TunnelEndpoint)
+    listens = endpoint is not None and endpoint.address is not None
+    traits = TransportTraits(opens_tunnels, relays_tunnels=opens_tunnels and listens)
+    return traits._replace(scope_of=getattr(endpoint, "scope_of", traits.scope_of))
+
+
+def _ends_at_legacy_listing(genesis: Genesis, stored: StoredState, owner: PeerId) -> bool:
+    has_approvals = any(listing.is_legacy for _, listing in listings_in(stored.entries))
+    return has_approvals and bool(replica_of(genesis, stored, owner).sealed.listed)
+
+
+async def _follow_legacy_listing(genesis: Genesis, opened: OpenStore, owner: PeerId) -> Genesis:
     """Move a store whose network witnesses running 0.3 have ended into the next network."""
-    genesis, write, _ = listed_network(replica, opened.stored.peers)
+    genesis, write, _ = listed_network(
+        replica_of(genesis, opened.stored, owner), opened.stored.peers
+    )
     if not hasattr(opened, "go_on"):
         raise StoreError(
             f"witnesses that run 0.3 have listed a market, so {genesis.name!r} continues as "

@@ -1,20 +1,31 @@
 """Addresses as people write them: HOST:PORT, with [brackets] around an IPv6 address.
 
-Also: whether to believe the address that a peer claims for itself, and the source that a connection
-counts for. No name server is asked.
+Also: the scope to which an address is confined, whether to believe the address that a peer claims
+for itself, and the source that a connection counts for. No name server is asked.
 """
 
 from __future__ import annotations
 
 import re
-from ipaddress import IPv4Address, IPv6Address, ip_address
+from functools import lru_cache
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from typing import NamedTuple
 
 from gossipbook.errors import UsageError
-from gossipbook.gossip.interface import MAX_ADDRESS_BYTES
+from gossipbook.gossip.interface import LOOPBACK, MAX_ADDRESS_BYTES, PUBLIC
 
 _ODD_ADDRESS = re.compile(r"(0[xX][0-9a-fA-F]+|[0-9]+)(\.(0[xX][0-9a-fA-F]+|[0-9]+))*")
 """Text that resolvers read as an address in an old or odd form: "127.1", "2130706433", "0x7f.1"."""
+
+_SCOPES = {
+    ip_network("10.0.0.0/8"): "private",  # RFC 1918
+    ip_network("172.16.0.0/12"): "private",
+    ip_network("192.168.0.0/16"): "private",
+    ip_network("100.64.0.0/10"): "carrier-grade NAT",  # RFC 6598, which some VPNs use, too
+    ip_network("169.254.0.0/16"): "link-local",
+    ip_network("fe80::/10"): "link-local",
+    ip_network("fc00::/7"): "unique local",  # RFC 4193
+}
 
 
 class HostPort(NamedTuple):
@@ -64,8 +75,9 @@ def parse(text: object, *, port_zero: bool = False) -> HostPort:
 def believed(claim: bytes, seen_host: str) -> bytes | None:
     """The address at which to dial a peer that claims ``claim`` and connects from ``seen_host``.
 
-    A claim without a host (":7000") means ``seen_host``. The result is None if the claim is no
-    address, or a loopback address and the peer is on another machine.
+    A claim without a host (":7000") means ``seen_host``, and so does a private host of a peer that
+    connects from the Internet: its router may forward the port. The result is None if the claim is
+    no address, or a loopback address and the peer is on another machine.
     """
     try:
         named = parse(claim.decode())
@@ -75,7 +87,31 @@ def believed(claim: bytes, seen_host: str) -> bytes | None:
         named = HostPort(seen_host, named.port)
     elif is_loopback(named.host) and not is_loopback(seen_host):
         return None
+    elif scope_of_host(named.host) != PUBLIC == scope_of_host(seen_host):
+        named = HostPort(seen_host, named.port)
     return str(named).encode()
+
+
+@lru_cache(maxsize=4_096)
+def scope_of(address: bytes) -> str:
+    """Return the scope of "HOST:PORT". An invalid address cannot be dialled anywhere."""
+    try:
+        named = parse(address.decode())
+    except (UsageError, UnicodeDecodeError):
+        return PUBLIC
+    return LOOPBACK if named.is_wildcard else scope_of_host(named.host)
+
+
+def scope_of_host(host: str) -> str:
+    """Return the kind of network to which a host is confined. Names count as public."""
+    if is_loopback(host):
+        return LOOPBACK
+    number = number_in(host.partition("%")[0])
+    if isinstance(number, IPv6Address):
+        number = number.ipv4_mapped or number
+    if number is None:
+        return PUBLIC
+    return next((scope for network, scope in _SCOPES.items() if number in network), PUBLIC)
 
 
 def source_of(host: str) -> str:

@@ -44,6 +44,8 @@ NONCE_BYTES: Final = 32
 PROCESS_BYTES: Final = 8
 """The first bytes of a nonce, which are the same in all hellos of one process."""
 MAX_VERSIONS: Final = 16
+LEG: Final = (1_000,)
+"""As the versions of a hello: the dialler wants no link, but a tunnel to the ``expected`` peer."""
 
 DIALLER: Final = b"\x00"
 LISTENER: Final = b"\x01"
@@ -71,6 +73,11 @@ class Hello:
     def process(self) -> bytes:
         """Tells apart two processes with one key."""
         return self.nonce[:PROCESS_BYTES]
+
+    @property
+    def tunnel_target(self) -> PeerId | None:
+        """The peer to which the dialler wants a tunnel; None if it wants a link."""
+        return self.expected if self.versions == LEG else None
 
     def encode(self) -> bytes:
         """The hello as a frame."""
@@ -161,7 +168,7 @@ def _why_not(hello: Hello, genesis: Genesis, *, is_welcome: bool) -> int | None:
     """The reason for which the other side may not be linked; None if it may."""
     if hello.network_id != genesis.network_id:
         return WRONG_NETWORK
-    if not {*hello.versions} & {*LINK_VERSIONS}:
+    if not {*hello.versions} & {*LINK_VERSIONS} and hello.tunnel_target is None:
         return NO_COMMON_VERSION
     return None if is_welcome else NOT_A_MEMBER
 
@@ -171,7 +178,7 @@ def wrong_network(genesis: Genesis, other_id: bytes) -> WrongNetwork:
     return WrongNetwork(
         f"the peer at the other end is in network {other_id.hex()[:16]}, this one in "
         f"{genesis.name!r} ({genesis.network_id.hex()[:16]}): open both with the same genesis. If "
-        "the markets have changed, `network FILE` at the prompt of a peer that trades writes the "
+        "the network was continued, `network FILE` at the prompt of a peer that trades writes the "
         "network file of today"
     )
 

@@ -13,7 +13,7 @@ cancelled ``receive`` has lost none, and a cancelled ``dial`` leaves no connecti
 
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.interface import Address
@@ -25,6 +25,7 @@ class Connection(Protocol):
 
     It may have an attribute ``process``: bytes that are the same for all connections to one open
     transport, and differ from those of any other. They tell apart two processes that use one key.
+    It may have an attribute ``scope``: see ``Endpoint``.
     """
 
     @property
@@ -78,7 +79,12 @@ def admits_members(genesis: Genesis) -> Admits:
 
 
 class Endpoint(Protocol):
-    """A transport that is open, under one key, in one network."""
+    """A transport that is open, under one key, in one network.
+
+    It may be a ``TunnelEndpoint``, too. It may have a method ``scope_of(address)``, which names the
+    kind of network to which an address is confined, or returns "" for none. Such an address is
+    exchanged only over connections with the same ``scope``, or with the scope "loopback".
+    """
 
     admits: Admits
     """Decides which peers to have links with; set by the peer that uses the endpoint."""
@@ -96,6 +102,41 @@ class Endpoint(Protocol):
 
     async def accept(self) -> Connection:
         """The next connection that another peer dialled."""
+
+
+class Leg(Protocol):
+    """One half of a tunnel, at its relay: the authenticated witness ``peer_id`` wants
+    ``target``."""
+
+    @property
+    def peer_id(self) -> PeerId: ...
+
+    @property
+    def target(self) -> PeerId: ...
+
+    def begin(self, other: "Leg") -> None:
+        """Signal to the witness that the other one has come."""
+
+    async def receive(self) -> Sequence[bytes]:
+        """Return opaque pieces for the other leg. Raises ConnectionLost."""
+
+    async def send(self, pieces: Sequence[bytes]) -> None:
+        """Send pieces from the other leg; waits for room. Raises ConnectionLost."""
+
+    def close(self) -> None:
+        """Close it. Calling it again does nothing."""
+
+
+@runtime_checkable
+class TunnelEndpoint(Protocol):
+    """The optional members of an endpoint that lets witnesses connect through a relay."""
+
+    async def open_tunnel(self, address: Address, relay: PeerId, target: PeerId) -> Connection:
+        """Dial the relay, and wait until ``target`` has done the same. The connection is
+        authenticated end to end. Raises as ``dial``, and may wait for ever, too."""
+
+    async def accept_leg(self) -> Leg:
+        """Return the next leg that a member has opened here. The caller closes it."""
 
 
 class Transport(Protocol):

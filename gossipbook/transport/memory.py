@@ -10,6 +10,8 @@ empties. The unread bytes are bounded; beyond the limit the sender waits. Closin
 frame: it may be late, lost or cut off, as when a cable is pulled, and then the other end notices
 only the silence.
 
+A tunnel is two such connections to a relay, which copies the frames from one to the other.
+
     send --> LinkModel --> heap of (arrival, frame) --time comes--> receive
 """
 
@@ -31,7 +33,7 @@ from gossipbook.gossip.interface import MAX_ADDRESS_BYTES, Address, shown
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.randomness import SeededRandom
 from gossipbook.transport.handshake import PROCESS_BYTES, Hello, check_hello
-from gossipbook.transport.interface import admits_members
+from gossipbook.transport.interface import Leg, admits_members
 from gossipbook.transport.link_model import (
     NO_PARTITION,
     Chances,
@@ -92,6 +94,7 @@ class MemoryNetwork:
         self._chances = Chances(SeededRandom(seed))  # by sender and receiver
         self._endpoints: dict[Address, MemoryEndpoint] = {}
         self._partition = NO_PARTITION
+        self._undialable: set[Address] = set()
         self._named_count = 0
         self._opened_count = 0
         self._pipes: WeakSet[_Pipe] = WeakSet()
@@ -99,13 +102,25 @@ class MemoryNetwork:
     def __repr__(self) -> str:
         return f"<MemoryNetwork of {len(self._endpoints)} open transports, {self.link}>"
 
-    def transport(self, address: str | None = None) -> MemoryTransport:
+    def transport(self, address: str | None = None, *, dialable: bool = True) -> MemoryTransport:
         """A transport whose peer others dial at ``address``; by default "peer-0", then "peer-1" and
-        so on."""
+        so on. With ``dialable=False`` it is behind NAT: see ``set_dialable``."""
         if address is None:
             address = f"peer-{self._named_count}"
             self._named_count += 1
-        return MemoryTransport(self, address)
+        transport = MemoryTransport(self, address)
+        if not dialable:
+            self.set_dialable(address, False)
+        return transport
+
+    def set_dialable(self, peer: str | Addressed, dialable: bool) -> None:
+        """Put a peer behind NAT, or open its port. Behind NAT it can dial, but dials to it are
+        never answered. Its open connections stay."""
+        address = _address_of(peer).encode()
+        if dialable:
+            self._undialable.discard(address)
+        else:
+            self._undialable.add(address)
 
     def partition(
         self,
@@ -196,15 +211,30 @@ class MemoryEndpoint:
         self._genesis = genesis
         self._hello = Hello(genesis.network_id, self._peer_id, nonce=self._process)
         self._dialled, self._accepting = trio.open_memory_channel[MemoryConnection](ACCEPT_LIMIT)
+        self._legs, self._accepting_legs = trio.open_memory_channel[_Leg](ACCEPT_LIMIT)
         self._connections: dict[MemoryConnection, None] = {}
 
     async def dial(self, address: Address, expected: PeerId | None) -> MemoryConnection:
         """Connect; takes about three trips, as TCP, TLS and two hellos do."""
+        target = await self._reach(address)
+        if target._dialled.statistics().current_buffer_used >= ACCEPT_LIMIT:
+            raise Unreachable("too many connections wait to be accepted there")
+        near, far = self._connect(target)
+        target._dialled.send_nowait(far)
+        return near
+
+    async def _shake_hands(self, address: Address) -> None:
         network = self._network
         link = network._link(self.address, address)
         await trio.sleep(3 * trip_us(link, network._chances.of(self.address, address)) / 1e6)
         if network.is_cut(self.address, address) or network.is_cut(address, self.address):
             await trio.sleep_forever()  # as if every packet were lost
+
+    async def _reach(self, address: Address) -> MemoryEndpoint:
+        network = self._network
+        await self._shake_hands(address)
+        if address in network._undialable:
+            await trio.sleep_forever()
         target = network._endpoints.get(address)
         if target is None:
             raise Unreachable(f"nobody listens at {shown(address)!r}")
@@ -212,15 +242,38 @@ class MemoryEndpoint:
         check_hello(target._hello, self._genesis, is_welcome=welcome)
         welcome = target.admits(self._hello.peer_id, dialled=False)
         check_hello(self._hello, target._genesis, is_welcome=welcome)
-        if target._dialled.statistics().current_buffer_used >= ACCEPT_LIMIT:
-            raise Unreachable("too many connections wait to be accepted there")
-        near, far = self._connect(target)
-        target._dialled.send_nowait(far)
-        return near
+        return target
 
     async def accept(self) -> MemoryConnection:
         """The next connection that another peer dialled."""
         return await self._accepting.receive()
+
+    async def open_tunnel(
+        self, address: Address, relay: PeerId, target: PeerId
+    ) -> MemoryConnection:
+        """Wait at the relay for ``target``. The handshake with it takes three trips on both
+        hops."""
+        there = await self._reach(address)
+        if there._peer_id != relay or there._legs.statistics().current_buffer_used >= ACCEPT_LIMIT:
+            raise Unreachable(f"{short(relay)} takes no tunnel at {shown(address)!r}")
+        near, far = self._connect(there)
+        leg = _Leg(self, far, target)
+        there._legs.send_nowait(leg)
+        try:
+            await leg.decided.wait()
+            if leg.other is None or leg.other.peer_id != target:
+                raise Unreachable(f"{short(relay)} relays no tunnel to {short(target)}")
+            await self._shake_hands(address)
+            await leg.other.endpoint._shake_hands(address)
+        except BaseException:
+            near.close()
+            raise
+        near.peer_id, near.process, near.address = target, leg.other.endpoint._process, None
+        return near
+
+    async def accept_leg(self) -> Leg:
+        """Return the next leg of a tunnel through this peer."""
+        return await self._accepting_legs.receive()
 
     def close(self) -> None:
         """Close every connection."""
@@ -301,6 +354,30 @@ class MemoryConnection:
             self._outgoing.end()
             self._outgoing.writers.unpark_all()
             self._incoming.abandon()
+
+
+class _Leg:
+    """One half of a tunnel: ``connection`` is the relay's end of it."""
+
+    def __init__(
+        self, endpoint: MemoryEndpoint, connection: MemoryConnection, target: PeerId
+    ) -> None:
+        self.endpoint = endpoint
+        self.peer_id = connection.peer_id
+        self.target = target
+        self.receive, self.send = connection.receive, connection.send
+        self.other: _Leg | None = None
+        self.decided = trio.Event()
+        self._connection = connection
+
+    def begin(self, other: Leg) -> None:
+        assert isinstance(other, _Leg), "both legs are on one network"
+        self.other = other
+        self.decided.set()
+
+    def close(self) -> None:
+        self._connection.close()
+        self.decided.set()
 
 
 class _Pipe:

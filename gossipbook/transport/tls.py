@@ -5,12 +5,15 @@ Users make a ``TlsTransport``. An open one listens (unless it only dials), limit
 (``framing``)::
 
     TCP --> admission --> TLS --> hellos and proofs --> accept() gives the connection
-            too many:     5 s in all, 1 KiB a frame
+            too many:     15 s in all, 1 KiB a frame
             closed, with a logged reason
 
 A connection reaches the peer only when the other side is authenticated; before that, a mistake ends
 that one connection. After the handshake a frame may have 256 KiB, and one that has begun must go on
 at a minimum rate. TCP bounds the unread bytes: the sender waits.
+
+For a tunnel, both witnesses authenticate to the relay and drop that TLS session. The relay splices
+their sockets, and they run TLS and the same handshake again, with each other.
 
 Frames leave in pieces of 64 KiB at most, each encrypted at once. If a cancelled ``send`` leaves a
 part of a piece, that goes first next time.
@@ -21,7 +24,7 @@ from __future__ import annotations
 import errno
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from secrets import token_bytes
 from ssl import SSLContext, SSLError
@@ -38,20 +41,28 @@ from gossipbook.errors import (
 )
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.config import MAX_FRAME_BYTES
-from gossipbook.gossip.interface import Address
+from gossipbook.gossip.interface import PUBLIC, Address
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.transport import handshake
-from gossipbook.transport.address import HostPort, believed, parse, source_of
+from gossipbook.transport.address import (
+    HostPort,
+    believed,
+    parse,
+    scope_of,
+    scope_of_host,
+    source_of,
+)
 from gossipbook.transport.admission import Admission
 from gossipbook.transport.certificate import ListenerContext, dialler_context, listener_context
 from gossipbook.transport.framing import FrameReader, framed
 from gossipbook.transport.handshake import Hello, Transcript, encode_proof
-from gossipbook.transport.interface import admits_members
+from gossipbook.transport.interface import Leg, admits_members
 from gossipbook.transport.refusal_log import RefusalLog
+from gossipbook.transport.tls_leg import BEGIN, TlsLeg
 from gossipbook.transport.tls_stream import TlsStream
 
-HANDSHAKE_S = 5.0
-"""From the TCP connection to the last proof; an honest one takes milliseconds and a few trips."""
+HANDSHAKE_S = 15.0
+"""From the TCP connection to the last proof, which takes two and a half round trips."""
 
 ACCEPT_LIMIT = 64
 """Proven connections that may wait for ``accept``; the peer takes them at once."""
@@ -63,7 +74,7 @@ PORT_TRIES = 20
 PIECE_BYTES = 65_536
 FRAME_PATIENCE_S = 10.0
 """The time that one frame may take, besides a second for each `LEAST_BYTES_PER_S` of it."""
-LEAST_BYTES_PER_S = 16_384
+LEAST_BYTES_PER_S = 2_048
 
 ASLEEP_S = 1.0
 """If a deadline is noticed so much late, this process stood still, and not the link."""
@@ -193,10 +204,16 @@ class TlsEndpoint:
         self._listener: ListenerContext = listener_context()
         self._dialler: SSLContext = dialler_context()
         self._proven, self._accepting = trio.open_memory_channel[TlsConnection](ACCEPT_LIMIT)
+        self._legs, self._accepting_legs = trio.open_memory_channel[TlsLeg](ACCEPT_LIMIT)
         self._connections: dict[TlsConnection, None] = {}
+
+    scope_of = staticmethod(scope_of)
 
     async def dial(self, address: Address, expected: PeerId | None) -> TlsConnection:
         """Connect. Raises Unreachable, or RemoteError if one side refuses the other."""
+        return await self._dial(address, self._hello(expected))
+
+    async def _dial(self, address: Address, hello: Hello) -> TlsConnection:
         where = _dialable(address)
         try:
             stream = await trio.open_tcp_stream(where.host, where.port)
@@ -206,7 +223,7 @@ class TlsEndpoint:
         connection: TlsConnection | None = None
         try:
             with trio.move_on_after(HANDSHAKE_S):
-                connection = await self._introduce(tls, address, expected)
+                connection = await self._introduce(tls, address, hello)
         except (*LOST, ConnectionLost) as error:
             raise Unreachable(f"{where} hung up during the handshake") from error
         finally:
@@ -220,8 +237,48 @@ class TlsEndpoint:
         """The next authenticated connection that another peer dialled."""
         return await self._accepting.receive()
 
+    # ---------------------------------------------------------------- tunnels
+
+    async def open_tunnel(self, address: Address, relay: PeerId, target: PeerId) -> TlsConnection:
+        """Wait at the relay for ``target``, and authenticate it through the relay. Raises
+        Unreachable and RemoteError."""
+        leg = await self._dial(address, replace(self._hello(target), versions=handshake.LEG))
+        stream = trio.SocketStream(trio.socket.from_stdlib_socket(leg.detach().detach()))
+        close_on_fork(stream.socket)
+        tls: TlsStream | None = None
+        try:
+            if leg.peer_id != relay or await stream.receive_some(1) != BEGIN:
+                raise Unreachable(f"{short(relay)} relays no tunnel to {short(target)}")
+            hello = replace(self._hello(target), address=None)
+            if self._keypair.peer_id < target:
+                tls = TlsStream(stream, self._dialler)
+                connection = await self._introduce(tls, None, hello)
+            else:
+                tls = TlsStream(stream, self._listener.context, server_side=True)
+                connection = await self._answer(tls, None)
+            if connection.peer_id != target or connection.tunnel_target is not None:
+                self.forget(connection)
+                raise ProtocolViolation(f"{short(relay)} has joined this peer with another")
+            connection.is_tunnel, connection.scope, tls = True, PUBLIC, None
+            return connection
+        except (*LOST, ConnectionLost) as error:
+            raise Unreachable(f"the tunnel to {short(target)} broke in its handshake") from error
+        finally:
+            stream.socket.close()  # which does nothing once TLS has taken the socket
+            if tls is not None:
+                tls.close()
+
+    async def accept_leg(self) -> Leg:
+        """Return the next authenticated leg of a tunnel through this peer."""
+        return await self._accepting_legs.receive()
+
+    # ---------------------------------------------------------------- closing
+
     async def aclose(self) -> None:
         """Close every connection."""
+        with suppress(trio.WouldBlock):
+            while True:
+                self._accepting_legs.receive_nowait().close()
         async with trio.open_nursery() as nursery:
             for connection in list(self._connections):
                 nursery.start_soon(connection.aclose)
@@ -269,22 +326,26 @@ class TlsEndpoint:
     def _hand_over(self, connection: TlsConnection) -> str:
         """Give an authenticated connection to ``accept``. Returns the reason if that fails, else an
         empty text."""
-        try:
-            self._proven.send_nowait(connection)
-        except trio.WouldBlock:
+        target = connection.tunnel_target
+        channel = self._proven if target is None else self._legs
+        if channel.statistics().current_buffer_used >= ACCEPT_LIMIT:
             self.forget(connection)
             return "too many connections wait to be accepted"
+        if target is None:
+            self._proven.send_nowait(connection)
+        else:
+            self._legs.send_nowait(TlsLeg(connection.detach(), connection.peer_id, target))
         return ""
 
     # ---------------------------------------------------------------- hellos and proofs
 
     async def _introduce(
-        self, tls: TlsStream, address: Address, expected: PeerId | None
+        self, tls: TlsStream, address: Address | None, hello: Hello
     ) -> TlsConnection:
         """The dialler's side."""
         reader = FrameReader(handshake.MAX_FRAME_BYTES)
         await tls.do_handshake()
-        ours = self._hello(expected)
+        ours = hello.encode()
         await _say(tls, ours)
         answer = await _next_frame(tls, reader)
         refusal = handshake.refusal_in(answer, self._genesis)
@@ -299,8 +360,8 @@ class TlsEndpoint:
         await _say(tls, encode_proof(transcript.prove(handshake.DIALLER, self._keypair)))
         return TlsConnection(self, tls, reader, theirs, address)
 
-    async def _answer(self, tls: TlsStream, host: str) -> TlsConnection:
-        """The listener's side."""
+    async def _answer(self, tls: TlsStream, host: str | None) -> TlsConnection:
+        """The listener's side. ``host`` is None in a tunnel."""
         reader = FrameReader(handshake.MAX_FRAME_BYTES)
         await tls.do_handshake()
         theirs_frame = await _next_frame(tls, reader)
@@ -310,19 +371,22 @@ class TlsEndpoint:
         if refusal is not None:
             await _say(tls, refusal)
             handshake.check_hello(theirs, self._genesis, is_welcome=welcome)
-        ours = self._hello(None)
+        hello = self._hello(None)
+        ours = (replace(hello, address=None) if host is None else hello).encode()
         transcript = Transcript(self._listener.certificate, theirs_frame, ours)
         ours_proof = transcript.prove(handshake.LISTENER, self._keypair)
         await _say(tls, ours, encode_proof(ours_proof))
         proof = handshake.decode_proof(await _next_frame(tls, reader))
         transcript.check(handshake.DIALLER, theirs.peer_id, proof)
+        if host is None:
+            return TlsConnection(self, tls, reader, theirs, None)
         address = None if theirs.address is None else believed(theirs.address, host)
         return TlsConnection(self, tls, reader, theirs, address, source_of(host))
 
-    def _hello(self, expected: PeerId | None) -> bytes:
+    def _hello(self, expected: PeerId | None) -> Hello:
         nonce = self._process + token_bytes(handshake.NONCE_BYTES - handshake.PROCESS_BYTES)
         who = self._genesis.network_id, self._keypair.peer_id
-        return Hello(*who, nonce, expected, self._claim).encode()
+        return Hello(*who, nonce, expected, self._claim)
 
     def forget(self, connection: TlsConnection) -> None:
         """Stop keeping a connection that is closed."""
@@ -339,6 +403,7 @@ class TlsConnection:
     _theirs: Hello
     address: Address | None
     _source: str | None = None  # counted by admission; None if we dialled
+    is_tunnel: bool = False
     _is_broken: bool = False
     _closed: bool = False
     _is_receiving: bool = False
@@ -348,10 +413,17 @@ class TlsConnection:
         self._reader.limit_bytes = MAX_FRAME_BYTES
         self.peer_id = self._theirs.peer_id
         self.process = self._theirs.process
+        self.tunnel_target = self._theirs.tunnel_target
+        self.scope = scope_of_host(self._tls.remote_host)
         self._patience_s = FRAME_PATIENCE_S  # time left for the unfinished frame
 
     def __repr__(self) -> str:
         return f"<TlsConnection to {short(self.peer_id)}>"
+
+    def detach(self) -> TlsStream:
+        """End this connection before its first frame, and return its stream."""
+        self._endpoint.forget(self)
+        return self._tls
 
     def send_now(self, frames: Sequence[bytes]) -> bool:
         """Send frames without waiting, and return whether there is room for more."""
@@ -417,6 +489,8 @@ class TlsConnection:
         if trio.current_time() - scope.deadline > ASLEEP_S:
             self._patience_s = ASLEEP_S  # this process stood still; bytes may be waiting
             return await self._receive_more()
+        if self.is_tunnel:
+            raise self._lost()  # the relay may be to blame
         raise ProtocolViolation(
             f"a frame that came more slowly than {LEAST_BYTES_PER_S:,} bytes a second"
         )

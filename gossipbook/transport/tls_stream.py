@@ -135,6 +135,21 @@ class TlsStream:
             await self._receive()
             self._incoming.read()
 
+    @property
+    def remote_host(self) -> str:
+        """The address of the other end; empty if it has hung up."""
+        try:
+            return str(self._socket.getpeername()[0])
+        except (OSError, IndexError):
+            return ""
+
+    def detach(self) -> socket.socket:
+        """Return the socket, for use without this TLS session. No byte may be in transit."""
+        kind = self._socket.family, self._socket.type, self._socket.proto
+        detached = socket.socket(*kind, fileno=self._socket.detach())
+        detached.setblocking(False)
+        return detached
+
     def close(self) -> None:
         """Close the socket, and wake the tasks that wait for it."""
         if self._socket.fileno() >= 0:

@@ -1,0 +1,423 @@
+"""Witnesses find each other by key, and connect through a relay if neither can dial the other.
+
+A witness that lacks a link to another floods a signed ``Seeking``, with the relays that it is
+linked to. The first peer on the way adds its address. A witness that lacks a link to the sender
+dials that address, and opens a tunnel::
+
+    witness A                   relay                    witness B
+        | <------ Seeking ------- | <------ Seeking ------- |
+        | == dials, names B ====> | ------ TunnelCall ----> |
+        |                         | <==== dials, names A == |
+        | <============ end-to-end TLS, spliced ==========> |
+
+The result is an ordinary link, which a direct one replaces as soon as it forms. The transport opens
+tunnels, and the driver splices them (``peer/junction.py``); this module decides when and where.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from gossipbook.errors import BadSignature
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.fields import read_bytes, read_int, read_peer_id, require
+from gossipbook.gossip.interface import (
+    MAX_ADDRESS_BYTES,
+    Address,
+    OpenTunnel,
+    TunnelFailed,
+    TunnelRequested,
+)
+from gossipbook.gossip.link import Link
+from gossipbook.gossip.peering import LinkedPart
+from gossipbook.identity import Keypair, PeerId, verify
+from gossipbook.limits import TokenBucket, drop_oldest
+from gossipbook.randomness import jittered
+
+MAX_RELAYS = 4
+"""Named in one ``Seeking``. With more, it names others each time."""
+
+SEEK_US = 1_000_000
+"""The time before the first ``Seeking``, in which direct links usually form. It then doubles."""
+LONGEST_SEEK_US = 300_000_000
+LONGEST_STALLED_SEEK_US = 4_000_000
+"""While too few witnesses are linked to finalize anything."""
+MAX_AHEAD_MS = 60_000
+
+DIRECT_FIRST_US = 300_000
+"""The head start of a dial to an address that has not failed."""
+HIGHER_KEY_WAITS_US = 6_000_000
+"""The witness with the lower key opens the tunnel, so that only one forms. The other tries later,
+since it may be the only one that can reach a common relay."""
+
+RETRY_US = 1_000_000
+LONGEST_RETRY_US = 30_000_000
+"""The pause before a relay that has failed a pair is used for it again doubles up to this."""
+
+SLOW_US = 2_000_000
+"""A tunnel with a longer round trip is moved if there is another relay, since its relay may be
+delaying it."""
+
+_TAG = b"gossipbook/1 seeking\0"
+
+
+class Seeking(NamedTuple):
+    """A witness lacks links to others, and is linked to these relays.
+
+    The signature covers the witness, the time and the relays' keys. Addresses are hints, which a
+    forwarder adds, and empties if they are out of the receiver's scope.
+    """
+
+    witness: PeerId
+    time_ms: int
+    signature: bytes
+    address: Address
+    relays: tuple[tuple[PeerId, Address], ...]
+
+    def fields(self) -> Iterable[Any]:
+        return (*self[:4], *[field for relay in self.relays for field in relay])
+
+    @classmethod
+    def read(
+        cls, witness: Any, time_ms: Any, signature: Any, address: Any, *rest: Any
+    ) -> "Seeking":
+        require(len(rest) % 2 == 0 and len(rest) <= 2 * MAX_RELAYS, "relays: key and address each")
+        pairs = zip(rest[::2], rest[1::2], strict=True)
+        relays = tuple((read_peer_id(key), _read_address(hint)) for key, hint in pairs)
+        signed = read_peer_id(witness), read_int(time_ms), read_bytes(signature, 64)
+        return cls(*signed, _read_address(address), relays)
+
+    def signed_bytes(self, network_id: bytes) -> bytes:
+        """Return what the witness signs."""
+        keys = b"".join([key for key, _ in self.relays])
+        return _TAG + network_id + self.witness + self.time_ms.to_bytes(8, "big") + keys
+
+
+class TunnelCall(NamedTuple):
+    """This witness waits at the sender for a tunnel to the receiver."""
+
+    caller: PeerId
+
+    @classmethod
+    def read(cls, caller: Any) -> "TunnelCall":
+        return cls(read_peer_id(caller))
+
+
+@dataclass(eq=False)
+class _Route:
+    """The record of one relay for one other witness."""
+
+    failures: int = 0
+    failures_in_a_row: int = 0
+    not_before_us: int = 0
+    is_opening: bool = False
+
+
+@dataclass(eq=False)
+class _Witness:
+    """What is known of another witness."""
+
+    time_ms: int = 0  # of its latest `Seeking`
+    heard_us: int | None = None
+    budget: TokenBucket = field(default_factory=lambda: TokenBucket(1, 4))
+    relays: dict[PeerId, Address] = field(default_factory=dict)  # that it named last
+    untried: set[PeerId] = field(default_factory=set)
+    routes: dict[PeerId, _Route] = field(default_factory=dict)
+    not_before_us: int = 0
+
+
+@dataclass(eq=False, repr=False)
+class Tunnels(LinkedPart):
+    """The search for missing witnesses, and this peer's service as a relay."""
+
+    _keypair: Keypair
+    _can_open: bool
+    """Whether the transport can open tunnels."""
+    _can_relay: bool
+    _others: dict[PeerId, _Witness] = field(default_factory=dict)
+    _missing_us: dict[PeerId, int] = field(default_factory=dict)  # since when
+    _seek_us: int = SEEK_US
+    _sought_us: int = -SEEK_US
+    _signed_ms: int = 0
+    _membership: object = None
+
+    def __post_init__(self) -> None:
+        self._can_relay &= self._config.relay_tunnels > 0
+        for flag, is_set in (
+            (Capability.TUNNELS, self._can_open),
+            (Capability.RELAY, self._can_relay),
+        ):
+            self._peering.announce(flag, is_set, at_once=False)
+        self._outbox.add_timer("seek", self._seek)
+        self._outbox.add_timer("tunnel", self._open_tunnels)
+        self._peering.when_lost.append(self._on_lost)
+        self._peering.when_pinged.append(self._move_if_slow)
+
+    def heard_us(self, witness: PeerId) -> int | None:
+        """Return when a ``Seeking`` last proved that this witness is online; None if none has."""
+        other = self._others.get(witness)
+        return None if other is None else other.heard_us
+
+    def look(self) -> None:
+        """At the end of each step: have the witnesses changed?"""
+        membership = self._replica.sealed.membership
+        if membership is not self._membership:
+            self._membership = membership
+            self._others = {
+                key: of for key, of in self._others.items() if key in membership.witnesses
+            }
+            self._note_missing()
+
+    def on_link_up(self, link: Link) -> None:
+        self._note_missing()
+        for other in self._others.values():
+            if (route := other.routes.get(link.peer_id)) is not None:
+                route.failures_in_a_row = route.not_before_us = 0  # it was offline, or we were
+        if link.via is not None:
+            self._route(link.peer_id, link.via).is_opening = False
+        elif (
+            len(self._peering.links) <= self._config.links_dialled
+            or link.peer_id in self._peering.relays
+        ):
+            self._seek_soon(0 if self._is_overdue else SEEK_US, anew=True)
+
+    def _on_lost(self, link: Link) -> None:
+        if link.via is not None and link.peer_id in self._witnesses:
+            has_stood = self._outbox.now_us > link.opened_us + 2 * self._config.stood_us
+            if has_stood:
+                self._route(link.peer_id, link.via).failures_in_a_row = 0
+            self._fail(link.peer_id, link.via)
+            self._try_linked_relays(link.peer_id)
+        self._note_missing()
+
+    # ---------------------------------------------------------------- seeking
+
+    @property
+    def _witnesses(self) -> tuple[PeerId, ...]:
+        return self._replica.sealed.membership.witnesses
+
+    @property
+    def _is_overdue(self) -> bool:
+        return min(self._missing_us.values(), default=1 << 62) + SEEK_US <= self._outbox.now_us
+
+    def _note_missing(self) -> None:
+        before, now_us = self._missing_us, self._outbox.now_us
+        self._missing_us = {
+            key: before.get(key, now_us) for key in self._peering.missing_witnesses()
+        }
+        if self._missing_us.keys() - before.keys():
+            self._seek_soon(SEEK_US, anew=True)
+
+    def _seek_soon(self, delay_us: int, *, anew: bool = False) -> None:
+        if self._missing_us and not self._peering.has_left:
+            self._seek_us = SEEK_US if anew else self._seek_us
+            self._outbox.at("seek", max(self._outbox.now_us + delay_us, self._sought_us + SEEK_US))
+
+    def _seek(self) -> None:
+        if not self._missing_us:
+            return
+        links = self._links_for_seeking()
+        if not links:  # the first ping of a new link may be on its way
+            self._seek_soon(SEEK_US // 8 if self._has_silent_link else LONGEST_STALLED_SEEK_US)
+            return
+        self._sought_us = self._outbox.now_us
+        self._signed_ms = max(self._signed_ms + 1, self._outbox.local_ms)
+        unsigned = Seeking(self._own_id, self._signed_ms, b"", b"", self._relays_to_name())
+        signature = self._keypair.sign(unsigned.signed_bytes(self._replica.genesis.network_id))
+        self._forward(unsigned._replace(signature=signature), links)
+        membership = self._replica.sealed.membership
+        is_stalled = len(membership.witnesses) - len(self._missing_us) < membership.quorum
+        self._seek_soon(jittered(self._seek_us, self._random))
+        longest_us = LONGEST_STALLED_SEEK_US if is_stalled else LONGEST_SEEK_US
+        self._seek_us = min(2 * self._seek_us, longest_us)
+
+    @property
+    def _has_silent_link(self) -> bool:
+        return any(link.flags is None for link in self._peering.links.values())
+
+    def _links_for_seeking(self) -> list[Link]:
+        return [
+            link
+            for link in self._peering.links.values()
+            if link.has(Capability.SEEKING)
+            and link.via is None
+            and self._peering.may_read(link.peer_id)
+        ]
+
+    def _relays_to_name(self) -> tuple[tuple[PeerId, Address], ...]:
+        """Return linked relays. Those that we dialled come first: they are known to be
+        reachable."""
+        links = [link for link in self._links_for_seeking() if link.has(Capability.RELAY)]
+        links = self._random.sample(links, len(links)) if self._can_open else []
+        links.sort(key=lambda link: not link.dialled)
+        named = [(link.peer_id, self._address_of(link.peer_id)) for link in links]
+        return tuple([(key, address) for key, address in named if address][:MAX_RELAYS])
+
+    def _forward(self, seeking: Seeking, links: Iterable[Link]) -> None:
+        for link in links:
+            self._outbox.send(link.id, self._in_scope(seeking, link), droppable=True)
+
+    def _in_scope(self, seeking: Seeking, link: Link) -> Seeking:
+        def hint(address: Address) -> Address:
+            return address if self._peering.is_in_scope(address, link.scope) else b""
+
+        relays = tuple([(key, hint(address)) for key, address in seeking.relays])
+        return seeking._replace(address=hint(seeking.address), relays=relays)
+
+    def on_seeking(self, link: Link, seeking: Seeking) -> None:
+        key, now_us = seeking.witness, self._outbox.now_us
+        if key == self._own_id or key not in self._witnesses:
+            return
+        other = self._others.setdefault(key, _Witness())
+        is_fresh = other.time_ms < seeking.time_ms <= self._outbox.local_ms + MAX_AHEAD_MS
+        if not is_fresh or other.budget.is_empty(now_us) or not self._peering.may_ask(link):
+            return
+        if not verify(
+            key, seeking.signed_bytes(self._replica.genesis.network_id), seeking.signature
+        ):
+            raise BadSignature("it sent a Seeking that its witness did not sign")
+        other.budget.take(1, now_us)
+        other.time_ms, other.heard_us = seeking.time_ms, now_us
+        seeking = self._in_scope(seeking, link)
+        if key in self._peering.by_peer:
+            seeking = seeking._replace(address=self._address_of(key))
+        others = [to for to in self._links_for_seeking() if to is not link and to.peer_id != key]
+        self._forward(seeking, others)
+        other.relays = {relay: hint for relay, hint in seeking.relays if relay != self._own_id}
+        if key in self._missing_us:
+            self._answer(seeking, other)
+
+    def _answer(self, seeking: Seeking, other: _Witness) -> None:
+        """Dial a missing witness that has shown up, and open a tunnel to it unless that works."""
+        key, book = seeking.witness, self._peering.address_book
+        if seeking.address:
+            book.learn(key, seeking.address)
+        other.not_before_us = self._outbox.now_us + DIRECT_FIRST_US * book.may_answer(key)
+        book.retry(key)
+        other.untried = {*other.relays}
+        self._outbox.after("dial", 0)
+        self._outbox.after("tunnel", 0)
+        if key < self._own_id:
+            self._seek_soon(0)  # it needs our relays
+
+    # ---------------------------------------------------------------- opening tunnels
+
+    def _open_tunnels(self) -> None:
+        now_us = self._outbox.now_us
+        for key, other in self._others.items():
+            if not (self._can_open and other.untried and self._needs_tunnel(key)):
+                other.untried.clear()
+                continue
+            if any(route.is_opening for route in other.routes.values()):
+                continue
+            relay = min(sorted(other.untried), key=lambda relay: self._rank(key, relay))
+            due_us = max(other.not_before_us, self._route(key, relay).not_before_us)
+            if key < self._own_id:
+                due_us = max(due_us, self._missing_us.get(key, 0) + HIGHER_KEY_WAITS_US)
+            if now_us < due_us:
+                self._outbox.at("tunnel", due_us)
+                continue
+            other.untried.remove(relay)
+            if not self._open(key, relay, self._address_of(relay) or other.relays.get(relay, b"")):
+                self._outbox.after("tunnel", 1)
+
+    def _rank(self, witness: PeerId, relay: PeerId) -> tuple[int, bool, int]:
+        """Prefer relays that have failed least, then those that we dialled. The rest spreads the
+        pairs over the relays."""
+        link = self._peering.by_peer.get(relay)
+        is_unproven = link is None or not link.dialled
+        return (
+            self._route(witness, relay).failures,
+            is_unproven,
+            relay[0] ^ witness[0] ^ self._own_id[0],
+        )
+
+    def _needs_tunnel(self, witness: PeerId) -> bool:
+        link = self._peering.by_peer.get(witness)
+        if link is None:
+            return witness in self._missing_us
+        return link.is_stale(self._outbox.now_us) or _is_slow_tunnel(link)
+
+    def _open(self, witness: PeerId, relay: PeerId, address: Address) -> bool:
+        if not address or self._peering.address_book.is_banned(witness, self._outbox.now_us):
+            return False
+        route, link = self._route(witness, relay), self._peering.by_peer.get(relay)
+        route.is_opening = True
+        # Three handshakes: ours with the relay, the other witness's, and one through the tunnel.
+        timeout_us = self._config.dial_timeout_us + 16 * (link.round_trip_us if link else 0)
+        timeout_us *= min(4, max(1, route.failures_in_a_row))
+        self._outbox.put(OpenTunnel(witness, relay, address, timeout_us))
+        return True
+
+    def on_call(self, link: Link, call: TunnelCall) -> None:
+        """Meet a witness at this relay. No relay can replace a link that works by calling both."""
+        caller, witnesses = call.caller, self._witnesses
+        if not (self._can_open and self._own_id in witnesses and caller in witnesses):
+            return
+        if caller in (self._own_id, link.peer_id) or not self._needs_tunnel(caller):
+            return
+        route = self._route(caller, link.peer_id)
+        if not route.is_opening and route.not_before_us <= self._outbox.now_us + RETRY_US // 2:
+            self._open(caller, link.peer_id, self._address_of(link.peer_id))
+
+    def on_failed(self, failed: TunnelFailed) -> None:
+        if failed.witness in self._witnesses:
+            self._route(failed.witness, failed.relay).is_opening = False
+            self._fail(failed.witness, failed.relay)
+            self._outbox.after("tunnel", 0)
+
+    def _fail(self, witness: PeerId, relay: PeerId) -> None:
+        route = self._route(witness, relay)
+        pause_us = min(RETRY_US << min(route.failures_in_a_row, 8), LONGEST_RETRY_US)
+        route.failures += 1
+        route.failures_in_a_row += 1
+        route.not_before_us = self._outbox.now_us + pause_us
+
+    def _try_linked_relays(self, witness: PeerId, *, but: PeerId | None = None) -> None:
+        other = self._others.setdefault(witness, _Witness())
+        other.untried = other.relays.keys() & self._peering.by_peer.keys() - {but}
+        self._outbox.after("tunnel", 1)
+
+    def _move_if_slow(self, link: Link) -> None:
+        is_settled = self._outbox.now_us > link.opened_us + LONGEST_RETRY_US
+        if _is_slow_tunnel(link) and is_settled and self._own_id < link.peer_id:
+            self._try_linked_relays(link.peer_id, but=link.via)
+
+    def _route(self, witness: PeerId, relay: PeerId) -> _Route:
+        routes = self._others.setdefault(witness, _Witness()).routes
+        if relay not in routes:
+            drop_oldest(routes, 16 * MAX_RELAYS)
+        return routes.setdefault(relay, _Route())
+
+    def _address_of(self, peer_id: PeerId) -> Address:
+        """Return the address of a linked peer; empty if it is not linked, or has none."""
+        link = self._peering.by_peer.get(peer_id)
+        if link is None:
+            return b""
+        return link.address or self._peering.address_book.address_of(peer_id) or b""
+
+    # ---------------------------------------------------------------- as a relay
+
+    def may_relay(self, caller: PeerId, target: PeerId) -> bool:
+        """Return whether these two may have a tunnel here: only current witnesses may."""
+        pair = {caller, target} - {self._own_id}
+        return self._can_relay and len(pair) == 2 and pair <= {*self._witnesses}
+
+    def can_call(self, target: PeerId) -> bool:
+        """Return whether this witness can be asked to come. A relay never dials on request."""
+        link = self._peering.by_peer.get(target)
+        return link is not None and link.via is None and link.has(Capability.TUNNELS)
+
+    def on_requested(self, request: TunnelRequested) -> None:
+        if self.may_relay(*request) and self.can_call(request.target):
+            self._outbox.send(self._peering.by_peer[request.target].id, TunnelCall(request.caller))
+
+
+def _is_slow_tunnel(link: Link) -> bool:
+    return link.via is not None and link.round_trip_us > SLOW_US
+
+
+def _read_address(field: Any) -> Address:
+    address = read_bytes(field)
+    require(len(address) <= MAX_ADDRESS_BYTES, f"an address of up to {MAX_ADDRESS_BYTES} bytes")
+    return address

@@ -1,0 +1,129 @@
+"""The relay's data plane: pairs the legs of two witnesses, and copies bytes that it cannot read.
+
+Each witness dials the relay, proves its key and names the other. There is one leg for each ordered
+pair, so a new one replaces the old. Tunnels are limited in number, and in bandwidth both singly and
+together. A tunnel ends when it is silent, or when one of the two stops being a witness.
+"""
+
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+
+import trio
+
+from gossipbook.errors import ConnectionLost
+from gossipbook.gossip.interface import Input, TunnelRequested
+from gossipbook.gossip.protocol import GossipProtocol
+from gossipbook.identity import PeerId, short
+from gossipbook.transport.interface import Leg, TunnelEndpoint
+
+log = logging.getLogger("gossipbook.links")
+
+WAIT_S = 30.0
+"""The longest that a leg waits for the other, and that a tunnel may be silent."""
+
+CALL_AGAIN_S = 1.0
+BURST_S = 0.25
+"""A tunnel may be this far ahead of its rate, so that small messages are never delayed."""
+
+
+@dataclass(eq=False)
+class _End:
+    leg: Leg
+    scope: trio.CancelScope
+    other: "_End | None" = None
+
+
+@dataclass(eq=False)
+class _Rate:
+    bytes_per_s: int
+    _busy_until_s: float = 0
+
+    def take(self, size_bytes: int) -> float:
+        """Count these bytes, and return the seconds to wait before the next."""
+        now_s = trio.current_time()
+        self._busy_until_s = max(self._busy_until_s, now_s) + size_bytes / self.bytes_per_s
+        return self._busy_until_s - now_s - BURST_S
+
+
+class Junction:
+    """The legs that wait at this peer, and the tunnels through it."""
+
+    def __init__(self, protocol: GossipProtocol, give: Callable[[Input], None]) -> None:
+        self.relayed_bytes = 0
+        self._tunnels, self._config, self._give = protocol.tunnels, protocol.config, give
+        self._ends: dict[tuple[PeerId, PeerId], _End] = {}
+        self._total = _Rate(self._config.relay_bytes_per_s)
+
+    @property
+    def tunnel_count(self) -> int:
+        """The number of tunnels that run through this peer."""
+        return sum(end.other is not None for end in self._ends.values()) // 2
+
+    async def run(self, endpoint: TunnelEndpoint) -> None:
+        """Serve the legs that witnesses open, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            while True:
+                nursery.start_soon(self._serve, await endpoint.accept_leg())
+
+    async def _serve(self, leg: Leg) -> None:
+        pair = leg.peer_id, leg.target
+        end = _End(leg, trio.CancelScope(deadline=trio.current_time() + WAIT_S))
+        try:
+            if (refusal := self._refusal(*pair)) is not None:
+                log.debug("no tunnel from %s to %s: %s", *map(short, pair), refusal)
+                return
+            if (older := self._ends.get(pair)) is not None:
+                older.scope.cancel()
+            self._ends[pair] = end
+            with end.scope:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._join, end)
+                    with suppress(ConnectionLost):
+                        await self._copy(end)
+                    nursery.cancel_scope.cancel()
+        finally:
+            if self._ends.get(pair) is end:
+                del self._ends[pair]
+            if end.other is not None:
+                end.other.scope.cancel()
+            leg.close()
+
+    def _refusal(self, caller: PeerId, target: PeerId) -> str | None:
+        if not self._tunnels.may_relay(caller, target):
+            return "this peer relays only between current witnesses, if at all"
+        if self._waiting(target, caller) is not None:
+            return None
+        if not self._tunnels.can_call(target):
+            return "that witness is not linked to this peer"
+        pairs = {frozenset(pair) for pair in self._ends} - {frozenset((caller, target))}
+        return "there is no room" if len(pairs) >= self._config.relay_tunnels else None
+
+    def _waiting(self, caller: PeerId, target: PeerId) -> _End | None:
+        end = self._ends.get((caller, target))
+        return end if end and end.other is None and not end.scope.cancel_called else None
+
+    async def _join(self, end: _End) -> None:
+        """Join a leg with the one that waits for it, or call that witness until it comes."""
+        leg = end.leg
+        if end.other is None and (other := self._waiting(leg.target, leg.peer_id)) is not None:
+            end.other, other.other = other, end
+            leg.begin(other.leg)
+            other.leg.begin(leg)
+        while end.other is None:
+            self._give(TunnelRequested(leg.peer_id, leg.target))
+            await trio.sleep(CALL_AGAIN_S)
+
+    async def _copy(self, end: _End) -> None:
+        leg, rate = end.leg, _Rate(self._config.tunnel_bytes_per_s)
+        while True:
+            pieces = await leg.receive()
+            if end.other is None or not self._tunnels.may_relay(leg.peer_id, leg.target):
+                return
+            end.scope.deadline = trio.current_time() + WAIT_S
+            await end.other.leg.send(pieces)
+            size_bytes = sum(map(len, pieces))
+            self.relayed_bytes += size_bytes
+            if (pause_s := max(rate.take(size_bytes), self._total.take(size_bytes))) > 0:
+                await trio.sleep(pause_s)

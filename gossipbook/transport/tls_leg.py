@@ -1,0 +1,52 @@
+"""One leg of a tunnel at its relay: a plain socket, after its witness has been authenticated."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from gossipbook.descriptors import close_on_fork
+from gossipbook.errors import ConnectionLost
+from gossipbook.identity import PeerId
+from gossipbook.transport.interface import Leg
+from gossipbook.transport.tls_stream import RECEIVE_BYTES, TlsStream
+
+BEGIN: Final = b"\x01"
+"""The relay's only byte: from here on the other witness speaks."""
+
+_LOST = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
+
+
+class TlsLeg:
+    """The socket of ``peer_id``, who wants a tunnel to ``target``."""
+
+    def __init__(self, tls: TlsStream, peer_id: PeerId, target: PeerId) -> None:
+        self.peer_id = peer_id
+        self.target = target
+        self._socket = tls.detach()
+        self._stream = trio.SocketStream(trio.socket.from_stdlib_socket(self._socket))
+        close_on_fork(self._socket)
+
+    def begin(self, other: Leg) -> None:
+        """Let the witness start its handshake with the other."""
+        with suppress(OSError):  # the buffer is empty, so this fails only if the witness is gone
+            self._socket.send(BEGIN)
+
+    async def receive(self) -> Sequence[bytes]:
+        """Return the next bytes. Raises ConnectionLost."""
+        with suppress(*_LOST):
+            if data := await self._stream.receive_some(RECEIVE_BYTES):
+                return [data]
+        raise ConnectionLost("the witness has closed its leg")
+
+    async def send(self, pieces: Sequence[bytes]) -> None:
+        """Send bytes, and wait while the witness is slow to read. Raises ConnectionLost."""
+        try:
+            await self._stream.send_all(b"".join(pieces))
+        except _LOST as error:
+            raise ConnectionLost("the witness has closed its leg") from error
+
+    def close(self) -> None:
+        """Close the socket, and wake the tasks that use it."""
+        self._stream.socket.close()
