@@ -166,7 +166,7 @@ class GossipConfig:
     # Sealing
     seal_patience_us: int = 600_000
     """Witnesses wait this long for the first leader of a seal, twice as long for the second, and
-    four times as long for later ones."""
+    four times as long for later ones. Slow links extend it to three round trips."""
     seal_gap_us: int = 100_000
     """The least time from the beginning of one seal to that of the next. Each costs two commits to
     disk."""

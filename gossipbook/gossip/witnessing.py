@@ -29,6 +29,7 @@ from gossipbook.gossip.joining import Joining
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.may_sign import Permission
 from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.seal_timeouts import seal_timeouts
 from gossipbook.gossip.sealing import Sealing
 from gossipbook.gossip.settling import LONGEST_HOLD_US
 from gossipbook.identity import Keypair, PeerId
@@ -126,7 +127,6 @@ class Witnessing(LinkedPart):
     _seen_changes: int = 0
     _not_before_us: int = 0  # the next seal begins no earlier
     _told_us: int = 0  # when all votes were last told
-    _resend_us: int = 0  # after so long without a seal they are told again
     _fetched_us: int = -NEVER  # when entries of a seal were last asked for
     _hurry_until: int = 0  # seals up to this number may be empty
     _ask: Link | None = None  # it knows of a seal or a vote that we have not seen
@@ -136,7 +136,8 @@ class Witnessing(LinkedPart):
 
     def __post_init__(self) -> None:
         self._next_seal = NextSeal(self._replica)
-        self.sealing = Sealing(self._own_id, self, self._config.seal_patience_us)
+        self._timeouts = seal_timeouts(self._config, (), 0)
+        self.sealing = Sealing(self._own_id, self, self._timeouts.view_us)
         common = (self._own_id, self._replica, self._config, self._outbox, self._random)
         linked = (*common, self._saver, self._settling, self._peering)
         self.attendance = Attendance(*linked, _permission=self._permission, _sealing=self.sealing)
@@ -159,9 +160,7 @@ class Witnessing(LinkedPart):
         """On to the next seal: after one, or after a checkpoint that we took over."""
         latest = self._replica.sealed.number
         self.sealing.begin(latest + 1, self.witnesses, self.quorum)
-        trips_us = sorted([link.clock.round_trip_us for link in self._witness_links()] or [0])
-        # Without losses a seal takes three messages one way; half of the links are that fast.
-        self._resend_us = max(self._config.seal_resend_us, 2 * trips_us[len(trips_us) // 2])
+        self._adapt_timeouts()
         self._has_news = True
         before, self._membership = self._membership, self._replica.sealed.membership
         if before is not None:
@@ -169,6 +168,15 @@ class Witnessing(LinkedPart):
         ahead = [link for link in self._peering.links.values() if link.seal_number > latest]
         if ahead and self._ask is None:
             self._ask_soon(self._random.choice(ahead))
+
+    def _adapt_timeouts(self) -> None:
+        """Follow the nearest quorum. Once every leader has failed, follow the slowest witness: a
+        near one may answer pings and withhold its votes."""
+        has_rotated = self.sealing.view >= len(self.witnesses)
+        needed = len(self.witnesses) if has_rotated else self.quorum - 1
+        round_trips_us = [link.round_trip_us for link in self._witness_links()]
+        self._timeouts = seal_timeouts(self._config, round_trips_us, needed)
+        self.sealing.patience_us = self._timeouts.view_us
 
     # ---------------------------------------------------------------- the start
 
@@ -219,11 +227,16 @@ class Witnessing(LinkedPart):
             if self._replica.is_upgraded or not self._activation.accepts(seal):
                 return False
             may_be_empty = True
-        local_ms = self._outbox.local_ms
-        return self._next_seal.objection(seal, local_ms, may_be_empty=may_be_empty) is None
+        objection = self._next_seal.objection(
+            seal,
+            self._outbox.local_ms,
+            may_be_empty=may_be_empty,
+            max_age_ms=self._timeouts.max_age_ms,
+        )
+        return objection is None
 
     def is_outdated(self, seal: Seal) -> bool:
-        return seal.time_ms < self._outbox.local_ms - MAX_CLOCK_ERROR_MS
+        return seal.time_ms < self._outbox.local_ms - self._timeouts.max_age_ms
 
     @property
     def _hurries(self) -> bool:
@@ -271,6 +284,8 @@ class Witnessing(LinkedPart):
         """Sign what may be signed, and take in what is final."""
         self._has_news = False
         now_us = self._outbox.now_us
+        if self.sealing.since_us is None:
+            self._adapt_timeouts()
         while True:
             if self._take_decided():
                 continue
@@ -282,6 +297,7 @@ class Witnessing(LinkedPart):
         since_us = self.sealing.since_us
         if since_us is not None and now_us >= self._tell_again_us(since_us):
             self._told_us = now_us  # something may have been lost
+            self._adapt_timeouts()
             for link in self._witness_links():
                 self._tell_votes(link)
         self._schedule()
@@ -306,7 +322,7 @@ class Witnessing(LinkedPart):
             wait_us = (MIN_AGE_MS + 1 - age_ms) * 1_000 if age_ms <= MIN_AGE_MS else 0
             at_us = max(now_us + wait_us, self._not_before_us)
             if at_us <= now_us:  # it is old enough, and still cannot be sealed
-                at_us = now_us + self._resend_us
+                at_us = now_us + self._timeouts.resend_us
         self._outbox.reset("seal", max(at_us, now_us + 1_000))
 
     def _schedule_end(self) -> None:
@@ -320,13 +336,13 @@ class Witnessing(LinkedPart):
         else:
             wait_us = (due_ms - outbox.local_ms) * 1_000
             if wait_us <= 0:  # too few witnesses are here
-                wait_us = self._resend_us
+                wait_us = self._timeouts.resend_us
             outbox.reset("seal an end", outbox.now_us + min(wait_us, LONGEST_HOLD_US))
 
     def _tell_again_us(self, since_us: int) -> int:
         """Twice as long after the begin of the view each time."""
         told_us = max(since_us, self._told_us)
-        return told_us + max(self._resend_us, told_us - since_us)
+        return told_us + max(self._timeouts.resend_us, told_us - since_us)
 
     def _sign(self, vote: Vote) -> None:
         """Write a vote with all that it rests on; then send it."""
@@ -438,7 +454,7 @@ class Witnessing(LinkedPart):
         links = [
             link for link in self._peering.links.values() if link.seal_number >= seal.number
         ] or self._witness_links()
-        if now_us < self._fetched_us + self._config.quick_fetch_us or not links:
+        if now_us < self._fetched_us + self._timeouts.fetch_us or not links:
             return
         self._fetched_us = now_us
         wanted: list[tuple[PeerId, int, int]] = []
@@ -619,7 +635,7 @@ class Witnessing(LinkedPart):
         """Tell the user when nothing becomes final for long although there is something."""
         if self._replica.oldest_unsealed_ms() is None:
             return
-        now_us, limit_us = self._outbox.now_us, self._config.seal_stalled_us
+        now_us, limit_us = self._outbox.now_us, self._timeouts.stalled_us
         if now_us >= self._progress_us + limit_us:
             witnesses, could_recover = self.attendance.witnesses(), self._can_recover
             self._can_recover = can_recover(witnesses, self.quorum)

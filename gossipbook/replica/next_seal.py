@@ -14,7 +14,7 @@ MIN_AGE_MS = 50
 """A leader leaves out what was dated later: an earlier entry may still be on its way."""
 
 MAX_CLOCK_ERROR_MS = 1_000
-"""How far the time of a new seal may be from our own clock."""
+"""How far the time of a new seal may be from our own clock; on slow links it may be older."""
 
 
 class NextSeal:
@@ -100,14 +100,22 @@ class NextSeal:
                 return False
         return True
 
-    def objection(self, seal: Seal, local_ms: int, *, may_be_empty: bool = False) -> str | None:
+    def objection(
+        self,
+        seal: Seal,
+        local_ms: int,
+        *,
+        may_be_empty: bool = False,
+        max_age_ms: int = MAX_CLOCK_ERROR_MS,
+    ) -> str | None:
         """Why we would not propose such a seal; None if we might."""
         sealed = self._replica.sealed
         if seal.parent != sealed.id or seal.number != sealed.number + 1:
             return "it does not follow our last seal"
         if sealed.listed:
             return "the network has ended"
-        if abs(seal.time_ms - local_ms) > MAX_CLOCK_ERROR_MS or seal.time_ms < sealed.time_ms:
+        earliest_ms = max(local_ms - max_age_ms, sealed.time_ms)
+        if not earliest_ms <= seal.time_ms <= local_ms + MAX_CLOCK_ERROR_MS:
             return "its time is not now"
         if not seal.logs and not seal.proofs and not may_be_empty:
             return "it covers nothing"
