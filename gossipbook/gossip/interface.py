@@ -18,8 +18,7 @@ The driver's duties (``peer/driver.py`` with trio, ``sim/cluster.py`` with a hea
 8. ``ReadBlock``, ``WriteBlocks``: use the ledger's store, independently of ``Persist``, and answer
    with ``BlockRead`` and ``BlocksWritten``. A block that does not have its hash counts as missing.
 9. ``OpenTunnel``, if the transport can: answer with ``LinkUp`` or ``TunnelFailed``. As a relay,
-give
-   ``TunnelRequested`` for a witness that waits, and join the two that ``may_relay`` allows.
+   give ``TunnelRequested`` for a witness that waits, and join the two that ``may_relay`` allows.
 """
 
 from collections.abc import Callable, Iterable

@@ -112,6 +112,10 @@ class RoundTrips:
         self.typical_us = sorted(self._samples)[len(self._samples) // 2]
         return self._samples[-1]
 
+    def forget_unanswered(self) -> None:
+        """Ignore the pongs to the pings that have been sent so far."""
+        self._unanswered.clear()
+
     @property
     def is_awaited(self) -> bool:
         """Whether the latest ping has not been answered."""

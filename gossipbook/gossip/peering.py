@@ -292,6 +292,7 @@ class Peering(Part):
         if known is None and not others:
             self._outbox.emit(PeerUp(up.peer_id))
         for other in others:  # another process: does it live?
+            other.trips.forget_unanswered()  # their pongs may predate its end
             self._send_ping(other)
         return link
 

@@ -21,7 +21,7 @@ A, B = b"a" * 32, b"b" * 32
 VOTE = (1).to_bytes(8) + bytes(4) + b"\x00" + A + B + bytes(64)  # view 0: accept seal A, by B
 STATE = VOTE[:12] + b"\x03" + VOTE[13:]  # checkpoint 1 has root A
 VOUCHED = cbor2.dumps([1, B, A, STATE])
-kinds = pytest.mark.parametrize("kind", range(27))
+kinds = pytest.mark.parametrize("kind", range(len(EXAMPLES)))
 
 
 @kinds

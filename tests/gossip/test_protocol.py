@@ -185,7 +185,7 @@ def test_some_links_are_of_our_own_choice_however_many_others_dial_us() -> None:
 
 
 def test_a_full_peer_makes_room_now_and_then_for_peers_it_turned_away() -> None:
-    peer = Peer()
+    peer = Peer(config=GossipConfig(crowd_limit=16))
     for number in range(2, 18):
         peer.give(LinkUp(number, key(number).peer_id, None, dialled=False))
     assert of(peer.give(LinkUp(98, key(98).peer_id, None, dialled=False)), DropLink)

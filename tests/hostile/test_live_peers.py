@@ -260,7 +260,7 @@ async def test_a_frame_that_trickles_in_ends_the_link(
         with trio.fail_after(PATIENCE_S):
             await mallory.stream.send_all((200_000).to_bytes(4, "big"))
             await _drip(mallory.stream, bytes(100))
-        await one.logged(f"{NAME} broke a rule: a frame that came more slowly than 16,384")
+        await one.logged(f"{NAME} broke a rule: a frame that came more slowly than 2,048")
 
 
 @pytest.mark.parametrize("frame", [b"\xff", bytes(262_145)], ids=["no message", "too long"])

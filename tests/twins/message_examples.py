@@ -32,6 +32,7 @@ from gossipbook.gossip.messages import (
     Votes,
     YourHead,
 )
+from gossipbook.gossip.tunnels import Seeking, TunnelCall
 from gossipbook.log.entry import KIND_APPROVAL, encode_run, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.frontier import Head
@@ -164,6 +165,8 @@ SECOND_S = START_MS // 1000 + 3
 _R = [bytes([n]) * 32 for n in range(256)]
 CUTS = Cut(SECOND_S, _R[0xA1], _R[0xB1]), Cut(SECOND_S + 1, _R[0xA1], _R[0xB1])
 
+SEEKING = Seeking(ALICE.author, START_MS, b"", b"", ((BOB.author, b"203.0.113.5:7000"),))
+
 EXAMPLES: tuple[Message, ...] = (
     News((RUN,), (BOB_HEAD,), reply=False, complete=True),
     GetEntries(((ALICE.author, 0, 2), (BOB.author, 0, 1))),
@@ -197,5 +200,7 @@ EXAMPLES: tuple[Message, ...] = (
     CannotVote(1),
     GetBlock(LEDGER_BLOCK.id),
     Block(LEDGER_BLOCK.id, LEDGER_BLOCK.data),
+    SEEKING._replace(signature=ALICE.keypair.sign(SEEKING.signed_bytes(SEALED.network_id))),
+    TunnelCall(ALICE.author),
 )
-"""In the order of their kinds, 0 to 28."""
+"""In the order of their kinds, 0 to 30."""
