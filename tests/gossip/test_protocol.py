@@ -2,6 +2,7 @@
 
 import pytest
 from twins.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh
+from twins.by_hand import CONFIG, Peer, key, of, said
 
 from gossipbook.book.payload import encode_payload
 from gossipbook.encoding import encode
@@ -11,7 +12,6 @@ from gossipbook.gossip.interface import (
     Dial,
     DropLink,
     Emit,
-    Input,
     Learn,
     Leave,
     LinkId,
@@ -21,7 +21,6 @@ from gossipbook.gossip.interface import (
     Persist,
     Persisted,
     Received,
-    Send,
     SetTimer,
     Submit,
     TimerFired,
@@ -41,11 +40,7 @@ from gossipbook.gossip.messages import (
     Ping,
     Pong,
     YourHead,
-    decode_message,
-    encode_message,
 )
-from gossipbook.gossip.protocol import GossipProtocol
-from gossipbook.identity import Keypair
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import (
     MAX_SEQ,
@@ -60,81 +55,12 @@ from gossipbook.log.entry import (
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.frontier import Head
 from gossipbook.log.verification import Verifier
-from gossipbook.randomness import SeededRandom
-
-CONFIG = GossipConfig()
-FRAME_BYTES = CONFIG.max_frame_bytes
-
-
-def key(number: int) -> Keypair:
-    return Keypair.from_seed(bytes([number]) * 32)
 
 
 def forged(entry: Entry) -> Entry:
     copy = fresh(entry)
     copy.signature = bytes(64)
     return copy
-
-
-class Peer:
-    """A protocol object with a clock of the test's own."""
-
-    def __init__(
-        self, *bootstrap: bytes, alone: bool = True, config: GossipConfig = CONFIG
-    ) -> None:
-        self.now_us = 1_000_000
-        self.protocol = GossipProtocol(
-            GENESIS,
-            key(1),
-            random=SeededRandom(1),
-            bootstrap=bootstrap,
-            alone=alone,
-            config=config,
-        )
-        self.outputs = self.protocol.start(self.now())
-
-    def now(self) -> Instant:
-        return Instant(self.now_us, START_MS * 1_000 + self.now_us)
-
-    def give(self, what: Input) -> list[Output]:
-        outputs = self.protocol.handle(what, self.now())
-        if isinstance(what, TimerFired):
-            timers = [output for output in outputs if isinstance(output, SetTimer)]
-            assert all(timer.at_us > self.now_us for timer in timers), "it fires without end"
-        return outputs
-
-    def link(self, link: LinkId, number: int, address: bytes, *, dialled: bool) -> list[Output]:
-        return self.give(LinkUp(link, key(number).peer_id, address, dialled))
-
-    def hear(self, link: LinkId, message: Message) -> list[Output]:
-        return self.give(Received(link, encode_message(message)))
-
-    def wait(self, delay_us: int) -> list[Output]:
-        """Let the timer fire as often as it is due in so much time."""
-        until_us = self.now_us + delay_us
-        outputs: list[Output] = []
-        while self.now_us < until_us:
-            self.now_us = min(self.now_us + 1_000, until_us)
-            outputs += self.give(TimerFired())
-        return outputs
-
-    def submit(self, price: int) -> list[Output]:
-        outputs = self.give(Submit(price, (buy(price),)))
-        *_, token = [output.token for output in outputs if isinstance(output, Persist)]
-        return self.give(Persisted(token))
-
-
-def of(outputs: list[Output], kind: type) -> list[Output]:
-    return [output for output in outputs if isinstance(output, kind)]
-
-
-def said(outputs: list[Output], kind: type, link: LinkId | None = None) -> list[Message]:
-    messages = [
-        decode_message(output.data, max_size=FRAME_BYTES)
-        for output in outputs
-        if isinstance(output, Send) and link in (None, output.link)
-    ]
-    return [message for message in messages if isinstance(message, kind)]
 
 
 def test_a_new_link_is_greeted_with_what_we_hold_of_its_log() -> None:

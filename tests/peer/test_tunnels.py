@@ -126,13 +126,3 @@ async def test_finality_resumes_within_5_s_after_a_long_partition():
         await trio.sleep(120)
         group.network.heal()
         assert await group.final_after("home1") <= 5
-
-
-@pytest.mark.long
-async def test_witness_rarely_dials_homes_that_never_answered():
-    async with group_of(["server", *HOMES]) as group:
-        await start_all(group, ["server"], HOMES)
-        await trio.sleep(120)
-        group.dials.clear()
-        await trio.sleep(1200)
-        assert 0 < sum(group.dials["home1", home] for home in HOMES) <= 12

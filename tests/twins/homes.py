@@ -1,6 +1,5 @@
 """Members on a memory network, by name. Those whose name begins with "home" are behind NAT."""
 
-from collections import Counter
 from contextlib import asynccontextmanager
 
 import trio
@@ -18,7 +17,7 @@ def key_of(name):
 
 
 class Group:
-    """``dials`` counts the direct dials, by (from, to)."""
+    """The members, of which ``group[name]`` are running."""
 
     def __init__(self, nursery, members, witnesses, link, seed):
         self.network = gb.MemoryNetwork(seed=seed, link=link)
@@ -29,7 +28,6 @@ class Group:
             witnesses=[key_of(name).peer_id for name in witnesses],
         )
         self.lives = Lives(nursery)
-        self.dials = Counter()
         self._names = {key_of(name).peer_id: name for name in members}
         self._seed = seed
 
@@ -41,7 +39,7 @@ class Group:
         opening = gb.open_peer(
             self.genesis,
             key_of(name),
-            transport=_Counting(transport, self.dials),
+            transport=transport,
             bootstrap=bootstrap,
             seed=self._seed + len(self.lives.running),
             **options,
@@ -65,24 +63,6 @@ class Group:
         with trio.fail_after(within_s):
             await self[name].place(limit("buy", 1))
         return trio.current_time() - began_s
-
-
-class _Counting:
-    def __init__(self, transport, dials):
-        self._transport, self._dials = transport, dials
-        self.parse_address = transport.parse_address
-
-    @asynccontextmanager
-    async def open(self, genesis, keypair):
-        async with self._transport.open(genesis, keypair) as endpoint:
-            dial = endpoint.dial
-
-            async def counted(address, expected):
-                self._dials[endpoint.address.decode(), address.decode()] += 1
-                return await dial(address, expected)
-
-            endpoint.dial = counted
-            yield endpoint
 
 
 @asynccontextmanager

@@ -1,0 +1,109 @@
+"""How often addresses are dialled, and to whom they are passed on."""
+
+import pytest
+from twins.by_hand import Peer, key, of, said
+
+from gossipbook.gossip.address_book import AddressBook
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.interface import Dial, DialFailed, Learn, LinkUp, TimerFired
+from gossipbook.gossip.messages import Peers, Ping
+from gossipbook.randomness import SeededRandom
+from gossipbook.transport.address import believed, scope_of
+
+OWN, WITNESS = key(1).peer_id, key(2).peer_id
+HOUR_US = 3_600_000_000
+CONFINED = {
+    b"127.0.0.1:7000": "loopback",
+    b"[::1]:7000": "loopback",
+    b"10.1.2.3:7000": "private",
+    b"172.31.0.1:7000": "private",
+    b"192.168.1.2:7000": "private",
+    b"[::ffff:192.168.1.3]:7000": "private",
+    b"100.127.0.1:7000": "carrier-grade NAT",
+    b"169.254.1.1:7000": "link-local",
+    b"[fe80::1]:7000": "link-local",
+    b"[fd00::1]:7000": "unique local",
+}
+PUBLIC = [b"172.32.0.1:7000", b"100.128.0.1:7000", b"[2001:db8::1]:7000", b"example.org:7000"]
+
+
+def dials_in_an_hour(book, now_us):
+    """Fail every dial to the missing witness at once, as a router does that rejects."""
+    count, until_us = 0, now_us + HOUR_US
+    while (now_us := max(now_us, book.next_due_us(set(), set()))) < until_us:
+        book.failed(b"there", now_us, needed={WITNESS})
+        if not book.may_answer(WITNESS):
+            book.retry(WITNESS)  # as each of its `Seeking` messages does
+        count += 1
+        assert count < 10_000
+    return count
+
+
+def test_witness_address_that_never_worked_backs_off():
+    book = AddressBook(OWN, GossipConfig(), SeededRandom(1))
+    book.learn(WITNESS, b"there")
+    assert dials_in_an_hour(book, 0) < 40
+    assert 3 <= dials_in_an_hour(book, HOUR_US) <= 12
+
+
+def test_witness_address_that_once_worked_keeps_short_retries():
+    book = AddressBook(OWN, GossipConfig(), SeededRandom(1))
+    book.reached(WITNESS, b"there")
+    assert dials_in_an_hour(book, 0) > 3_600
+
+
+def test_crowd_of_dead_addresses_is_dialled_about_once_a_minute():
+    peer = Peer()
+    peer.link(1, 2, b"server", dialled=True)
+    outputs = []
+    for number in range(3, 103):
+        outputs += peer.give(Learn(b"home %d" % number, key(number).peer_id))
+    dialled_s = []
+    for second in range(900):
+        while dials := of(outputs, Dial):
+            dialled_s += [second] * len(dials)
+            outputs = [out for dial in dials for out in peer.give(DialFailed(dial.address))]
+        peer.now_us += 1_000_000
+        outputs = peer.hear(1, Ping(1, 0)) + peer.give(TimerFired())
+    assert 5 <= sum(second >= 300 for second in dialled_s) <= 12
+
+
+def test_scopes():
+    assert {address: scope_of(address) for address in CONFINED} == CONFINED
+    assert {scope_of(address) for address in PUBLIC} == {""}
+
+
+def test_private_address_claimed_across_the_internet_means_the_router():
+    assert believed(b"192.168.1.2:7000", "203.0.113.9") == b"203.0.113.9:7000"
+    assert believed(b"192.168.1.2:7000", "192.168.1.2") == b"192.168.1.2:7000"
+
+
+def scoped_peer():
+    peer = Peer(config=GossipConfig(peers_sample=16))
+    peer.protocol._peering._scope_of = scope_of
+    return peer
+
+
+def in_scope(scope):
+    return {*PUBLIC, *[address for address, its in CONFINED.items() if scope in (its, "loopback")]}
+
+
+EVERYONE = [(key(9 + at).peer_id, address) for at, address in enumerate([*CONFINED, *PUBLIC])]
+scopes = pytest.mark.parametrize("scope", ["", *sorted({*CONFINED.values()})])
+
+
+@scopes
+def test_address_is_sent_only_within_its_scope(scope):
+    peer = scoped_peer()
+    for peer_id, address in EVERYONE:
+        peer.give(Learn(address, peer_id))
+    (sent,) = said(peer.give(LinkUp(1, WITNESS, None, dialled=False, scope=scope)), Peers)
+    assert {address for _, address in sent.peers} == in_scope(scope)
+
+
+@scopes
+def test_address_from_outside_its_scope_is_ignored(scope):
+    peer = scoped_peer()
+    peer.give(LinkUp(1, WITNESS, None, dialled=False, scope=scope))
+    peer.hear(1, Peers(tuple(EVERYONE)))
+    assert {*peer.protocol.address_book.named.values()} == in_scope(scope)
