@@ -1,0 +1,89 @@
+"""Witnesses trade over TLS through a relay that drops, delays, alters or replays their bytes."""
+
+from contextlib import AsyncExitStack
+from random import Random
+
+import pytest
+import trio
+from twins.scenario import limit
+from twins.trio_peers import keypair, until
+from twins.virtual_time import real_time
+
+import gossipbook as gb
+from gossipbook.transport.tls_leg import TlsLeg
+
+pytestmark = [real_time, pytest.mark.long]
+
+RELAY, *WITNESSES = (keypair(number) for number in range(1, 6))
+GENESIS = gb.Genesis(
+    "relayed",
+    [gb.Market("ONE")],
+    members=[key.peer_id for key in (RELAY, *WITNESSES)],
+    witnesses=[key.peer_id for key in WITNESSES],
+    checkpoint_every=16,
+)
+ORDERS = 60
+
+
+async def drop(data, random):
+    return data[: random.randrange(len(data))]
+
+
+async def delay(data, random):
+    await trio.sleep(random.uniform(0.2, 1.5))
+    return data
+
+
+async def flip(data, random):
+    altered = bytearray(data)
+    altered[random.randrange(len(data))] ^= 1 << random.randrange(8)
+    return bytes(altered)
+
+
+async def replay(data, random):
+    return data * 2
+
+
+@pytest.mark.parametrize("spoil", [drop, delay, flip, replay])
+async def test_final_trades_agree_and_no_witness_is_blamed(spoil, monkeypatch):
+    random, send, spoiled = Random(1), TlsLeg.send, []
+
+    async def hostile_send(leg, pieces):
+        data = b"".join(pieces)
+        if not spoiled or random.random() < 0.02:
+            spoiled.append(data)
+            data = await spoil(data, random)
+        await send(leg, [data])
+
+    async with AsyncExitStack() as stack:
+        opening = gb.open_peer(GENESIS, RELAY, transport=gb.TlsTransport("127.0.0.1:0"))
+        relay = await stack.enter_async_context(opening)
+        homes = []
+        for key in WITNESSES:  # they do not listen, so only tunnels can link them
+            transport = gb.TlsTransport()
+            opening = gb.open_peer(GENESIS, key, transport=transport, bootstrap=[relay.address])
+            homes.append(await stack.enter_async_context(opening))
+        await until(lambda: all(len(home.links()) == 4 for home in homes), "tunnels", within_s=60)
+
+        seen = []
+        with monkeypatch.context() as patch:
+            patch.setattr(TlsLeg, "send", hostile_send)
+            for number in range(ORDERS):
+                home = random.choice(homes)
+                await home.submit(limit(("buy", "sell")[number % 2]))
+                await trio.sleep(0.05)
+                seen.append([*await home.ledger("ONE")])
+        assert spoiled
+
+        peers = [relay, *homes]
+        await until(
+            lambda: all(peer.entry_count == ORDERS and peer.finality.complete for peer in peers),
+            "all is final once the relay behaves",
+            within_s=120,
+        )
+        ledger = [*await relay.ledger("ONE")]
+        assert len(ledger) == ORDERS // 2
+        assert all(earlier == ledger[: len(earlier)] for earlier in seen)
+        for peer in peers:
+            assert [*await peer.ledger("ONE")] == ledger
+            assert peer.running.statistics.refused_messages == 0

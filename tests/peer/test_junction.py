@@ -1,0 +1,129 @@
+"""The relay serves current witnesses only, within its limits, and never dials."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+from twins.homes import HOMES, group_of, key_of
+from twins.trio_peers import until
+from twins.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.errors import ConnectionLost, Unreachable
+from gossipbook.peer.junction import WAIT_S
+
+pytestmark = virtual_time
+
+ONE, TWO, THREE, FOUR = HOMES
+
+
+@asynccontextmanager
+async def by_hand(group, *names):
+    """Yield open endpoints of members that run no peer."""
+    if not names:
+        yield {}
+        return
+    transport = group.network.transport(names[0])
+    async with transport.open(group.genesis, key_of(names[0])) as endpoint:
+        async with by_hand(group, *names[1:]) as others:
+            yield {names[0]: endpoint} | others
+
+
+async def tunnel(endpoints, caller, target):
+    server, key = key_of("server").peer_id, key_of(target).peer_id
+    return await endpoints[caller].open_tunnel(b"server", server, key)
+
+
+async def both_ends(endpoints, one, other):
+    ends = {}
+
+    async def open_end(caller, target):
+        ends[caller] = await tunnel(endpoints, caller, target)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(open_end, one, other)
+        nursery.start_soon(open_end, other, one)
+    return ends[one], ends[other]
+
+
+async def start_server(group, **limits):
+    """Start a relay that takes all witnesses to be linked to it."""
+    server = await group.start("server", config=gb.GossipConfig(**limits))
+    server.running.tunnels.can_call = lambda _: True
+    server._driver.junction._give = lambda _: None
+    return server._driver.junction
+
+
+async def seconds_to_carry(ends, size_bytes):
+    began_s, pieces = trio.current_time(), size_bytes // 1_000
+
+    async def carry(sender, receiver):
+        for _ in range(pieces):
+            await sender.send([bytes(1_000)])
+            await receiver.receive()
+
+    async with trio.open_nursery() as nursery:
+        for pair in ends:
+            nursery.start_soon(carry, *pair)
+    return trio.current_time() - began_s
+
+
+@pytest.mark.parametrize(("caller", "target"), [(ONE, THREE), (THREE, ONE), (ONE, ONE)])
+async def test_only_two_witnesses_get_a_tunnel(caller, target):
+    async with group_of(["server", *HOMES], [ONE, TWO]) as group:
+        await start_server(group)
+        async with by_hand(group, caller) as endpoints:
+            with trio.fail_after(1), pytest.raises(Unreachable):
+                await tunnel(endpoints, caller, target)
+
+
+async def test_relay_does_not_dial_a_witness_that_is_not_linked():
+    async with group_of(["server", *HOMES], [ONE, TWO]) as group:
+        await group.start("server")
+        async with by_hand(group, ONE, TWO) as endpoints:
+            with trio.fail_after(1), pytest.raises(Unreachable):
+                await tunnel(endpoints, ONE, TWO)
+            with trio.move_on_after(10):
+                await endpoints[TWO].accept()
+                raise AssertionError("the relay dialled")
+
+
+async def test_tunnels_are_limited_in_number_and_silent_ones_make_room():
+    async with group_of(["server", *HOMES], HOMES) as group:
+        junction = await start_server(group, relay_tunnels=1)
+        async with by_hand(group, *HOMES) as endpoints:
+            first, _ = await both_ends(endpoints, ONE, TWO)
+            with trio.fail_after(1), pytest.raises(Unreachable):
+                await tunnel(endpoints, THREE, FOUR)
+            with trio.fail_after(WAIT_S), pytest.raises(ConnectionLost):
+                await first.receive()
+            await both_ends(endpoints, THREE, FOUR)
+            assert junction.tunnel_count == 1
+
+
+@pytest.mark.parametrize(
+    ("limits", "expected_s"),
+    [({"tunnel_bytes_per_s": 10_000}, 5), ({"relay_bytes_per_s": 10_000}, 10)],
+)
+async def test_bandwidth_is_limited_singly_and_together(limits, expected_s):
+    async with group_of(["server", *HOMES], HOMES, latency_s=0.001) as group:
+        junction = await start_server(group, **limits)
+        async with by_hand(group, *HOMES) as endpoints:
+            ends = [await both_ends(endpoints, ONE, TWO), await both_ends(endpoints, THREE, FOUR)]
+            assert await seconds_to_carry(ends, 50_000) == pytest.approx(expected_s, abs=0.6)
+            assert junction.relayed_bytes == 100_000
+
+
+async def test_tunnels_of_a_removed_witness_end():
+    async with group_of(["server", *HOMES]) as group:
+        server = await group.start("server")
+        for home in HOMES:
+            await group.start(home, "server")
+        await group.until_meshed(HOMES)
+        await group.final_after(ONE)
+        junction = server._driver.junction
+        assert junction.tunnel_count == 6
+        for name in "server", ONE, TWO, THREE:
+            await group[name].approve(gb.Remove(key_of(FOUR).peer_id))
+        await until(lambda: junction.tunnel_count == 3, "three tunnels end", within_s=5)
+        await group.final_after(ONE)
