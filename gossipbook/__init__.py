@@ -88,7 +88,7 @@ from gossipbook.log.verification import Verifier
 from gossipbook.peer.open_peers import open_peers
 from gossipbook.peer.peer import Peer, open_peer, wait_until_equal
 from gossipbook.peer.subscriptions import Subscription
-from gossipbook.peer_view import LinkStatus, OrderResult, PeerStatistics, Receipt
+from gossipbook.peer_view import LinkStatus, OrderResult, PeerStatistics, Reachability, Receipt
 from gossipbook.replica.listing import ListMarket, Upgrade
 from gossipbook.replica.market import ReplicaSettings, Update
 from gossipbook.replica.membership import Admit, Membership, Remove, Replace
@@ -194,6 +194,7 @@ __all__ = [
     "PositionUnknown",
     "PriceLevel",
     "ProtocolViolation",
+    "Reachability",
     "Receipt",
     "Rejected",
     "RemoteError",

@@ -311,6 +311,8 @@ class Peer:
     entry_count = _value(lambda peer: peer.entry_count)
     finality = _value(lambda peer: peer.finality)
     witnesses = _value(lambda peer: peer.witnesses)
+    stall = _value(lambda peer: peer.stall)
+    reachability = _value(lambda peer: peer.reachability)
     membership = _value(lambda peer: peer.membership)
     checkpoint = _value(lambda peer: peer.checkpoint)
     upgrade = _value(lambda peer: peer.upgrade)

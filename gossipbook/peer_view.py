@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from decimal import Decimal
 from functools import cached_property
-from typing import Any, TypeAlias
+from typing import Any, Literal, TypeAlias
 
 from gossipbook.book.commands import CommandId, LimitOrder, MarketOrder, OrderId
 from gossipbook.book.events import Event, Fill, OrderState, OrderStatus, Trade
@@ -24,6 +24,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.gossip.interface import (
     Address,
     Finality,
+    FinalityStalled,
     LinkId,
     Submitted,
     UpgradeStatus,
@@ -65,6 +66,7 @@ COMMIT_TIMES_S = (
 """Bounds of the histogram of commits: from memory to a disk in trouble."""
 
 
+@with_defaults_for_old_pickles(guests=0, tunnels=0, relayed_tunnels=0, relayed_bytes=0)
 @dataclass(frozen=True, slots=True)
 class PeerStatistics:
     """Counts of one peer since it was opened; a copy that does not change any more."""
@@ -106,6 +108,29 @@ class PeerStatistics:
     unsigned_checkpoints: int = 0
     """The latest checkpoints that too few witnesses have signed. While there are any, nothing more
     is forgotten."""
+    guests: int = 0
+    """Links beyond ``GossipConfig.link_limit``, whose peers are asked to move if they can."""
+    tunnels: int = 0
+    """Links of this peer that run through a relay."""
+    relayed_tunnels: int = 0
+    """Tunnels between other witnesses that run through this peer."""
+    relayed_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Reachability:
+    """Whether other peers can dial this one, judged by the links that they have opened to it.
+
+    A peer that has dialled all others first is never dialled, so None does not prove a closed port.
+    """
+
+    address: str | None
+    """The address that it advertises; None if it does not listen. With a host that stands for all
+    addresses, such as 0.0.0.0, each peer uses the one from which this peer connects."""
+    reached_from: Literal["internet", "private network", "this machine"] | None
+    """The farthest place from which a link has come in since the start; None if none has."""
+    reached_at: datetime | None
+    """When the latest link came in from there."""
 
 
 @with_defaults_for_old_pickles(book_equal=None, via=None)
@@ -306,6 +331,17 @@ class PeerView:
         """Each witness, with the reason if it does not vote; empty in a network without
         witnesses."""
         return self.running.witnessing.attendance.witnesses()
+
+    @property
+    def stall(self) -> FinalityStalled | None:
+        """Why nothing becomes final at present, and what to do; None if nothing is wrong.
+
+        At a witness it is also set while no order waits, once a quorum has been lacking for 10 s.
+        """
+        witnessing = self.running.witnessing
+        if witnessing.is_stalled or witnessing.attendance.lacks_quorum:
+            return witnessing.attendance.diagnose()
+        return None
 
     @property
     def membership(self) -> Membership:
@@ -615,6 +651,8 @@ class PeerView:
         """Counts of this peer's work since it was opened."""
         protocol, replica = self.running, self._settled()
         undo_depths, commit_times = replica.undos.distribution(), self._commit_times()
+        links = [*filter(None, map(protocol.link_to, self.peers()))]
+        relayed_tunnels, relayed_bytes = self._relayed()
         return PeerStatistics(
             entries=replica.entry_count,
             held_back_entries=replica.held_count,
@@ -628,7 +666,7 @@ class PeerView:
             undo_depths=undo_depths,
             fork_proofs=sum(log.proof is not None for log in replica.logs.values()),
             divergences=dict(protocol.statistics.divergences),
-            links=len(self.peers()),
+            links=len(links),
             caught_up=self.caught_up,
             queued_submits=protocol.own.queued_count,
             queue_drops=self._queue_drops(),
@@ -642,6 +680,10 @@ class PeerView:
             final_trades=replica.final_trade_count(),
             finality_stalled=protocol.witnessing.is_stalled,
             unsigned_checkpoints=protocol.checkpoints.unsigned_count,
+            guests=sum(link.is_guest for link in links),
+            tunnels=sum(link.via is not None for link in links),
+            relayed_tunnels=relayed_tunnels,
+            relayed_bytes=relayed_bytes,
         )
 
     def _local_ms(self) -> int:
@@ -657,6 +699,10 @@ class PeerView:
     def _queued_bytes(self, link: LinkId) -> int:
         """The bytes that wait to be sent over a link."""
         return 0
+
+    def _relayed(self) -> tuple[int, int]:
+        """Return the number of tunnels through this peer, and the bytes that it has relayed."""
+        return 0, 0
 
     def _commit_times(self) -> Distribution:
         """The durations of the store's transactions, in seconds."""

@@ -10,12 +10,12 @@ import trio
 
 import gossipbook as gb
 from gossipbook.cli.answers import Answer, Line, Names, Tone, table
-from gossipbook.gossip.interface import LAST_RESORT, can_recover
+from gossipbook.gossip.interface import LAST_RESORT, can_recover, is_merely_unlinked
 from gossipbook.identity import is_valid_peer_id
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.listing import Listing
 from gossipbook.replica.membership import MemberChange, decode_change, encode_change, new_key
-from gossipbook.services.fields import Fields, pick
+from gossipbook.services.fields import Fields, pick, stall_fields
 
 SEALED_WITHIN_S = 3.0  # usually a third of a second
 POLL_S = 0.02
@@ -46,7 +46,12 @@ def tell_members(peer: PeerView) -> Answer:
         decide = f"{membership.quorum} of {len(witnesses)} witnesses decide what is final"
     lines = [Line(f"{write}; {decide}")]
     lines += table(("peer", "decides", "link", "key"), rows) if rows else []
-    lines += not_voting(peer)
+    lines += [
+        Line(f"{names.peer(witness.peer_id)} {witness.problem_in_words}", "dim")
+        for witness in states.values()
+        if is_merely_unlinked(witness)
+    ]
+    lines += [*not_voting(peer), *describe_stall(peer)]
     changes = list[Fields]()
     for change, approved_by, missing in pending(peer):
         command, approving = as_command(change, peer), ", ".join(map(names.peer, approved_by))
@@ -60,7 +65,8 @@ def tell_members(peer: PeerView) -> Answer:
                 text = f"`{command}`: approved by {approving}; pending: {reason}"
         lines.append(Line(text))
     needed = membership.quorum if witnesses else None
-    fields = {"members": members, "everybody_writes": writers is None, "needed": needed}
+    fields: Fields = {"members": members, "everybody_writes": writers is None, "needed": needed}
+    fields["stall"] = stall_fields(peer)
     return Answer(lines, {**fields, "can_recover": can_all_recover(peer), "changes": changes})
 
 
@@ -70,9 +76,20 @@ def not_voting(peer: PeerView) -> list[Line]:
     lines = [
         Line(f"{names.peer(witness.peer_id)} {witness.problem_in_words}", "bad")
         for witness in peer.witnesses
-        if witness.problem
+        if witness.problem and not is_merely_unlinked(witness)
     ]
     return lines if can_all_recover(peer) else [*lines, Line(LAST_RESORT, "loud")]
+
+
+def describe_stall(peer: PeerView) -> list[Line]:
+    """Return the cause of a stall and its remedy, to follow ``not_voting``; nothing without one."""
+    if (stall := peer.stall) is None:
+        return []
+    names, lines = Names(peer), [Line(f"no trade becomes final: {stall.cause_in_words}", "bad")]
+    cut_off = [names.peer(witness.peer_id) for witness in stall.witnesses if witness.lacks_quorum]
+    if cut_off and stall.cause == "unreachable":
+        lines.append(Line(f"linked to too few witnesses: {', '.join(cut_off)}", "bad"))
+    return [*lines, Line(stall.remedy)] if stall.can_recover else lines
 
 
 def can_all_recover(peer: PeerView) -> bool:
@@ -83,7 +100,8 @@ def can_all_recover(peer: PeerView) -> bool:
 def tell_witness(witness: gb.WitnessStatus) -> Fields:
     """Whether a witness votes, and why not."""
     key, votes = witness.peer_id.hex(), witness.problem is None
-    return {"peer_id": key, "votes": votes, **pick(witness, "problem", "away_since")}
+    state = pick(witness, "problem", "away_since", "absence", "lacks_quorum")
+    return {"peer_id": key, "votes": votes, "online": witness.is_online, **state}
 
 
 def tell_changes(peer: PeerView, before: gb.Membership) -> list[tuple[Line, Fields]]:

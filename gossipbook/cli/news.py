@@ -207,7 +207,13 @@ class News:
             case gb.FinalityStalled(_, _, witnesses):
                 tone: Tone = "bad" if event.can_recover else "loud"
                 told = [*map(tell_witness, witnesses)]
-                return notice("finality", tone, witnesses=told, can_recover=event.can_recover)
+                return notice(
+                    "finality",
+                    tone,
+                    witnesses=told,
+                    can_recover=event.can_recover,
+                    cause=event.cause,
+                )
             case gb.FinalityResumed():
                 return notice("finality", "plain")
             case gb.NetworkContinued(genesis):

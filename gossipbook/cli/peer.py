@@ -34,6 +34,7 @@ from gossipbook.cli import logs
 from gossipbook.cli.answers import Answer, printable, say
 from gossipbook.cli.ask import answer_clients
 from gossipbook.cli.bot import trade_randomly
+from gossipbook.cli.capacity import config_for, reserve_descriptors
 from gossipbook.cli.names import load_names
 from gossipbook.cli.peer_services import Service, metrics_at, page_at
 from gossipbook.cli.prompt import Session, read_duration
@@ -63,6 +64,15 @@ log = logging.getLogger("gossipbook.peer")
 @click.option("--join", multiple=True, metavar="HOST:PORT...", help="Peers to dial at first.")
 @click.argument("more_to_join", nargs=-1, metavar="")
 @click.option("--lan", is_flag=True, help="Find peers on the local network, and be found.")
+@click.option(
+    "--max-links",
+    type=click.IntRange(1, 1_000_000),
+    default=gb.GossipConfig().crowd_limit,
+    show_default=True,
+    metavar="N",
+    help="With this many links, refuse all but witnesses.",
+)
+@click.option("--no-relay", is_flag=True, help="Relay no tunnels between other witnesses.")
 @click.option("--alone", is_flag=True, help="For the very first start of a network: sign unasked.")
 @click.option(
     "--keep",
@@ -101,6 +111,8 @@ def peer(
     join: tuple[str, ...],
     more_to_join: tuple[str, ...],
     lan: bool,
+    max_links: int,
+    no_relay: bool,
     alone: bool,
     keep: Literal["recent", "all"],
     keep_trades: timedelta | None,
@@ -134,6 +146,9 @@ def peer(
     if not (genesis.is_member(keypair.peer_id) or genesis.witnesses):
         who = f"{keypair.peer_id.hex()} is no member of {genesis.name!r}"
         raise gb.NotAMember(f"{who}; use a member's key, or a network file that lists this id")
+    config = config_for(max_links, relays=not no_relay)
+    if listen is not None:
+        reserve_descriptors(config)
     opening = gb.open_peer(
         genesis,
         keypair,
@@ -144,6 +159,7 @@ def peer(
         keep=keep,
         keep_trades=keep_trades,
         checkpoint=checkpoint,
+        config=config,
     )
     services: list[Service] = [
         partial(know_names, store=store),

@@ -578,7 +578,8 @@ async def peers(session: Session) -> Answer:
     """The links of this peer.
 
     phi tells how suspicious a link's silence is: at 3 the link is given up. `ahead` counts entries
-    that the other peer has and this one lacks, `behind` those that the other may lack.
+    that the other peer has and this one lacks, `behind` those that the other may lack. "via
+    ann" is a tunnel to a witness, which ann relays.
     """
     rows, fields = [], []
     heads = "peer", "address", "link", ">for", ">phi", ">round trip", ">clock", ">ahead", ">behind"
@@ -587,6 +588,8 @@ async def peers(session: Session) -> Answer:
         trip = None if back is None else f"{back * 1000:.1f} ms"
         clock = None if offset is None else f"{offset * 1000:+.0f} ms"
         origin, age = "dialled" if link.dialled else "came in", duration(link.since_s)
+        if link.via is not None:
+            origin = f"via {session.names.peer(link.via)}"
         what = (session.names.peer(link.peer_id), link.address, origin, age, f"{link.phi:.1f}")
         rows.append((*what, trip, clock, link.entries_ahead, link.entries_behind))
         fields.append(link_fields(session.peer, link))

@@ -2,10 +2,11 @@
 
 import gossipbook as gb
 from gossipbook.cli.answers import Answer, Line
-from gossipbook.cli.members import can_all_recover, not_voting, tell_witness
+from gossipbook.cli.members import can_all_recover, describe_stall, not_voting, tell_witness
+from gossipbook.cli.reachability import describe_address, describe_reached
 from gossipbook.cli.upgrading import describe_upgrade, upgrade_fields
 from gossipbook.genesis import time_at
-from gossipbook.services.fields import Fields, exact, pick
+from gossipbook.services.fields import Fields, exact, pick, reachability_fields, stall_fields
 
 
 def tell_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
@@ -18,6 +19,9 @@ def tell_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         f"can sign       {f'no: {obstacle}' if obstacle else 'yes'}",
         f"caught up      {'yes' if peer.caught_up else 'no: the books may lack orders'}",
         f"links          {counts.links}",
+        f"advertises     {describe_address(peer.reachability)}",
+        f"reached        {describe_reached(peer.reachability)}",
+        *(f"relays         {text}" for text in describe_relay(counts)),
         f"entries        {counts.entries:,} of {counts.authors:,} authors",
         f"held back      {counts.held_back_entries:,} entries dated ahead of our clock",
         f"trades         {counts.trades:,}, and {counts.busted_trades:,} busted",
@@ -25,6 +29,7 @@ def tell_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         if peer.finality
         else "final trades   none: this network has no witnesses",
         *(f"not voting     {line.text}" for line in not_voting(peer)),
+        *(f"stalled        {line.text}" for line in describe_stall(peer)),
         f"checkpoint     {peer.checkpoint or 'none yet'}",
         f"history        {history}",
         *(f"ledger         {text}" for text in ledger),
@@ -41,6 +46,9 @@ def tell_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         **pick(counts, "busted_trades", "undone_commands", "queue_drops", "fork_proofs"),
         **pick(counts, "seals", "unsealed_entries", "final_trades", "finality_stalled"),
         "not_voting": [tell_witness(witness) for witness in peer.witnesses if witness.problem],
+        "stall": stall_fields(peer),
+        "reachability": reachability_fields(peer),
+        **pick(counts, "guests", "tunnels", "relayed_tunnels", "relayed_bytes"),
         "can_recover": can_all_recover(peer),
         "all_final": peer.finality is not None and peer.finality.complete,
         "checkpoint": peer.checkpoint,
@@ -55,6 +63,13 @@ def tell_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         "frontier_root": roots[1],
     }
     return Answer([Line(line) for line in lines], fields)
+
+
+def describe_relay(counts: gb.PeerStatistics) -> list[str]:
+    """Describe this peer's work as a relay; nothing if it has had none."""
+    count, size_bytes = counts.relayed_tunnels, counts.relayed_bytes
+    text = f"{count:,} tunnel{'s' * (count != 1)} between witnesses; {size_bytes:,} bytes so far"
+    return [text] if count or size_bytes else []
 
 
 def tell_backfill(peer: gb.Peer) -> tuple[list[str], Fields | None]:

@@ -219,6 +219,11 @@ class AddressBook:
         known = self._known(peer_id)
         return known is not None and (known.has_worked or not known.failures)
 
+    def has_failed(self, peer_id: PeerId) -> bool:
+        """Return whether the peer has left, or the latest dial to its address has failed."""
+        known = self._known(peer_id)
+        return known is not None and not known.answers
+
     def crowded(self, address: Address, now_us: int) -> None:
         """The peer there has asked us to link to others."""
         if (known := self._peers.get(address)) is not None:

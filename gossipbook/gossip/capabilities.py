@@ -39,6 +39,9 @@ class Capability(IntFlag):
     FULL = 64
     """The peer has reached its ``crowd_limit``, and closes this link."""
 
+    NO_QUORUM = 128
+    """The peer is a witness, and has been linked to too few witnesses for seconds."""
+
 
 def ping_token(capabilities: Capability, counter: int) -> int:
     """Return the token that announces these capabilities."""

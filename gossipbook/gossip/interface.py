@@ -33,6 +33,7 @@ from gossipbook.identity import PeerId, short
 from gossipbook.ledger.tree import LedgerBlock, Reference
 from gossipbook.log.entry import Entry, EntryId
 from gossipbook.log.fork import ForkProof
+from gossipbook.pickles import with_defaults_for_old_pickles
 from gossipbook.replica.market import Update
 from gossipbook.replica.stored import Write
 
@@ -47,6 +48,9 @@ MAX_ADDRESS_BYTES = 128
 PUBLIC = ""
 """The scope of an address that means the same everywhere."""
 LOOPBACK = "loopback"
+
+TURNED_AWAY = "no room for another link"
+"""The reason of the ``DropLink`` with which a full peer refuses a newcomer."""
 
 LINK_VERSIONS = (4,)
 """Versions of the messages on a link that we know; both sides use the highest that they share."""
@@ -464,9 +468,17 @@ class DialRefused(_Told):
 
 
 WitnessProblem: TypeAlias = Literal[
-    "away", "lost votes", "disk", "clock", "unconfirmed", "last word", "unknown"
+    "away", "lost votes", "disk", "clock", "unconfirmed", "last word", "new store", "unknown"
 ]
 """The reason why a witness does not vote."""
+
+Absence: TypeAlias = Literal["offline", "unreachable", "indirect", "unknown"]
+"""What is known of a witness that is not linked."""
+
+StallCause: TypeAlias = Literal[
+    "no links", "behind", "faults", "offline", "outdated", "unreachable", "slow", "unknown"
+]
+"""The reason why nothing becomes final."""
 
 _PROBLEMS: dict[WitnessProblem, str] = {
     "lost votes": "does not remember how it voted: its store is empty or an old copy",
@@ -474,10 +486,18 @@ _PROBLEMS: dict[WitnessProblem, str] = {
     "clock": "has a wrong clock",
     "unconfirmed": "waits for another peer to confirm its log",
     "last word": "has given its last word, and never votes again",
+    "new store": "has a new store, and does not vote until enough others are linked to it",
     "unknown": "cannot vote; its own `status` says more",
 }
 
+_ABSENCES: dict[Absence | None, str] = {
+    "unreachable": "is online, but not reachable from here",
+    "indirect": "is online; this peer is not a witness, and needs no link to it",
+    "unknown": "is not linked to this peer, which is not a witness and cannot tell if it is online",
+}
 
+
+@with_defaults_for_old_pickles(absence=None, lacks_quorum=False)
 @dataclass(frozen=True, slots=True)
 class WitnessStatus:
     """A witness as one peer sees it. ``problem`` is why it does not vote; None if it does:
@@ -490,13 +510,33 @@ class WitnessStatus:
     - "clock": its clock is further off than peers correct.
     - "unconfirmed": no other peer has confirmed its log yet.
     - "last word": it has given its last word (``gossipbook last-word``).
+    - "new store": nothing is final yet, and too few witnesses have confirmed that to it.
     - "unknown": it runs another version: 0.3 in an upgraded network, or a later one with a new
       reason.
+
+    ``absence`` says what is known of a witness that is neither linked nor this peer:
+
+    - "offline": there is no sign of it. It is stopped, or cut off from all peers that this one
+      reaches. A witness that runs 0.3 gives no sign but its votes.
+    - "unreachable": a recent signature proves that it is online, but no link to it forms.
+    - "indirect": it is online, and this peer is not a witness, so it needs no link to it.
+    - "unknown": this peer is not a witness, and would get no sign of it in a quiet market.
+
+    ``lacks_quorum``: it is this peer or a linked one, and is itself linked to too few witnesses.
     """
 
     peer_id: PeerId
     problem: WitnessProblem | None = None
     away_since: datetime | None = None
+    absence: Absence | None = None
+    lacks_quorum: bool = False
+
+    @property
+    def is_online(self) -> bool | None:
+        """Whether it is known to run, linked or not; None if this peer cannot tell."""
+        if self.absence is None:
+            return self.problem != "away"
+        return None if self.absence == "unknown" else self.absence != "offline"
 
     @property
     def problem_in_words(self) -> str:
@@ -505,12 +545,19 @@ class WitnessStatus:
             return "votes"
         if self.problem != "away":
             return _PROBLEMS[self.problem]
+        if self.absence in _ABSENCES:
+            return _ABSENCES[self.absence]
         if self.away_since is None:
             return "is away, and has not been linked since this peer was started"
         return f"is away since {self.away_since:%Y-%m-%d %H:%M:%S} UTC"
 
     def __str__(self) -> str:
         return f"{short(self.peer_id)} {self.problem_in_words}"
+
+
+def is_merely_unlinked(witness: WitnessStatus) -> bool:
+    """Return whether it is "away" only because this peer is not a witness, which is no fault."""
+    return witness.problem == "away" and witness.absence in ("indirect", "unknown")
 
 
 def can_recover(witnesses: Iterable[WitnessStatus], needed: int) -> bool:
@@ -527,6 +574,34 @@ LAST_RESORT = (
 )
 
 
+_CAUSES: dict[StallCause, str] = {
+    "no links": "this peer has no link to any other",
+    "behind": "other peers have later seals, which this one is still fetching",
+    "faults": "too few witnesses are able to vote",
+    "offline": "too few witnesses are online",
+    "outdated": "witnesses that run 0.3 cannot vote since the upgrade",
+    "unreachable": "witnesses that are online cannot reach each other",
+    "slow": "the links are slow",
+    "unknown": "no witness reports a fault, but their votes do not arrive here",
+}
+
+_REMEDIES: dict[StallCause, str] = {
+    "no links": "Check this machine's connection, start the other peers, or name one that runs "
+    "(`join HOST:PORT`)",
+    "behind": "Wait; if it lasts, `peers` shows whether the links are too slow for the order flow",
+    "faults": "Repair that at their machines, as docs/symptoms.md describes",
+    "offline": "Start the witnesses that are offline; if they run, check their connections, and "
+    "`join` one of their peers",
+    "outdated": "Upgrade them",
+    "unreachable": "Open a TCP port at each (--listen, --advertise), or have them all join a peer "
+    "that relays: one with an open port and this release, without --no-relay",
+    "slow": "Wait, stop other traffic on the line, or choose witnesses with faster connections",
+    "unknown": "Run `health` at each witness: they may be unable to reach each other, or be "
+    "overloaded",
+}
+
+
+@with_defaults_for_old_pickles(witnesses=(), cause="unknown", round_trip_s=None)
 @dataclass(frozen=True, slots=True)
 class FinalityStalled(_Told):
     """For seconds nothing has become final, although something waits for it. Trading goes on.
@@ -534,28 +609,51 @@ class FinalityStalled(_Told):
     - ``present``: the witnesses that are linked, or are this peer.
     - ``needed``: how many witnesses decide.
     - ``witnesses``: whether each of them votes, and why not.
+    - ``cause``: "no links" at this peer; it is "behind" other peers; too many witnesses have
+      "faults", are "offline", or are "outdated" (0.3); they are online, but "unreachable" for each
+      other; the links are "slow", with ``round_trip_s``; or "unknown".
 
-    The event comes again, with ``can_recover`` False, if waiting cannot help because too few
-    witnesses remember how they voted.
+    ``str()`` gives the cause and its remedy. The event comes again if another cause has taken over,
+    and with ``can_recover`` False if waiting cannot help because too few witnesses remember how
+    they voted.
     """
 
     present: int
     needed: int
     witnesses: tuple[WitnessStatus, ...] = ()
+    cause: StallCause = "unknown"
+    round_trip_s: float | None = None
 
     @property
     def can_recover(self) -> bool:
         """Whether trades become final once the witnesses are back and mended."""
         return not self.witnesses or can_recover(self.witnesses, self.needed)
 
+    @property
+    def cause_in_words(self) -> str:
+        """The cause, with the number of linked witnesses if this peer needs more."""
+        text = _CAUSES[self.cause]
+        if self.round_trip_s is not None:
+            return f"{text}: a round trip takes {self.round_trip_s:.1f} s"
+        needs_no_links = self.cause == "behind" or any(map(is_merely_unlinked, self.witnesses))
+        if self.present >= self.needed or needs_no_links:
+            return text
+        here = "1 witness is" if self.present == 1 else f"{self.present} witnesses are"
+        return f"{here} here, {self.needed} {'is' if self.needed == 1 else 'are'} needed; {text}"
+
+    @property
+    def remedy(self) -> str:
+        """What an operator can do, as a sentence."""
+        return _REMEDIES[self.cause] if self.can_recover else LAST_RESORT
+
     def tell(self, name_of: Callable[[PeerId], str]) -> str:
-        text = (
-            f"no trade becomes final: {self.present} witnesses are here, {self.needed} are needed"
-        )
+        text = f"no trade becomes final: {self.cause_in_words}"
         for witness in self.witnesses:
-            if witness.problem is not None:
+            if witness.problem is not None and not is_merely_unlinked(witness):
                 text += f"; {name_of(witness.peer_id)} {witness.problem_in_words}"
-        return text if self.can_recover else f"{text}. {LAST_RESORT}"
+            elif witness.lacks_quorum and self.cause == "unreachable":
+                text += f"; {name_of(witness.peer_id)} is linked to too few witnesses"
+        return f"{text}. {self.remedy}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,7 +34,7 @@ from gossipbook.gossip.fetching import MAX_OBJECTIONS, Fetching
 from gossipbook.gossip.fields import read_bytes, require
 from gossipbook.gossip.forks import GetIds
 from gossipbook.gossip.link import Link, PerLink
-from gossipbook.gossip.peering import KeyInUse, LinkedPart
+from gossipbook.gossip.peering import NO_ROOM, KeyInUse, LinkedPart
 from gossipbook.gossip.relay import Relay
 from gossipbook.identity import PeerId, short
 from gossipbook.log.clock import Instant, NetworkClock, hlc_at, hlc_milliseconds
@@ -274,6 +274,8 @@ class Permission:
                 "start those that this one was linked to last, and name them (--join)"
             )
         remedy = "Check the addresses, or join a peer that runs"
+        if any(NO_ROOM in answer for answer in answers):
+            remedy = "This peer keeps trying"
         if not answers:
             remedy = (
                 "Wait until a peer dials this one, or name one that runs (--join). Only at the "

@@ -19,6 +19,7 @@ from gossipbook.gossip.interface import (
     LOOPBACK,
     MAX_ADDRESS_BYTES,
     PUBLIC,
+    TURNED_AWAY,
     Address,
     ClockSkew,
     Dial,
@@ -274,7 +275,7 @@ class Peering(Part):
             self._tell_peers_to(up.link, up.peer_id, up.scope)
             token = ping_token(self._capabilities | Capability.FULL, 0)
             self._outbox.send(up.link, Ping(token, self._outbox.now.wall_us))
-            self._outbox.put(DropLink(up.link, "no room for another link"))
+            self._outbox.put(DropLink(up.link, TURNED_AWAY))
             self._turned_away = True
             return None
         address = up.address if up.dialled else None

@@ -197,6 +197,7 @@ class GossipProtocol:
             _joining=joining,
             _activation=self.activation,
             _agreed_sums=agreed_sums,
+            _tunnels=tunnels,
         )
         self._anti_entropy = anti_entropy = AntiEntropy(
             *linked,
@@ -372,6 +373,15 @@ class GossipProtocol:
     @property
     def linked_peers(self) -> list[PeerId]:
         return sorted(self._peering.by_peer)
+
+    def link_to(self, peer_id: PeerId) -> Link | None:
+        """Return the link to this peer, if there is one. Change nothing in it."""
+        return self._peering.by_peer.get(peer_id)
+
+    @property
+    def reached_ms(self) -> dict[str, int]:
+        """By scope: when another peer last dialled this one from there."""
+        return dict(self._peering.reached_ms)
 
     @property
     def now_us(self) -> int:

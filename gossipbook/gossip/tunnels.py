@@ -297,8 +297,8 @@ class Tunnels(LinkedPart):
         other.untried = {*other.relays}
         self._outbox.after("dial", 0)
         self._outbox.after("tunnel", 0)
-        if key < self._own_id:
-            self._seek_soon(0)  # it needs our relays
+        if key < self._own_id or self._outbox.now_us > self._sought_us + LONGEST_STALLED_SEEK_US:
+            self._seek_soon(0)  # it needs our relays, or at least the proof that we are online
 
     # ---------------------------------------------------------------- opening tunnels
 

@@ -21,9 +21,7 @@ from gossipbook.gossip.fields import read_bytes, read_int, require
 from gossipbook.gossip.interface import (
     Finality,
     FinalityResumed,
-    FinalityStalled,
     MembersChanged,
-    can_recover,
 )
 from gossipbook.gossip.joining import Joining
 from gossipbook.gossip.link import Link
@@ -32,6 +30,8 @@ from gossipbook.gossip.peering import LinkedPart
 from gossipbook.gossip.seal_timeouts import seal_timeouts
 from gossipbook.gossip.sealing import Sealing
 from gossipbook.gossip.settling import LONGEST_HOLD_US
+from gossipbook.gossip.stalls import StallReports
+from gossipbook.gossip.tunnels import Tunnels
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import MAX_RUN_ENTRIES, Entry
 from gossipbook.log.seal import (
@@ -121,8 +121,8 @@ class Witnessing(LinkedPart):
     _joining: Joining
     _activation: Activation
     _agreed_sums: AgreedSums
+    _tunnels: Tunnels
     is_stalled: bool = False
-    _can_recover: bool = True  # as the user was told in this stall
     _has_news: bool = False
     _seen_changes: int = 0
     _not_before_us: int = 0  # the next seal begins no earlier
@@ -140,7 +140,8 @@ class Witnessing(LinkedPart):
         self.sealing = Sealing(self._own_id, self, self._timeouts.view_us)
         common = (self._own_id, self._replica, self._config, self._outbox, self._random)
         linked = (*common, self._saver, self._settling, self._peering)
-        self.attendance = Attendance(*linked, _permission=self._permission, _sealing=self.sealing)
+        self.attendance = Attendance(*linked, self._permission, self.sealing, self._tunnels)
+        self._stall_reports = StallReports(self._config.seal_stalled_us)
         self._outbox.add_timer("seal", self.go_on)
         self._outbox.add_timer("seal an end", self.go_on)
         self._outbox.add_timer("ask seals", self._ask_seals)
@@ -265,6 +266,7 @@ class Witnessing(LinkedPart):
             return
         if self._began_us == NEVER:
             self._began_us = self._outbox.now_us
+            self.attendance.restart_timers()
         if not self._hurries and not replica.is_upgraded and self._activation.is_due:
             self._hurry_until, self._has_news = replica.sealed.number + 1, True
         if replica.change_count != self._seen_changes:
@@ -413,6 +415,7 @@ class Witnessing(LinkedPart):
         now_us = self._outbox.now_us
         self._not_before_us = (began_us or now_us) + self._config.seal_gap_us
         self._progress_us = now_us
+        self.attendance.restart_timers()
         if self.is_stalled:
             self.is_stalled = False
             self._outbox.emit(FinalityResumed())
@@ -637,11 +640,10 @@ class Witnessing(LinkedPart):
             return
         now_us, limit_us = self._outbox.now_us, self._timeouts.stalled_us
         if now_us >= self._progress_us + limit_us:
-            witnesses, could_recover = self.attendance.witnesses(), self._can_recover
-            self._can_recover = can_recover(witnesses, self.quorum)
-            if not self.is_stalled or (could_recover and not self._can_recover):
+            stall = self.attendance.diagnose()
+            if self._stall_reports.is_news(stall, now_us, is_first=not self.is_stalled):
                 self.is_stalled = True
-                self._outbox.emit(FinalityStalled(self._present, self.quorum, witnesses))
+                self._outbox.emit(stall)
         self._outbox.after(
             "stalled", max(1_000, self._progress_us + limit_us - now_us, limit_us // 4)
         )

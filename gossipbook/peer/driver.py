@@ -385,10 +385,11 @@ class Driver:
         if isinstance(event, Update):
             self.updates.publish(event)
             return
-        address = None
+        address = via = None
         if isinstance(event, gossip.PeerUp | gossip.PeerDown):
             address = self.protocol.address_book.address_of(event.peer_id)
-        self.log.event(event, address, trio.current_time())
+            via = link.via if (link := self.protocol.link_to(event.peer_id)) else None
+        self.log.event(event, address, trio.current_time(), via)
         self.events.publish(event)
 
     def _verify(self, verify: gossip.Verify) -> None:

@@ -7,6 +7,7 @@ flood the log; a line says how many were left out.
     gossipbook.peer      opened, closed, caught up, fell behind                      INFO
                          a fork proven, a divergence, a clock beyond the bound       WARNING
     gossipbook.links     links up and down, connections that were refused            INFO
+                         a link refused for lack of room, at both ends               WARNING
 
 Stores and transports have loggers of their own. The library is silent until the application
 configures logging (``cli/logs.py`` is how the command does it).
@@ -15,10 +16,12 @@ configures logging (``cli/logs.py`` is how the command does it).
 from __future__ import annotations
 
 import logging
+from math import inf
 from typing import Any
 
 from gossipbook.gossip import interface as gossip
 from gossipbook.gossip.interface import Address, PeerEvent
+from gossipbook.gossip.peering import NO_ROOM
 from gossipbook.identity import PeerId, short
 from gossipbook.limits import TokenBucket
 
@@ -32,6 +35,9 @@ LINES_PER_S = 5
 """Enough for some dozen peers that start at once; of a member that connects over and over, a few
 lines are written now and then."""
 
+FULL_WARNING_S = 60.0
+"""The least time between two warnings that this peer has no room for links."""
+
 
 class EventLog:
     """Writes the log lines of one peer."""
@@ -39,6 +45,8 @@ class EventLog:
     def __init__(self, own_id: PeerId) -> None:
         self._own_id, self._own = own_id, short(own_id)
         self._lines = TokenBucket(LINES_PER_S, LINES_AT_ONCE)
+        self._warned_full_s = -inf
+        self._turned_away_count = 0  # since that warning
 
     def opened(self, network: str, address: str | None, *, entries: int, authors: int) -> None:
         at = "without an address" if address is None else f"at {address}"
@@ -53,19 +61,29 @@ class EventLog:
             extra=self._fields(entries=entries, authors=authors),
         )
 
-    def event(self, event: PeerEvent, address: Address | None, now_s: float) -> None:
-        """Log an event. ``address`` is that of the peer in the event, if it is known."""
+    def event(
+        self, event: PeerEvent, address: Address | None, now_s: float, via: PeerId | None = None
+    ) -> None:
+        """Log an event. ``address`` is that of the peer in the event, if it is known, and ``via``
+        the relay of the tunnel to it."""
         reason = getattr(event, "reason", None)
         match event:
+            case gossip.PeerUp(peer_id) if via is not None:
+                line = f"{event} via {short(via)}"
+                self._link_line(line, now_s, None, peer=short(peer_id), via=short(via))
             case gossip.PeerUp(peer_id) | gossip.PeerDown(peer_id):
                 self._link_line(str(event), now_s, address, peer=short(peer_id), reason=reason)
+            case gossip.DialRefused(where) if reason == NO_ROOM and self._lines.take(
+                1, now_s * 1e6
+            ):
+                _links.warning(str(event), extra=self._fields(address=where, reason=reason))
             case gossip.DialRefused(where):
                 self._link_line(str(event), now_s, None, address=where, reason=reason)
             case gossip.CaughtUp() | gossip.FellBehind() | gossip.FinalityResumed():
                 self._peer_line(event, serious=False, reason=reason)
             case gossip.FinalityStalled(present, needed, witnesses):
                 problems = {short(each.peer_id): each.problem for each in witnesses if each.problem}
-                votes: dict[str, Any] = {"present": present, "needed": needed}
+                votes: dict[str, Any] = {"present": present, "needed": needed, "cause": event.cause}
                 recovers = event.can_recover
                 self._peer_line(event, problems=problems, can_recover=recovers, **votes)
             case gossip.MembersChanged(members, witnesses):
@@ -89,6 +107,19 @@ class EventLog:
         """A connection did not become a link, although its peer had proven who it is."""
         text = f"no link to {short(peer_id)}: {reason}"
         self._link_line(text, now_s, address, peer=short(peer_id), reason=reason)
+        if reason == gossip.TURNED_AWAY:
+            self._warn_full(now_s)
+
+    def _warn_full(self, now_s: float) -> None:
+        self._turned_away_count += 1
+        if now_s >= self._warned_full_s + FULL_WARNING_S:
+            count, self._turned_away_count, self._warned_full_s = self._turned_away_count, 0, now_s
+            _links.warning(
+                f"this peer has reached its limit of links, and has refused {count:,} "
+                f"connection{'s' * (count != 1)}; raise the limit (--max-links, or crowd_limit), "
+                "or open a port at another peer",
+                extra=self._fields(refused=count),
+            )
 
     def _peer_line(
         self, event: PeerEvent, text: str | None = None, *, serious: bool = True, **fields: object

@@ -34,9 +34,18 @@ from gossipbook.errors import (
     UnknownMarket,
     UsageError,
 )
-from gossipbook.genesis import Genesis
+from gossipbook.genesis import Genesis, time_at
 from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import Address, CaughtUp, Learn, LinkId, PeerEvent, PeerUp
+from gossipbook.gossip.interface import (
+    LOOPBACK,
+    PUBLIC,
+    Address,
+    CaughtUp,
+    Learn,
+    LinkId,
+    PeerEvent,
+    PeerUp,
+)
 from gossipbook.gossip.protocol import GossipProtocol, TransportTraits
 from gossipbook.histogram import Distribution
 from gossipbook.identity import Keypair, PeerId, short
@@ -50,6 +59,7 @@ from gossipbook.peer_view import (
     Order,
     OrderResult,
     PeerView,
+    Reachability,
     Receipt,
     checked_client_id,
     hold_equal_books,
@@ -337,9 +347,9 @@ class Peer(PeerView):
         ``client_id`` work as in ``submit``.
 
         The call waits while too few witnesses are linked: bring a timeout, such as
-        ``with trio.fail_after(10)``. *If the call is cancelled, the order stands*, unless it was
-        cancelled before the order was signed. ``receipts(client_id)`` tells whether it was, and
-        ``cancel_orders`` cancels what rests.
+        ``with trio.fail_after(10)``, after which ``stall`` gives the cause and its remedy. *If the
+        call is cancelled, the order stands*, unless it was cancelled before the order was signed.
+        ``receipts(client_id)`` tells whether it was, and ``cancel_orders`` cancels what rests.
 
         Raises NoFinality in a network without witnesses (``submit`` works there); OrderVoided if
         the order does not count because its author forked its log or was removed; HistoryForgotten
@@ -646,6 +656,18 @@ class Peer(PeerView):
         """Whether it has a transport, with which it can dial others."""
         return self._driver.endpoint is not None
 
+    @property
+    def reachability(self) -> Reachability:
+        """The address that this peer advertises, and whether others have dialled it."""
+        reached_ms = self.running.reached_ms
+        if PUBLIC in reached_ms:
+            return Reachability(self.address, "internet", time_at(reached_ms[PUBLIC]))
+        if private_ms := [time_ms for scope, time_ms in reached_ms.items() if scope != LOOPBACK]:
+            return Reachability(self.address, "private network", time_at(max(private_ms)))
+        if LOOPBACK in reached_ms:
+            return Reachability(self.address, "this machine", time_at(reached_ms[LOOPBACK]))
+        return Reachability(self.address, None, None)
+
     def join(self, address: str, *, peer_id: PeerId | None = None) -> None:
         """Dial this address, too: now, and whenever no link to the peer there stands.
 
@@ -681,6 +703,10 @@ class Peer(PeerView):
 
     def _queued_bytes(self, link: LinkId) -> int:
         return self._driver.queued_bytes(link)
+
+    def _relayed(self) -> tuple[int, int]:
+        junction = self._driver.junction
+        return junction.tunnel_count, junction.relayed_bytes
 
     def _commit_times(self) -> Distribution:
         return self._driver.commits.distribution()

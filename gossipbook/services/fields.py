@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 from gossipbook.book.commands import OrderId
 from gossipbook.book.events import OrderStatus, Trade
 from gossipbook.genesis import Market, Side
-from gossipbook.identity import PeerId
+from gossipbook.identity import PeerId, short
 from gossipbook.peer.peer import Peer
 from gossipbook.peer_view import LinkStatus, PeerView
 
@@ -74,7 +74,21 @@ def market_fields(market: Market) -> Fields:
 
 def link_fields(peer: PeerView, link: LinkStatus) -> Fields:
     named = {"peer_id": link.peer_id.hex(), "name": peer.names.get(link.peer_id)}
-    return asdict(link) | named
+    via = None if link.via is None else link.via.hex()
+    via_name = None if link.via is None else peer.names.get(link.via)
+    return asdict(link) | named | {"via": via, "via_name": via_name}
+
+
+def reachability_fields(peer: Peer) -> Fields:
+    return pick(peer.reachability, "address", "reached_from", "reached_at")
+
+
+def stall_fields(peer: PeerView) -> Fields | None:
+    """Return why nothing becomes final, as a keyword and in words; None if nothing is wrong."""
+    if (stall := peer.stall) is None:
+        return None
+    text = stall.tell(lambda key: peer.names.get(key, short(key)))
+    return {"cause": stall.cause, "message": text}
 
 
 def peer_fields(peer: Peer) -> Fields:

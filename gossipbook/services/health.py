@@ -7,7 +7,7 @@ Warnings leave a peer healthy. Otherwise a rolling upgrade would fail the readin
 upgraded peer, and a container runtime would restart them.
 """
 
-from gossipbook.gossip.interface import FinalityStalled
+from gossipbook.gossip.peering import NO_ROOM
 from gossipbook.identity import short
 from gossipbook.peer_view import PeerView
 
@@ -17,15 +17,15 @@ def problems(peer: PeerView) -> dict[str, str]:
     is healthy.
 
     "signing": ``submit`` would wait or fail now. "books": the peer has not caught up.
-    "finality": no trade has become final for seconds, although some should have.
+    "finality": no trade has become final for seconds, although some should have; or this peer is a
+    witness, and has lacked a quorum for 10 s.
     """
-    found, finality = dict[str, str](), peer.finality
+    found = dict[str, str]()
     if (obstacle := peer.submit_obstacle) is not None:
         found["signing"] = obstacle
     if (lag := why_behind(peer)) is not None:
         found["books"] = lag
-    if finality is not None and finality.stalled:
-        stall = FinalityStalled(finality.present, finality.needed, tuple(peer.witnesses))
+    if (stall := peer.stall) is not None:
         found["finality"] = stall.tell(lambda key: peer.names.get(key, short(key)))
     return found
 
@@ -60,5 +60,7 @@ def why_behind(peer: PeerView) -> str | None:
     """The reason why the books may lack orders; None if the peer has caught up."""
     if peer.caught_up:
         return None
-    why = "orders that others hold are not here yet" if peer.peers() else "no peer is linked"
-    return f"not caught up: {why}"
+    if peer.peers():
+        return "not caught up: orders that others hold are not here yet"
+    refusals = [text for text in peer.running.address_book.problems((), 8) if NO_ROOM in text]
+    return "; ".join(["not caught up: no peer is linked", *refusals])

@@ -50,7 +50,7 @@ from gossipbook.genesis import Market
 from gossipbook.gossip.interface import WitnessStatus
 from gossipbook.histogram import Distribution
 from gossipbook.peer.peer import Peer
-from gossipbook.peer_view import LinkStatus, PeerStatistics
+from gossipbook.peer_view import LinkStatus, PeerStatistics, Reachability
 from gossipbook.services.health import problems, warnings
 from gossipbook.services.ports import not_available
 
@@ -245,6 +245,8 @@ class Reading:
     ledger_missing_trades: int = 0
     ledger_unwritten_blocks: int = 0
     damage_reports: int = 0
+    reachability: Reachability = Reachability(None, None, None)  # noqa: RUF009  (immutable)
+    quorum_lacking: bool = False
 
 
 def read(peer: Peer) -> Reading:
@@ -263,6 +265,8 @@ def read(peer: Peer) -> Reading:
         ledger_missing_trades=peer.running.backfill.missing_count,
         ledger_unwritten_blocks=len(peer.replica.unwritten),
         damage_reports=len(peer.damage),
+        reachability=peer.reachability,
+        quorum_lacking=peer.running.witnessing.attendance.lacks_quorum,
     )
 
 
@@ -310,6 +314,9 @@ _GAUGES = {
     "deepest_undo": "Commands in the deepest undo so far.",
     "latest_undo": "Commands in the latest undo.",
     "links": "Links to other peers.",
+    "guests": "Links beyond link_limit, whose peers are asked to move if they can.",
+    "tunnels": "Links of this peer that run through a relay.",
+    "relayed_tunnels": "Tunnels between other witnesses that run through this peer.",
     "caught_up": "1 if the books show what others hold, else 0.",
     "queued_submits": "Own submits that wait to be signed.",
     "seals": "Number of the latest seal: what it covers is final.",
@@ -321,6 +328,7 @@ _GAUGES = {
 }
 
 _READING_GAUGES = {
+    "quorum_lacking": "1 if this peer is a witness and has lacked a quorum for 10 s, else 0.",
     "pending_listings": "Markets that witnesses have approved and that are not listed yet.",
     "upgrade_active": "1 if the network keeps a ledger and changes markets in-band, else 0.",
     "outdated_peers": "Linked peers that run 0.3 and must be upgraded.",
@@ -344,6 +352,7 @@ _COUNTERS = {
     "gossip.throttled_requests": "Requests ignored because a link asked for more than its share.",
     "gossip.fetch_timeouts": "Requests for entries that were not answered in time.",
     "gossip.links_lost": "Links that ended without a goodbye.",
+    "relayed_bytes": "Bytes that this peer has relayed between other witnesses.",
     "gossip.bisections": "Searches for the place where a log forked.",
     "gossip.audits": "Replays in a fresh engine because another peer's book differed.",
 }
@@ -358,7 +367,7 @@ _BY_KIND = {
 _BY_LINK = {
     "since_s": "How long the link has stood.",
     "phi": "How suspicious the link's silence is: it is given up above the limit in the settings.",
-    "round_trip_s": "The fastest of the recent pings; missing until the first.",
+    "round_trip_s": "The median of the recent pings; missing until the first.",
     "clock_offset_s": "How far the other clock is ahead of ours; missing until the first ping.",
     "entries_behind": "Entries we hold that the other peer is not known to hold.",
     "entries_ahead": "Entries that the other peer claims to hold and we do not; missing until it "
@@ -410,6 +419,17 @@ def families(reading: Reading) -> Iterator[Metric]:
     }
     text = "1 if the witness votes, else 0, and why not."
     yield _metric(GaugeMetricFamily, "witness_votes", text, votes, "peer", "problem")
+    online = {
+        label: witness.is_online
+        for label, witness in zip(link_labels(reading.witnesses), reading.witnesses, strict=True)
+        if witness.is_online is not None
+    }
+    text = "1 if the witness is online, linked or not, else 0; missing if this peer cannot tell."
+    yield _metric(GaugeMetricFamily, "witness_online", text, online, "peer")
+    reached_from = reading.reachability.reached_from
+    text = "1 if another peer has dialled this one, else 0, and from how far."
+    reached = {reached_from or "": reached_from is not None}
+    yield _metric(GaugeMetricFamily, "reached", text, reached, "origin")
 
 
 def link_labels(links: Sequence[LinkStatus | WitnessStatus]) -> list[str]:

@@ -205,7 +205,8 @@ class SimulatedPeer(PeerView):
         deadline_us = cluster.now_us + round(deadline * 1_000_000)
         while not all(map(self._is_sealed, receipts)):
             if cluster.now_us >= deadline_us:
-                raise NotConverged(f"the order is not final after {deadline} simulated seconds")
+                text = f"the order is not final after {deadline} simulated seconds"
+                raise NotConverged(f"{text}; {self.stall}" if self.stall else text)
             cluster.run_for(STEP_S)
         results = [self._result_of(receipt) for receipt in receipts]
         return results if isinstance(order, list | tuple) else results[0]

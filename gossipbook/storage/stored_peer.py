@@ -69,6 +69,10 @@ class StoredPeer(PeerView):
         return ()
 
     @property
+    def stall(self) -> None:
+        """None: a store does not know who votes now."""
+
+    @property
     def finality(self) -> Finality | None:
         """The finality of its history, with no witness linked; None in a network without
         witnesses."""

@@ -424,6 +424,8 @@ def _state_of(peer: Peer) -> str:
     facts += [f"{listing.market.symbol}: {peer.why_pending(listing)}" for listing in peer.listings]
     if held_count := peer.replica.held_count:
         facts.append(f"{held_count} entries held back")
+    if stall := peer.stall:
+        facts.append(f"stalled: {stall.cause_in_words}")
     if obstacle := peer.submit_obstacle:
         facts.append(f"cannot submit: {obstacle}")
     return ", ".join(facts)

@@ -101,6 +101,7 @@ async def test_links_without_a_ping_and_witnesses_that_do_not_vote_are_shown() -
             metrics.read(alice),
             links=[gb.LinkStatus(BOB, None, True, 1.0, 0.5, None, None, 3, 2, 1)],
             witnesses=(gb.WitnessStatus(BOB), gb.WitnessStatus(CAROL, "disk")),
+            reachability=gb.Reachability("10.0.0.2:7000", "private network", None),
         )
     exported = {
         family.name.removeprefix("gossipbook_"): [
@@ -111,6 +112,8 @@ async def test_links_without_a_ping_and_witnesses_that_do_not_vote_are_shown() -
     bob, carol = BOB.hex()[:8], CAROL.hex()[:8]
     assert exported["link_round_trip_seconds"] == exported["link_clock_offset_seconds"] == []
     assert exported["link_entries_ahead"] == [({"peer": bob}, 3)]
+    assert exported["reached"] == [({"origin": "private network"}, 1)]
+    assert exported["witness_online"] == [({"peer": bob}, 1), ({"peer": carol}, 1)]
     assert exported["witness_votes"] == [
         ({"peer": bob, "problem": ""}, 1),
         ({"peer": carol, "problem": "disk"}, 0),

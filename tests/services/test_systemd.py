@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 from twins.co_op import announce_no_capabilities
+from twins.homes import group_of
 from twins.scenario import GENESIS
 from twins.trio_peers import keypair
 from twins.virtual_time import virtual_time
@@ -40,6 +41,22 @@ async def test_systemd_learns_that_the_peer_runs_and_its_problems(
     assert told[0] == "READY=1" and told[-1].startswith("STOPPING=1\n")
     for alive in told[1:-1]:  # each two seconds: a third of what the watchdog allows
         assert alive.startswith("WATCHDOG=1\nSTATUS=") and "no peer is linked" in alive
+
+
+async def test_witness_without_a_quorum_is_ready_and_feeds_the_watchdog(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    sent: list[str] = []
+    monkeypatch.setenv("NOTIFY_SOCKET", "unused")
+    monkeypatch.setenv("WATCHDOG_USEC", "18000000")
+    monkeypatch.setattr(systemd, "send", sent.append)
+    async with group_of(["ann", "ben"]) as group:
+        ann = await group.start("ann", alone=True)
+        async with systemd.notify(ann):
+            await trio.sleep(19)
+    assert sent[:3] == ["READY=1", *["WATCHDOG=1\nSTATUS=well"] * 2]  # at 0 and 6 s
+    unhealthy = "WATCHDOG=1\nSTATUS=no trade becomes final: 1 witness is here, 2 are needed"
+    assert [state.startswith(unhealthy) for state in sent[3:]] == [True, True, False]
 
 
 async def test_without_systemd_nothing_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,16 @@ import trio
 from gossipbook.gossip.interface import PeerUp
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.peer import Peer
-from gossipbook.services.fields import Fields, exact, link_fields, market_fields, peer_fields, pick
+from gossipbook.services.fields import (
+    Fields,
+    exact,
+    link_fields,
+    market_fields,
+    peer_fields,
+    pick,
+    reachability_fields,
+    stall_fields,
+)
 from gossipbook.services.web.feed import MarketFeed
 
 LOOK_S = 0.25
@@ -111,6 +120,9 @@ def describe(peer: Peer) -> Fields:
         "caught_up": peer.caught_up,
         "obstacle": peer.submit_obstacle,
         "finality": finality and pick(finality, *votes),
+        "is_witness": peer.peer_id in peer.membership.witnesses,
+        "stall": stall_fields(peer),
+        "reachability": reachability_fields(peer),
         "links": [
             {name: exact(value) for name, value in link_fields(peer, link).items() if name in LINK}
             for link in peer.links()
@@ -120,5 +132,5 @@ def describe(peer: Peer) -> Fields:
 
 LINK = (
     *("peer_id", "name", "address", "round_trip_s"),
-    *("entries_ahead", "entries_behind", "book_equal"),
+    *("entries_ahead", "entries_behind", "book_equal", "via", "via_name"),
 )

@@ -1,0 +1,49 @@
+"""The options `--max-links` and `--no-relay`, and the file descriptors that they require."""
+
+import logging
+import sys
+from contextlib import suppress
+from dataclasses import replace
+
+import gossipbook as gb
+from gossipbook.transport.admission import MAX_UNAUTHENTICATED
+
+OTHER_DESCRIPTORS = 192
+"""For the store, the services and their clients, dials, and witnesses beyond the limit."""
+
+log = logging.getLogger("gossipbook.peer")
+
+
+def config_for(max_links: int, *, relays: bool) -> gb.GossipConfig:
+    """Return the default settings, with no number of links above ``max_links``."""
+    default = gb.GossipConfig()
+    return replace(
+        default,
+        crowd_limit=max_links,
+        link_limit=min(default.link_limit, max_links),
+        link_target=min(default.link_target, max_links),
+        links_dialled=min(default.links_dialled, max_links),
+        relay_tunnels=default.relay_tunnels if relays else 0,
+    )
+
+
+def reserve_descriptors(config: gb.GossipConfig) -> None:
+    """Raise the soft limit on open files to what a listening peer may need, or log a warning."""
+    if sys.platform == "win32":
+        return
+    import resource
+
+    needed = config.crowd_limit + 2 * config.relay_tunnels + MAX_UNAUTHENTICATED + OTHER_DESCRIPTORS
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft == resource.RLIM_INFINITY or soft >= needed:
+        return
+    wanted = needed if hard == resource.RLIM_INFINITY else min(needed, hard)
+    with suppress(OSError, ValueError):  # macOS has a lower ceiling than it reports
+        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+        soft = wanted
+    if soft < needed:
+        log.warning(
+            f"this process may open {soft:,} files, but {config.crowd_limit:,} links and "
+            f"{config.relay_tunnels:,} tunnels need up to {needed:,}; raise the limit (`ulimit "
+            "-n`, or LimitNOFILE under systemd), or lower --max-links"
+        )

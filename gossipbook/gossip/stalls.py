@@ -1,0 +1,118 @@
+"""Stall diagnosis: the most likely reason why nothing becomes final, and when to report it.
+
+Witnesses are struck off, those with the most certain obstacle first. The obstacle that leaves fewer
+than a quorum is the cause. So one witness that is offline is not blamed if the others would do.
+"""
+
+from collections.abc import Collection
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from gossipbook.gossip.interface import FinalityStalled, StallCause, WitnessStatus
+from gossipbook.identity import PeerId
+
+SLOW_US = 1_000_000
+"""A seal takes several round trips, so from here on they alone can look like a stall."""
+
+
+class Evidence(NamedTuple):
+    """What one peer knows during a stall."""
+
+    witnesses: tuple[WitnessStatus, ...]
+    needed: int
+    present: int
+    has_links: bool = True
+    is_behind: bool = False
+    """Whether a link claims to have a later seal."""
+    outdated: Collection[PeerId] = ()
+    """The witnesses that cannot read the present seals."""
+    seeking: Collection[PeerId] = ()
+    """The unlinked witnesses that lack a link to at least one other."""
+    round_trip_us: int = 0
+    """To the slowest witness that a quorum needs."""
+
+
+def diagnose(evidence: Evidence) -> FinalityStalled:
+    """Return the stall with its cause."""
+    cause = _cause(evidence)
+    if cause == "unknown":
+        evidence = _with_silent_ones_offline(evidence)
+        cause = _cause(evidence)
+    if cause == "unknown" and _is_search_the_cause(evidence):
+        cause = "unreachable"
+    round_trip_s = evidence.round_trip_us / 1e6 if cause == "slow" else None
+    return FinalityStalled(
+        evidence.present, evidence.needed, evidence.witnesses, cause, round_trip_s
+    )
+
+
+def _cause(evidence: Evidence) -> StallCause:
+    witnesses, needed = evidence.witnesses, evidence.needed
+    waits_for_others = any(witness.problem in ("new store", "unconfirmed") for witness in witnesses)
+    if not evidence.has_links and (evidence.present < needed or waits_for_others):
+        return "no links"
+    able = [
+        witness
+        for witness in witnesses
+        if witness.problem in (None, "away", "new store") or witness.peer_id in evidence.outdated
+    ]
+    if len(able) < needed:
+        return "faults"
+    online = [witness for witness in able if witness.absence != "offline"]
+    current = [witness for witness in online if witness.peer_id not in evidence.outdated]
+    connected = [witness for witness in current if not _is_cut_off(witness)]
+    if len(current) < needed:
+        return "offline" if len(online) < needed else "outdated"
+    if len(connected) < needed:
+        return "unreachable"
+    if evidence.is_behind:  # only a claim, so it hides none of the above
+        return "behind"
+    return "slow" if evidence.round_trip_us >= SLOW_US else "unknown"
+
+
+def _with_silent_ones_offline(evidence: Evidence) -> Evidence:
+    """A peer that is not a witness may have no sign of one that runs. But in a stall, those that
+    are silent while others seek, or while all are silent, are most likely offline."""
+    if not evidence.seeking and any(witness.is_online for witness in evidence.witnesses):
+        return evidence
+    witnesses = [
+        replace(witness, absence="offline") if witness.absence == "unknown" else witness
+        for witness in evidence.witnesses
+    ]
+    return evidence._replace(witnesses=tuple(witnesses))
+
+
+def _is_search_the_cause(evidence: Evidence) -> bool:
+    """Return whether a quorum would need witnesses that are still looking for others."""
+    online_count = sum(witness.absence != "offline" for witness in evidence.witnesses)
+    return online_count - len(evidence.seeking) < evidence.needed
+
+
+def _is_cut_off(witness: WitnessStatus) -> bool:
+    return witness.lacks_quorum or witness.absence == "unreachable"
+
+
+@dataclass(eq=False)
+class StallReports:
+    """Decides when a stall is reported again: once for each further cause that has lasted for
+    ``steady_us``, and when waiting stops being a remedy."""
+
+    steady_us: int
+    _reported: set[StallCause] = field(default_factory=set)
+    _latest: FinalityStalled | None = None
+    _since_us: int = 0  # of the latest cause
+
+    def is_news(self, stall: FinalityStalled, now_us: int, *, is_first: bool) -> bool:
+        """Return whether to report this diagnosis. ``is_first``: the stall has just begun."""
+        before, self._latest = self._latest, stall
+        if is_first or before is None:
+            self._reported, self._since_us = {stall.cause}, now_us
+            return True
+        if stall.cause != before.cause:
+            self._since_us = now_us
+        is_steady = now_us >= self._since_us + self.steady_us
+        is_new_cause = is_steady and stall.cause not in self._reported and stall.can_recover
+        if is_new_cause or (before.can_recover and not stall.can_recover):
+            self._reported.add(stall.cause)
+            return True
+        return False
