@@ -12,7 +12,7 @@ from itertools import starmap
 from typing import Any, TypeVar
 
 from fuzz.draws import Draws
-from fuzz.pool import Pool
+from fuzz.pool import NOW_MS, Pool
 from fuzz.world import CAPABILITY_SHIFT, Side
 from twins.authors import fresh
 
@@ -20,7 +20,9 @@ from gossipbook.gossip import messages
 from gossipbook.gossip.agreed_sums import GetSums, GetSumVotes, SumsPart, SumVote, SumVotes
 from gossipbook.gossip.attendance import CannotVote
 from gossipbook.gossip.block_exchange import Block, GetBlock
+from gossipbook.gossip.capabilities import Capability, ping_token
 from gossipbook.gossip.messages import Message
+from gossipbook.gossip.tunnels import MAX_RELAYS, Seeking, TunnelCall
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import NO_ENTRY, EntryId, encode_run, sign_entry
 from gossipbook.log.frontier import ALL_PARTS, Head
@@ -56,6 +58,12 @@ class Grammar:
         self._pool = pool
         self._everyone = [*[side.peer_id for side in side.world.sides.values()], *pool.authors]
         some, number, root = self._some, self._number, self._root
+        about_links = (
+            messages.KeyInUse,
+            self.seeking,
+            lambda: TunnelCall(self._author()),
+            lambda: messages.Ping(ping_token(Capability(self.random.below(128)), 0), number()),
+        )
         self._kinds: tuple[Callable[[], Message], ...] = (
             lambda: messages.News(
                 some(self.run, most=2), some(self.head), self._coin(), self._coin()
@@ -92,7 +100,7 @@ class Grammar:
             lambda: SumsPart(
                 self._bytes(32), self._small(), 1 << 40, self._bytes(self.random.below(60))
             ),
-            lambda: messages.KeyInUse(),
+            lambda: self.random.choice(about_links)(),
             lambda: messages.Ping(self.random.below(8) << CAPABILITY_SHIFT, number()),
             lambda: GetBlock(self.block().id),
             self.block,
@@ -103,6 +111,15 @@ class Grammar:
         return self.random.choice(self._kinds)()
 
     # ---------------------------------------------------------------- signed parts
+
+    def seeking(self) -> Seeking:
+        """One of our own, mostly fresh and signed."""
+        time_ms = self.random.choice([self.side.replica.sealed.time_ms, NOW_MS, HIGHEST])
+        relays = self._some(lambda: (self._author(), self._address()), most=MAX_RELAYS)
+        seeking = Seeking(self.keypair.peer_id, time_ms, bytes(64), self._address(), relays)
+        signed = seeking.signed_bytes(self.side.replica.genesis.network_id)
+        seeking = seeking._replace(signature=self.keypair.sign(signed))
+        return seeking if self.random.below(4) else seeking._replace(witness=self._author())
 
     def run(self) -> bytes:
         """A part of one of the histories that an author of the pool could tell."""

@@ -1,6 +1,6 @@
 """The relay serves current witnesses only, within its limits, and never dials."""
 
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 import trio
@@ -20,13 +20,12 @@ ONE, TWO, THREE, FOUR = HOMES
 @asynccontextmanager
 async def by_hand(group, *names):
     """Yield open endpoints of members that run no peer."""
-    if not names:
-        yield {}
-        return
-    transport = group.network.transport(names[0])
-    async with transport.open(group.genesis, key_of(names[0])) as endpoint:
-        async with by_hand(group, *names[1:]) as others:
-            yield {names[0]: endpoint} | others
+    async with AsyncExitStack() as stack:
+        endpoints = {}
+        for name in names:
+            opening = group.network.transport(name).open(group.genesis, key_of(name))
+            endpoints[name] = await stack.enter_async_context(opening)
+        yield endpoints
 
 
 async def tunnel(endpoints, caller, target):
