@@ -334,7 +334,7 @@ class PeerView:
 
     @property
     def stall(self) -> FinalityStalled | None:
-        """Why nothing becomes final at present, and what to do; None if nothing is wrong.
+        """The reason why nothing becomes final at present, with its remedy; None without a stall.
 
         At a witness it is also set while no order waits, once a quorum has been lacking for 10 s.
         """

@@ -473,7 +473,7 @@ WitnessProblem: TypeAlias = Literal[
 """The reason why a witness does not vote."""
 
 Absence: TypeAlias = Literal["offline", "unreachable", "indirect", "unknown"]
-"""What is known of a witness that is not linked."""
+"""The known state of a witness that is not linked."""
 
 StallCause: TypeAlias = Literal[
     "no links", "behind", "faults", "offline", "outdated", "unreachable", "slow", "unknown"
@@ -643,7 +643,7 @@ class FinalityStalled(_Told):
 
     @property
     def remedy(self) -> str:
-        """What an operator can do, as a sentence."""
+        """The advice for an operator, as a sentence."""
         return _REMEDIES[self.cause] if self.can_recover else LAST_RESORT
 
     def tell(self, name_of: Callable[[PeerId], str]) -> str:

@@ -16,7 +16,7 @@ SLOW_US = 1_000_000
 
 
 class Evidence(NamedTuple):
-    """What one peer knows during a stall."""
+    """One peer's knowledge during a stall."""
 
     witnesses: tuple[WitnessStatus, ...]
     needed: int

@@ -347,8 +347,8 @@ class Peer(PeerView):
         ``client_id`` work as in ``submit``.
 
         The call waits while too few witnesses are linked: bring a timeout, such as
-        ``with trio.fail_after(10)``, after which ``stall`` gives the cause and its remedy. *If the
-        call is cancelled, the order stands*, unless it was cancelled before the order was signed.
+        ``with trio.fail_after(10)``, and read why in ``PeerView.stall``. *If the call is
+        cancelled, the order stands*, unless it was cancelled before the order was signed.
         ``receipts(client_id)`` tells whether it was, and ``cancel_orders`` cancels what rests.
 
         Raises NoFinality in a network without witnesses (``submit`` works there); OrderVoided if

@@ -8,7 +8,7 @@ from typing import TypeAlias
 
 import trio
 
-from gossipbook.gossip.interface import PeerUp
+from gossipbook.gossip.interface import PeerUp, is_merely_unlinked
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.peer import Peer
 from gossipbook.services.fields import (
@@ -111,6 +111,7 @@ class PeerSubject(Subject):
 def describe(peer: Peer) -> Fields:
     """The peer, its markets, its links, and whether it can sign and trades become final."""
     finality = peer.finality
+    unlinked = sum(map(is_merely_unlinked, peer.witnesses))
     votes = ("seal", "present", "needed", "witnesses", "stalled")
     return {
         **peer_fields(peer),
@@ -119,8 +120,7 @@ def describe(peer: Peer) -> Fields:
         "root": peer.root.hex(),
         "caught_up": peer.caught_up,
         "obstacle": peer.submit_obstacle,
-        "finality": finality and pick(finality, *votes),
-        "is_witness": peer.peer_id in peer.membership.witnesses,
+        "finality": finality and pick(finality, *votes) | {"unlinked": unlinked},
         "stall": stall_fields(peer),
         "reachability": reachability_fields(peer),
         "links": [
