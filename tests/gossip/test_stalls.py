@@ -199,3 +199,11 @@ def test_flapping_causes_are_reported_once_each():
         if reports.is_news(gb.FinalityStalled(1, 2, (), cause), now_us, is_first=now_us == 0):
             reported.append((now_us, cause))
     assert reported == [(0, "offline"), (4, "slow")]
+
+
+def test_member_that_lost_its_link_to_a_witness_and_cannot_redial_calls_it_offline():
+    cluster = cluster_of(3, witnesses=1, settled_s=3)
+    cluster.partition([0])
+    cluster.run_for(15)
+    for member in cluster.peers[1:]:
+        assert [witness.absence for witness in member.witnesses] == ["offline"]
