@@ -48,6 +48,10 @@ class Friends:
             if key.hex() in links
         }
 
+    def all_vote(self):
+        answers = [peer.ask("members") for peer in self.peers.values()]
+        return all(member["votes"] for answer in answers for member in answer["members"])
+
     def until(self, condition, what):
         deadline = time.monotonic() + PATIENCE_S
         while not condition():
@@ -85,6 +89,7 @@ def test_friends_behind_routers_trade_with_the_defaults(friends):
     friends.trade("ben", "eve", final_count=1)
     through_ann = {"ann": False, "cat": True, "dan": True, "eve": True}
     friends.until(lambda: friends.tunnels("ben") == through_ann, "ben has three tunnels")
+    friends.until(friends.all_vote, "a witness that started after the first seal votes, too")
 
     friends.kill("ann")
     friends.start("ann")

@@ -1,0 +1,75 @@
+"""Real peers on a memory network in virtual time: one server, and members that may be behind
+NAT."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
+from typing import Any
+
+import trio
+import trio.testing
+
+import gossipbook as gb
+from bench.worlds import Lacks, Measures
+
+PATIENCE_S = 900
+
+
+@dataclass
+class Group:
+    """Peer 0 is the server, whose address all others are given."""
+
+    network: gb.MemoryNetwork
+    peers: list[gb.Peer]
+    open: Callable[[int], Awaitable[gb.Peer]]
+
+
+def in_virtual_time(main: Callable[..., Awaitable[Measures]], *arguments: Any) -> Measures:
+    """Run a measurement with a clock that jumps."""
+    if not hasattr(gb.MemoryNetwork, "set_dialable"):
+        raise Lacks("peers that cannot be dialled")
+    return trio.run(main, *arguments, clock=trio.testing.MockClock(autojump_threshold=0))
+
+
+def link_of(round_trip_ms: float, kbit_per_s: float | None = None) -> gb.Link:
+    """Return a link without jitter."""
+    bandwidth = None if kbit_per_s is None else kbit_per_s * 125
+    return gb.Link(latency=(round_trip_ms / 2_000,) * 2, bandwidth=bandwidth)
+
+
+@asynccontextmanager
+async def open_group(
+    peers: int, witnesses: int, link: gb.Link, seed: int, *, nat: bool, absent: int = 0
+) -> AsyncIterator[Group]:
+    """Start all but the last ``absent`` members, and wait until the first order is final."""
+    keys = [gb.Keypair.from_seed(f"{seed} {index}".encode().ljust(32)) for index in range(peers)]
+    ids = [key.peer_id for key in keys]
+    genesis = gb.Genesis("homes", [gb.Market("TEA")], members=ids, witnesses=ids[:witnesses])
+    network = gb.MemoryNetwork(seed=seed, link=link)
+    async with AsyncExitStack() as stack:
+
+        async def open_peer(index: int) -> gb.Peer:
+            opening = gb.open_peer(
+                genesis,
+                keys[index],
+                transport=network.transport(str(index), dialable=not (nat and index)),
+                bootstrap=["0"] if index else [],
+                alone=index == 0,
+                seed=seed * 1_000 + index,
+            )
+            return await stack.enter_async_context(opening)
+
+        group = Group(network, [await open_peer(at) for at in range(peers - absent)], open_peer)
+        await trio.sleep(20)
+        await time_to_finality(group.peers[-1], 0)
+        yield group
+
+
+async def time_to_finality(peer: gb.Peer, number: int) -> float:
+    """Place an order, every second of which trades. Return the seconds until it is final."""
+    began_s = trio.current_time()
+    with trio.fail_after(PATIENCE_S):
+        await peer.place(gb.LimitOrder("TEA", "sell" if number % 2 else "buy", price=9, quantity=1))
+    return trio.current_time() - began_s

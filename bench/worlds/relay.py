@@ -1,0 +1,48 @@
+"""The traffic of a server whose members are all behind NAT, so that every frame crosses its
+line."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import trio
+
+from bench.worlds import Measures
+from bench.worlds._homes import Group, in_virtual_time, link_of, open_group, time_to_finality
+
+SETTINGS: dict[str, Any] = {"peers": 5, "witnesses": 5, "seconds": 20}
+
+HEADER_BYTES = 130
+"""If each frame has a packet of its own: 4 of framing, 22 of TLS, 52 of TCP/IP, and an ACK."""
+MONTH_S = 30 * 86_400
+
+
+def run(settings: dict[str, Any], seed: int) -> Measures:
+    """Measure an idle market, and then one with an order each second."""
+    return in_virtual_time(_measure, settings, seed)
+
+
+async def _measure(settings: dict[str, Any], seed: int) -> Measures:
+    peers, seconds = settings["peers"], settings["seconds"]
+    async with open_group(peers, settings["witnesses"], link_of(50), seed, nat=True) as group:
+        await trio.sleep(5)
+        before_bytes = _carried_bytes(group)
+        await trio.sleep(seconds)
+        idle_bytes = _carried_bytes(group) - before_bytes
+        for number in range(seconds):
+            next_s = trio.current_time() + 1
+            await time_to_finality(group.peers[1 + number % (peers - 1)], number)
+            await trio.sleep_until(next_s)
+        order_bytes = _carried_bytes(group) - before_bytes - 2 * idle_bytes
+    month_gb, order_kb = idle_bytes / seconds * MONTH_S / 1e9, order_bytes / seconds / 1e3
+    return {
+        "server_idle_gb": month_gb,
+        "server_order_kb": order_kb,
+        "home_idle_gb": month_gb / (peers - 1),
+        "home_order_kb": order_kb / (peers - 1),
+    }
+
+
+def _carried_bytes(group: Group) -> int:
+    counters = group.network.counters
+    return counters.message_bytes + HEADER_BYTES * counters.messages
