@@ -604,6 +604,7 @@ class Peering(Part):
     def _on_refused(self, link: Link, address: Address) -> None:
         self._outbox.put(DropLink(link.id, NO_ROOM))
         self._lose(link, NO_ROOM)
+        self.address_book.back_off(address, self._outbox.now_us)
         if address not in self._refused_by:
             self._refused_by[address] = None
             drop_oldest(self._refused_by, self._config.address_book_limit)

@@ -87,7 +87,7 @@ class Rule(NamedTuple):
 
 
 class TransportTraits(NamedTuple):
-    """What the protocol has to know of its transport."""
+    """The properties of a transport that the protocol depends on."""
 
     opens_tunnels: bool = False
     relays_tunnels: bool = False

@@ -115,7 +115,7 @@ class _Route:
 
 @dataclass(eq=False)
 class _Witness:
-    """What is known of another witness."""
+    """The relays and the latest ``Seeking`` of another witness."""
 
     time_ms: int = 0  # of its latest `Seeking`
     heard_us: int | None = None

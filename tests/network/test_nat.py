@@ -103,4 +103,5 @@ def test_friends_behind_routers_trade_with_the_defaults(friends):
 
     friends.kill("ann")
     friends.trade("ben", "cat", final_count=3)
-    assert friends.tunnels("ben") == {"cat": True, "dan": True, "eve": False}
+    through_eve = {"cat": True, "dan": True, "eve": False}
+    friends.until(lambda: friends.tunnels("ben") == through_eve, "the tunnels move to eve")

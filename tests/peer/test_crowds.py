@@ -42,6 +42,7 @@ async def test_refused_member_learns_why_and_enters_when_there_is_room():
             (refusal,) = await told_so_far(events, DialRefused)
         assert "no room" in refusal.reason and "--max-links" in refusal.reason
         assert len(group["server"].links()) == 4
+        assert late.statistics().gossip.links_lost <= 4, "it backs off"
         await group.lives.close("home0")
         await until(lambda: "home4" in group.links("server"), "it enters", within_s=60)
 
