@@ -14,7 +14,7 @@ a round trip. Events for an earlier life of a crashed peer are dropped::
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from heapq import heappop, heappush
@@ -30,7 +30,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.gossip import interface as gossip
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Address, LinkId
-from gossipbook.gossip.protocol import GossipProtocol
+from gossipbook.gossip.protocol import GossipProtocol, TransportTraits
 from gossipbook.identity import Keypair, short
 from gossipbook.log.verification import Verifier
 from gossipbook.merkle import hash_bytes
@@ -47,6 +47,7 @@ from gossipbook.sim.arrivals import Arrival, Arrivals
 from gossipbook.sim.connection import Connection, End
 from gossipbook.sim.corruption import corrupt
 from gossipbook.sim.explain import explain_differences
+from gossipbook.sim.relays import Relays
 from gossipbook.sim.sent_message import SentMessage
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.transport.link_model import (
@@ -67,6 +68,8 @@ FULL_MESH_PEERS = 9
 BOOTSTRAP_PEERS = 4
 QUEUE_LIMIT_US = 2_000_000
 """A link with a bandwidth drops pushes that would wait longer than this before they go."""
+SLOW_DIAL_US = 20_000_000
+"""As in the driver: one dial for each address runs on for so long after its timeout."""
 CONVERGENCE_CHECK_US = 50_000
 CUTS_COMPARED = 4
 
@@ -74,6 +77,7 @@ _TRACE = Struct(">QIBI").pack
 
 # Kinds of events, and of lines in the trace.
 _FRAME, _TIMER, _LANDED, _VERIFIED, _CONNECTED, _DIAL_FAILED, _CLOSED, _CALL, _LEDGER = range(9)
+_CONNECTED_LATE = 9
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +120,7 @@ class ClusterCounters:
     crashes: int = 0
     writes_failed: int = 0
     commands_undone: int = 0  # by lives of peers that are over
+    relayed_bytes: int = 0  # copied from one leg of a tunnel to the other
 
 
 @dataclass(slots=True)
@@ -148,6 +153,8 @@ class Cluster:
     - ``witnesses``: the number of peers, from the first, that are witnesses; 0 leaves it to the
       genesis.
     - ``track_arrivals``: whether ``arrivals`` and ``copies`` report how orders travelled.
+    - ``dialable``: the indices of the peers that can be dialled; by default all. The others, and
+      those that join later, are behind NAT and start with the addresses of these.
     """
 
     def __init__(
@@ -165,6 +172,7 @@ class Cluster:
         keypairs: Sequence[Keypair] = (),
         witnesses: int = 0,
         track_arrivals: bool = False,
+        dialable: Collection[int] | None = None,
     ) -> None:
         if type(peers) is not int or peers < 1:
             raise UsageError(f"peers={peers!r}; a cluster starts with at least one peer")
@@ -177,6 +185,7 @@ class Cluster:
         """The network, with the latest markets that any peer has; after ``continue_network``, the
         new one."""
         self.link = self.usual_link = Link() if link is None else checked_links(link)
+        self.usually_dialable = checked_dialable(dialable, peers)
         self.config = config or GossipConfig()
         self.settings = settings or ReplicaSettings()
         self.watched = watched
@@ -199,6 +208,7 @@ class Cluster:
         self._serial = 0
         self._verifier = Verifier()
         self._partition = NO_PARTITION
+        self._relays = Relays(self)
         self._pending: dict[tuple[int, int], PendingSubmit] = {}  # by (peer, token)
         self._next_submit = 1
         self._approvals = approvals.Approvals()
@@ -208,6 +218,7 @@ class Cluster:
         self._arrivals = Arrivals() if track_arrivals else None
         self._hearing_from = 0  # the sender of the latest frame that came to a peer
         more = ", keypairs=keypairs" * bool(keypairs) + ", track_arrivals=True" * track_arrivals
+        more += f", dialable={self.usually_dialable}" * (dialable is not None)
         self._script = [
             (
                 f"cluster = gb.sim.Cluster(genesis, peers={peers}, seed={seed!r}, "
@@ -352,6 +363,12 @@ class Cluster:
                     back.successor(link_between(link, other.peer, one.peer)),
                 )
 
+    def set_dialable(self, index: int, dialable: bool) -> None:
+        """Put a peer behind NAT, or open its port. Behind NAT it can dial, but dials to it are
+        never answered. Its open connections stay."""
+        self._peer(index).dialable = dialable
+        self.log_call(f"cluster.set_dialable({index}, {dialable})")
+
     def join(self) -> int:
         """Add a peer with a new key, which knows a few of the others, and return its index."""
         self.log_call("cluster.join()")
@@ -367,7 +384,7 @@ class Cluster:
             self._give(peer, gossip.Leave())
             while peer.store.pending:
                 self._land(peer)
-            self._stop(peer)
+            self._stop(peer, orderly=True)
 
     def crash(self, index: int) -> None:
         """Cut a peer's power: pending writes are lost, and no goodbye is sent."""
@@ -376,7 +393,7 @@ class Cluster:
         if peer.alive:
             self.counters.crashes += 1
             self.counters.unpersisted_entries_lost += peer.store.crash()
-            self._stop(peer)
+            self._stop(peer, orderly=False)
 
     def restart(self, index: int, store: str = "kept", network: Genesis | None = None) -> None:
         """Start a peer that crashed or left, with its store "kept", "lost", or "stale": put back to
@@ -605,7 +622,7 @@ class Cluster:
     def links_of(self, index: int) -> list[tuple[LinkId, int]]:
         """The open links of a peer: (its name for the link, the other peer's index)."""
         return [
-            (link, connection.other_end(index)[0].peer)
+            (link, connection.linked_to(index))
             for link, connection in self.peers[index].connections.items()
             if connection.open
         ]
@@ -653,6 +670,11 @@ class Cluster:
                 self.counters.messages_cut += 1
                 return
             self._trace.update(_TRACE(self.now_us, peer.index, kind, len(data)) + data)
+            if (connection := peer.connections.get(link)) is not None:
+                sender = sender if connection.beyond is None else connection.beyond
+            elif self._relays.carries(peer, link):
+                self._relays.forward(peer, link, data)
+                return
             self._hearing_from = sender
             if self._arrivals is not None:
                 self._arrivals.heard(peer, sender, data, self.now)
@@ -676,11 +698,16 @@ class Cluster:
         elif kind == _LEDGER:
             self._give(peer, self._use_ledger(peer, what))
         elif kind == _CONNECTED:
+            if not self._connect(peer, what):
+                self._fail_dial(peer, what)
+        elif kind == _CONNECTED_LATE and peer.slow_dials.get(what) == self.now_us:
             self._connect(peer, what)
         elif kind == _DIAL_FAILED:
             self._fail_dial(peer, what)
         elif kind == _CLOSED and peer.connections.pop(what, None) is not None:
             self._give(peer, gossip.LinkDown(what))
+        elif kind == _CLOSED and self._relays.carries(peer, what):
+            self._relays.on_closed(peer, what)
 
     def _give(self, peer: SimulatedPeer, what: gossip.Input) -> None:
         self._carry_out(peer, peer.running.handle(what, peer.now(self.now_us)))
@@ -716,6 +743,8 @@ class Cluster:
                     pending.error = error
             case gossip.Dial(address, _):
                 self._dial(peer, address)
+            case gossip.OpenTunnel():
+                self._relays.open(peer, output)
             case gossip.DropLink(link, _):
                 self._close(peer, link)
             case gossip.ReadBlock() | gossip.WriteBlocks():
@@ -749,6 +778,9 @@ class Cluster:
             return
         if peer.outgoing is not None and not peer.outgoing(send.data):
             return
+        self._send(peer, connection, send)
+
+    def _send(self, peer: SimulatedPeer, connection: Connection, send: gossip.Send) -> None:
         other, model = connection.other_end(peer.index)
         if send.droppable and model.busy_until_us > self.now_us + QUEUE_LIMIT_US:
             self.counters.messages_dropped += 1
@@ -788,14 +820,25 @@ class Cluster:
     def _dial(self, peer: SimulatedPeer, address: Address) -> None:
         timeout_us = self.now_us + self.config.dial_timeout_us
         target = self._addresses.get(address)  # None if a cheat made the address up
-        if target is None or self._is_cut_in_a_direction(peer.index, target):
-            self._push(timeout_us, _DIAL_FAILED, peer.index, peer.incarnation, address)
-            return
-        link = link_between(self.link, peer.index, target)
-        latency_us = trip_us(link, self._chances.of(peer.index, target))
-        kind = _CONNECTED if self.peers[target].alive else _DIAL_FAILED
-        # TCP, TLS and the signed hellos take about three trips.
-        self._push(self.now_us + 3 * latency_us, kind, peer.index, peer.incarnation, address)
+        ends_us = given_up_us = timeout_us + SLOW_DIAL_US
+        if target is not None and self._can_dial(peer.index, target):
+            ends_us = min(ends_us, self.now_us + self._handshake_us(peer.index, target))
+            if ends_us <= timeout_us:
+                kind = _CONNECTED if self.peers[target].alive else _DIAL_FAILED
+                self._push(ends_us, kind, peer.index, peer.incarnation, address)
+                return
+        self._push(timeout_us, _DIAL_FAILED, peer.index, peer.incarnation, address)
+        if target is not None and peer.slow_dials.get(address, 0) <= timeout_us:
+            peer.slow_dials[address] = ends_us
+            if ends_us < given_up_us:
+                self._push(ends_us, _CONNECTED_LATE, peer.index, peer.incarnation, address)
+
+    def _can_dial(self, index: int, target: int) -> bool:
+        return self.peers[target].dialable and not self._is_cut_in_a_direction(index, target)
+
+    def _handshake_us(self, index: int, target: int) -> int:
+        """TCP, TLS and the signed hellos take about three trips."""
+        return 3 * trip_us(link_between(self.link, index, target), self._chances.of(index, target))
 
     def _is_cut_in_a_direction(self, index: int, other: int) -> bool:
         return self.is_cut(index, other) or self.is_cut(other, index)
@@ -803,15 +846,15 @@ class Cluster:
     def _fail_dial(self, peer: SimulatedPeer, address: Address) -> None:
         self._give(peer, gossip.DialFailed(address, f"nobody answers at {gossip.shown(address)}"))
 
-    def _connect(self, peer: SimulatedPeer, address: Address) -> None:
+    def _connect(self, peer: SimulatedPeer, address: Address) -> bool:
+        """End a dial's handshake, and return whether a connection came of it."""
         target = self.peers[self._addresses[address]]
-        is_cut = self._is_cut_in_a_direction(peer.index, target.index)
-        if not target.alive or is_cut or target.network != peer.network:
-            self._fail_dial(peer, address)
-            return
-        near, far = self._new_end(peer), self._new_end(target)
-        models = self._model(peer.index, target.index), self._model(target.index, peer.index)
-        connection = Connection((near, far), models)
+        is_reached = target.alive and self._can_dial(peer.index, target.index)
+        if not is_reached or target.network != peer.network:
+            return False
+        peer.slow_dials.pop(address, None)
+        connection = self._new_connection(peer, target)
+        near, far = connection.ends
         peer.connections[near.link] = connection
         target.connections[far.link] = connection
         own_address = _address(peer.index)
@@ -819,6 +862,14 @@ class Cluster:
             one, other = self.peers[at.peer], self.peers[to.peer]
             dialled, process = at is near, to.incarnation.to_bytes(8)
             self._give(one, gossip.LinkUp(at.link, other.peer_id, where, dialled, process=process))
+        return True
+
+    def _new_connection(self, peer: SimulatedPeer, target: SimulatedPeer) -> Connection:
+        models = self._model(peer.index, target.index), self._model(target.index, peer.index)
+        return Connection((self._new_end(peer), self._new_end(target)), models)
+
+    def _relayed_by(self, peer: SimulatedPeer) -> tuple[int, int]:
+        return self._relays.relayed(peer)
 
     def _model(self, sender: int, receiver: int) -> LinkModel:
         link = link_between(self.link, sender, receiver)
@@ -831,8 +882,10 @@ class Cluster:
 
     def _close(self, peer: SimulatedPeer, link: LinkId) -> None:
         connection = peer.connections.pop(link, None)
-        if connection is None:
-            return
+        if connection is not None:
+            self._send_close(peer, connection)
+
+    def _send_close(self, peer: SimulatedPeer, connection: Connection) -> None:
         connection.open = False
         other, model = connection.other_end(peer.index)
         arrivals = model.arrivals(40, self.now_us)
@@ -920,6 +973,7 @@ class Cluster:
                 "pass the members' keys as keypairs=[...], or a genesis without members"
             )
         peer = SimulatedPeer(self, index, keypair)
+        peer.dialable = self.usually_dialable is None or index in self.usually_dialable
         self.peers.append(peer)
         self._addresses[_address(index)] = index
         return peer
@@ -942,6 +996,7 @@ class Cluster:
             alone=alone,
             config=self.config,
             settings=self.settings,
+            transport=TransportTraits(opens_tunnels=True, relays_tunnels=True),
         )
         protocol.replica.watched = self.watched
         peer.protocol = protocol
@@ -953,24 +1008,37 @@ class Cluster:
             self.genesis = following.genesis
         peer.begin(following.genesis, following.write, following.blocks)
 
-    def _stop(self, peer: SimulatedPeer) -> None:
+    def _stop(self, peer: SimulatedPeer, *, orderly: bool) -> None:
+        self._relays.stop(peer, orderly=orderly)
         self.counters.commands_undone += peer.replica.undone_count
         peer.protocol = None
         peer.incarnation += 1
         peer.connections.clear()
+        peer.slow_dials.clear()
         for key in [key for key in self._pending if key[0] == peer.index]:
             del self._pending[key]
 
     def _first_contacts(self, index: int) -> list[int]:
         """The peers that a peer knows at the start: all in a small cluster, a few by chance in a
         large one."""
+        if self.usually_dialable is not None:
+            return self._public_contacts(index)
         if len(self.peers) <= FULL_MESH_PEERS:
             return list(range(index))
         count = min(BOOTSTRAP_PEERS, len(self.peers) - 1)
         others = self.choices.sample(range(len(self.peers) - 1), count)
         return [other + (other >= index) for other in others]
 
+    def _public_contacts(self, index: int) -> list[int]:
+        """Return a few of the peers that can usually be dialled, be they up or not."""
+        others = [other for other in self.usually_dialable or () if other != index]
+        if len(others) < FULL_MESH_PEERS:
+            return others
+        return self.choices.sample(others, BOOTSTRAP_PEERS)
+
     def _contacts(self, index: int) -> list[int]:
+        if self.usually_dialable is not None:
+            return self._public_contacts(index)
         others = [peer.index for peer in self.peers if peer.index != index and peer.alive]
         if len(others) < FULL_MESH_PEERS:
             return others
@@ -1005,6 +1073,19 @@ def _microseconds(seconds: float, name: str) -> int:
             f"{name}: {seconds!r} is no number of seconds (at most a thousand million)"
         )
     return round(seconds * 1_000_000)
+
+
+def checked_dialable(dialable: Collection[int] | None, peers: int) -> tuple[int, ...] | None:
+    """Return the indices of the peers that can be dialled, in order. Raises UsageError."""
+    if dialable is None:
+        return None
+    is_given = isinstance(dialable, Collection) and len(dialable) > 0
+    if not (is_given and all(type(index) is int and 0 <= index < peers for index in dialable)):
+        raise UsageError(
+            f"dialable={dialable!r}; give a list with one or more of the peers 0 to {peers - 1}, "
+            "or None for all"
+        )
+    return tuple(sorted(set(dialable)))
 
 
 def delay_range_us(seconds: tuple[float, float], name: str) -> tuple[int, int]:

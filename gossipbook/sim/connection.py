@@ -24,6 +24,12 @@ class Connection:
     ends: tuple[End, End]
     models: tuple[LinkModel, LinkModel]  # models[i] carries what ends[i] sends
     open: bool = True
+    beyond: int | None = None
+    """For a leg of a tunnel, whose ``ends[1]`` is the relay: the witness behind the relay."""
+
+    def linked_to(self, peer: int) -> int:
+        """Return the peer that this one has a link with: the other end, or the one beyond it."""
+        return self.other_end(peer)[0].peer if self.beyond is None else self.beyond
 
     def other_end(self, peer: int) -> tuple[End, LinkModel]:
         """The end to which this peer sends, and the model of that direction."""

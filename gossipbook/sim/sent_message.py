@@ -7,7 +7,8 @@ from gossipbook.gossip.messages import KINDS
 
 @dataclass(frozen=True, slots=True)
 class SentMessage:
-    """One message, reported at the moment in which it is sent. Times are simulated seconds."""
+    """One message, reported at the moment in which it is sent. Times are simulated seconds. In a
+    tunnel it is reported for each hop: to the relay, and from it."""
 
     sender: int
     """The peer's index."""

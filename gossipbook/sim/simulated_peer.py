@@ -18,6 +18,7 @@ from gossipbook.errors import NotConverged, PeerClosed, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import (
+    Address,
     BlockLoaded,
     Event,
     Input,
@@ -127,6 +128,8 @@ class World(Protocol):
 
     def _give(self, peer: SimulatedPeer, what: Input) -> None: ...
 
+    def _relayed_by(self, peer: SimulatedPeer) -> tuple[int, int]: ...
+
     def links_of(self, index: int) -> list[tuple[LinkId, int]]: ...
 
     def send_raw(self, index: int, link: LinkId, data: bytes) -> None: ...
@@ -161,6 +164,11 @@ class SimulatedPeer(PeerView):
         self.clock_offset_us = 0
         self.protocol: GossipProtocol | None = None
         self.connections: dict[LinkId, Connection] = {}
+        self.dialable = True
+        """False behind NAT; ``Cluster.set_dialable`` changes it."""
+        self.slow_dials: dict[
+            Address, int
+        ] = {}  # when each dial that runs on after its timeout ends
         self.next_link = 1
         self.timer_us = -1
         self.events: list[Event] = []
@@ -262,6 +270,9 @@ class SimulatedPeer(PeerView):
 
     def now(self, now_us: int) -> Instant:
         return Instant(now_us, self._cluster.epoch_us + now_us + self.clock_offset_us)
+
+    def _relayed(self) -> tuple[int, int]:
+        return self._cluster._relayed_by(self)
 
     def _settled(self) -> Replica:
         self._cluster.settle(self.index)

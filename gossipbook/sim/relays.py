@@ -1,0 +1,249 @@
+"""Tunnels in the simulator: what the transport and ``peer/junction.py`` do for a real peer.
+
+A tunnel is two connections, its legs, each with the latency, loss and bandwidth of its own hop. The
+relay copies frames from one to the other without its protocol object seeing them. So a tunnel
+suffers from every fault of either hop or of the relay::
+
+    OpenTunnel --dial--> the leg waits, the relay calls --other leg--> handshake --> LinkUp, twice
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from gossipbook.gossip import interface as gossip
+from gossipbook.gossip.interface import LinkId
+from gossipbook.identity import PeerId
+from gossipbook.sim.connection import Connection
+
+if TYPE_CHECKING:
+    from gossipbook.sim.cluster import Cluster
+    from gossipbook.sim.simulated_peer import SimulatedPeer
+
+# As in the junction, which needs trio.
+WAIT_US = 30_000_000
+CALL_AGAIN_US = 1_000_000
+BURST_US = 250_000
+
+
+@dataclass(slots=True)
+class _Rate:
+    busy_until_us: int = 0
+
+    def take(self, size_bytes: int, bytes_per_s: int, now_us: int) -> int:
+        """Count these bytes, and return the microseconds that they wait for earlier ones."""
+        start_us = max(self.busy_until_us, now_us)
+        self.busy_until_us = start_us + size_bytes * 1_000_000 // bytes_per_s
+        return start_us - now_us - BURST_US
+
+
+@dataclass(slots=True, eq=False)
+class _Leg:
+    """One witness's half of a tunnel, from its ``OpenTunnel`` on."""
+
+    peer: SimulatedPeer
+    caller: PeerId  # its key in this life
+    incarnation: int
+    request: gossip.OpenTunnel
+    is_answered: bool = False  # with LinkUp or TunnelFailed
+    heard_us: int = 0
+    other: _Leg | None = None
+    connection: Connection | None = None  # from the witness to the relay, once the tunnel stands
+    rate: _Rate = field(default_factory=_Rate)
+
+    @property
+    def is_opening(self) -> bool:
+        return not self.is_answered and self.peer.incarnation == self.incarnation
+
+
+@dataclass(slots=True)
+class _Junction:
+    """The state of one life of a relay."""
+
+    legs: dict[tuple[PeerId, PeerId], _Leg] = field(default_factory=dict)  # by caller and target
+    by_link: dict[LinkId, _Leg] = field(default_factory=dict)  # of the tunnels that stand
+    rate: _Rate = field(default_factory=_Rate)
+    relayed_bytes: int = 0
+
+
+class Relays:
+    """All tunnels of a cluster."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._junctions: dict[int, _Junction] = defaultdict(_Junction)
+
+    def relayed(self, relay: SimulatedPeer) -> tuple[int, int]:
+        """Return the number of tunnels through this peer, and the bytes relayed in this life."""
+        junction = self._junctions[relay.index]
+        return len(junction.by_link) // 2, junction.relayed_bytes
+
+    def carries(self, relay: SimulatedPeer, link: LinkId) -> bool:
+        """Return whether this connection of a peer is a leg of a tunnel through it."""
+        return link in self._junctions[relay.index].by_link
+
+    def stop(self, relay: SimulatedPeer, *, orderly: bool) -> None:
+        """End the tunnels through a peer. After a crash their ends notice only the silence."""
+        for leg in list(self._junctions[relay.index].legs.values()) if orderly else ():
+            self._end(relay, leg)
+        self._junctions.pop(relay.index, None)
+
+    # ---------------------------------------------------------------- opening
+
+    def open(self, peer: SimulatedPeer, request: gossip.OpenTunnel) -> None:
+        """Dial the relay. ``LinkUp`` or ``TunnelFailed`` follows within the request's timeout."""
+        cluster, leg = self._cluster, _Leg(peer, peer.peer_id, peer.incarnation, request)
+        cluster.call_at(request.timeout_us / 1e6, lambda: self._fail(leg))
+        index = cluster._addresses.get(request.address)
+        if index is not None and cluster._can_dial(peer.index, index):
+            relay = cluster.peers[index]
+            delay_us = cluster._handshake_us(peer.index, index)
+            cluster.call_at(delay_us / 1e6, lambda: self._arrive(relay, leg))
+
+    def _arrive(self, relay: SimulatedPeer, leg: _Leg) -> None:
+        if not (leg.is_opening and self._cluster._can_dial(leg.peer.index, relay.index)):
+            return
+        if not self._admits(relay, leg):
+            self._fail(leg)
+            return
+        legs, pair = self._junctions[relay.index].legs, _pair(leg)
+        if pair in legs:
+            self._end(relay, legs[pair])
+        legs[pair], leg.heard_us = leg, self._cluster.now_us
+        self._expire(relay, leg)
+        other = self._waiting(relay, leg)
+        if other is None:
+            self._call(relay, leg)
+            return
+        leg.other, other.other = other, leg
+        hops = leg.peer.index, other.peer.index
+        delay_us = sum(self._cluster._handshake_us(index, relay.index) for index in hops)
+        self._later(delay_us, relay, leg, self._splice)
+
+    def _admits(self, relay: SimulatedPeer, leg: _Leg) -> bool:
+        """Return whether the handshake with the relay succeeds, and the relay takes the leg."""
+        if not (
+            relay.alive
+            and (relay.peer_id, relay.network) == (leg.request.relay, leg.peer.network)
+            and leg.peer.running.may_link(relay.peer_id, dialled=True)
+            and relay.running.tunnels.may_relay(*_pair(leg))
+        ):
+            return False
+        if self._waiting(relay, leg) is not None:
+            return True
+        pairs = {*map(frozenset, self._junctions[relay.index].legs)} - {frozenset(_pair(leg))}
+        has_room = len(pairs) < relay.running.config.relay_tunnels
+        return has_room and relay.running.tunnels.can_call(leg.request.witness)
+
+    def _waiting(self, relay: SimulatedPeer, leg: _Leg) -> _Leg | None:
+        """Return the leg that waits for this one."""
+        other = self._junctions[relay.index].legs.get((leg.request.witness, leg.caller))
+        return other if other and other.is_opening and other.other is None else None
+
+    def _call(self, relay: SimulatedPeer, leg: _Leg) -> None:
+        if leg.other is None and not leg.is_opening:
+            self._end(relay, leg)
+        elif leg.other is None:
+            self._cluster._give(relay, gossip.TunnelRequested(*_pair(leg)))
+            self._later(CALL_AGAIN_US, relay, leg, self._call)
+
+    def _splice(self, relay: SimulatedPeer, leg: _Leg) -> None:
+        """The end-to-end handshake is over: give both witnesses their link."""
+        cluster, other = self._cluster, leg.other
+        assert other is not None
+        if any(cluster._is_cut_in_a_direction(end.peer.index, relay.index) for end in (leg, other)):
+            return  # both time out
+        if not (leg.is_opening and other.is_opening):
+            self._end(relay, leg)
+            return
+        ups = []
+        for near, far in ((leg, other), (other, leg)):
+            near.connection = connection = cluster._new_connection(near.peer, relay)
+            near.is_answered, connection.beyond = True, far.peer.index
+            link, relay_link = (end.link for end in connection.ends)
+            near.peer.connections[link] = connection
+            self._junctions[relay.index].by_link[relay_link] = near
+            process = far.incarnation.to_bytes(8)
+            up = gossip.LinkUp(link, far.peer.peer_id, None, False, process, relay.peer_id)
+            ups.append((near.peer, up))
+        for peer, up in ups:
+            cluster._give(peer, up)
+
+    def _fail(self, leg: _Leg) -> None:
+        if leg.is_opening:
+            leg.is_answered = True
+            failed = gossip.TunnelFailed(leg.request.witness, leg.request.relay)
+            self._cluster._give(leg.peer, failed)
+
+    # ---------------------------------------------------------------- copying and closing
+
+    def forward(self, relay: SimulatedPeer, link: LinkId, data: bytes) -> None:
+        """Copy a frame that has come over a leg to the other leg, within the relay's limits."""
+        junction, now_us = self._junctions[relay.index], self._cluster.now_us
+        leg, config = junction.by_link[link], relay.running.config
+        if not relay.running.tunnels.may_relay(*_pair(leg)):
+            self._end(relay, leg)
+            return
+        leg.heard_us = now_us
+
+        def send(relay: SimulatedPeer, leg: _Leg) -> None:
+            assert leg.other is not None and leg.other.connection is not None
+            junction.relayed_bytes += len(data)
+            self._cluster.counters.relayed_bytes += len(data)
+            connection = leg.other.connection
+            self._cluster._send(
+                relay, connection, gossip.Send(connection.ends[1].link, data, False)
+            )
+
+        pause_us = max(
+            leg.rate.take(len(data), config.tunnel_bytes_per_s, now_us),
+            junction.rate.take(len(data), config.relay_bytes_per_s, now_us),
+        )
+        self._later(max(0, pause_us), relay, leg, send)
+
+    def on_closed(self, relay: SimulatedPeer, link: LinkId) -> None:
+        """A leg was closed or reset: close the other."""
+        leg = self._junctions[relay.index].by_link[link]
+        self._later(0, relay, leg, self._end)  # after the frames that came before
+
+    def _expire(self, relay: SimulatedPeer, leg: _Leg) -> None:
+        left_us = leg.heard_us + WAIT_US - self._cluster.now_us
+        if left_us > 0:
+            self._later(left_us, relay, leg, self._expire)
+        else:
+            self._end(relay, leg)
+
+    def _end(self, relay: SimulatedPeer, leg: _Leg) -> None:
+        """Close a leg, and the one that it is paired with."""
+        junction = self._junctions[relay.index]
+        for end in (leg, leg.other):
+            if end is None or junction.legs.get(_pair(end)) is not end:
+                continue
+            del junction.legs[_pair(end)]
+            if end.connection is not None:
+                del junction.by_link[end.connection.ends[1].link]
+                self._cluster._send_close(relay, end.connection)
+            elif not self._cluster.is_cut(relay.index, end.peer.index):
+                self._fail(end)
+
+    def _later(
+        self,
+        delay_us: int,
+        relay: SimulatedPeer,
+        leg: _Leg,
+        action: Callable[[SimulatedPeer, _Leg], None],
+    ) -> None:
+        """Call ``action`` after a delay, if the relay still holds the leg."""
+
+        def act() -> None:
+            if self._junctions[relay.index].legs.get(_pair(leg)) is leg:
+                action(relay, leg)
+
+        self._cluster.call_at(delay_us / 1e6, act)
+
+
+def _pair(leg: _Leg) -> tuple[PeerId, PeerId]:
+    return leg.caller, leg.request.witness
