@@ -59,6 +59,8 @@ BESIDES = (
     "gossipbook.book.events.CancellationReason",
     "gossipbook.book.events.OrderState",
     "gossipbook.book.events.RejectionReason",
+    "gossipbook.gossip.interface.Absence",
+    "gossipbook.gossip.interface.StallCause",
     "gossipbook.gossip.interface.WitnessProblem",
     "gossipbook.gossip.outbox.GossipStatistics",
     "gossipbook.histogram.Distribution",

@@ -51,7 +51,7 @@ NETWORK = BLOCKS["network-id"]
 
 
 def test_every_block_of_the_page_is_read() -> None:
-    assert len(BLOCKS) == PAGE.count("```hex ") == 97
+    assert len(BLOCKS) == PAGE.count("```hex ") == 101
 
 
 def test_keys_are_those_of_the_seeds() -> None:
@@ -314,6 +314,23 @@ def test_handshake() -> None:
     assert BLOCKS["refusal"] == bytes.fromhex("8302005820") + NETWORK
 
 
+def test_leg_hello_names_the_other_witness() -> None:
+    data = BLOCKS["leg-hello"]
+    assert data == cbor2.dumps([0, [1_000], NETWORK, ALICE, b"\xd1" * 32, BOB, b""])
+    hello = decode_hello(data)
+    assert hello.tunnel_target == BOB and hello.encode() == data
+
+
+def test_seeking_signs_keys_and_time_but_no_address() -> None:
+    kind, witness, time_ms, signature, *rest = cbor2.loads(BLOCKS["Seeking"])
+    assert (kind, witness, time_ms) == (29, ALICE, START_MS)
+    assert rest == [b"", BOB, b"203.0.113.5:7000"]
+    fields = BLOCKS["sealed-network-id"] + ALICE + START_MS.to_bytes(8) + BOB
+    signed = b"gossipbook/1 seeking\0" + fields
+    assert BLOCKS["seeking-signs"] == signed
+    assert bindings.crypto_sign_open(signature + signed, ALICE) == signed
+
+
 @pytest.mark.parametrize("kind", range(len(KINDS)))
 def test_message(kind: int) -> None:
     data = BLOCKS[KINDS[kind].__name__]
@@ -339,6 +356,7 @@ def test_what_is_said_about_single_messages() -> None:
     assert BLOCKS["GetHandovers"] == cbor2.dumps([17, 0])
     assert BLOCKS["GetChunk"] == cbor2.dumps([19, 1, 1])
     assert BLOCKS["Chunk"] == cbor2.dumps([20, 1, 1, BLOCKS["market-part"]])
+    assert BLOCKS["TunnelCall"] == cbor2.dumps([30, ALICE])
 
 
 def test_sums_of_trades() -> None:
