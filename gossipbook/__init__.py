@@ -78,6 +78,7 @@ from gossipbook.gossip.interface import (
     PeerDown,
     PeerEvent,
     PeerUp,
+    SyncProgress,
     UpgradeStatus,
     WitnessStatus,
 )
@@ -208,6 +209,7 @@ __all__ = [
     "StoreError",
     "SubscriberLagged",
     "Subscription",
+    "SyncProgress",
     "TlsTransport",
     "Trade",
     "UnknownMarket",

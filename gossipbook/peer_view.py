@@ -27,6 +27,7 @@ from gossipbook.gossip.interface import (
     FinalityStalled,
     LinkId,
     Submitted,
+    SyncProgress,
     UpgradeStatus,
     WitnessStatus,
     shown,
@@ -289,10 +290,17 @@ class PeerView:
 
         A peer that knows no other is caught up at once. That ends when no link is left, or when
         entries of a linked peer have been missing for a second (after a partition, say), but not
-        with each order that comes in. Entries dated ahead of our clock, those beyond a proven fork,
-        and those that a peer claims to hold but never sends do not count.
+        with each order that comes in. Entries dated ahead of our clock and those beyond a proven
+        fork do not count. Nor do those that a peer claims and never sends, provided that another
+        linked peer has sent all that it holds.
         """
         return self.running.caught_up
+
+    @property
+    def sync_progress(self) -> SyncProgress | None:
+        """The progress of the checkpoint download; None if there is none. The entries after the
+        checkpoint follow it, and then the peer has ``caught_up``."""
+        return self.running.sync_progress
 
     @property
     def can_submit(self) -> bool:

@@ -27,6 +27,7 @@ from typing import Any, Final, NamedTuple
 from gossipbook.errors import BadSignature, EncodingError, ProtocolViolation
 from gossipbook.gossip.checkpoints import Checkpoints
 from gossipbook.gossip.fields import read_bytes, read_int, require
+from gossipbook.gossip.flow_control import is_lost, slowest_round_trip_us, timeout_us
 from gossipbook.gossip.interface import Divergence, LinkId
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.peering import LinkedPart
@@ -52,12 +53,14 @@ AWAIT_US = 5_000_000
 """The longest that catching up waits for the sums of forgotten trades."""
 
 PART_BYTES: Final = 32_768
-PARTS_AT_ONCE = 8
+PARTS_AT_ONCE = 2
+"""Votes wait behind these."""
+
 PART_TIMEOUT_US = 4_000_000
 """On a link of 16 kB/s a part takes 2 s, and another may be before it."""
 
 ASK_AGAIN_US = 1_000_000
-"""When to ask again for a part: the question may have been lost."""
+"""The time that the first link has for the first part, besides two round trips."""
 
 MAX_VOTES: Final = 256
 MAX_VOTES_EACH = 4
@@ -185,7 +188,12 @@ class AgreedSums(LinkedPart):
         if self._replica.past.is_agreed:
             return False
         since_us = self._lacking_since_us
-        return since_us is None or self._outbox.now_us < since_us + AWAIT_US
+        return since_us is None or self._outbox.now_us < since_us + AWAIT_US + self._slack_us
+
+    @property
+    def _slack_us(self) -> int:
+        """The time for asking first for votes and then for sums, twice, on the slowest link."""
+        return 4 * slowest_round_trip_us(self._peering.links.values())
 
     def greet(self, link: Link) -> None:
         """The other side knows these messages."""
@@ -291,7 +299,7 @@ class AgreedSums(LinkedPart):
             return self._gap_us > 0 and now_us >= self._looking_since_us + 3 * BEGIN_ANEW_US
         if len(self._peering.address_book) == 0:
             return True  # there is nobody to ask
-        is_long_ago = since_us is not None and now_us >= since_us + BEGIN_ANEW_US
+        is_long_ago = since_us is not None and now_us >= since_us + BEGIN_ANEW_US + self._slack_us
         return is_long_ago and len(self._peering.links) > 0
 
     def _none_yet(self, number: int) -> TradeSums | None:
@@ -426,12 +434,14 @@ class AgreedSums(LinkedPart):
                 self._outbox.after("sums", ASK_US)
                 return
             download.link = self._random.choice(others)
-            download.until_us = now_us + download.patience_us
+            link = self._peering.links[download.link]
+            download.until_us = now_us + timeout_us(link, download.patience_us)
             download.patience_us = min(2 * download.patience_us, PART_TIMEOUT_US)
             download.count, download.asked_us, download.parts = 1, {}, {}
         missing = [place for place in range(download.count) if place not in download.parts]
         for place in missing[:PARTS_AT_ONCE]:
-            if now_us >= download.asked_us.get(place, -ASK_AGAIN_US) + ASK_AGAIN_US:
+            asked_us = download.asked_us.get(place)
+            if asked_us is None or is_lost(self._peering.links[download.link], asked_us):
                 download.asked_us[place] = now_us
                 question = GetSums(download.number, download.digest, place)
                 self._outbox.send(download.link, question)
@@ -463,7 +473,7 @@ class AgreedSums(LinkedPart):
         )
         download.count = part.part_count
         download.parts[part.place] = part.data
-        download.until_us = self._outbox.now_us + PART_TIMEOUT_US
+        download.until_us = self._outbox.now_us + timeout_us(link, PART_TIMEOUT_US)
         if len(download.parts) < part.part_count:
             self._go_on_fetching(download)
             return

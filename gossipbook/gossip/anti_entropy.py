@@ -166,6 +166,12 @@ class AntiEntropy(LinkedPart):
 
     # ---------------------------------------------------------------- which logs differ
 
+    def restart(self) -> None:
+        """Ask all links again what they hold: after a state sync, other authors may count."""
+        for link in self._peering.links.values():
+            link.has_told = False
+            self.ask_for_all(link)
+
     def ask_for_all(self, link: Link) -> None:
         """Ask for the heads of all logs that differ from ours."""
         self._outbox.send(link.id, GetHeads(b"".join(map(self._part_hash, range(PARTS)))))

@@ -15,6 +15,12 @@ from typing import Any, NamedTuple
 from gossipbook.errors import ProtocolViolation
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.fields import read_bytes, require
+from gossipbook.gossip.flow_control import (
+    TRANSFER_TIMEOUT_US,
+    is_lost,
+    slowest_round_trip_us,
+    timeout_us,
+)
 from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.local_blocks import LocalBlocks, OnBlock
@@ -32,6 +38,8 @@ LINK_WAIT_US = 5_000_000
 """The time for which a fetch waits for links that may be about to form."""
 
 DEADLINE_US = 20_000_000
+"""Plus two round trips. The time in which a fetch queues behind other blocks does not count."""
+
 LOOK_US = 250_000
 MAX_READS_PER_LINK = 4
 
@@ -74,6 +82,7 @@ class _LinkState:
     budget: TokenBucket = field(default_factory=lambda: TokenBucket(2 * 1_000_000 // PACE_US))
     reads: int = 0  # for its requests
     asked_us: int = 0
+    is_awaited: bool = False
     free_us: int = 0  # when it may be asked again
 
 
@@ -98,13 +107,14 @@ class BlockExchange(LinkedPart):
 
     def _advance(self) -> None:
         now_us = self._outbox.now_us
+        limit_us = DEADLINE_US + 2 * slowest_round_trip_us(self._peering.links.values())
         for id, fetch in list(self._fetches.items()):
             links = [
                 link
                 for link in self._peering.links.values()
                 if link.id not in fetch.denied and not link.is_outdated
             ]
-            if now_us >= fetch.began_us + DEADLINE_US or not (links or self._may_link(fetch)):
+            if now_us >= fetch.began_us + limit_us or not (links or self._may_link(fetch)):
                 self._finish(id, None)
             elif now_us >= fetch.next_us:
                 self._ask(id, fetch, [link for link in links if link.has(Capability.LEDGER)])
@@ -121,20 +131,30 @@ class BlockExchange(LinkedPart):
             return
         now_us, attempts = self._outbox.now_us, min(fetch.asked.get(link.id, 0) for link in links)
         links = [link for link in links if fetch.asked.get(link.id, 0) == attempts]
-        free = [link for link in links if self._states[link].free_us <= now_us]
+        free = [link for link in links if self._is_free(link)]
         if not free:
-            self._outbox.at("fetch blocks", min(self._states[link].free_us for link in links))
+            free_us = min(self._states[link].free_us for link in links)
+            if free_us > now_us:
+                self._outbox.at("fetch blocks", free_us)
             return
         link = self._random.choice(free)
         state = self._states[link]
-        timeout_us = (ANSWER_TIMEOUT_US + 2 * link.clock.round_trip_us) * (1 + attempts // 2)
+        wait_us = timeout_us(link, ANSWER_TIMEOUT_US) * (1 + attempts // 2)
         fetch.asked[link.id] = attempts + 1
-        state.asked_us = now_us
-        state.free_us = fetch.next_us = now_us + timeout_us
+        state.asked_us, state.is_awaited = now_us, True
+        state.free_us = fetch.next_us = now_us + wait_us
         self._outbox.send(link.id, GetBlock(id))
+
+    def _is_free(self, link: Link) -> bool:
+        """Return whether the link may be asked: no large block can still be on its way."""
+        state, now_us = self._states[link], self._outbox.now_us
+        is_overdue = now_us >= state.asked_us + timeout_us(link, TRANSFER_TIMEOUT_US)
+        is_idle = not state.is_awaited or is_lost(link, state.asked_us) or is_overdue
+        return is_idle and state.free_us <= now_us
 
     def on_block(self, link: Link, block: Block) -> None:
         fetch, state = self._fetches.get(block.id), self._states[link]
+        state.is_awaited = False
         if fetch is None or link.id not in fetch.asked:
             return
         if not block.data:
@@ -144,6 +164,9 @@ class BlockExchange(LinkedPart):
             fetch.next_us = 0
             raise ProtocolViolation("a ledger block that does not have the requested hash")
         else:
+            for queued in self._fetches.values():
+                if not queued.asked:
+                    queued.began_us = self._outbox.now_us
             self._finish(block.id, block.data)
         state.free_us = state.asked_us + PACE_US
         self._outbox.after("fetch blocks", 0)

@@ -9,9 +9,12 @@ What is here may still be held back, because it is dated ahead of our clock. If 
 clocks of the links, ours is slow, and we have not caught up: the books lack orders that the others
 see. One link is enough to keep a newcomer waiting, but not to let a peer fall behind.
 
-A liar must not hold a peer up. So a link has five seconds to bring what it owes. What it brings
-gives it more time, up to five seconds from then on. A link that runs out of time is not waited for
-any more.
+Paying a large debt takes time, in which the others trade on. So the link then owes what it has
+announced since, until it pays within a second. On slow lines, that "second" is four round trips.
+
+A Byzantine link must not hold a peer up. So a link has five seconds and two round trips to bring
+what it owes, and the bytes that arrive earn more time. A link that runs out of time is ignored, but
+only if another link owes nothing, and never while a certified checkpoint is being fetched.
 """
 
 from collections.abc import Iterable
@@ -20,7 +23,9 @@ from dataclasses import dataclass
 from gossipbook.gossip.agreed_sums import AgreedSums
 from gossipbook.gossip.anti_entropy import AntiEntropy
 from gossipbook.gossip.fetching import Fetching
+from gossipbook.gossip.flow_control import round_trip_us, slowest_round_trip_us, timeout_us
 from gossipbook.gossip.interface import CaughtUp, FellBehind
+from gossipbook.gossip.joining import Joining
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.own_log import OwnLog
 from gossipbook.gossip.peering import LinkedPart
@@ -39,6 +44,9 @@ class _Debt:
     until_us: int
     lengths: dict[PeerId, int] | None = None
     """By author; None before it has told."""
+    seal_number: int = -1
+    owed_us: int = 0
+    """When the debt was last brought up to date."""
     is_given_up: bool = False
 
 
@@ -47,6 +55,7 @@ class CatchingUp(LinkedPart):
     _fetching: Fetching
     _agreed_sums: AgreedSums
     _anti_entropy: AntiEntropy
+    _joining: Joining
     _own: OwnLog
     _looked_us: int = 0
 
@@ -84,6 +93,8 @@ class CatchingUp(LinkedPart):
                 self._outbox.after("catch up", 0)
         elif self._peering.is_cut_off:
             self._fall_behind("no link is left")
+        elif self._joining.is_behind:
+            self._fall_behind("others have pruned what is missing here, so a checkpoint is fetched")
         elif not self._own.permission.is_confirmed:
             self._fall_behind("a peer knows more of our own log than we do")
         elif self._outbox.now_us >= self._looked_us + self._config.missing_us:
@@ -97,14 +108,15 @@ class CatchingUp(LinkedPart):
         if self.is_done or self._peering.is_cut_off:
             return
         now_us, links = self._outbox.now_us, list(self._peering.links.values())
-        grace_over_us = self._config.confirm_grace_us + min(
-            (link.opened_us for link in links), default=0
-        )
+        grace_us = max(self._config.confirm_grace_us, 2 * slowest_round_trip_us(links))
+        grace_over_us = grace_us + min((link.opened_us for link in links), default=0)
         is_dialling = self._peering.dialling and now_us < grace_over_us
-        is_through = [self._is_through(link) for link in links]
-        is_waiting = is_dialling or self._agreed_sums.is_awaited
+        unpaid = [link for link in links if not self._has_paid(link)]
+        is_given_up = [self._gives_up(link) for link in unpaid]
+        is_through = not unpaid or (all(is_given_up) and len(unpaid) < len(links))
+        is_waiting = is_dialling or self._agreed_sums.is_awaited or self._joining.is_behind
         is_late = self._holds_due(self._outbox.clock.skew_us)
-        if all(is_through) and self._has_own_log and not (is_waiting or is_late):
+        if is_through and self._has_own_log and not (is_waiting or is_late):
             self._settling.settle()
             if not self._replica.needs_settling:
                 self.is_done = True
@@ -112,17 +124,28 @@ class CatchingUp(LinkedPart):
                 return
         for link in links:
             debt = self._debts[link]
-            if not link.has_told and now_us >= debt.asked_us + self._config.tell_retry_us:
+            # Until the round trip is known, the pause doubles.
+            pause_us = round_trip_us(link) or min(debt.asked_us - link.opened_us, MAX_LAG_US)
+            if (
+                not link.has_told
+                and now_us >= debt.asked_us + self._config.tell_retry_us + pause_us
+            ):
                 debt.asked_us = now_us
                 self._anti_entropy.ask_for_all(link)
         self._outbox.after("catch up", self._config.tell_retry_us)
+
+    def restart(self) -> None:
+        """Begin anew after a state sync: the links owe what follows the checkpoint."""
+        now_us = self._outbox.now_us
+        for link in self._peering.links.values():
+            self._debts[link] = _Debt(now_us, now_us + self._config.patience_us)
 
     def _look_for_gaps(self) -> None:
         """Has something that a link told of been missing since the last look, a second ago?"""
         self._looked_us = self._outbox.now_us
         incomplete, is_behind = self._fetching.incomplete_authors, False
         for link in self._peering.links.values():
-            if not self._debts[link].is_given_up:
+            if not self._debts[link].is_given_up and self._is_old(link):
                 is_behind |= self._still_owes(link)  # since the last look
                 self._owe(link, incomplete)
         if is_behind:
@@ -144,11 +167,18 @@ class CatchingUp(LinkedPart):
             self._outbox.after("catch up", self._config.coalesce_us)
 
     def brought(self, link: Link, size_bytes: int) -> None:
-        """The link answered a request with so many bytes that were new to us."""
-        debt = self._debts[link]
-        more_us = debt.until_us + size_bytes * self._config.patience_us_per_byte
-        limit_us = self._outbox.now_us + self._config.patience_us
-        debt.until_us = min(more_us, limit_us)
+        """The link has sent this many bytes that were new to us. If it pays a debt with them, all
+        links earn time, since they may share our line."""
+        debt, now_us, config = self._debts[link], self._outbox.now_us, self._config
+        earned_us, limit_us = size_bytes * config.patience_us_per_byte, now_us + config.patience_us
+        if self.is_done:
+            return
+        if debt.is_given_up:  # it is slow, but delivers
+            debt.is_given_up, debt.until_us = False, now_us - 2 * round_trip_us(link)
+        is_paying = bool(debt.lengths) or debt.seal_number > self._replica.sealed.number
+        for other in self._peering.links.values() if is_paying else (link,):
+            debt = self._debts[other]
+            debt.until_us = min(debt.until_us + earned_us, limit_us)
 
     def _fall_behind(self, reason: str) -> None:
         self.is_done = False
@@ -156,18 +186,35 @@ class CatchingUp(LinkedPart):
             self._debts[link].until_us = self._outbox.now_us + self._config.patience_us
         self._outbox.emit(FellBehind(reason))
 
-    def _is_through(self, link: Link) -> bool:
-        """Whether there is nothing to wait for from this link."""
+    def _has_paid(self, link: Link) -> bool:
+        """Return whether all that the link had announced a moment ago is here."""
+        if not link.has_told or self._debts[link].lengths is None or not self._is_settled(link):
+            return False
+        if self._is_old(link):
+            self._owe(link, link.known)
+        return self._is_settled(link)
+
+    def _is_settled(self, link: Link) -> bool:
         debt = self._debts[link]
-        is_ahead = link.seal_number > self._replica.sealed.number
-        has_all = link.has_told and not is_ahead and not self._still_owes(link)
-        if debt.is_given_up or has_all:
-            return True
-        debt.is_given_up = self._outbox.now_us > debt.until_us
+        if debt.seal_number < 0:  # its first comparison was lost
+            debt.seal_number = link.seal_number
+        has_seals = min(debt.seal_number, link.seal_number) <= self._replica.sealed.number
+        return not self._still_owes(link) and has_seals
+
+    def _is_old(self, link: Link) -> bool:
+        """Return whether there has been time to announce, request and send what the link owes."""
+        age_us = self._outbox.now_us - self._debts[link].owed_us
+        return age_us >= max(self._config.missing_us, 4 * round_trip_us(link))
+
+    def _gives_up(self, link: Link) -> bool:
+        debt = self._debts[link]
+        debt.is_given_up |= self._outbox.now_us > timeout_us(link, debt.until_us)
         return debt.is_given_up
 
     def _owe(self, link: Link, authors: Iterable[PeerId]) -> None:
-        owed = self._debts[link].lengths = self._debts[link].lengths or {}
+        debt = self._debts[link]
+        debt.owed_us, debt.seal_number = self._outbox.now_us, link.seal_number
+        owed = debt.lengths = debt.lengths or {}
         for author in authors:
             length = link.known_length(author)
             if self._lacks(author, length):

@@ -20,6 +20,7 @@ from gossipbook.gossip.fields import read_bytes, require
 from gossipbook.gossip.interface import Divergence
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.retention import PIN_US, Pins
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.seal import STATE, SealId, Vote, pack_votes, unpack_votes, votes_needed
 from gossipbook.replica.checkpoint import Checkpoint, Vouched
@@ -63,8 +64,10 @@ class Checkpoints(LinkedPart):
     _checked: dict[int, None] = field(default_factory=dict)
     """Those that we have made again."""
     _seen: Checkpoint | None = None
+    pins: Pins = field(default_factory=Pins)
 
     def __post_init__(self) -> None:
+        self._outbox.add_timer("prune", self.prune)
         self.latest_of = PerLink(lambda _: 0)
         """The checkpoint up to which the link knows all to be right."""
 
@@ -200,14 +203,24 @@ class Checkpoints(LinkedPart):
 
     def prune(self) -> None:
         """Drop the history that certified checkpoints replace, once its trades are in the
-        ledger."""
+        ledger and no syncing peer needs it."""
         replica = self._replica
         first, *later = replica.checkpoints
         certified = takewhile(lambda checkpoint: checkpoint.number in self.vouched, later)
         begin = replica.history_begin([first, *certified])
+        by_number = {checkpoint.number: checkpoint for checkpoint in replica.checkpoints}
+        needed = self.pins.oldest_needed(list(by_number), self._outbox.now_us)
+        if needed is not None and needed < begin.number:
+            begin = by_number[needed]
+            self._outbox.after("prune", PIN_US)
         if begin is not first and not replica.unwritten.until(begin.number):
             replica.forget_before(begin)
             self.save_beginning()
+
+    def on_seal_number(self, link: Link, number: int) -> None:
+        """Prune what a syncing peer no longer needs, now that this is its latest seal."""
+        if self.pins.advance(link.peer_id, number, self._outbox.now_us, latest=self.number):
+            self.prune()
 
     def save_beginning(self) -> None:
         """Our history begins with another checkpoint, or we remember more beside it."""

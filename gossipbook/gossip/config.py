@@ -1,6 +1,7 @@
 """The protocol's numbers, each with its unit and its reason.
 
 None of them changes what peers agree on; they trade bytes for time. All times are microseconds.
+Timeouts are those of a fast line, and grow with a link's round trip (``flow_control``).
 """
 
 from dataclasses import dataclass, fields
@@ -94,7 +95,8 @@ class GossipConfig:
     """Fetched entries come in frames of about this size. A slow link of 16 kB/s takes 2 s for one,
     and nothing else is heard of it meanwhile."""
     fetch_timeout_us: int = 1_000_000
-    """A link has this long to answer a request for entries."""
+    """A link has this long, plus two round trips, to answer a request for entries. A large answer
+    is awaited for longer, unless a later ping proves it lost."""
     quick_fetch_entries: int = 16
     quick_fetch_us: int = 100_000
     """A request for up to ``quick_fetch_entries`` entries is repeated after this and four round
@@ -116,12 +118,14 @@ class GossipConfig:
 
     # Catching up
     patience_us: int = 5_000_000
-    """A peer that catches up waits this long for a link that brings nothing of what it owes."""
+    """A peer that catches up waits this long, plus two round trips, for a link that brings
+    nothing of what it owes."""
     patience_us_per_byte: int = 125
     """It waits this much longer for each byte that comes. So a link that brings 8 kB a second, half
     of what a slow one carries, is waited for."""
     missing_us: int = 1_000_000
-    """If something that a link told of is missing for this long, the peer has fallen behind."""
+    """If something that a link told of is missing for this long, and for four round trips, the
+    peer has fallen behind."""
     tell_retry_us: int = 250_000
     """While a peer catches up, it asks a link that has not told what it holds again after this
     long."""
@@ -152,12 +156,14 @@ class GossipConfig:
     settling undid: while whole logs come in side by side, each settling would undo much of the
     last."""
     confirm_timeout_us: int = 5_000_000
-    """A submit waits this long for a peer that confirms the length of our own log."""
+    """A submit waits this long, plus four round trips, for a peer that confirms the length of our
+    own log."""
     confirm_retry_us: int = 250_000
     """While a submit waits for that, links that have not answered are asked again after this
     long."""
     confirm_grace_us: int = 1_000_000
-    """After the first confirmation, the other links have this long to object."""
+    """After the first confirmation, the other links have this long to object, and at least three
+    round trips."""
     audit_slice_commands: int = 2_000
     audit_pause_us: int = 2_000
     audit_per_link_us: int = 600_000_000

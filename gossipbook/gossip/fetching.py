@@ -1,20 +1,28 @@
 """Fetches missing entries from links, and answers links that ask for entries.
 
 Missing entries are asked for in chunks, from several links at once, and never more of a link than
-it claims to hold. A request that is not answered in time is made again, of any link that claims the
-entries then.
+it claims to hold, or than fits its window (``flow_control``). A request that is lost, or answered
+too slowly, is made again, of any link that claims the entries then.
 """
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from struct import Struct
 from typing import Any, NamedTuple
 
 from gossipbook.gossip.fields import read_bytes, read_heads, read_int, require
+from gossipbook.gossip.flow_control import (
+    TRANSFER_TIMEOUT_US,
+    Window,
+    is_lost,
+    round_trip_us,
+    timeout_us,
+)
 from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.peering import LinkedPart
-from gossipbook.gossip.requests import WHOLE_LOG, Requests
+from gossipbook.gossip.requests import WHOLE_LOG, Offer, Range, Requests
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import MAX_RUN_ENTRIES, Entry, encode_run
 from gossipbook.log.frontier import Head, pack_heads
@@ -28,6 +36,14 @@ MAX_OBJECTIONS = 20
 """Requests for our own entries that a link may leave unanswered while we may not sign."""
 
 RECOUNT_US = 200_000
+
+PROBE_ENTRIES = 16
+"""The first request for an author's entries, whose size is unknown; also the number of entries from
+which the size of the next ones is estimated."""
+
+QUICK_BYTES = 4_096
+"""With no more than this on order from a link, a duplicate costs less than waiting for proof that a
+request was lost."""
 
 Span = tuple[PeerId, int, int]
 """Entries of one author: first seq, and the one after the last."""
@@ -95,12 +111,16 @@ class Fetching(LinkedPart):
     _trusts_own_claims: bool = False
 
     _paused_until_us: int = 0
+    _entry_bytes: int = 256  # in the latest answers
 
     def __post_init__(self) -> None:
         self._requests = Requests(self._config, self._random)
         self.reliability = PerLink(lambda _: _Reliability())
         self.own_length_told = PerLink(lambda _: 0)
         """The length of our own log at the link, as it said itself; pushes do not raise it."""
+        self.history_begins = PerLink(lambda _: 0)
+        """The seal up to which the link has pruned its history."""
+        self._windows = PerLink(lambda _: Window())
         self._outbox.add_timer("fetch", self.fetch)
         self._peering.when_lost.append(self._forget_link)
 
@@ -122,6 +142,23 @@ class Fetching(LinkedPart):
             self._outbox.reset(
                 "fetch", None if wake_us is None else max(wake_us, self._outbox.now_us)
             )
+
+    def hurry(self, author: PeerId) -> bool:
+        """Request the author's missing entries now, if a link has announced them. Return whether
+        they are being fetched."""
+        if self._outbox.now_us < self._paused_until_us or not self.claims(author):
+            return False
+        self.want(author, 0)
+        return True
+
+    def measure(self, link: Link, span: Span, size_bytes: int) -> None:
+        """Count a run that answers a request towards the link's delivery rate."""
+        author, first, end = span
+        for request in self._requests.on_order.get(author, ()):
+            if request.link == link.id and first < request.end and request.first < end:
+                self._windows[link].deliver(link, request.mark, size_bytes, self._outbox.now_us)
+                self._entry_bytes += (size_bytes // (end - first) - self._entry_bytes) // 4
+                return
 
     def got(self, link: Link, spans: Iterable[Span]) -> None:
         """These entries came over this link: they are on order no more, and if there is more of
@@ -174,7 +211,8 @@ class Fetching(LinkedPart):
         if now_us < self._paused_until_us:
             self._outbox.at("fetch", self._paused_until_us)
             return
-        for author, link_id in self._requests.expired(now_us):
+        may_arrive = partial(self._may_arrive, self._requests.ordered_bytes())
+        for author, link_id in self._requests.expired(now_us, may_arrive):
             self._outbox.statistics.fetch_timeouts += 1
             link = self._peering.links.get(link_id)
             if link is None:
@@ -188,9 +226,10 @@ class Fetching(LinkedPart):
         asks = self._requests.plan(
             now_us,
             have=self.length,
-            claims=self.claims,
+            claims=self._sources,
             next_missing=self._next_missing,
             patience_us=self._patience_us,
+            offer=self._offer,
         )
         for link_id, ranges in asks.items():
             self._outbox.send(link_id, GetEntries(tuple(ranges)))
@@ -213,6 +252,35 @@ class Fetching(LinkedPart):
             if (length := link.known.get(author, 0)) > ours.length
         ]
 
+    def _sources(self, author: PeerId) -> list[tuple[LinkId, int]]:
+        """Return the claims of links that retain the history after our latest seal, else all."""
+        claims, links, ours = self.claims(author), self._peering.links, self._replica.sealed.number
+        return [claim for claim in claims if self.history_begins[links[claim[0]]] <= ours] or claims
+
+    def _offer(self, link_id: LinkId, author: PeerId, ordered_bytes: int) -> Offer:
+        window = self._windows[self._peering.links[link_id]]
+        if ordered_bytes >= window.size_bytes:
+            return Offer(0)
+        log = self._replica.logs.get(author)
+        if log is not None and (latest := log.entries[-PROBE_ENTRIES:]):
+            most, entry_bytes = WHOLE_LOG, sum(entry.size_bytes for entry in latest) // len(latest)
+        else:
+            most = 0 if author in self._requests.on_order else PROBE_ENTRIES
+            entry_bytes = self._entry_bytes
+        fitting = 1 + (window.size_bytes - ordered_bytes) // entry_bytes
+        return Offer(min(most, fitting), entry_bytes, window.mark(self._outbox.now_us))
+
+    def _may_arrive(self, ordered_bytes: dict[LinkId, int], request: Range) -> bool:
+        """Return whether a late answer is probably queued on a slow line: it is not proven lost,
+        and the link keeps up the least rate that we wait for."""
+        link, (asked_us, delivered_bytes) = self._peering.links[request.link], request.mark
+        is_probe = request.end - request.first == PROBE_ENTRIES
+        if is_lost(link, asked_us) or not (is_probe or ordered_bytes[link.id] > QUICK_BYTES):
+            return False
+        brought_bytes = self._windows[link].delivered_bytes - delivered_bytes
+        earned_us = brought_bytes * self._config.patience_us_per_byte
+        return self._outbox.now_us < asked_us + timeout_us(link, TRANSFER_TIMEOUT_US) + earned_us
+
     def _next_missing(self, author: PeerId, seq: int) -> int:
         log = self._replica.logs.get(author)
         return seq if log is None else log.next_missing(seq)
@@ -221,10 +289,11 @@ class Fetching(LinkedPart):
         """A few entries are there after a trip and back, or were lost; a link that was too slow for
         that is given twice the time, and many entries the whole of it."""
         link, config = self._peering.links[link_id], self._config
-        if count > config.quick_fetch_entries or not link.clock.round_trip_us:
-            return config.fetch_timeout_us
-        quick_us = config.quick_fetch_us + 4 * link.clock.round_trip_us
-        return min(quick_us << min(self.reliability[link].unanswered, 8), config.fetch_timeout_us)
+        longest_us = timeout_us(link, config.fetch_timeout_us)
+        if count > config.quick_fetch_entries or not link.round_trip_us:
+            return longest_us
+        quick_us = config.quick_fetch_us + 4 * round_trip_us(link)
+        return min(quick_us << min(self.reliability[link].unanswered, 8), longest_us)
 
     # ---------------------------------------------------------------- what links hold
 

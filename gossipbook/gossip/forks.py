@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from gossipbook.gossip.fetching import GetEntries
 from gossipbook.gossip.fields import read_bytes, read_int, read_peer_id, require
+from gossipbook.gossip.flow_control import timeout_us
 from gossipbook.gossip.interface import ForkProven, LinkId
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.peering import LinkedPart
@@ -109,7 +110,7 @@ class Forks(LinkedPart):
         self._go_on(link, search)
 
     def _go_on(self, link: Link, search: "Search") -> None:
-        search.deadline_us = self._outbox.now_us + self._config.fetch_timeout_us
+        search.deadline_us = self._outbox.now_us + timeout_us(link, self._config.fetch_timeout_us)
         seqs = search.next_seqs()
         if seqs:
             self._outbox.send(link.id, GetIds(search.author, seqs))

@@ -694,6 +694,24 @@ class NetworkContinued(_Told):
 
 
 @dataclass(frozen=True, slots=True)
+class SyncProgress:
+    """The progress of a state sync: the download of a checkpoint that the witnesses certified.
+
+    - ``checkpoint``: the number of the checkpoint's seal.
+    - ``received_bytes``: how much of ``total_bytes`` is here and verified.
+    """
+
+    checkpoint: int
+    received_bytes: int
+    total_bytes: int
+
+    def __str__(self) -> str:
+        percent = 100 * self.received_bytes // max(1, self.total_bytes)
+        sizes = f"{self.received_bytes // 1_000:,} of {self.total_bytes // 1_000:,} kB"
+        return f"fetching checkpoint {self.checkpoint}: {sizes} ({percent}%)"
+
+
+@dataclass(frozen=True, slots=True)
 class UpgradeStatus:
     """The state of a network's upgrade from 0.3, as one peer sees it.
 

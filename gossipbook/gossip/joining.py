@@ -1,4 +1,4 @@
-"""Goes on from a checkpoint that others have, if no peer keeps what came before it.
+"""State sync: installs a certified checkpoint when peers have pruned the entries that we need.
 
 That is how a newcomer joins an old network, and how a peer comes back that was away for long. (In a
 young network it fetches the logs from their beginning, as ``fetching`` does all the time.) It
@@ -8,20 +8,25 @@ that its user vouches for, each one names the witnesses that sign the next::
     newcomer                                       any peer
        | -- GetHandovers: the latest that I know ---> |
        | <-- Handovers: who could sign, what to load - |
-       | -- GetChunk -------------------------------> |   of several links in turn
+       | -- GetChunk -------------------------------> |   see ``chunk_download``
        | <-- Chunk ---------------------------------- |   checked with its hash
+
+The others keep making checkpoints meanwhile. The server retains ours (``retention``), and we turn
+to a later one only if the download, or the replay of the history after it, has stalled.
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from gossipbook.errors import BadSignature, ProtocolViolation, RemoteError
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.checkpoints import Checkpoints
+from gossipbook.gossip.chunk_download import ChunkDownload
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.fields import read_bytes, read_int, require
-from gossipbook.gossip.interface import LinkId
+from gossipbook.gossip.flow_control import timeout_us
+from gossipbook.gossip.interface import SyncProgress
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.peering import LinkedPart
 from gossipbook.replica.checkpoint import (
@@ -29,7 +34,6 @@ from gossipbook.replica.checkpoint import (
     Checkpoint,
     Contents,
     Vouched,
-    chunk_hash,
     contents_hash,
     proven,
 )
@@ -38,16 +42,18 @@ from gossipbook.replica.stored import Write
 MAX_HANDOVER_BYTES = 131_072
 """Longer chains come in several answers."""
 
-CHUNKS_AT_ONCE = 8
-CHUNK_TIMEOUT_US = 4_000_000
-"""On a link of 16 kB/s a chunk takes 2 s, and another may be before it."""
+STALL_US = 16_000_000
+"""Without progress for this long, plus two round trips, a later checkpoint is preferred."""
+
+MIN_GAIN_MS = 1_000
+"""The replay after a checkpoint makes progress whenever it has gained this much on the clock."""
 
 ANSWER_TIMEOUT_US = 2_000_000
 PAUSE_EVERY_US = 20_000_000
 """New links that claim to have dropped what we lack may keep us from fetching entries for a tenth
 of the time."""
 
-LOOK_US = 250_000
+LOOK_US = 100_000
 
 
 class GetHandovers(NamedTuple):
@@ -90,23 +96,11 @@ class Chunk(NamedTuple):
         return cls(read_int(number), read_int(place), data)
 
 
-@dataclass(eq=False)
-class _Goal:
-    """The checkpoint that is being fetched."""
+class _Replay(NamedTuple):
+    """The age of our latest seal when the replay after a checkpoint last made progress."""
 
-    vouched: Vouched
-    contents: Contents
-    chunks: dict[int, bytes] = field(default_factory=dict)
-    asked: dict[int, tuple[LinkId, int]] = field(default_factory=dict)  # link, and until when
-    failures: dict[LinkId, int] = field(default_factory=dict)
-
-    @property
-    def is_complete(self) -> bool:
-        return len(self.chunks) == len(self.contents.hashes)
-
-    def checkpoint(self) -> Checkpoint:
-        parts = self.contents.joined([self.chunks[place] for place in sorted(self.chunks)])
-        return Checkpoint(self.vouched.number, self.vouched.witnesses, parts)
+    lag_ms: int
+    progress_us: int
 
 
 @dataclass(eq=False, repr=False)
@@ -118,15 +112,25 @@ class Joining(LinkedPart):
     trusted: tuple[int, bytes] | None = None
     """Number and root of a checkpoint that our user vouches for, until we have gone on from it or a
     later one. Meanwhile no seals count: keys of former witnesses may have signed them."""
-    _goal: _Goal | None = None
+    _goal: ChunkDownload | None = None
+    _replay: _Replay | None = None
     _may_pause_us: int = 0
 
     def __post_init__(self) -> None:
         self._outbox.add_timer("chunks", self._go_on)
         self._asked_us = PerLink[int | None](lambda _: None)
-        self.history_begins = PerLink(lambda _: 0)
-        """The seal up to which the link has dropped everything."""
+        self.history_begins = self._fetching.history_begins
         self._note_progress()
+
+    @property
+    def progress(self) -> SyncProgress | None:
+        """The progress of the download, if there is one."""
+        return None if self._goal is None else self._goal.progress
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether a certified checkpoint beyond our latest seal is being fetched."""
+        return self._goal is not None and self._goal.vouched.number > self._replica.sealed.number
 
     def _note_progress(self) -> None:
         if self.trusted is not None and self.trusted[0] <= self._replica.sealed.number:
@@ -163,6 +167,8 @@ class Joining(LinkedPart):
         contents = b"" if last is None else last.contents.encode()
         if len(chain) > 1 and size_bytes + len(contents) > MAX_HANDOVER_BYTES:
             contents = b""  # it asks for them next
+        if last is not None:
+            self._checkpoints.pins.offer(link.peer_id, last.number, self._outbox.now_us)
         self._outbox.send(link.id, Handovers(contents, tuple(chain)))
 
     def _is_extended(self, number: int) -> bool:
@@ -174,6 +180,7 @@ class Joining(LinkedPart):
             if checkpoint.number == question.number:
                 data = checkpoint.chunk(question.place) or b""
                 if data and link.serving.take(len(data), self._outbox.now_us):
+                    self._checkpoints.pins.pin(link.peer_id, question.number, self._outbox.now_us)
                     self._outbox.send(link.id, Chunk(*question, data))
                 return
         self.on_get_handovers(link, GetHandovers(question.number))  # there is a later one by now
@@ -184,8 +191,25 @@ class Joining(LinkedPart):
         """The link tells up to which seal it has dropped everything."""
         self.history_begins[link] = begins
         is_wanted = self.trusted is not None or self._checkpoints.wrong is not None
-        if (is_wanted or begins > self._replica.sealed.number) and self._goal is None:
+        if (is_wanted or begins > self._replica.sealed.number) and not self._is_progressing(link):
             self._ask(link)
+
+    def _is_progressing(self, other: Link) -> bool:
+        """Return whether a download or the replay after it is under way, and should be preferred to
+        what the ``other`` link offers."""
+        sealed, now_us = self._replica.sealed, self._outbox.now_us
+        stalled_us = now_us - timeout_us(other, STALL_US)
+        if self._goal is not None:
+            return self._goal.progress_us > stalled_us and bool(self._sources(self._goal))
+        if self._replay is None or self._checkpoints.wrong is not None:
+            return False
+        lag_ms = self._outbox.local_ms - sealed.time_ms
+        if lag_ms <= self._replay.lag_ms - MIN_GAIN_MS:
+            self._replay = _Replay(lag_ms, now_us)
+        return self._replay.progress_us > stalled_us and any(
+            self.history_begins[link] <= sealed.number < link.seal_number
+            for link in self._peering.links.values()
+        )
 
     def _ask(self, link: Link) -> None:
         now_us, asked_us = self._outbox.now_us, self._asked_us[link]
@@ -193,9 +217,12 @@ class Joining(LinkedPart):
             if now_us >= self._may_pause_us:  # a liar may come again and again
                 self._may_pause_us = now_us + PAUSE_EVERY_US
                 self._fetching.pause(now_us + ANSWER_TIMEOUT_US)
-        elif now_us < asked_us + ANSWER_TIMEOUT_US:
+        elif now_us < asked_us + timeout_us(link, ANSWER_TIMEOUT_US):
             return
-        self._asked_us[link] = now_us
+        self._request_handovers(link)
+
+    def _request_handovers(self, link: Link) -> None:
+        self._asked_us[link] = self._outbox.now_us
         wanted = self._sought or self._checkpoints.wrong
         number = max(self._checkpoints.vouched) if wanted is None else wanted[0]
         self._outbox.send(link.id, GetHandovers(number))
@@ -206,8 +233,7 @@ class Joining(LinkedPart):
             return
         if not message.contents:
             if has_news:
-                self._asked_us[link] = -ANSWER_TIMEOUT_US
-                self._ask(link)
+                self._request_handovers(link)
             return
         # Since we asked, another link may have told us of a later checkpoint than this one has.
         offered = message.vouched[-1] if message.vouched[-1].number < latest.number else latest
@@ -215,8 +241,18 @@ class Joining(LinkedPart):
             raise ProtocolViolation("contents that are not those of the signed checkpoint")
         if offered is not latest:
             return
-        if self._goal is None or self._goal.vouched.number < latest.number:
-            self._goal = _Goal(latest, Contents.decode(message.contents))
+        is_later = self._goal is None or self._goal.vouched.number < latest.number
+        if is_later and not self._is_progressing(link):
+            self._checkpoints.latest_of[link] = max(
+                self._checkpoints.latest_of[link], latest.number
+            )
+            self._goal = ChunkDownload(
+                latest,
+                Contents.decode(message.contents),
+                self._outbox.now_us,
+                requests_per_s=self._config.requests_per_s,
+                before=self._goal,
+            )
             self._go_on()
 
     def _follow(self, chain: Iterable[Vouched]) -> tuple[Vouched | None, bool]:
@@ -256,7 +292,7 @@ class Joining(LinkedPart):
     # ---------------------------------------------------------------- fetching it
 
     def _go_on(self) -> None:
-        """Ask for the chunks that are missing, of the links that have let us down least."""
+        """Request missing chunks. Entries wait, unless the download has stalled."""
         goal, now_us = self._goal, self._outbox.now_us
         if goal is None or goal.is_complete:
             return
@@ -264,47 +300,31 @@ class Joining(LinkedPart):
             self._goal = None
             self._fetching.pause(0)
             return
-        self._fetching.pause(now_us + ANSWER_TIMEOUT_US)
         self._outbox.after("chunks", LOOK_US)
-        for place, (link_id, until_us) in list(goal.asked.items()):
-            if until_us <= now_us or link_id not in self._peering.links:
-                del goal.asked[place]
-                goal.failures[link_id] = goal.failures.get(link_id, 0) + 1
-        links = [
-            link
-            for link in self._peering.links.values()
-            if self._checkpoints.latest_of[link] >= goal.vouched.number
-        ]
-        if sum(goal.failures.values()) > CHUNKS_AT_ONCE * (1 + len(links)):
-            self._goal = None  # nobody has it any more: the next comparison shows a later one
-            return
-        missing = [
-            place
-            for place in range(len(goal.contents.hashes))
-            if place not in goal.chunks and place not in goal.asked
-        ]
-        for place in missing[: CHUNKS_AT_ONCE - len(goal.asked)] if links else ():
-            least = min(goal.failures.get(link.id, 0) for link in links)
-            best = [link for link in links if goal.failures.get(link.id, 0) == least]
-            link = self._random.choice(best)
-            goal.asked[place] = link.id, now_us + CHUNK_TIMEOUT_US
+        links = self._sources(goal)
+        if links and now_us < goal.progress_us + STALL_US:
+            self._fetching.pause(now_us + ANSWER_TIMEOUT_US)
+        for link, place in goal.plan(links, now_us):
             self._outbox.send(link.id, GetChunk(goal.vouched.number, place))
 
-    def _is_wanted(self, goal: _Goal) -> bool:
+    def _sources(self, goal: ChunkDownload) -> list[Link]:
+        """Return the links that hold the checkpoint, as far as they have announced."""
+        return [
+            link
+            for link in self._peering.links.values()
+            if self.history_begins[link] <= goal.vouched.number <= self._checkpoints.latest_of[link]
+        ]
+
+    def _is_wanted(self, goal: ChunkDownload) -> bool:
         """Whether we need it still: seals may have brought us further by now."""
         is_ahead = goal.vouched.number > self._replica.sealed.number
         return is_ahead or self._checkpoints.wrong is not None
 
     def on_chunk(self, link: Link, chunk: Chunk) -> None:
         goal = self._goal
-        if goal is None or chunk.number != goal.vouched.number or chunk.place in goal.chunks:
-            return
-        hashes = goal.contents.hashes
-        if chunk.place >= len(hashes) or chunk_hash(chunk.data) != hashes[chunk.place]:
-            raise ProtocolViolation(f"a false part of checkpoint {chunk.number}")
-        goal.chunks[chunk.place] = chunk.data
-        goal.asked.pop(chunk.place, None)
-        self._go_on()
+        if goal is not None and chunk.number == goal.vouched.number:
+            goal.add(link, chunk.place, chunk.data, self._outbox.now_us)
+            self._go_on()
 
     def go_on_if_ready(self) -> int | None:
         """Go on from a checkpoint if there is one that is wanted and complete. Returns how long our
@@ -331,6 +351,8 @@ class Joining(LinkedPart):
             self._settling.settle(at_once=True)  # so that all that is final here counts as known
         updates = self._replica.go_on_from(checkpoint, local_ms=self._outbox.local_ms)
         self._note_progress()
+        lag_ms = self._outbox.local_ms - self._replica.sealed.time_ms
+        self._replay = _Replay(lag_ms, self._outbox.now_us)
         entries = [entry for log in self._replica.logs.values() for entry in log.entries]
         begin = self._replica.to_store(checkpoint)
         self._saver.add_write(Write(entries, checkpoint=begin, is_anew=True))

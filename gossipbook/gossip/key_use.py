@@ -14,12 +14,16 @@ again is not taken for another one. If a transport does not tell, all processes 
 
 from dataclasses import dataclass
 
+from gossipbook.gossip.flow_control import round_trip_us
 from gossipbook.gossip.link import Link
 from gossipbook.identity import PeerId
 
 RETURN_US = 3_000_000
 """The longest silence of a process that lives; then its key is given to another. It dials again
 within a second."""
+
+RETURN_TRIPS = 4
+"""The round trips that are added: it has to notice the loss, and a handshake takes three."""
 
 
 @dataclass(slots=True)
@@ -28,7 +32,7 @@ class _User:
 
     process: bytes
     lives: bool = False  # it has answered since another one came
-    lost_us: int | None = None  # when it was last heard, if it has no link any more
+    lost_us: int | None = None  # when ``RETURN_US`` began, if it has no link any more
 
 
 class KeyUse:
@@ -66,6 +70,6 @@ class KeyUse:
             del self._users[link.peer_id]
         elif user.process == link.process:
             if user.lives and not for_good:
-                user.lost_us = link.detector.last_us
+                user.lost_us = link.detector.last_us + RETURN_TRIPS * round_trip_us(link)
             else:
                 self._users[link.peer_id] = _User(other.process)

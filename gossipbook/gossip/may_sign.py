@@ -32,6 +32,7 @@ from gossipbook.errors import (
 from gossipbook.genesis import time_at
 from gossipbook.gossip.fetching import MAX_OBJECTIONS, Fetching
 from gossipbook.gossip.fields import read_bytes, require
+from gossipbook.gossip.flow_control import round_trip_us, slowest_round_trip_us
 from gossipbook.gossip.forks import GetIds
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.peering import NO_ROOM, KeyInUse, LinkedPart
@@ -308,6 +309,8 @@ class _Word:
     """The claims of one link about our own log."""
 
     asked_us: int
+    took_us: int = 0
+    """The time from the opening of the link to its first word, up to ``confirm_grace_us``."""
     length: int = 0
     fits_ours: bool = False
     knows_another: bool = False
@@ -345,6 +348,8 @@ class Confirmation(LinkedPart):
             raise ProtocolViolation("the first word is about somebody else's log")
         own, word = self._replica.head(self._own_id), self._words[link]
         is_first_word = not (word.fits_ours or word.length)
+        if is_first_word:
+            word.took_us = min(self._outbox.now_us - link.opened_us, self._config.confirm_grace_us)
         word.length = max(head.length, word.length)
         word.knows_another = False
         if head.length > own.length and is_first_word:  # a later lie must not block signing
@@ -385,7 +390,8 @@ class Confirmation(LinkedPart):
     def ask_again(self) -> None:
         """Ask the links that have not told for long enough."""
         for link in self._peering.links.values():
-            if self._outbox.now_us >= self._words[link].asked_us + self._config.confirm_retry_us:
+            retry_us = max(self._config.confirm_retry_us, round_trip_us(link))
+            if self._outbox.now_us >= self._words[link].asked_us + retry_us:
                 self.ask(link)
 
     def ask(self, link: Link) -> None:
@@ -416,7 +422,11 @@ class Confirmation(LinkedPart):
         now_us = self._outbox.now_us
         if self._first_us is None:
             self._first_us = now_us
-        grace_over_us = self._first_us + self._config.confirm_grace_us
+        # A dial takes three round trips. The first word took half of one, if no pong has come yet.
+        trip_us = slowest_round_trip_us(answered) or min(
+            2 * self._words[link].took_us for link in answered
+        )
+        grace_over_us = self._first_us + max(self._config.confirm_grace_us, 3 * trip_us)
         have_told = len(answered) == len(links) and all(map(self._has_told_time, links))
         if now_us >= grace_over_us or (have_told and not self._peering.dialling):
             return True
@@ -430,7 +440,8 @@ class Confirmation(LinkedPart):
     def _has_told_time(self, link: Link) -> bool:
         """An entry that a wrong clock dates ahead blocks our key, so links tell the time before the
         first one. Those that do not are given a second."""
-        is_late = self._outbox.now_us >= link.opened_us + self._config.confirm_grace_us
+        grace_us = self._config.confirm_grace_us + 3 * self._words[link].took_us
+        is_late = self._outbox.now_us >= link.opened_us + grace_us
         return link.clock.offset_us is not None or is_late
 
     def _forget_objection(self, link: Link) -> None:

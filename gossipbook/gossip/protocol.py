@@ -13,11 +13,11 @@ timers and state of one idea, and uses only the parts above it:
     settling      when the books are brought up to date
     peering       which links to keep, whom to dial next, which links to end (address_book, link)
     tunnels       how witnesses find each other, and connect through a relay
-    fetching      missing entries, and which link to ask for them            (requests)
+    fetching      missing entries, and which link to ask for them          (requests, flow_control)
     forks         where an author's log forks, and the proof of it
     relay         entries that come in are checked, and passed on
-    checkpoints   what history comes to, and what may be forgotten
-    joining       where those go on from who come late
+    checkpoints   what history comes to, and what may be forgotten        (retention)
+    joining       where those go on from who come late                    (chunk_download)
     agreed_sums   what each author traded, although the trades are forgotten
     divergence    equal entries and different books
     anti_entropy  the comparison with one link, about once a second
@@ -26,7 +26,7 @@ timers and state of one idea, and uses only the parts above it:
     catching_up   whether all that the others held is here
     backfill      this peer's copy of the ledger             (local_blocks, block_exchange)
     activation    the upgrade from 0.3                                       (capabilities)
-    witnessing    votes and seals: what is final                             (sealing)
+    witnessing    votes and seals: what is final                           (sealing, seal_fetching)
 
 It never asks for the time and never waits. Whatever takes time (writing, checking signatures) is an
 output with a token, and comes back as an input. ``interface`` lists both.
@@ -194,6 +194,7 @@ class GossipProtocol:
             *linked,
             _keypair=keypair,
             _permission=permission,
+            _fetching=fetching,
             _joining=joining,
             _activation=self.activation,
             _agreed_sums=agreed_sums,
@@ -213,6 +214,7 @@ class GossipProtocol:
             _fetching=fetching,
             _agreed_sums=agreed_sums,
             _anti_entropy=anti_entropy,
+            _joining=joining,
             _own=own,
         )
         self.blocks = blocks = LocalBlocks(
@@ -252,7 +254,7 @@ class GossipProtocol:
         may_read = peering.may_read
         self._rules: dict[type, Rule] = {
             News: Rule(self._on_news),
-            GetEntries: Rule(fetching.on_get_entries, one, may_read),
+            GetEntries: Rule(self._on_get_entries, one, may_read),
             Compare: Rule(self._on_compare, one),
             AllHeads: Rule(anti_entropy.on_all_heads, lambda heads: 1 + len(heads.heads) // 64),
             GetHeads: Rule(anti_entropy.on_get_heads, one),
@@ -273,7 +275,7 @@ class GossipProtocol:
             GetHandovers: Rule(joining.on_get_handovers, one),
             Handovers: Rule(joining.on_handovers, for_votes),
             GetChunk: Rule(joining.on_get_chunk, one, may_read),
-            Chunk: Rule(self._on_chunk),
+            Chunk: Rule(joining.on_chunk),
             GetSumVotes: Rule(agreed_sums.on_get_votes, one),
             SumVotes: Rule(agreed_sums.on_votes),
             GetSums: Rule(agreed_sums.on_get_sums, one),
@@ -348,6 +350,8 @@ class GossipProtocol:
         if own_length is not None:  # we have gone on from a checkpoint
             self.witnessing.begin()
             self.backfill.restart()
+            self._anti_entropy.restart()
+            self._catching_up.restart()
             if self.replica.head(self.own_id).length > own_length:
                 self._signing.came_back(None, own_length)
                 self.witnessing.forget()
@@ -397,6 +401,11 @@ class GossipProtocol:
     def caught_up(self) -> bool:
         """Whether what the links held when they told us is here and settled."""
         return self._catching_up.is_done
+
+    @property
+    def sync_progress(self) -> interface.SyncProgress | None:
+        """The progress of the checkpoint download, if there is one."""
+        return self._joining.progress
 
     def submit_obstacle(self) -> GossipbookError | None:
         """Why a submit would not be signed at once, and what to do; None if it would."""
@@ -459,21 +468,23 @@ class GossipProtocol:
         if news.reply and novel_bytes:
             self._catching_up.brought(link, novel_bytes)
 
-    def _on_chunk(self, link: Link, chunk: Chunk) -> None:
-        self._joining.on_chunk(link, chunk)
-        self._catching_up.brought(link, len(chunk.data))
+    def _on_get_entries(self, link: Link, wanted: GetEntries) -> None:
+        self.checkpoints.pins.renew(link.peer_id, self.now_us)
+        self._fetching.on_get_entries(link, wanted)
 
     def _on_sums_part(self, link: Link, part: SumsPart) -> None:
         self.agreed_sums.on_part(link, part)
         self._catching_up.took_something()
 
     def _on_seals(self, link: Link, seals: Seals) -> None:
-        self.witnessing.on_seals(link, seals)
+        if novel_bytes := self.witnessing.on_seals(link, seals):
+            self._catching_up.brought(link, novel_bytes)
         self._catching_up.took_something()
 
     def _on_compare(self, link: Link, compare: Compare) -> None:
         if self.replica.has_witnesses:
             self.checkpoints.on_number(link, compare.checkpoint)
+            self.checkpoints.on_seal_number(link, compare.seal_number)
             self._joining.on_history(link, compare.history_begins)
             self.witnessing.on_number(link, compare.seal_number, compare.view)
         self._anti_entropy.on_compare(link, compare)

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from gossipbook.errors import BadSignature, ProtocolViolation, RemoteError
 from gossipbook.gossip.fetching import Fetching, News, Span, cut_run
 from gossipbook.gossip.fields import MAX_HEADS
+from gossipbook.gossip.flow_control import is_congested
 from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.interface import LinkId, Verified, Verify
 from gossipbook.gossip.link import Link, PerLink
@@ -24,6 +25,9 @@ from gossipbook.randomness import random_subset
 
 TELL, PUSH, PUSH_TO_ALL = range(3)
 """The ways to spread a log that grew: tell every link; push to a few; push to every link."""
+
+SMALL_RUN_BYTES = 1_024
+"""Larger runs are only announced to a congested link, which then fetches them at its own pace."""
 
 
 class _Checking(NamedTuple):
@@ -67,6 +71,8 @@ class Relay(LinkedPart):
             entries = decode_run(run, self._replica.genesis.network_id)
             novel = self._novel(link, entries)
             span = (entries[0].author, entries[0].seq, entries[-1].seq + 1)
+            if news.reply:
+                self._fetching.measure(link, span, len(run))
             if not novel:
                 self._outbox.statistics.duplicate_bytes += len(run)
                 self._fetching.got(link, (span,))
@@ -328,7 +334,7 @@ class Relay(LinkedPart):
     ) -> set[LinkId]:
         """Add the log's newest run to the frames of the chosen links; to which it was."""
         author, length = head.author, head.length
-        log, config = self._replica.logs[author], self._config
+        log, config, now_us = self._replica.logs[author], self._config, self._outbox.now_us
         pushed: set[LinkId] = set()
         encoded: dict[int, bytes] = {}  # by first seq: most links lack the same
         for link in chosen:
@@ -341,6 +347,8 @@ class Relay(LinkedPart):
                 if len(cut_run(entries, config.chunk_bytes)) < len(entries):
                     continue
                 run = encoded[known] = encode_run(entries)
+            if len(run) > SMALL_RUN_BYTES and is_congested(link, now_us, ping_us=config.ping_us):
+                continue
             frame = runs.setdefault(link.id, [])
             if frame and len(run) + sum(map(len, frame)) > config.chunk_bytes:
                 continue

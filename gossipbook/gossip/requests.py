@@ -11,6 +11,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.flow_control import Mark
 from gossipbook.gossip.interface import LinkId
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
@@ -30,6 +31,17 @@ class Range(NamedTuple):
     first: int
     end: int
     deadline_us: int
+    mark: Mark = Mark(0, 0)
+    entry_bytes: int = 0
+    """The expected size of one entry."""
+
+
+class Offer(NamedTuple):
+    """The most entries of an author that a link's window has room for."""
+
+    most: int = WHOLE_LOG
+    entry_bytes: int = 0
+    mark: Mark = Mark(0, 0)
 
 
 @dataclass(eq=False, repr=False)
@@ -78,10 +90,25 @@ class Requests:
         """Those of whom something is missing, on order or not."""
         return list(self._due_us | self.on_order)
 
-    def expired(self, now_us: int) -> list[tuple[PeerId, LinkId]]:
-        """Drops the requests that were not answered in time; author and link of each."""
+    def ordered_bytes(self) -> dict[LinkId, int]:
+        """Return the expected size of what is on order from each link."""
+        sizes: dict[LinkId, int] = {}
+        for request in chain.from_iterable(self.on_order.values()):
+            size_bytes = (request.end - request.first) * request.entry_bytes
+            sizes[request.link] = sizes.get(request.link, 0) + size_bytes
+        return sizes
+
+    def expired(
+        self, now_us: int, may_arrive: Callable[[Range], bool] = lambda _: False
+    ) -> list[tuple[PeerId, LinkId]]:
+        """Drop the requests that were not answered in time, and return author and link of each.
+        Those that still ``may_arrive`` get more time."""
         if now_us < self._expiry_us:
             return []
+        for ranges in self.on_order.values():
+            for at, request in enumerate(ranges):
+                if self._deadline_us(request) <= now_us and may_arrive(request):
+                    ranges[at] = request._replace(deadline_us=now_us + BUSY_US)
         late = [
             (author, request.link)
             for author, ranges in self.on_order.items()
@@ -152,17 +179,18 @@ class Requests:
         claims: Callable[[PeerId], list[tuple[LinkId, int]]],
         next_missing: Callable[[PeerId, int], int],
         patience_us: Callable[[LinkId, int], int],
+        offer: Callable[[LinkId, PeerId, int], Offer] = lambda *_: Offer(),
     ) -> dict[LinkId, list[tuple[PeerId, int, int]]]:
         """The requests to send now: (author, first, count) by link.
 
         ``have`` tells how far our own log reaches, ``claims`` which links claim more, and how far.
         ``next_missing`` skips what came early and waits for its ancestors: asked for again, it
         would only come again, at the speed of the link. ``patience_us`` tells how long to wait for
-        so many entries from a link.
+        so many entries from a link, and ``offer`` how many fit beside the bytes on order from it.
         """
         asks: dict[LinkId, list[tuple[PeerId, int, int]]] = {}
         room: dict[LinkId, int] = {}  # entries that may still be asked of a link in this plan
-        config = self._config
+        config, ordered_bytes = self._config, self.ordered_bytes()
         for author in [author for author, due in self._due_us.items() if due <= now_us]:
             ranges = self.on_order.get(author, [])
             claimed = claims(author)
@@ -170,21 +198,24 @@ class Requests:
             while len(ranges) < config.fetches_per_author:
                 first = _first_to_ask(ranges, first, partial(next_missing, author))
                 able = [
-                    (link, end)
+                    (link, end, offered)
                     for link, end in claimed
-                    if end > first and room.setdefault(link, self._room(link)) > 0
+                    if end > first
+                    and room.setdefault(link, self._room(link)) > 0
+                    and (offered := offer(link, author, ordered_bytes.get(link, 0))).most > 0
                 ]
                 if not able:
                     break
-                link, end = self._random.choice(able)
-                count = min(end - first, room[link], _gap(ranges, first))
+                link, end, (most, entry_bytes, mark) = self._random.choice(able)
+                count = min(end - first, room[link], _gap(ranges, first), most)
+                ordered_bytes[link] = ordered_bytes.get(link, 0) + count * entry_bytes
                 room[link] -= count
                 self._link_load[link] = self._link_load.get(link, 0) + count
                 asks.setdefault(link, []).append((author, first, count))
                 deadline_us = now_us + patience_us(link, count)
-                ranges.append(Range(link, first, first + count, deadline_us))
+                ranges.append(Range(link, first, first + count, deadline_us, mark, entry_bytes))
                 self.on_order[author] = ranges
-            if ranges or all(end <= first for _, end in claimed):
+            if len(ranges) >= config.fetches_per_author or all(end <= first for _, end in claimed):
                 del self._due_us[author]  # comes back when something arrives or expires
                 del self._wanted[author]
             else:

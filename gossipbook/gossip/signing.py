@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from gossipbook.gossip.fetching import Fetching
+from gossipbook.gossip.flow_control import slowest_round_trip_us
 from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.interface import (
     FellBehind,
@@ -27,6 +28,10 @@ from gossipbook.gossip.peering import KeyInUse, LinkedPart
 from gossipbook.gossip.relay import PUSH, PUSH_TO_ALL, Relay
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.replica.stored import Write
+
+CONFIRM_TRIPS = 4
+"""The round trips that a submit waits beyond ``confirm_timeout_us``: one for the confirmation, and
+three for objections."""
 
 
 @dataclass(eq=False, repr=False)
@@ -74,13 +79,14 @@ class Signing(LinkedPart):
 
     def check_may_sign(self) -> None:
         """Sign if the links confirm our log by now; refuse the submits that waited too long."""
-        expired = self.own.expired(self._outbox.now_us)
+        slack_us = CONFIRM_TRIPS * slowest_round_trip_us(self._peering.links.values())
+        expired = self.own.expired(self._outbox.now_us - slack_us)
         error = self._confirmation.obstacle() if expired else None
         if error is not None:
             self._refuse([(token, error) for token in expired])
         if self.own.permission.is_confirmed:
             if (deadline_us := self.own.next_deadline_us()) is not None:
-                self._outbox.at("confirm", deadline_us)  # we are no member yet
+                self._outbox.at("confirm", deadline_us + slack_us)  # we are no member yet
             return
         if self._confirmation.await_objections():
             self.own.permission.confirm()
@@ -92,7 +98,7 @@ class Signing(LinkedPart):
         if deadline_us is not None:
             now_us, retry_us = self._outbox.now_us, self._config.confirm_retry_us
             self._confirmation.ask_again()
-            self._outbox.at("confirm", min(deadline_us, now_us + retry_us))
+            self._outbox.at("confirm", min(deadline_us + slack_us, now_us + retry_us))
 
     # ---------------------------------------------------------------- what becomes of a submit
 

@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple
 
-from gossipbook.errors import BadSignature, ProtocolViolation
+from gossipbook.errors import BadSignature, ProtocolViolation, RemoteError
 from gossipbook.gossip.activation import Activation
 from gossipbook.gossip.agreed_sums import AgreedSums
 from gossipbook.gossip.attendance import Attendance
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.fetching import GetEntries
+from gossipbook.gossip.fetching import Fetching, GetEntries
 from gossipbook.gossip.fields import read_bytes, read_int, require
 from gossipbook.gossip.interface import (
     Finality,
@@ -27,6 +27,7 @@ from gossipbook.gossip.joining import Joining
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.may_sign import Permission
 from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.seal_fetching import SEALS_AT_ONCE, EarlySeal, SealFetching
 from gossipbook.gossip.seal_timeouts import seal_timeouts
 from gossipbook.gossip.sealing import Sealing
 from gossipbook.gossip.settling import LONGEST_HOLD_US
@@ -55,7 +56,6 @@ from gossipbook.replica.stored import NEVER, StoredState, Write
 
 MAX_VOTES = 900
 """127 kB: fits a frame together with the largest seal."""
-SEALS_AT_ONCE = 16
 VOTES_A_TOKEN = 16
 """A link may make us check so many signatures for one question of its budget: 0.2 s of each second
 at most."""
@@ -118,6 +118,7 @@ class Witnessing(LinkedPart):
 
     _keypair: Keypair
     _permission: Permission
+    _fetching: Fetching
     _joining: Joining
     _activation: Activation
     _agreed_sums: AgreedSums
@@ -142,6 +143,7 @@ class Witnessing(LinkedPart):
         linked = (*common, self._saver, self._settling, self._peering)
         self.attendance = Attendance(*linked, self._permission, self.sealing, self._tunnels)
         self._stall_reports = StallReports(self._config.seal_stalled_us)
+        self._backlog = SealFetching(*linked)
         self._outbox.add_timer("seal", self.go_on)
         self._outbox.add_timer("seal an end", self.go_on)
         self._outbox.add_timer("ask seals", self._ask_seals)
@@ -168,7 +170,8 @@ class Witnessing(LinkedPart):
             self._look_at_members(before, after_seal=after_seal)
         ahead = [link for link in self._peering.links.values() if link.seal_number > latest]
         if ahead and self._ask is None:
-            self._ask_soon(self._random.choice(ahead))
+            source = self._backlog.source
+            self._ask_soon(source if source and source in ahead else self._random.choice(ahead))
 
     def _adapt_timeouts(self) -> None:
         """Follow the nearest quorum. Once every leader has failed, follow the slowest witness: a
@@ -289,7 +292,7 @@ class Witnessing(LinkedPart):
         if self.sealing.since_us is None:
             self._adapt_timeouts()
         while True:
-            if self._take_decided():
+            if self._take_decided() or self._count_early_seal():
                 continue
             knows_itself = self._permission.is_confirmed or self._permission.is_forked
             vote = self.sealing.next_vote(now_us) if knows_itself else None
@@ -466,11 +469,15 @@ class Witnessing(LinkedPart):
             if log is None or log.run_to(length, head_id) is None:
                 first = 0 if log is None else log.sealed_length
                 self._replica.wanted[author] = length
+                is_prefix = log is None or (log.length < length and log.forked_at is None)
+                if is_prefix and self._fetching.hurry(author):
+                    continue
                 wanted += [
                     (author, at, min(MAX_RUN_ENTRIES, length - at))
                     for at in range(first, length, MAX_RUN_ENTRIES)
                 ]
-        self._outbox.send(self._random.choice(links).id, GetEntries(tuple(wanted[:64])))
+        if wanted:
+            self._outbox.send(self._random.choice(links).id, GetEntries(tuple(wanted[:64])))
 
     # ---------------------------------------------------------------- votes and seals of others
 
@@ -511,18 +518,34 @@ class Witnessing(LinkedPart):
         """Something odd did not clear up by itself: we have missed a word."""
         link, self._ask = self._ask, None
         if link is not None and link.id in self._peering.links:
-            self._outbox.send(link.id, GetSeals(self._replica.sealed.number))
+            self._request_seals(link)
+
+    @property
+    def _has_next_seal(self) -> bool:
+        """Whether the next seal is certified and here; it may wait for its entries."""
+        decided = self.sealing.decided()
+        return decided is not None and decided[0] in self.sealing.seals
+
+    def _request_seals(self, link: Link) -> None:
+        ours, has_next = self._replica.sealed.number, self._has_next_seal
+        if link.seal_number <= ours:
+            if not has_next:
+                self._outbox.send(link.id, GetSeals(ours))
+        elif ours >= self._joining.history_begins[link]:  # else ``joining`` fetches a checkpoint
+            for number in self._backlog.plan(link, has_next=has_next):
+                self._outbox.send(link.id, GetSeals(number))
 
     def on_number(self, link: Link, number: int, view: int) -> None:
         """The link tells which seal is its latest, and in which view it votes on the next."""
         ours = self._replica.sealed.number
         link.seal_number = number
         if number < ours:
+            is_far = self._replica.checkpoints[0].number <= number < ours - SEALS_AT_ONCE
+            if is_far and link.has(Capability.LEDGER):
+                link.seal_number = ours - 1  # it requests the rest, which may be on its way
             self._show_seals(link)
-        elif (
-            number > ours >= self._joining.history_begins[link]
-        ):  # else ``checkpoints`` asks for more
-            self._outbox.send(link.id, GetSeals(ours))
+        elif number > ours >= self._joining.history_begins[link]:
+            self._request_seals(link)
         elif link.peer_id in self.witnesses:  # it may have been cut off until now
             self._tell_votes(link, view)
 
@@ -553,36 +576,52 @@ class Witnessing(LinkedPart):
                 break
             data, votes = seal.encode(), pack_votes(certificate)
             size_bytes += len(data) + len(votes)
-            if shown and size_bytes > self._config.chunk_bytes:
+            if shown and size_bytes > self._config.reply_bytes:
                 break
             shown.append((data, votes))
         if shown and link.serving.take(size_bytes, self._outbox.now_us):
             link.seal_number += len(shown)
             self._outbox.send(link.id, Seals(tuple(shown)))
 
-    def on_seals(self, link: Link, message: Seals) -> None:
+    def on_seals(self, link: Link, message: Seals) -> int:
+        """Apply or buffer final seals. Return the size of those that have become final here."""
         if not self._replica.has_witnesses:
             raise ProtocolViolation("there are no witnesses in this network")
         if self._joining.trusted is not None:
-            return
-        network_id = self._replica.genesis.network_id
-        latest = 0
-        for data, packed in message.seals:
-            seal = Seal.decode(data, network_id)
-            latest = seal.number
-            if seal.number != self.sealing.number:
-                continue
-            certificate = unpack_votes(packed)
-            final = FinalSeal(seal, certificate)
-            if not final.is_certified(self.witnesses, self.quorum, network_id):
+            return 0
+        network_id, before = self._replica.genesis.network_id, self._replica.sealed.number
+        seals = {
+            Seal.decode(pair[0], network_id).number: EarlySeal(*pair) for pair in message.seals
+        }
+        self._backlog.add(link, seals)
+        while self._count_early_seal():
+            self._take_decided()
+        link.seal_number = max(link.seal_number, *seals)
+        self._has_news = True
+        ours = self._replica.sealed.number
+        if link.id in self._peering.links and (
+            link.seal_number > ours + 1 or (len(seals) > 1 and max(seals) == ours)
+        ):
+            self._request_seals(link)
+        return sum(seal.size_bytes for number, seal in seals.items() if before < number <= ours)
+
+    def _count_early_seal(self) -> bool:
+        """Verify a buffered candidate for the next seal. Return whether there was one."""
+        if self._has_next_seal or (early := self._backlog.take_next()) is None:
+            return False
+        (link, (data, votes)), network_id = early, self._replica.genesis.network_id
+        try:
+            seal, certificate = Seal.decode(data, network_id), unpack_votes(votes)
+            if not FinalSeal(seal, certificate).is_certified(
+                self.witnesses, self.quorum, network_id
+            ):
                 raise ProtocolViolation(f"seal {seal.number} without a quorum's votes")
+        except RemoteError as error:
+            self._peering.punish(link, str(error))
+        else:
             self.sealing.seals[seal.id] = seal
             self.sealing.count(certificate)
-            self._take_decided()
-        link.seal_number = max(link.seal_number, latest)
-        self._has_news = True
-        if len(message.seals) > 1 and latest == self._replica.sealed.number:
-            self._outbox.send(link.id, GetSeals(latest))
+        return True
 
     def _tell_votes(self, link: Link, view: int | None = None) -> None:
         """Tell a witness in this view where the agreement stands; by default, in the one before

@@ -48,6 +48,7 @@ from gossipbook.errors import (
 )
 from gossipbook.genesis import time_at
 from gossipbook.gossip import interface as gossip
+from gossipbook.gossip.flow_control import slowest_round_trip_us
 from gossipbook.gossip.interface import PUBLIC, Address, LinkId
 from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.histogram import Histogram
@@ -93,7 +94,11 @@ SLOW_DIAL_S = 20.0
 may be slow, while a fresh dial finds a peer that was unreachable sooner."""
 
 FAREWELL_S = 1.0
-"""The time for which a closing link may still send its queue."""
+"""The time for which a closing link may still send its queue; a peer that leaves adds the slowest
+round trip."""
+
+PROGRESS_S = 10.0
+"""The time between two log lines about a state sync."""
 
 
 @dataclass(slots=True, eq=False)
@@ -178,6 +183,7 @@ class Driver:
         self._scope = trio.CancelScope(shield=True)
         self._flushing: dict[_Link, None] = {}  # closing links that still send their queues
         self._said_goodbye = False
+        self._farewell_s = FAREWELL_S
         self._written = trio.Event()
 
     # ---------------------------------------------------------------- for the peer
@@ -190,6 +196,7 @@ class Driver:
                 async with trio.open_nursery() as self._nursery:
                     self._nursery.start_soon(self._run_timer)
                     self._nursery.start_soon(self._run_writer)
+                    self._nursery.start_soon(self._log_progress)
                     if self.endpoint is not None:
                         self._nursery.start_soon(self._accept, self.endpoint)
                     if isinstance(self.endpoint, TunnelEndpoint):
@@ -201,7 +208,8 @@ class Driver:
             self._end()
 
     async def close(self, *, orderly: bool) -> None:
-        """Stop; ``orderly`` sends what is due and says goodbye first, within about a second.
+        """Stop; ``orderly`` sends what is due and says goodbye first, within about a second and a
+        round trip.
 
         Whatever was handed to the store is written. Not to be cancelled: shield it.
         """
@@ -210,8 +218,9 @@ class Driver:
             while orderly and self.protocol.own.in_flight is not None and not self.closed:
                 await trio.sleep(FLUSH_POLL_S)
         if orderly:
+            self._farewell_s += slowest_round_trip_us(self.protocol.links) / 1e6
             self.give(gossip.Leave())
-            with trio.move_on_after(FAREWELL_S):
+            with trio.move_on_after(self._farewell_s):
                 while self._flushing:
                     await trio.sleep(FLUSH_POLL_S)
         self._said_goodbye = True
@@ -374,7 +383,7 @@ class Driver:
                 link.connection.penalize()
             link.closing, link.drop_reason = True, reason
             self._flushing[link] = None
-            link.scope.deadline = trio.current_time() + FAREWELL_S
+            link.scope.deadline = trio.current_time() + self._farewell_s
             link.wake.unpark_all()
 
     def _set_timer(self, at_us: int) -> None:
@@ -408,6 +417,12 @@ class Driver:
             if trio.current_time() >= self._timer_s:
                 self._timer_s = inf
                 self.give(gossip.TimerFired())
+
+    async def _log_progress(self) -> None:
+        while True:
+            await trio.sleep(PROGRESS_S)
+            if (progress := self.protocol.sync_progress) is not None:
+                self.log.syncing(progress)
 
     async def _run_writer(self) -> None:
         """Write all that waits in one transaction, and then all that came meanwhile."""

@@ -4,7 +4,7 @@ The ``extra`` of a record carries ``peer``, ``reason``, ``address`` and so on as
 programs that read logs. Lines about links are written at a limited rate, so that other peers cannot
 flood the log; a line says how many were left out.
 
-    gossipbook.peer      opened, closed, caught up, fell behind                      INFO
+    gossipbook.peer      opened, closed, caught up, fell behind, state sync          INFO
                          a fork proven, a divergence, a clock beyond the bound       WARNING
     gossipbook.links     links up and down, connections that were refused            INFO
                          a link refused for lack of room, at both ends               WARNING
@@ -16,6 +16,7 @@ configures logging (``cli/logs.py`` is how the command does it).
 from __future__ import annotations
 
 import logging
+from dataclasses import asdict
 from math import inf
 from typing import Any
 
@@ -102,6 +103,10 @@ class EventLog:
                 names = "status", "market", "side", "price_ticks", "cut"
                 place = {name: getattr(event, name) for name in names}
                 self._peer_line(event, peer=peer, detail=event.detail or None, **place)
+
+    def syncing(self, progress: gossip.SyncProgress) -> None:
+        """Log the progress of a state sync."""
+        _peer.info(str(progress), extra=self._fields(**asdict(progress)))
 
     def refused(self, peer_id: PeerId, reason: str, address: Address | None, now_s: float) -> None:
         """A connection did not become a link, although its peer had proven who it is."""

@@ -61,6 +61,7 @@ def why_behind(peer: PeerView) -> str | None:
     if peer.caught_up:
         return None
     if peer.peers():
-        return "not caught up: orders that others hold are not here yet"
+        why = peer.sync_progress or "orders that others hold are not here yet"
+        return f"not caught up: {why}"
     refusals = [text for text in peer.running.address_book.problems((), 8) if NO_ROOM in text]
     return "; ".join(["not caught up: no peer is linked", *refusals])

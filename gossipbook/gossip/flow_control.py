@@ -1,0 +1,106 @@
+"""Flow control for bulk transfers, and timeouts that follow a link's round trip.
+
+A link is one FIFO stream, so pings and votes wait behind whatever was requested before them. The
+receiver therefore limits the bytes that it has on order: enough to fill the line, plus a short
+queue::
+
+    window = delivery rate x (round trip without a queue + queue time)
+
+While the line has room, answers come after one round trip and the window grows. Once it is full,
+the rate stays and so does the window. The rate is sampled as in BBR (Cardwell et al., 2016).
+"""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from gossipbook.gossip.link import Link
+
+MIN_WINDOW_BYTES = 16_384
+MAX_WINDOW_BYTES = 4_194_304
+
+MIN_QUEUE_US = 250_000
+MAX_QUEUE_US = 1_000_000
+"""The queue time is one round trip, within these bounds."""
+
+IDLE_US = 5_000_000
+"""After a pause this long, pings no longer wait behind our requests: the round trip is measured
+afresh."""
+
+MAX_ROUND_TRIP_US = 5_000_000
+"""Timeouts follow a round trip up to this, since a Byzantine peer can delay its pongs at will."""
+
+TRANSFER_TIMEOUT_US = 4_000_000
+"""The time that a frame of 32 KiB may take, besides two round trips."""
+
+
+def round_trip_us(link: Link) -> int:
+    """Return the round trip that this link's timeouts follow."""
+    return min(link.round_trip_us, MAX_ROUND_TRIP_US)
+
+
+def slowest_round_trip_us(links: Iterable[Link]) -> int:
+    """Return the longest of these links' round trips; 0 without links."""
+    return max(map(round_trip_us, links), default=0)
+
+
+def timeout_us(link: Link, base_us: int) -> int:
+    """Return ``base_us`` plus two round trips, which allow for one retransmission by TCP."""
+    return base_us + 2 * round_trip_us(link)
+
+
+def is_lost(link: Link, asked_us: int) -> bool:
+    """Return whether a later ping has been answered, so that an open request never will be."""
+    return link.trips.answered_sent_us > asked_us
+
+
+def is_congested(link: Link, now_us: int, *, ping_us: int) -> bool:
+    """Return whether pings are overdue by more than the longest queue that a window allows."""
+    waited_us = now_us - max(link.trips.answered_sent_us, link.opened_us)
+    return waited_us > ping_us + link.clock.round_trip_us + MAX_QUEUE_US
+
+
+class Mark(NamedTuple):
+    """The time of a request, and the bytes that its window had counted by then."""
+
+    asked_us: int
+    delivered_bytes: int
+
+
+class Window:
+    """Measures a transfer, and returns how many bytes may be on order."""
+
+    __slots__ = ("_base_us", "_delivered_us", "bytes_per_s", "delivered_bytes")
+
+    def __init__(self) -> None:
+        self.bytes_per_s = 0
+        """The latest delivery rate; 0 before the first answer."""
+        self.delivered_bytes = 0
+        self._delivered_us = -IDLE_US
+        self._base_us = 0
+
+    def mark(self, now_us: int) -> Mark:
+        """Return what ``deliver`` has to know of a request that is sent now."""
+        return Mark(now_us, self.delivered_bytes)
+
+    def deliver(self, link: Link, mark: Mark, size_bytes: int, now_us: int) -> None:
+        """Count an answer, or a part of one."""
+        if not self._base_us or mark.asked_us >= self._delivered_us + IDLE_US:
+            self._base_us = round_trip_us(link)
+        self._base_us = min(self._base_us, link.round_trip_us or self._base_us)
+        self.delivered_bytes += size_bytes
+        self._delivered_us = now_us
+        took_us = max(1, now_us - mark.asked_us)
+        self.bytes_per_s = (self.delivered_bytes - mark.delivered_bytes) * 1_000_000 // took_us
+
+    @property
+    def size_bytes(self) -> int:
+        """The bytes that may be on order."""
+        queue_us = min(max(self._base_us, MIN_QUEUE_US), MAX_QUEUE_US)
+        size_bytes = self.bytes_per_s * (self._base_us + queue_us) // 1_000_000
+        return min(max(size_bytes, MIN_WINDOW_BYTES), MAX_WINDOW_BYTES)
+
+    def has_room(self, ordered_bytes: int, frame_bytes: int, now_us: int) -> bool:
+        """Return whether to order another frame. One may be larger than the window, so the part of
+        the next one that must have arrived by now does not count."""
+        arrived_bytes = self.bytes_per_s * (now_us - self._delivered_us) // 1_000_000
+        return ordered_bytes - min(arrived_bytes, frame_bytes) < self.size_bytes

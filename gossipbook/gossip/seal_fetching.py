@@ -1,0 +1,136 @@
+"""Fetches a backlog of seals at line speed, and buffers those that arrive early.
+
+``GetSeals(n)`` is answered with up to 16 seals after n. A peer that is far behind keeps several
+such requests open at the link that last sent it seals. A seal can be verified only once the one
+before is final here, so each link has its own buffer, and a false seal displaces no true one.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from gossipbook.gossip.flow_control import (
+    TRANSFER_TIMEOUT_US,
+    Mark,
+    Window,
+    is_lost,
+    round_trip_us,
+    timeout_us,
+)
+from gossipbook.gossip.interface import LinkId
+from gossipbook.gossip.link import Link, PerLink
+from gossipbook.gossip.peering import LinkedPart
+
+SEALS_AT_ONCE = 16
+
+MAX_AHEAD = 256
+"""Seals beyond this many after our latest are neither requested nor buffered."""
+
+MAX_BUFFERED_BYTES = 1_048_576
+
+
+class EarlySeal(NamedTuple):
+    """A seal and its certificate, encoded and not verified."""
+
+    data: bytes
+    votes: bytes
+
+    @property
+    def size_bytes(self) -> int:
+        return len(self.data) + len(self.votes)
+
+
+@dataclass(eq=False)
+class _Requests:
+    window: Window = field(default_factory=Window)
+    pending: dict[int, Mark] = field(default_factory=dict)  # by the first seal of the answer
+    answer_bytes: int = 1 << 30  # of the latest answer; one request at a time until there is one
+
+
+@dataclass(eq=False, repr=False)
+class SealFetching(LinkedPart):
+    """The seals that are on order, and those that wait for their turn."""
+
+    source: Link | None = None
+    """The link that last sent a full answer."""
+    _answered_us: int = 0
+    _buffers: dict[LinkId, dict[int, EarlySeal]] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self._requests = PerLink(lambda _: _Requests())
+        self._peering.when_lost.append(self._forget_link)
+
+    def add(self, link: Link, seals: dict[int, EarlySeal]) -> None:
+        """Buffer the seals of one message, by number."""
+        ours, now_us, requests = (
+            self._replica.sealed.number,
+            self._outbox.now_us,
+            self._requests[link],
+        )
+        size_bytes = sum(seal.size_bytes for seal in seals.values())
+        if (mark := requests.pending.pop(min(seals), None)) is not None:
+            requests.window.deliver(link, mark, size_bytes, now_us)
+            requests.answer_bytes = size_bytes
+            if len(seals) == SEALS_AT_ONCE or 2 * size_bytes > self._config.reply_bytes:
+                self.source, self._answered_us = link, now_us
+        buffer = self._buffers.setdefault(link.id, {})
+        buffer.update({n: seal for n, seal in seals.items() if ours < n <= ours + MAX_AHEAD})
+        buffered_bytes = sum(seal.size_bytes for seal in buffer.values())
+        while buffered_bytes > MAX_BUFFERED_BYTES:
+            buffered_bytes -= buffer.pop(max(buffer)).size_bytes
+
+    def take_next(self) -> tuple[Link, EarlySeal] | None:
+        """Remove and return a candidate for the next seal, with its sender."""
+        ours = self._replica.sealed.number
+        for link_id, buffer in list(self._buffers.items()):
+            for number in [number for number in buffer if number <= ours]:
+                del buffer[number]
+            if seal := buffer.pop(ours + 1, None):
+                return self._peering.links[link_id], seal
+            if not buffer:
+                del self._buffers[link_id]
+        return None
+
+    def plan(self, link: Link, *, has_next: bool) -> Iterator[int]:
+        """Yield the number of each ``GetSeals`` to send now to a link that is ahead.
+
+        ``has_next``: the next seal is here, and waits for its entries. Other links than the source
+        are asked only for the next seal, and only once the source has stopped answering.
+        """
+        ours, now_us, requests = (
+            self._replica.sealed.number,
+            self._outbox.now_us,
+            self._requests[link],
+        )
+        self._expire(link)
+        last = min(link.seal_number, ours + MAX_AHEAD - SEALS_AT_ONCE)
+        if link is not self.source:
+            quiet_us = now_us - self._answered_us
+            is_flowing = self.source is not None and quiet_us < timeout_us(link, 1_000_000)
+            is_far = link.seal_number > ours + SEALS_AT_ONCE
+            last = ours if is_flowing and is_far else min(last, ours + 1)
+        buffer, number = self._buffers.get(link.id, {}), ours + 1 + has_next
+        room_bytes = MAX_BUFFERED_BYTES // 2 - sum(seal.size_bytes for seal in buffer.values())
+        while number <= last and (room_bytes > 0 or number == ours + 1):
+            if number in buffer or any(0 <= number - n < SEALS_AT_ONCE for n in requests.pending):
+                number += 1
+            elif len(requests.pending) * requests.answer_bytes >= requests.window.size_bytes:
+                return
+            else:
+                requests.pending[number] = requests.window.mark(now_us)
+                yield number - 1
+
+    def _expire(self, link: Link) -> None:
+        """Drop lost requests. A short backlog is requested again after one round trip, since
+        consensus may be waiting for us."""
+        ours, pending = self._replica.sealed.number, self._requests[link].pending
+        is_far = link.seal_number > ours + SEALS_AT_ONCE
+        wait_us = timeout_us(link, TRANSFER_TIMEOUT_US) if is_far else round_trip_us(link)
+        for first, mark in list(pending.items()):
+            if is_lost(link, mark.asked_us) or self._outbox.now_us >= mark.asked_us + wait_us:
+                del pending[first]
+
+    def _forget_link(self, link: Link) -> None:
+        self._buffers.pop(link.id, None)
+        if link is self.source:
+            self.source = None
