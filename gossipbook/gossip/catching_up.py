@@ -145,7 +145,7 @@ class CatchingUp(LinkedPart):
         self._looked_us = self._outbox.now_us
         incomplete, is_behind = self._fetching.incomplete_authors, False
         for link in self._peering.links.values():
-            if not self._debts[link].is_given_up and self._is_old(link):
+            if not self._debts[link].is_given_up and self._is_old(link, round_trip_us(link)):
                 is_behind |= self._still_owes(link)  # since the last look
                 self._owe(link, incomplete)
         if is_behind:
@@ -190,7 +190,7 @@ class CatchingUp(LinkedPart):
         """Return whether all that the link had announced a moment ago is here."""
         if not link.has_told or self._debts[link].lengths is None or not self._is_settled(link):
             return False
-        if self._is_old(link):
+        if self._is_old(link, min(link.clock.round_trip_us, round_trip_us(link))):  # no queues
             self._owe(link, link.known)
         return self._is_settled(link)
 
@@ -201,10 +201,10 @@ class CatchingUp(LinkedPart):
         has_seals = min(debt.seal_number, link.seal_number) <= self._replica.sealed.number
         return not self._still_owes(link) and has_seals
 
-    def _is_old(self, link: Link) -> bool:
+    def _is_old(self, link: Link, trip_us: int) -> bool:
         """Return whether there has been time to announce, request and send what the link owes."""
         age_us = self._outbox.now_us - self._debts[link].owed_us
-        return age_us >= max(self._config.missing_us, 4 * round_trip_us(link))
+        return age_us >= max(self._config.missing_us, 4 * trip_us)
 
     def _gives_up(self, link: Link) -> bool:
         debt = self._debts[link]

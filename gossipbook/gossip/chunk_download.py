@@ -52,6 +52,11 @@ class ChunkDownload:
         self.progress_us = now_us
         """When the latest new chunk arrived, or the download began."""
         self._contents = contents
+        self._sizes = [
+            min(CHUNK_BYTES, size - at)
+            for size in contents.sizes
+            for at in range(0, size, CHUNK_BYTES)
+        ]
         known = {} if before is None else before._chunks
         self._chunks: dict[bytes, bytes] = {h: known[h] for h in contents.hashes if h in known}
         self._missing = {h: place for place, h in enumerate(contents.hashes) if h not in known}
@@ -103,7 +108,7 @@ class ChunkDownload:
             for place in self._missing.values():
                 if place in ordered or place in source.overdue:
                     continue
-                if not self._may_ask(source, len(ordered), now_us):
+                if not self._may_ask(source, ordered, now_us):
                     break
                 ordered.add(place)
                 marks = source.window.mark(now_us), self._window.mark(now_us)
@@ -116,11 +121,12 @@ class ChunkDownload:
         bytes_per_s = self._sources[link].window.bytes_per_s
         return bytes_per_s > 0, -bytes_per_s
 
-    def _may_ask(self, source: _Source, ordered_count: int, now_us: int) -> bool:
-        own_count = len(source.pending) + len(source.overdue)
+    def _may_ask(self, source: _Source, ordered: set[int], now_us: int) -> bool:
+        all_bytes = sum(self._sizes[place] for place in ordered)
+        own_bytes = sum(self._sizes[place] for place in (*source.pending, *source.overdue))
         return (
-            self._window.has_room(ordered_count * CHUNK_BYTES, CHUNK_BYTES, now_us)
-            and source.window.has_room(own_count * CHUNK_BYTES, CHUNK_BYTES, now_us)
+            self._window.has_room(all_bytes, CHUNK_BYTES, now_us)
+            and source.window.has_room(own_bytes, CHUNK_BYTES, now_us)
             and source.budget.take(1, now_us)
         )
 

@@ -365,6 +365,7 @@ class Fetching(LinkedPart):
                 room += len(run)
                 total += len(run)
                 first += len(entries)
+                self.note_held(link, author, max(first, link.known_length(author)))
         told = tuple(heads.values())
         for runs in frames:
             if runs or told:

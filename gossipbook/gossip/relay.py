@@ -49,6 +49,7 @@ class Relay(LinkedPart):
     _checking: dict[int, _Checking] = field(default_factory=dict)
     _checking_ids: dict[bytes, None] = field(default_factory=dict)
     _fresh: dict[PeerId, int] = field(default_factory=dict)  # how to spread each log that grew
+    _announced: dict[PeerId, int] = field(default_factory=dict)  # lengths, as of the last round
 
     def __post_init__(self) -> None:
         self._last_round_us = -self._config.frame_gap_us
@@ -335,6 +336,7 @@ class Relay(LinkedPart):
         """Add the log's newest run to the frames of the chosen links; to which it was."""
         author, length = head.author, head.length
         log, config, now_us = self._replica.logs[author], self._config, self._outbox.now_us
+        announced, self._announced[author] = self._announced.get(author, 0), length
         pushed: set[LinkId] = set()
         encoded: dict[int, bytes] = {}  # by first seq: most links lack the same
         for link in chosen:
@@ -347,6 +349,8 @@ class Relay(LinkedPart):
                 if len(cut_run(entries, config.chunk_bytes)) < len(entries):
                     continue
                 run = encoded[known] = encode_run(entries)
+            if len(run) > config.reply_bytes and known < announced:
+                continue  # a backlog, which it is fetching
             if len(run) > SMALL_RUN_BYTES and is_congested(link, now_us, ping_us=config.ping_us):
                 continue
             frame = runs.setdefault(link.id, [])

@@ -416,13 +416,13 @@ def test_an_answer_of_which_a_part_came_elsewhere_is_an_answer() -> None:
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"three", dialled=True)
     author = TestAuthor(9)
-    entries = [author.write(hlc=at(10 + number)) for number in range(20)]
-    peer.hear(1, News((), (Head(author.author, 20, entries[-1].id),)))
-    assert said(peer.wait(100_000), GetEntries, 1) == [GetEntries(((author.author, 0, 20),))]
+    entries = [author.write(hlc=at(10 + number)) for number in range(12)]
+    peer.hear(1, News((), (Head(author.author, 12, entries[-1].id),)))
+    assert said(peer.wait(100_000), GetEntries, 1) == [GetEntries(((author.author, 0, 12),))]
     deliver(peer, 2, News((encode_run(entries[:5]),)))
     deliver(peer, 1, News((encode_run(entries),), reply=True))
     peer.wait(CONFIG.fetch_timeout_us + 100_000)
-    assert peer.protocol.replica.head(author.author).length == 20
+    assert peer.protocol.replica.head(author.author).length == 12
     assert peer.protocol.statistics.fetch_timeouts == 0
 
 
