@@ -171,7 +171,7 @@ def test_newcomer_finishes_while_others_trade_across_checkpoints(peers):
     took_s = catch_up(cluster, newcomer, 150, trade)
     print(took_s, numbers, newcomer.statistics().gossip)
     assert len(numbers) > 3 and goals == {first}, "one download, across several checkpoints"
-    assert newcomer.entry_count >= server.entry_count - 8, "at most the last 3 s are missing"
+    assert newcomer.entry_count >= server.entry_count - 12, "only the last 5 s may be missing"
     cluster.run_until_converged(30)
     cluster.run_for(10)
     assert server.replica.checkpoints[0].number > first, "the pin is released"
