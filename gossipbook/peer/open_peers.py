@@ -111,9 +111,12 @@ def joined_by(
     return replace(genesis, members=members, witnesses=chosen).named_like(genesis)
 
 
-async def find_each_other(peers: Sequence[Peer], config: GossipConfig) -> None:
-    """Wait until each has its links, and nothing that another holds is missing."""
-    links = len(peers) - 1
+async def find_each_other(
+    peers: Sequence[Peer], config: GossipConfig, *, behind_nat: bool = False
+) -> None:
+    """Wait until each has its links, and nothing that another holds is missing. ``behind_nat``:
+    some cannot be dialled, so one link is enough."""
+    links = min(1, len(peers) - 1) if behind_nat else len(peers) - 1
     if links > config.link_target:  # then each dials half of its links, and waits for the others
         links = max(1, config.link_target // 2)
     with trio.move_on_after(PATIENCE_S):

@@ -38,6 +38,7 @@ __all__ = [
     "LinkQuality",
     "MarketListing",
     "Partition",
+    "Undialable",
 ]
 
 ADVERSARIES = ("Backdater", "FarFuture", "Forger", "Garbage")
@@ -98,6 +99,21 @@ class Partition(Fault):
 
     def end(self, cluster: Cluster) -> None:
         cluster.heal()
+
+
+@dataclass(frozen=True, slots=True)
+class Undialable(Fault):
+    """The peer is behind NAT: it can dial, but dials to it are never answered. Its links stay."""
+
+    words = ("{who} can no longer be dialled", "{who} can be dialled as before")
+    peer: int
+
+    def begin(self, cluster: Cluster) -> None:
+        cluster.set_dialable(self.peer, False)
+
+    def end(self, cluster: Cluster) -> None:
+        usual = cluster.usually_dialable
+        cluster.set_dialable(self.peer, usual is None or self.peer in usual)
 
 
 @dataclass(frozen=True, slots=True)

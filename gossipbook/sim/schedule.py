@@ -145,6 +145,8 @@ class Schedule:
       genesis.
     - ``spare_programs``: whether a peer that runs a program keeps its store and key when a fault
       would take them.
+    - ``dialable``: the peers that can be dialled; by default all. The others, and those that join,
+      are behind NAT from start to end.
     """
 
     peers: int
@@ -154,6 +156,7 @@ class Schedule:
     steps: tuple[Step, ...]
     witnesses: int = 0
     spare_programs: bool = False
+    dialable: tuple[int, ...] | None = None
 
     def __repr__(self) -> str:
         """Python to paste, after ``from gossipbook.sim.strategies import *`` and the like."""
@@ -161,6 +164,8 @@ class Schedule:
         options = f"    witnesses={self.witnesses},\n" if self.witnesses else ""
         if self.spare_programs:
             options += "    spare_programs=True,\n"
+        if self.dialable is not None:
+            options += f"    dialable={self.dialable!r},\n"
         return (
             f"Schedule(\n    peers={self.peers},\n    link={self.link!r},\n"
             f"    store_delay={self.store_delay!r},\n    verify_delay={self.verify_delay!r},\n"

@@ -44,7 +44,7 @@ from gossipbook.errors import (
 from gossipbook.genesis import SELF_TRADE_POLICIES, Genesis, Market
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.sim.checkers import check_all
-from gossipbook.sim.cluster import Cluster
+from gossipbook.sim.cluster import Cluster, checked_dialable
 from gossipbook.sim.faults import (
     ADVERSARIES,
     Absence,
@@ -62,6 +62,7 @@ from gossipbook.sim.faults import (
     LinkQuality,
     MarketListing,
     Partition,
+    Undialable,
 )
 from gossipbook.sim.schedule import (
     Begin,
@@ -111,6 +112,7 @@ __all__ = [
     "Step",
     "Submit",
     "SubmitNowait",
+    "Undialable",
     "fault_schedules",
     "flows",
     "links",
@@ -243,6 +245,13 @@ def links(*, max_loss_percent: int = 50) -> st.SearchStrategy[Link]:
     )
 
 
+DISTANT_LINKS = (
+    Link(latency=(0.5, 0.6)),
+    Link(latency=(1.0, 1.1)),
+    Link(latency=(0.3, 1.1), loss=0.05, bandwidth=32_000),
+)
+"""Round trips of up to 2.2 s. From 2 s on, a dial outlasts its timeout."""
+
 # Weighted by repetition; the simplest stands first, so that failures shrink towards it.
 _STEP_KINDS = ("submit",) * 9 + ("nowait",) * 3 + ("run",) * 5 + ("begin",) * 2 + ("end",)
 MAX_PEERS_AFTER_JOINS = 7
@@ -265,18 +274,21 @@ def fault_schedules(
     min_faults: int = 3,
     ticks: tuple[int, int] = TICKS,
     lots: tuple[int, int] = LOTS,
+    dialable: Collection[int] | None = None,
 ) -> Schedule:
     """Schedules with at least ``min_orders`` orders, and ``min_faults`` faults in force at once.
 
     ``genesis``: the network of the orders, by default ``make_genesis(markets)``. ``ticks`` and
-    ``lots`` are as for ``orders``.
+    ``lots`` are as for ``orders``. ``dialable``: the only peers that can be dialled, from start to
+    end. The first of them never cheats, since the others may have no other way to each other.
 
-    The faults: loss to 50 %, duplication, reordering, low bandwidth, partitions in one and both
-    directions, joins, leaves, crashes with submits in flight, lost and stale stores, clocks
-    minutes off, slow and full disks, slow signature checks, damaged memory, and up to all but one
-    peer cheating.
+    The faults: loss to 50 %, duplication, reordering, low bandwidth, round trips to 2.2 s, peers
+    that cannot be dialled, partitions in one and both directions, joins, leaves, crashes with
+    submits in flight, lost and stale stores, clocks minutes off, slow and full disks, slow
+    signature checks, damaged memory, and up to all but one peer cheating.
     """
     genesis = genesis or make_genesis(markets)
+    public = checked_dialable(dialable, min_peers)
     world = FaultState(draw(st.integers(min_peers, max_peers)))
     peers = world.count
     link = draw(links(max_loss_percent=20))
@@ -309,25 +321,29 @@ def fault_schedules(
                 world.end(number)
                 steps.append(End(number))
             case _:
-                fault = _draw_fault(draw, world, genesis)
+                fault = _draw_fault(draw, world, genesis, public)
                 if isinstance(fault, Crash) and (flying := draw(st.integers(0, 2))):
                     batch = tuple([draw(intent) for _ in range(flying)])
                     steps.append(SubmitNowait(fault.peer, batch))
                 world.begin(fault)
                 steps.append(Begin(fault))
                 peak = max(peak, len(world.open_faults))
-    return Schedule(peers, link, store_delay, verify_delay, tuple(steps))
+    return Schedule(peers, link, store_delay, verify_delay, tuple(steps), dialable=public)
 
 
-def _draw_fault(draw: st.DrawFn, world: FaultState, genesis: Genesis) -> Fault:
+def _draw_fault(
+    draw: st.DrawFn, world: FaultState, genesis: Genesis, public: tuple[int, ...] | None
+) -> Fault:
     """A fault that can begin in this world."""
     everyone = range(world.count)
     free_clocks = [peer for peer in everyone if not world.has(ClockOffset, peer)]
     free_disks = [peer for peer in everyone if not world.has(DiskFull, peer)]
-    candidates = [peer for peer in world.up if peer not in world.cheating]
+    open_ports = [peer for peer in public or everyone if not world.has(Undialable, peer)]
+    spared = public[:1] if public else ()
+    candidates = [peer for peer in world.up if peer not in (*world.cheating, *spared)]
     possible: list[Callable[[], Fault]] = []
     if not world.has(LinkQuality):
-        possible.append(lambda: LinkQuality(draw(links())))
+        possible.append(lambda: LinkQuality(draw(links() | st.sampled_from(DISTANT_LINKS))))
     if not world.has(Partition):
         possible.append(lambda: _draw_partition(draw, world.count))
     if world.up:
@@ -351,6 +367,8 @@ def _draw_fault(draw: st.DrawFn, world: FaultState, genesis: Genesis) -> Fault:
         )
     if world.count < MAX_PEERS_AFTER_JOINS:
         possible.append(Join)
+    if open_ports:
+        possible.append(lambda: Undialable(draw(st.sampled_from(open_ports))))
     return draw(st.sampled_from(possible))()
 
 
@@ -469,6 +487,7 @@ class ScheduleRun(_Player):
                 store_delay=schedule.store_delay,
                 verify_delay=schedule.verify_delay,
                 witnesses=witnesses or schedule.witnesses,
+                dialable=schedule.dialable,
             )
         )
 

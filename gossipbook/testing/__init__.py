@@ -21,6 +21,7 @@ from gossipbook.sim.faults import (
     LinkQuality,
     MarketListing,
     Partition,
+    Undialable,
 )
 from gossipbook.sim.schedule import (
     Begin,
@@ -61,6 +62,7 @@ __all__ = [
     "Schedule",
     "Submit",
     "SubmitNowait",
+    "Undialable",
     "open_cluster",
     "run_programs",
     "schedules",

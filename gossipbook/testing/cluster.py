@@ -2,7 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterable,
+    Iterator,
+    Mapping,
+)
 from contextlib import asynccontextmanager, contextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -25,7 +33,7 @@ from gossipbook.randomness import SeededRandom
 from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.membership import Admit, MemberChange, Remove, Replace
 from gossipbook.sim import approvals
-from gossipbook.sim.cluster import delay_range_us
+from gossipbook.sim.cluster import checked_dialable, delay_range_us
 from gossipbook.storage.interface import Store
 from gossipbook.storage.memory import MemoryStore
 from gossipbook.storage.sqlite import SqliteStore
@@ -51,6 +59,7 @@ async def open_cluster(
     witnesses: int = 0,
     programs: Mapping[int, Program] | None = None,
     link: Links | None = None,
+    dialable: Collection[int] | None = None,
     store: StoreKind = "memory",
     store_delay: tuple[float, float] = (0.0005, 0.002),
     seed: int = 0,
@@ -67,6 +76,8 @@ async def open_cluster(
       for the members, so the genesis needs no keys. Links take 5 to 50 ms by default.
     - ``programs``: by peer index, an async function that is called with the peer after each start.
       Its exception ends the block.
+    - ``dialable``: the indices of the peers that can be dialled; by default all. The others, and
+      those that join later, are behind NAT and start with the addresses of these.
     - ``store``: "memory", "sqlite" (in a temporary folder), or a function that returns a new,
       empty store.
     - ``store_delay``: the least and the greatest number of seconds that a write takes, or a read
@@ -80,6 +91,7 @@ async def open_cluster(
     check_peer_counts(genesis, peers, witnesses, function="open_cluster")
     _check_programs(programs or {}, peers)
     check_peer_options(options)
+    public = checked_dialable(dialable, peers)
     timeline = timeline or Timeline()
     with unwrapping_groups(), timeline.capturing_logs(), _stores(store) as new_store:
         async with trio.open_nursery() as nursery:
@@ -87,6 +99,7 @@ async def open_cluster(
                 nursery,
                 timeline,
                 link=link or Link(),
+                dialable=public,
                 new_store=new_store,
                 store_delay=store_delay,
                 seed=seed,
@@ -114,6 +127,7 @@ class LiveCluster:
         timeline: Timeline,
         *,
         link: Links,
+        dialable: tuple[int, ...] | None = None,
         new_store: Callable[[], Store],
         store_delay: tuple[float, float],
         seed: int,
@@ -127,6 +141,7 @@ class LiveCluster:
         self._hosts: list[Host] = []
         self._removed: list[Host] = []
         self._network = _PoweredNetwork(seed=seed, link=link)
+        self._dialable = dialable
         self._new_store = new_store
         self._store_delay_us = delay_range_us(store_delay, "store_delay")
         self._random = SeededRandom(seed)
@@ -246,6 +261,11 @@ class LiveCluster:
         self._network.set_link(link)
         self.timeline.add(f"all links are now {link!r}")
 
+    def set_dialable(self, index: int, dialable: bool) -> None:
+        """Put a peer behind NAT, or open its port. Its open connections stay."""
+        self._network.set_dialable(self._host(index).address, dialable)
+        self.timeline.add("it can be dialled" if dialable else "it cannot be dialled", index)
+
     def set_clock_offset(self, index: int, seconds: float) -> None:
         """Make a peer's wall clock jump to this many seconds ahead of the true time."""
         self._host(index).clock_offset_s = seconds
@@ -336,7 +356,8 @@ class LiveCluster:
         self.timeline.add(f"the peers start: {ids}")
         for host in hosts:
             await self._start(host, hosts[: host.index], alone=True)
-        await find_each_other(self.peers, self._options.get("config") or GossipConfig())
+        config = self._options.get("config") or GossipConfig()
+        await find_each_other(self.peers, config, behind_nat=self._dialable is not None)
         for host in hosts:
             host.start_program()
 
@@ -346,6 +367,7 @@ class LiveCluster:
         disk = Disk(self._new_store, lambda: random.between(*self._store_delay_us) / 1e6)
         host = Host(index, self._keypair(index, 0), disk, self.timeline, program)
         self._hosts.append(host)
+        self._network.set_dialable(host.address, self._dialable is None or index in self._dialable)
         return host
 
     def _keypair(self, index: int, start_count: int) -> Keypair:
@@ -353,6 +375,8 @@ class LiveCluster:
         return Keypair.from_seed(secret.to_bytes(32))
 
     async def _start(self, host: Host, contacts: list[Host], *, alone: bool | None = None) -> None:
+        if self._dialable is not None:
+            contacts = [self._hosts[index] for index in self._dialable]
         opening = open_peer(
             self.genesis,
             host.keypair,

@@ -32,6 +32,7 @@ from gossipbook.sim.faults import (
     LinkQuality,
     MarketListing,
     Partition,
+    Undialable,
 )
 from gossipbook.sim.schedule import (
     Begin,
@@ -95,6 +96,8 @@ class Player:
                 cluster.partition(group, one_way=one_way)
             case LinkQuality(link):
                 cluster.set_link(link)
+            case Undialable(index):
+                cluster.set_dialable(index, False)
             case Crash(index) | KeyLoss(index):
                 await cluster.crash(index)
             case Leave(index) | Absence(index):
@@ -123,6 +126,9 @@ class Player:
                 cluster.heal()
             case LinkQuality():
                 cluster.set_link(self._schedule.link)
+            case Undialable(index):
+                usual = self._schedule.dialable
+                cluster.set_dialable(index, usual is None or index in usual)
             case Crash(index, store):
                 await cluster.restart(index, store)
             case KeyLoss(index):

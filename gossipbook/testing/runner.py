@@ -82,6 +82,7 @@ def run_programs(
             witnesses=schedule.witnesses,
             programs=programs,
             link=schedule.link,
+            dialable=schedule.dialable,
             store=store,
             store_delay=schedule.store_delay,
             seed=seed,
@@ -126,7 +127,7 @@ def _check_arguments(
     for name, seconds in (("grace", grace), ("deadline", deadline)):
         if not isinstance(seconds, int | float) or not seconds >= 0:
             raise UsageError(f"{name}={seconds!r}; give a number of seconds, 0 or more")
-    for name in ("peers", "witnesses", "link", "store_delay"):
+    for name in ("peers", "witnesses", "link", "dialable", "store_delay"):
         if name in options:
             raise UsageError(f"{name}={options[name]!r} is part of the schedule; set it there")
     check_peer_options(options)

@@ -25,6 +25,7 @@ from gossipbook.errors import UsageError
 from gossipbook.genesis import MAX_MARKETS, Genesis, Market
 from gossipbook.log.seal import quorum_of
 from gossipbook.peer.open_peers import check_peer_counts
+from gossipbook.sim.cluster import checked_dialable
 from gossipbook.sim.faults import (
     Absence,
     Admission,
@@ -37,6 +38,7 @@ from gossipbook.sim.faults import (
     LinkQuality,
     MarketListing,
     Partition,
+    Undialable,
 )
 from gossipbook.sim.schedule import (
     Begin,
@@ -49,7 +51,7 @@ from gossipbook.sim.schedule import (
     Step,
     SubmitNowait,
 )
-from gossipbook.sim.strategies import LOTS, TICKS, intents
+from gossipbook.sim.strategies import DISTANT_LINKS, LOTS, TICKS, intents
 from gossipbook.transport.link_model import Link
 
 FAULT_KINDS = (
@@ -63,13 +65,16 @@ FAULT_KINDS = (
     "absence",
     "membership",
     "listing",
+    "nat",
+    "bandwidth",
+    "latency",
 )
 """The kinds of faults that ``schedules`` can draw."""
 
 DEFAULT_FAULTS = FAULT_KINDS
 """The kinds that ``schedules`` draws by default: all of them."""
 
-_NEED_OTHER_PEERS = ("partition", "loss", "absence", "membership")
+_NEED_OTHER_PEERS = ("partition", "loss", "absence", "membership", "nat", "bandwidth", "latency")
 _NEED_WITNESSES = ("absence", "membership", "listing")
 
 # Values are weighted by repetition. The simplest stands first, so that failures shrink towards it.
@@ -88,6 +93,12 @@ _LOSSY_LINKS = (
     Link(loss=0.5),
     Link(loss=0.05, duplication=0.2, reordering=0.2),
     Link(latency=(0.05, 0.4), loss=0.1),
+)
+_NARROW_LINKS = (
+    Link(bandwidth=32_000),
+    Link(latency=(0.14, 0.16), bandwidth=32_000),
+    Link(bandwidth=8_000),
+    Link(latency=(0.14, 0.16), bandwidth=4_000),
 )
 _STORE_DELAYS_S = ((0.0005, 0.002), (0.0005, 0.002), (0.02, 0.2))
 _NEW_SYMBOLS = ("LISTED-1", "LISTED-2")
@@ -108,6 +119,7 @@ def schedules(
     orders: bool = True,
     ticks: tuple[int, int] = TICKS,
     lots: tuple[int, int] = LOTS,
+    dialable: Collection[int] | None = None,
 ) -> st.SearchStrategy[Schedule]:
     """Draw schedules of overlapping faults for ``run_programs``.
 
@@ -119,6 +131,8 @@ def schedules(
     - ``max_episodes``: the most faults, one after another, within which others occur.
     - ``orders``: whether the peers without a program place, cancel and replace orders, with prices
       and quantities between ``ticks`` and ``lots``, in those units.
+    - ``dialable``: the only peers that can be dialled, from start to end; by default all. The first
+      of them keeps its key, since the witnesses may need it as their relay to replace one.
 
     Every fault ends, and no more witnesses lose their stores than consensus tolerates. Raises
     UsageError.
@@ -130,7 +144,8 @@ def schedules(
         raise UsageError(f"max_episodes={max_episodes!r}; give a whole number, 1 or more")
     _check_range("ticks", ticks)
     _check_range("lots", lots)
-    network = _Network(genesis, peers, witnesses or min(peers, len(genesis.witnesses)))
+    public = checked_dialable(dialable, peers)
+    network = _Network(genesis, peers, witnesses or min(peers, len(genesis.witnesses)), public)
     kinds = [kind for kind in faults if network.allows(kind)]
     submits = st.lists(
         st.tuples(st.integers(0, peers), intents(genesis, ticks, lots)), max_size=3 if orders else 0
@@ -161,7 +176,9 @@ def schedules(
         for drawn in draw(st.lists(episode, min_size=1, max_size=max_episodes)):
             builder.add_episode(drawn)
         steps = tuple(builder.steps)
-        return Schedule(peers, link, store_delay, (0.0, 0.0), steps, witnesses, spare_programs)
+        return Schedule(
+            peers, link, store_delay, (0.0, 0.0), steps, witnesses, spare_programs, public
+        )
 
     return schedule()
 
@@ -214,6 +231,7 @@ class _Network:
     genesis: Genesis
     peers: int
     witnesses: int
+    dialable: tuple[int, ...] | None
 
     @property
     def tolerated(self) -> int:
@@ -238,6 +256,13 @@ class _Network:
                 return group.map(lambda indices: [Crash(index) for index in indices])
             case "restart":
                 return group.map(lambda indices: [Leave(index) for index in indices])
+            case "nat":  # mostly all but one, which is then their relay
+                most = self._groups(max(1, self.peers - 1), *range(1, self.peers + 1))
+                return most.map(lambda indices: [Undialable(index) for index in indices])
+            case "bandwidth":
+                single = st.builds(LinkQuality, st.sampled_from(_NARROW_LINKS))
+            case "latency":
+                single = st.builds(LinkQuality, st.sampled_from(DISTANT_LINKS))
             case "partition":
                 # Halves stall finality on both sides, and yet leave each peer some links.
                 side = self._groups(*[self.peers // 2] * self.peers, *range(1, self.peers))
@@ -340,7 +365,11 @@ class _Builder:
         return MarketListing(market)
 
     def _allows(self, fault: Fault) -> bool:
-        state = self._state
+        state, public = self._state, self._network.dialable
+        if public and fault == KeyLoss(public[0]):
+            return False
+        if public and isinstance(fault, Undialable) and fault.peer not in public:
+            return False
         if isinstance(fault, Downtime):
             wiped = self._wiped_witnesses | self._witnesses_wiped_by(fault)
             return fault.peer in state.up and len(wiped) <= self._network.tolerated

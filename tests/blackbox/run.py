@@ -37,6 +37,19 @@ SOMEBODY = gb.Keypair.from_seed(bytes(32)).peer_id
 NETWORKS = ((4, 4), (5, 4), (5, 4), (3, 1), (4, 1), (4, 3), (2, 1), (1, 1), (3, 0))
 """Peers, and witnesses among them."""
 
+NAT_NETWORKS = (
+    (5, 5, [0]),
+    (5, 4, [4]),
+    (4, 4, [0]),
+    (5, 4, [0, 4]),
+    (6, 4, [4, 5]),
+    (4, 4, [2, 3]),
+    (4, 3, [3]),
+    (3, 1, [1]),
+    (3, 0, [0]),
+)
+"""The same, and the peers that can be dialled."""
+
 TRADING_AFTER_STEPS_S = 3.0
 
 SETTINGS = settings(
@@ -75,10 +88,13 @@ def case_of(*steps: Step, peers: int = 5, witnesses: int = 4, **options) -> Case
 
 
 @st.composite
-def cases(draw, faults=testing.DEFAULT_FAULTS) -> Case:
+def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False) -> Case:
     """Draw a network and a schedule for it, with all these kinds of faults or with a few: that
-    makes rare kinds meet. Listings often join the few."""
-    peers, witnesses = draw(st.sampled_from(NETWORKS))
+    makes rare kinds meet. Listings often join the few. ``behind_nat``: only one or two peers can
+    ever be dialled."""
+    peers, witnesses, dialable = draw(
+        st.sampled_from(NAT_NETWORKS if behind_nat else [(*sizes, None) for sizes in NETWORKS])
+    )
     few = st.lists(st.sampled_from(faults), min_size=min(2, len(faults)), max_size=4, unique=True)
     kinds = draw(st.just(faults) | few)
     if "listing" in faults and draw(st.booleans()):
@@ -86,7 +102,12 @@ def cases(draw, faults=testing.DEFAULT_FAULTS) -> Case:
     genesis = _genesis(16_384, is_open=False)
     schedule = draw(
         testing.schedules(
-            genesis, peers=peers, witnesses=witnesses, faults=kinds, spare_programs=False
+            genesis,
+            peers=peers,
+            witnesses=witnesses,
+            faults=kinds,
+            spare_programs=False,
+            dialable=dialable,
         )
     )
     return Case(
@@ -148,6 +169,7 @@ def check_case(case: Case) -> Counter[str]:
         checker = Checker(history, tap, peers)
         await checker.check_all(listings)
         counts.update(_counts(history, checker.reference))
+        counts["tunnels"] = sum(peer.statistics().relayed_tunnels for peer in peers)
 
     with TemporaryDirectory() as folder:
         paths = (Path(folder, f"{number}.db") for number in count())

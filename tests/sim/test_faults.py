@@ -20,6 +20,7 @@ from gossipbook.sim.faults import (
     LinkQuality,
     MarketListing,
     Partition,
+    Undialable,
 )
 
 SLOW = gb.sim.Link(latency=(0.3, 0.4))
@@ -27,6 +28,7 @@ FAULTS = [
     (LinkQuality(SLOW), lambda cluster: cluster.link == SLOW),
     (Partition((2,)), lambda cluster: cluster.is_cut(0, 2) and cluster.is_cut(2, 0)),
     (Partition((2,), one_way=True), lambda cluster: cluster.is_cut(2, 0)),
+    (Undialable(2), lambda cluster: not cluster.peers[2].dialable),
     (Crash(2), lambda cluster: not cluster.peers[2].alive),
     (Crash(2, store="lost"), lambda cluster: not cluster.peers[2].alive),
     (Leave(2), lambda cluster: not cluster.peers[2].alive),

@@ -48,6 +48,9 @@ def wipes(fault):
         ("absence", {"Absence"}),
         ("membership", {"Admission", "KeyLoss"}),
         ("listing", {"MarketListing"}),
+        ("nat", {"Undialable"}),
+        ("bandwidth", {"LinkQuality"}),
+        ("latency", {"LinkQuality"}),
     ],
 )
 def test_only_the_chosen_kind_is_drawn(kind, types):
@@ -145,6 +148,7 @@ def test_kinds_that_need_witnesses_are_left_out_without_them():
         ({"faults": ["fire"]}, "give a list with some of partition"),
         ({"peers": 0}, "give a number of peers"),
         ({"witnesses": 5}, "witnesses=5 of 4 peers"),
+        ({"dialable": [4]}, "one or more of the peers 0 to 3"),
         ({"max_episodes": 0}, "max_episodes=0"),
         ({"ticks": (103, 97)}, r"ticks=\(103, 97\); give the least and the greatest"),
         ({"lots": (0.5, 2)}, "whole number of lots"),

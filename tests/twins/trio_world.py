@@ -92,6 +92,7 @@ class TrioWorld:
         self.network.set_link(gb.Link(latency=(0.02, 0.02)))
         for index, one in enumerate(self.peers):
             one.offset_s, one.store.failing = 0.0, False
+            self.network.set_dialable(str(index), True)
             if str(index) not in self._lives.running:
                 await self._open(index, alone=None)
 
@@ -126,6 +127,9 @@ class TrioWorld:
 
     async def set_link(self, link: gb.Link) -> None:
         self.network.set_link(link)
+
+    async def set_dialable(self, index: int, dialable: bool) -> None:
+        self.network.set_dialable(str(index), dialable)
 
     async def join(self) -> None:
         await self._open(self._joined_count, alone=True)

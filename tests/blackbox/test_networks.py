@@ -1,0 +1,37 @@
+"""Real peers keep their guarantees behind NAT, and on slow links."""
+
+from dataclasses import replace
+
+import pytest
+from blackbox.run import case_of, cases, check_case, check_cases
+
+import gossipbook as gb
+from gossipbook.testing import Begin, Crash, End, LinkQuality, RunFor, Undialable
+
+
+@pytest.mark.long
+def test_guarantees_hold_behind_nat_from_start_to_end():
+    counts = check_cases(cases(behind_nat=True), draws=15, draw_seed=5)
+    assert counts["tunnels"] and counts["trades"], counts
+
+
+@pytest.mark.long
+def test_guarantees_hold_where_slow_links_and_nat_meet_crashes():
+    counts = check_cases(cases(("nat", "latency", "bandwidth", "crash")), draws=12, draw_seed=6)
+    assert counts["Undialable"] and counts["LinkQuality"] and counts["trades"], counts
+
+
+@pytest.mark.long
+def test_only_relay_restarts_with_an_empty_store_during_round_trips_of_two_seconds():
+    distant = Begin(LinkQuality(gb.Link(latency=(1.0, 1.1))))
+    case = case_of(RunFor(3000), distant, Begin(Crash(4, "lost")), End(1), RunFor(30_000))
+    counts = check_case(case._replace(schedule=replace(case.schedule, dialable=(4,))))
+    assert counts["tunnels"] == 6
+
+
+@pytest.mark.long
+def test_tunnels_give_way_to_direct_links_when_ports_open_again():
+    closed = [Begin(Undialable(index)) for index in range(4)]
+    restart = Begin(Crash(0)), Begin(Crash(1)), End(4), End(5), RunFor(8000)
+    counts = check_case(case_of(RunFor(1500), *closed, *restart))
+    assert counts["trades"] and not counts["tunnels"]

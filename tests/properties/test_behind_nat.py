@@ -1,0 +1,96 @@
+"""Networks with one or two public peers stay safe under faults, and finalize without more ports."""
+
+from collections import Counter
+
+import pytest
+from hypothesis import HealthCheck, Phase, given, seed, settings
+from hypothesis import strategies as st
+from twins.scenario import GENESIS as USUAL
+from twins.scenario import limit
+from twins.schedules import play_and_check
+
+from gossipbook import testing
+from gossipbook.sim.adversaries import LyingWitness
+from gossipbook.sim.checkers import OwnWordsFirst, SealsAgree, check_all
+from gossipbook.sim.strategies import ScheduleRun, fault_schedules
+
+GENESIS = USUAL.changed(checkpoint_every=64)
+PUBLIC = st.sampled_from([(0,), (4,), (0, 4), (2, 3)])
+"""Of five peers, the first four of which are witnesses."""
+KEEPING_VOTES = [kind for kind in testing.FAULT_KINDS if kind not in ("lost_store", "membership")]
+"""Four witnesses tolerate a liar or a lost store, not both."""
+
+
+def play_drawn(play, schedules, *, count, draws=0):
+    """Have schedules with public peers played, and return counts of their faults and tunnels."""
+    counts = Counter()
+
+    @seed(draws)
+    @settings(
+        max_examples=count,
+        phases=[Phase.generate, Phase.shrink],
+        suppress_health_check=list(HealthCheck),
+    )
+    @given(schedule=PUBLIC.flatmap(schedules), cluster_seed=st.integers(0, 65_535))
+    def play_schedule(schedule, cluster_seed):
+        cluster = play(schedule, cluster_seed)
+        assert tuple(peer.index for peer in cluster.peers if peer.dialable) == schedule.dialable
+        counts.update(type(fault).__name__ for fault in schedule.faults)
+        counts["relayed"] += cluster.counters.relayed_bytes > 0
+
+    play_schedule()
+    return counts
+
+
+def play_until_final(schedule, cluster_seed, *, has_liar=False):
+    run = ScheduleRun(schedule, GENESIS, cluster_seed)
+    cluster = run.cluster
+    cluster.on_step(OwnWordsFirst())
+    cluster.on_step(SealsAgree())
+    cluster.run_for(2)
+    if has_liar:
+        LyingWitness(cluster, cluster_seed % 4, interval_s=0.25).begin()
+    run.play()
+    cluster.run_for(5)  # a peer that has just restarted signs nothing yet
+    author = next(peer for peer in cluster.correct_peers if peer.can_submit)
+    author.place(limit("buy", 1), deadline=30)
+    cluster.run_until_converged()
+    check_all(cluster)
+    return cluster
+
+
+def schedules_of(faults):
+    return lambda public: testing.schedules(
+        GENESIS, peers=5, witnesses=4, faults=faults, dialable=public
+    )
+
+
+def rough_schedules(public):
+    return fault_schedules(GENESIS, min_peers=5, min_orders=15, dialable=public)
+
+
+def play_rough(schedule, cluster_seed):
+    return play_and_check(schedule, GENESIS, cluster_seed, witnesses=4).cluster
+
+
+def play_with_liar(schedule, cluster_seed):
+    return play_until_final(schedule, cluster_seed, has_liar=True)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("faults", [testing.FAULT_KINDS, ["absence", "membership", "lost_store"]])
+def test_orders_become_final_after_faults_behind_nat(faults):
+    counts = play_drawn(play_until_final, schedules_of(faults), count=15)
+    assert counts["relayed"] >= 10 and counts["Crash"], counts
+
+
+@pytest.mark.long
+def test_lying_witness_behind_nat_or_as_relay_breaks_nothing():
+    counts = play_drawn(play_with_liar, schedules_of(KEEPING_VOTES), count=8)
+    assert counts["relayed"] >= 5, counts
+
+
+@pytest.mark.long
+def test_cheats_and_damage_behind_nat_break_nothing():
+    counts = play_drawn(play_rough, rough_schedules, count=30)
+    assert counts["relayed"] >= 15 and counts["Adversary"] + counts["Equivocate"], counts

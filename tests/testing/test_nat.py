@@ -1,0 +1,54 @@
+"""Peers that cannot be dialled, in ``open_cluster`` and in schedules."""
+
+import pytest
+import trio
+from twins.scenario import GENESIS, limit
+
+import gossipbook as gb
+from gossipbook import testing
+from gossipbook.sim.strategies import run_schedule
+from gossipbook.testing import Begin, Crash, End, Join, RunFor, Undialable
+
+
+def schedule_of(*steps, dialable=None):
+    return testing.Schedule(3, gb.Link(), (0, 0), (0, 0), steps, witnesses=2, dialable=dialable)
+
+
+def on_real_peers(schedule):
+    relayed = []
+
+    def check(peers):
+        relayed.extend(peer.statistics().relayed_bytes > 0 for peer in peers)
+
+    testing.run_programs(schedule, GENESIS, {}, check=check)
+    return relayed
+
+
+def in_the_simulator(schedule):
+    return [peer.statistics().relayed_bytes > 0 for peer in run_schedule(schedule, GENESIS).peers]
+
+
+@pytest.mark.trio
+async def test_cluster_behind_nat_finalizes_and_newcomers_reach_only_the_server(autojump_clock):
+    async with testing.open_cluster(GENESIS, 3, witnesses=2, dialable=[2]) as cluster:
+        await cluster.peers[0].place(limit("buy", 1))
+        newcomer = await cluster.join()
+        await trio.sleep(5)
+        assert [*cluster.peers[newcomer].peers()] == [cluster.peers[2].peer_id]
+
+
+@pytest.mark.parametrize("play", [on_real_peers, in_the_simulator])
+def test_undialable_witnesses_need_a_relay_after_a_restart(play):
+    closed = RunFor(1000), Begin(Undialable(0)), Begin(Undialable(1))
+    assert play(schedule_of(*closed, Begin(Crash(0)), End(2), RunFor(15_000))) == [0, 0, 1]
+
+
+def test_end_of_undialable_opens_no_port_that_the_schedule_keeps_closed():
+    schedule = schedule_of(Begin(Undialable(0)), Begin(Undialable(2)), Begin(Join()), dialable=(2,))
+    cluster = run_schedule(schedule, GENESIS)
+    assert [peer.dialable for peer in cluster.peers] == [False, False, True, False]
+
+
+def test_schedule_behind_nat_prints_as_python():
+    schedule = schedule_of(Begin(Undialable(2)), dialable=(2,))
+    assert eval(repr(schedule), {**vars(testing), "Link": gb.Link}) == schedule
