@@ -424,7 +424,9 @@ class Peering(Part):
 
     def on_dial_failed(self, failed: DialFailed) -> None:
         self.dialling.pop(failed.address, None)
-        self._fail(failed.address, failed.reason)
+        # An earlier, slow dial may have succeeded meanwhile.
+        if not any(link.address == failed.address for link in self.links.values()):
+            self._fail(failed.address, failed.reason)
         self._outbox.after("dial", 0)
         self._has_changed = True
 

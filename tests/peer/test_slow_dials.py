@@ -1,0 +1,17 @@
+"""Dials that outlast their timeout."""
+
+import trio
+from twins.homes import group_of
+from twins.virtual_time import virtual_time
+
+pytestmark = virtual_time
+
+
+async def test_address_is_shared_although_the_redial_that_overlapped_its_slow_dial_failed():
+    # The first dial takes 4.5 s, and cancels the second, which began after its timeout of 3 s.
+    async with group_of(["first", "second", "home1"], ["first"], latency_s=1.5) as group:
+        await group.start("first")
+        await group.start("second", "first")
+        await trio.sleep(10)
+        await group.start("home1", "second")
+        await group.until_meshed(["first", "home1"], within_s=30)
