@@ -276,7 +276,7 @@ class Witnessing(LinkedPart):
             self._seen_changes = replica.change_count
             self._has_news |= self.sealing.since_us is not None or bool(self.sealing.votes)
             if self._outbox.due_us("seal") is None:
-                self._schedule()
+                self._schedule(is_first=True)
             if self._outbox.due_us("stalled") is None:
                 self._progress_us = self._outbox.now_us
                 self._outbox.after("stalled", self._config.seal_stalled_us)
@@ -307,8 +307,9 @@ class Witnessing(LinkedPart):
                 self._tell_votes(link)
         self._schedule()
 
-    def _schedule(self) -> None:
-        """Choose the time to look again if nothing comes."""
+    def _schedule(self, *, is_first: bool = False) -> None:
+        """Choose the time to look again if nothing comes. ``is_first``: no draft has been tried
+        with the new entries, which on a long line are old enough when they arrive."""
         now_us, since_us = self._outbox.now_us, self.sealing.since_us
         if since_us is not None:
             at_us = self._tell_again_us(since_us)
@@ -326,7 +327,7 @@ class Witnessing(LinkedPart):
             age_ms = self._outbox.local_ms - (oldest_ms or 0)
             wait_us = (MIN_AGE_MS + 1 - age_ms) * 1_000 if age_ms <= MIN_AGE_MS else 0
             at_us = max(now_us + wait_us, self._not_before_us)
-            if at_us <= now_us:  # it is old enough, and still cannot be sealed
+            if at_us <= now_us and not is_first:  # it is old enough, and still cannot be sealed
                 at_us = now_us + self._timeouts.resend_us
         self._outbox.reset("seal", max(at_us, now_us + 1_000))
 

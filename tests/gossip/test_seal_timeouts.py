@@ -36,7 +36,7 @@ async def test_distant_witnesses_link_and_seal(round_trip_s):
         await group.until_meshed(["a", "b"])
         await group["a"].wait_until_caught_up()
         await group.final_after("a")
-        assert await group.final_after("a") <= 3 * round_trip_s
+        assert await group.final_after("a") <= 2 * round_trip_s + 0.06
         assert group["a"].links()[0].round_trip_s == pytest.approx(round_trip_s, rel=0.05)
 
 
@@ -48,7 +48,7 @@ async def test_distant_witnesses_seal_through_a_tunnel():
         await group.start("home2", "server")
         await group.until_meshed(["home1", "home2"], within_s=30)
         await group.final_after("home1")
-        assert await group.final_after("home1") <= 3 * 2.2
+        assert await group.final_after("home1") <= 2 * 2.2 + 0.06
 
 
 @pytest.mark.long

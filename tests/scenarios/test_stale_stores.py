@@ -316,6 +316,7 @@ async def test_a_deleted_store_that_finds_its_peers_later_gets_its_past_back_fir
     async with stored_peers(tmp_path, "alice", "bob") as peers:
         await peers.trade("alice", "bob", rounds=4)
         await peers.equal()
+        peers.network.set_dialable(peers.running["alice"], False)  # or bob would redial her
         delete(await peers.close("alice"))
         alice = await peers.open("alice", contacts=[], alone=False)
         receipts: list[gb.Receipt] = []
