@@ -987,6 +987,9 @@ class Cluster:
     def _start(
         self, peer: SimulatedPeer, contacts: list[int], *, alone: bool | None = None
     ) -> None:
+        if self.usually_dialable is not None:
+            # The only server knows no address after losing its store, but the others will dial it.
+            alone = alone or len(self.peers) == 1
         protocol = GossipProtocol(
             peer.network,
             peer.keypair,

@@ -377,6 +377,8 @@ class LiveCluster:
     async def _start(self, host: Host, contacts: list[Host], *, alone: bool | None = None) -> None:
         if self._dialable is not None:
             contacts = [self._hosts[index] for index in self._dialable]
+            # The only server knows no address after losing its store, but the others will dial it.
+            alone = alone or len(self._hosts) == 1
         opening = open_peer(
             self.genesis,
             host.keypair,

@@ -52,3 +52,17 @@ def test_end_of_undialable_opens_no_port_that_the_schedule_keeps_closed():
 def test_schedule_behind_nat_prints_as_python():
     schedule = schedule_of(Begin(Undialable(2)), dialable=(2,))
     assert eval(repr(schedule), {**vars(testing), "Link": gb.Link}) == schedule
+
+
+@pytest.mark.trio
+async def test_only_server_signs_nothing_after_losing_its_store_until_it_is_dialled(autojump_clock):
+    async with testing.open_cluster(GENESIS, 2, dialable=[0]) as cluster:
+        await cluster.crash(0)
+        assert not (await cluster.restart(0, "lost")).can_submit
+
+
+def test_only_simulated_server_signs_nothing_after_losing_its_store_until_it_is_dialled():
+    cluster = gb.sim.Cluster(GENESIS, peers=2, dialable=[0])
+    cluster.crash(0)
+    cluster.restart(0, "lost")
+    assert not cluster.peers[0].can_submit
