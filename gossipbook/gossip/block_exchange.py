@@ -143,6 +143,7 @@ class BlockExchange(LinkedPart):
         fetch.asked[link.id] = attempts + 1
         state.asked_us, state.is_awaited = now_us, True
         state.free_us = fetch.next_us = now_us + wait_us
+        link.expect_bulk(now_us)
         self._outbox.send(link.id, GetBlock(id))
 
     def _is_free(self, link: Link) -> bool:

@@ -305,7 +305,7 @@ class Joining(LinkedPart):
         if links and now_us < goal.progress_us + STALL_US:
             self._fetching.pause(now_us + ANSWER_TIMEOUT_US)
         for link, place in goal.plan(links, now_us):
-            link.expect_chunk(now_us)
+            link.expect_bulk(now_us)
             self._outbox.send(link.id, GetChunk(goal.vouched.number, place))
 
     def _sources(self, goal: ChunkDownload) -> list[Link]:

@@ -25,7 +25,7 @@ STALE_LINK_US = 1_500_000
 peer."""
 
 SLOW_FRAME_US = 8_000_000
-"""The silence that a requested chunk may cause: it takes this long at 4 kB/s."""
+"""The silence that a requested chunk or ledger block may cause: 32 KiB take this long at 4 kB/s."""
 
 State = TypeVar("State")
 
@@ -154,7 +154,7 @@ class Link:
     """Whether it has told all that it holds, at least once. Only ``anti_entropy`` writes it."""
     flags: int | None = None
     """The capabilities in its latest ping; None before the first. Only ``peering`` writes it."""
-    _chunk_until_us: int = field(default=0, init=False, repr=False)
+    _bulk_asked_us: int = field(default=-2, init=False, repr=False)
     states: "dict[PerLink[Any], Any]" = field(default_factory=dict, repr=False)
 
     def __post_init__(self, config: GossipConfig) -> None:
@@ -167,13 +167,14 @@ class Link:
         """The round trip that timeouts follow; 0 before the first ping is answered."""
         return self.trips.typical_us
 
-    def expect_chunk(self, now_us: int) -> None:
-        """Note a request for a chunk, which may queue behind another."""
-        self._chunk_until_us = now_us + 2 * SLOW_FRAME_US
+    def expect_bulk(self, now_us: int) -> None:
+        """Note a request that is answered with a large frame."""
+        self._bulk_asked_us = now_us
 
-    def transfer_us(self, now_us: int) -> int:
-        """Return the silence that a chunk in transit excuses; nothing else is heard meanwhile."""
-        return SLOW_FRAME_US if now_us < self._chunk_until_us else 0
+    @property
+    def transfer_us(self) -> int:
+        """The silence that is excused while a large frame may be in transit."""
+        return SLOW_FRAME_US if self._bulk_asked_us >= self.trips.answered_sent_us else 0
 
     def is_stale(self, now_us: int) -> bool:
         """Return whether it has been silent for longer than a working link is."""

@@ -687,7 +687,7 @@ class Peering(Part):
         if slept_us > self._config.ping_us:
             return  # we were not running ourselves: what came meanwhile has to be read first
         for link in list(self.links.values()):
-            excused_us = min(2 * link.round_trip_us, LONGEST_EXCUSE_US) + link.transfer_us(now_us)
+            excused_us = min(2 * link.round_trip_us, LONGEST_EXCUSE_US) + link.transfer_us
             if link.detector.phi_milli(now_us - excused_us) > self._config.phi_threshold_milli:
                 reason = "it has been silent for too long"
                 self._outbox.put(DropLink(link.id, reason))

@@ -36,6 +36,7 @@ from gossipbook.errors import (
 )
 from gossipbook.genesis import Genesis, time_at
 from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.flow_control import slowest_round_trip_us
 from gossipbook.gossip.interface import (
     LOOPBACK,
     PUBLIC,
@@ -320,7 +321,7 @@ class Peer(PeerView):
                     raise
                 to_instructions(command, self.genesis, self.peer_id)  # raises if it is wrong anyway
                 self._require_open()
-                deadline = min(deadline, trio.current_time() + CATCH_UP_S)
+                deadline = min(deadline, trio.current_time() + self._catch_up_s)
                 if trio.current_time() >= deadline:
                     raise type(error)(
                         f"{error}. The network file announces a listing that this peer has not "
@@ -568,6 +569,11 @@ class Peer(PeerView):
             audience.remove(subscription)
             replica.watched = len(audience) > 0
 
+    @property
+    def _catch_up_s(self) -> float:
+        """``CATCH_UP_S``, plus the round trips that a short catch-up takes."""
+        return CATCH_UP_S + 8 * slowest_round_trip_us(self.running.links) / 1e6
+
     async def _wait_until_so_far(
         self, market: str, final_position: int, *, with_sums: bool
     ) -> None:
@@ -576,7 +582,7 @@ class Peer(PeerView):
         others hold."""
         self._require_witnesses()
         if with_sums:
-            with trio.move_on_after(CATCH_UP_S):
+            with trio.move_on_after(self._catch_up_s):
                 await self.wait_until_caught_up()
         while not (
             self._settled().market(market).has_come_to(final_position)

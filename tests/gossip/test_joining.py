@@ -197,13 +197,15 @@ NEWCOMER = 3
 
 
 def forgetful_cluster() -> gb.sim.Cluster:
-    """Three peers that have dropped how their history began."""
+    """Three peers that have dropped how their history began. The first answers a newcomer last."""
     genesis = gb.Genesis("club", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=10)
     cluster = gb.sim.Cluster(genesis, peers=3, witnesses=1, seed=3)
     cluster.run_for(0.5)
     trade(cluster, 60, at=[0, 1, 2], per_s=30)
     cluster.run_for(2)
     assert all(peer.replica.checkpoints[0].number for peer in cluster.peers)
+    near, far = gb.Link(latency=(0.01, 0.01)), gb.Link(latency=(0.1, 0.1))
+    cluster.set_link(lambda *ends: far if {*ends} == {0, NEWCOMER} else near)
     return cluster
 
 

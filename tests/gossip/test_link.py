@@ -42,3 +42,15 @@ def test_a_link_knows_nothing_before_it_is_told() -> None:
     assert link.known_length(author) == 0 and link.clock.offset_us is None
     link.known[author] = 7
     assert link.known_length(author) == 7
+
+
+def test_silence_is_excused_only_until_a_ping_after_the_bulk_request_is_answered() -> None:
+    link = Link(1, bytes(32), None, True, 0, GossipConfig())
+    excuses = [link.transfer_us]
+    link.trips.sent(1, 10)
+    link.expect_bulk(20)
+    link.trips.sent(2, 30)
+    for token in (1, 2):
+        link.trips.answered(token, 40)
+        excuses.append(link.transfer_us)
+    assert excuses == [0, 8_000_000, 0]

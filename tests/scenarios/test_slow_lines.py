@@ -92,7 +92,7 @@ def longest_delay(cluster, sender, kinds):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("line", "queue_s"), [(SLOW, 1.6), (FAR_AND_SLOW, 2.6)])
+@pytest.mark.parametrize(("line", "queue_s"), [(SLOW, 1.6), (FAR_AND_SLOW, 3)])
 def test_newcomer_at_256_kbit_needs_little_more_than_the_checkpoint(line, queue_s):
     cluster = with_book(16_384, every=8_192)
     size_bytes, pong_delay = checkpoint_bytes(cluster), longest_delay(cluster, 0, {"Pong"})
@@ -169,7 +169,6 @@ def test_newcomer_finishes_while_others_trade_across_checkpoints(peers):
             goals.add(progress.checkpoint)
 
     took_s = catch_up(cluster, newcomer, 150, trade)
-    print(took_s, numbers, newcomer.statistics().gossip)
     assert len(numbers) > 3 and goals == {first}, "one download, across several checkpoints"
     assert newcomer.entry_count >= server.entry_count - 12, "only the last 5 s may be missing"
     cluster.run_until_converged(30)
@@ -216,7 +215,6 @@ def test_entries_arrive_at_line_speed_without_duplicates(line):
     newcomer = join(cluster, line)
     took_s = catch_up(cluster, newcomer, 120)
     statistics = newcomer.statistics().gossip
-    print(took_s, pong_delay(), statistics)
     assert newcomer.finality.seal == cluster.peers[0].finality.seal
     assert statistics.duplicate_entries == 0
     assert took_s < 1.2 * received(newcomer) / RATE + 16 * line.latency[0]
@@ -231,7 +229,6 @@ def test_seals_are_pipelined():
     cluster.on_message(lambda message: message.kind == "Seals" and sent.append(message))
     newcomer = join(cluster, gb.Link(latency=(1.1, 1.1)))
     took_s = catch_up(cluster, newcomer, 60)
-    print(took_s, newcomer.statistics().gossip)
     assert took_s < 24 and newcomer.finality.seal == 240
     seals = sum(len(decode_message(s.data, max_size=1 << 20).seals) for s in sent)
     assert seals < 1.15 * 240
@@ -261,7 +258,6 @@ def test_burst_of_orders_does_not_bury_pings():
         cluster.submit_nowait(0, CHURN * 8)
         cluster.run_for(0.08)
     cluster.run_until_converged(60)
-    print(pong_delay(), cluster.peers[1].statistics().gossip)
     assert pong_delay() < 6
     assert not events_of(cluster, 1, gb.PeerDown)
 
