@@ -106,6 +106,18 @@ def test_newcomer_at_256_kbit_needs_little_more_than_the_checkpoint(line, queue_
     assert not events_of(cluster, newcomer.index, gb.PeerDown)
 
 
+@pytest.mark.long
+def test_sudden_modem_queue_of_four_seconds_costs_no_link_and_no_duplicate():
+    cluster = with_book(4_096)
+    newcomer = join(cluster, SLOW)
+    cluster.run_for(4)
+    queued = gb.Link(latency=(4.15, 4.15), bandwidth=RATE)
+    cluster.set_link(lambda sender, _: queued if sender == 0 else SLOW)
+    catch_up(cluster, newcomer, 90)
+    assert received(newcomer, "Chunk") < 1.01 * checkpoint_bytes(cluster)
+    assert not events_of(cluster, newcomer.index, gb.PeerDown)
+
+
 def test_chunks_survive_a_lost_link():
     cluster = with_book(2_048)
     newcomer = join(cluster, SLOW)
@@ -168,7 +180,7 @@ def test_newcomer_finishes_while_others_trade_across_checkpoints(peers):
         if progress := newcomer.sync_progress:
             goals.add(progress.checkpoint)
 
-    took_s = catch_up(cluster, newcomer, 150, trade)
+    catch_up(cluster, newcomer, 150, trade)
     assert len(numbers) > 3 and goals == {first}, "one download, across several checkpoints"
     assert newcomer.entry_count >= server.entry_count - 12, "only the last 5 s may be missing"
     cluster.run_until_converged(30)
