@@ -84,6 +84,9 @@ READ_UP_TO_BYTES = 64 * 1024
 from it. So the sender waits, instead of sending dropped entries again, and forged entries are
 noticed before many more are decoded."""
 
+ALL_QUEUES_BYTES = 16 * GIVE_UP_ABOVE_BYTES
+"""Beyond this sum, a link is dropped where it would otherwise only lose its pushes."""
+
 FLUSH_POLL_S = 0.005
 
 LOOK_AGAIN_S = 1.0
@@ -372,9 +375,14 @@ class Driver:
             return
         link.outgoing.append(send.data)
         link.queued_bytes += len(send.data)
-        if link.queued_bytes > GIVE_UP_ABOVE_BYTES:
+        if link.queued_bytes > GIVE_UP_ABOVE_BYTES or self._takes_too_much_of_all(link):
             link.lost_because = f"it has not read the last {link.queued_bytes:,} bytes"
             link.scope.cancel()  # LinkDown follows
+
+    def _takes_too_much_of_all(self, link: _Link) -> bool:
+        if link.queued_bytes <= DROP_PUSHES_ABOVE_BYTES:
+            return False
+        return sum(other.queued_bytes for other in self._links.values()) > ALL_QUEUES_BYTES
 
     def _drop(self, link_id: LinkId, reason: str, violation: bool) -> None:
         link = self._links.pop(link_id, None)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import AsyncIterator, Iterable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from math import inf
 from typing import Any
 
@@ -30,7 +30,7 @@ from twins.trio_peers import (
 from twins.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
-from gossipbook.errors import WriteUndecided
+from gossipbook.errors import ConnectionLost, WriteUndecided
 from gossipbook.gossip.messages import (
     AllHeads,
     GetEntries,
@@ -230,6 +230,18 @@ async def ask_for_bytes(one: Stranger, size_bytes: int) -> None:
     for _ in range(-(-size_bytes // 120_000)):
         await one.say(GetEntries(((keypair(7).peer_id, 0, 2),)))
         await trio.sleep(0.02)
+
+
+async def test_stuck_reader_is_dropped_sooner_when_all_queues_are_full(monkeypatch) -> None:
+    monkeypatch.setattr("gossipbook.peer.driver.ALL_QUEUES_BYTES", 2 * DROP_PUSHES_ABOVE_BYTES)
+    network = gb.MemoryNetwork()
+    async with linked_peers(1, network=network) as (alice,), deaf_reader(network, dial="0") as deaf:
+        await until(lambda: alice.entry_count == 2, "the large entries are here")
+        await ask_for_bytes(deaf, UNREAD_LIMIT_BYTES + DROP_PUSHES_ABOVE_BYTES + 200_000)
+        assert alice.statistics().gossip.links_lost == 0
+        with suppress(ConnectionLost):
+            await ask_for_bytes(deaf, 2 * DROP_PUSHES_ABOVE_BYTES)
+        assert alice.statistics().gossip.links_lost == 1
 
 
 async def test_a_reader_that_is_stuck_gets_no_pushes_keeps_nobody_waiting_and_is_given_up() -> None:
