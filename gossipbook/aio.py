@@ -312,6 +312,7 @@ class Peer:
     finality = _value(lambda peer: peer.finality)
     witnesses = _value(lambda peer: peer.witnesses)
     stall = _value(lambda peer: peer.stall)
+    sync_progress = _value(lambda peer: peer.sync_progress)
     reachability = _value(lambda peer: peer.reachability)
     membership = _value(lambda peer: peer.membership)
     checkpoint = _value(lambda peer: peer.checkpoint)

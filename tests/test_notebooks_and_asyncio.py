@@ -228,7 +228,7 @@ def test_a_call_that_nobody_waited_for_can_be_repeated() -> None:
 
 def test_the_cells_of_the_page_run_in_turn() -> None:
     """Its other code is run by ``test_docs.py``."""
-    cells = blocks_of("py")
+    _ledger_excerpt, *cells = blocks_of("py")
     assert len(cells) == 3
 
     async def notebook() -> None:

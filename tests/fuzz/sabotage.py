@@ -25,6 +25,7 @@ from gossipbook.errors import EncodingError, ProtocolViolation
 from gossipbook.gossip import block_exchange, fetching, joining, protocol
 from gossipbook.gossip.address_book import AddressBook
 from gossipbook.gossip.anti_entropy import AntiEntropy
+from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.interface import Verified
@@ -151,7 +152,7 @@ PROTOCOL: dict[str, tuple[Break, str]] = {
         "not equal after 40 s: .* [1-9] submits",
     ),
     "capabilities are not looked at": (
-        replaced(Link, "has", lambda *_: True),
+        replaced(Link, "has", lambda _, capability: capability is Capability.LEDGER),
         "to a link without the capability",
     ),
     "blocks are asked of any link": (

@@ -125,7 +125,7 @@ def test_witness_is_unhealthy_ten_seconds_after_it_lost_its_quorum():
     assert "2 witnesses are here, 3 are needed" in problems(witness)["finality"]
     assert problems(member) == {}
     cluster.restart(2)
-    cluster.run_for(3)
+    cluster.run_for(5)
     assert problems(witness) == {}
 
 

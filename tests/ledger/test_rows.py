@@ -18,7 +18,7 @@ sizes = st.integers(1, 4) | st.sampled_from([255, 257, 65_537, 1 << 32, MAX_INTE
 expiries = st.sampled_from([0, 0, 5_000, 1 << 41, MAX_INTEGER])
 instructions = st.one_of(
     st.builds(Placement, st.just(0), st.integers(0, 1), sizes, sizes, st.just(0), expiries),
-    st.builds(Placement, st.just(0), st.integers(0, 1), st.just(0), sizes, st.just(1)),
+    st.builds(Placement, st.just(0), st.integers(0, 1), st.just(0), sizes, st.just(1), st.just(0)),
     st.builds(
         Replacement, st.just(0), st.integers(0, 9), st.just(0), sizes, sizes, st.just(0), expiries
     ),

@@ -135,7 +135,14 @@ async def test_books_trades_and_candles_are_those_of_the_peer() -> None:
         _, told = await site.ask("/api/peer")
         assert (told["peer_id"], told["network"]) == (site.peer.peer_id.hex(), "web")
         assert (told["caught_up"], told["obstacle"], told["links"]) == (True, None, [])
-        assert told["finality"].keys() == {"seal", "present", "needed", "witnesses", "stalled"}
+        assert told["finality"].keys() == {
+            "seal",
+            "present",
+            "needed",
+            "witnesses",
+            "stalled",
+            "unlinked",
+        }
         assert [one["market"] for one in told["markets"]] == ["ONE", "TWO"]
 
 
