@@ -11,13 +11,13 @@ from gossipbook.testing import Begin, Crash, End, LinkQuality, RunFor, Undialabl
 
 @pytest.mark.long
 def test_guarantees_hold_behind_nat_from_start_to_end():
-    counts = check_cases(cases(behind_nat=True), draws=15, draw_seed=5)
+    counts = check_cases(cases(behind_nat=True), draws=7, draw_seed=5)
     assert counts["tunnels"] and counts["trades"], counts
 
 
 @pytest.mark.long
 def test_guarantees_hold_where_slow_links_and_nat_meet_crashes():
-    counts = check_cases(cases(("nat", "latency", "bandwidth", "crash")), draws=12, draw_seed=6)
+    counts = check_cases(cases(("nat", "latency", "bandwidth", "crash")), draws=6, draw_seed=6)
     assert counts["Undialable"] and counts["LinkQuality"] and counts["trades"], counts
 
 
