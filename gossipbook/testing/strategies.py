@@ -5,6 +5,9 @@ lasts, because programs break where faults overlap: a restart while finality is 
 
     pause  Begin(outer)  pause  [ Begin(inner)  pause  End(inner)  pause ]...  End(outer)
 
+Some episodes also have a condition, such as NAT or slow links, which holds from their first pause
+to their end. It matters when links form, so it comes on top of the other faults.
+
 The pause after each fault gives programs the time to act on it. Faults are drawn without regard to
 each other, so Hypothesis can delete any of them; ``_Builder`` then drops those that are impossible
 or outside the fault model.
@@ -78,8 +81,10 @@ _NEED_OTHER_PEERS = ("partition", "loss", "absence", "membership", "nat", "bandw
 _NEED_WITNESSES = ("absence", "membership", "listing")
 
 # Values are weighted by repetition. The simplest stands first, so that failures shrink towards it.
-_OUTER_KINDS = ("partition",) * 9 + FAULT_KINDS[1:]
-_INNER_KINDS = ("crash",) * 9 + ("restart",) * 2 + FAULT_KINDS + ("listing",)
+_CONDITIONS = ("nat", "bandwidth", "latency")
+_EVENTS = tuple(kind for kind in FAULT_KINDS if kind not in _CONDITIONS)
+_OUTER_KINDS = ("partition",) * 9 + _EVENTS[1:]
+_INNER_KINDS = ("crash",) * 9 + ("restart",) * 2 + _EVENTS + ("listing",)
 _LEAD_INS_MS = (1_500, 1_250, 1_750, 2_000, 1_000, 2_250, 300, 0, 3_500)
 """Most are short: a program is busiest in the first seconds after its start."""
 _PAUSES_MS = (1_000, 1_000, 700, 1_500, 2_000, 100, 6_000)
@@ -161,12 +166,17 @@ def schedules(
     inner = st.builds(
         _Inner, faults_of(_INNER_KINDS), pauses(_DOWNTIMES_MS), pauses(_RECOVERIES_MS)
     )
+    conditions = faults_of(_CONDITIONS)
+    if set(kinds) & set(_CONDITIONS) and set(kinds) & set(_EVENTS):
+        choices = [st.just(list[_Drawn]())] * (len(kinds) // 4 or 1) + [conditions]
+        conditions = st.sampled_from(choices).flatmap(lambda choice: choice)
     episode = st.builds(
         _Episode,
         pauses(_LEAD_INS_MS),
         faults_of(_OUTER_KINDS),
         pauses(_PAUSES_MS),
         st.lists(inner, max_size=4),
+        conditions,
     )
 
     @st.composite
@@ -222,6 +232,7 @@ class _Episode(NamedTuple):
     faults: list[_Drawn]
     during: _Pause
     inner: list[_Inner]
+    conditions: list[_Drawn]
 
 
 @dataclass(frozen=True, slots=True)
@@ -308,6 +319,7 @@ class _Builder:
         self._revisions = {market.symbol: [market] for market in network.genesis.markets}
 
     def add_episode(self, episode: _Episode) -> None:
+        conditions = self._begin(episode.conditions)
         self._pause(episode.before)
         outer = self._begin(episode.faults)
         self._pause(episode.during)
@@ -317,6 +329,7 @@ class _Builder:
                 self._end(inner)
                 self._pause(after)
         self._end(outer)
+        self._end(conditions)
 
     def _pause(self, pause: _Pause) -> None:
         for peer, intent in pause.orders:
