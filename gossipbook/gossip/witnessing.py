@@ -289,7 +289,7 @@ class Witnessing(LinkedPart):
         """Sign what may be signed, and take in what is final."""
         self._has_news = False
         now_us = self._outbox.now_us
-        if self.sealing.since_us is None:
+        if self.sealing.since_us is None or self._timeouts.view_us > self._config.seal_patience_us:
             self._adapt_timeouts()
         while True:
             if self._take_decided() or self._count_early_seal():
@@ -316,6 +316,8 @@ class Witnessing(LinkedPart):
             late_us = self.sealing.late_at_us()
             if late_us is not None and late_us > now_us:
                 at_us = min(at_us, late_us)
+            if self._timeouts.view_us > self._config.seal_patience_us:  # the links may recover
+                at_us = min(at_us, now_us + self._config.ping_us)
         elif self._own_id not in self.witnesses:
             return  # others begin
         else:

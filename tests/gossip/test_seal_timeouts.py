@@ -68,3 +68,18 @@ def test_near_witness_that_withholds_its_votes_does_not_shut_out_a_distant_one()
         cluster.submit(0, limit("buy", 1))
         cluster.run_for(60)
         assert cluster.peers[0].finality.complete
+
+
+def test_view_timeout_shrinks_when_the_links_recover():
+    cluster = cluster_of(4, witnesses=4)
+    cluster.set_link(gb.Link(latency=(2, 2)))
+    cluster.run_for(30)
+    sealing = cluster.peers[0].running.witnessing.sealing
+    leader = next(peer for peer in cluster.peers if peer.peer_id == sealing.leader(0))
+    cluster.crash(leader.index)
+    author = next(peer for peer in cluster.peers if peer is not leader)
+    cluster.submit(author.index, limit("buy", 1))
+    cluster.run_for(0.2)
+    cluster.set_link(gb.Link(latency=(0.01, 0.01)))
+    cluster.run_for(7)
+    assert author.finality.complete, "the first view began with a timeout of 12 s"
