@@ -12,16 +12,13 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import Any, Protocol
 
 from gossipbook.gossip import interface as gossip
 from gossipbook.gossip.interface import LinkId
 from gossipbook.identity import PeerId
 from gossipbook.sim.connection import Connection
-
-if TYPE_CHECKING:
-    from gossipbook.sim.cluster import Cluster
-    from gossipbook.sim.simulated_peer import SimulatedPeer
+from gossipbook.sim.simulated_peer import SimulatedPeer
 
 # As in the junction, which needs trio.
 WAIT_US = 30_000_000
@@ -69,10 +66,29 @@ class _Junction:
     relayed_bytes: int = 0
 
 
+class _Cluster(Protocol):
+    """The clock, the peers and the connections of a cluster, as far as tunnels use them."""
+
+    now_us: int
+    peers: list[SimulatedPeer]
+    counters: Any
+    _addresses: dict[gossip.Address, int]
+
+    def call_at(self, delay_s: float, action: Callable[[], None]) -> None: ...
+    def is_cut(self, sender: int, receiver: int) -> bool: ...
+    def _is_cut_in_a_direction(self, index: int, other: int) -> bool: ...
+    def _can_dial(self, index: int, target: int) -> bool: ...
+    def _handshake_us(self, index: int, target: int) -> int: ...
+    def _new_connection(self, peer: SimulatedPeer, target: SimulatedPeer) -> Connection: ...
+    def _give(self, peer: SimulatedPeer, what: gossip.Input) -> None: ...
+    def _send(self, peer: SimulatedPeer, connection: Connection, send: gossip.Send) -> None: ...
+    def _send_close(self, peer: SimulatedPeer, connection: Connection) -> None: ...
+
+
 class Relays:
     """All tunnels of a cluster."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: _Cluster) -> None:
         self._cluster = cluster
         self._junctions: dict[int, _Junction] = defaultdict(_Junction)
 
