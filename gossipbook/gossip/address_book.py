@@ -224,13 +224,6 @@ class AddressBook:
         known = self._known(peer_id)
         return known is not None and not known.answers
 
-    def back_off(self, address: Address, now_us: int) -> None:
-        """The peer there is full: pause as after any failure, even if it is needed."""
-        if (known := self._peers.get(address)) is not None:
-            pause_us = self._config.dial_backoff_us << min(known.failures, 16)
-            pause_us = min(pause_us, self._config.dial_backoff_limit_us)
-            known.not_before_us = now_us + jittered(pause_us, self._random)
-
     def crowded(self, address: Address, now_us: int) -> None:
         """The peer there has asked us to link to others."""
         if (known := self._peers.get(address)) is not None:

@@ -8,7 +8,7 @@ Links beyond ``link_limit`` are *guests*. Their pings ask them to leave, which a
 dialled enough others. So an overlay keeps its degree, and a crowd behind NAT keeps its only server.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -390,7 +390,11 @@ class Peering(Part):
         self._forget(link)
         self._outbox.statistics.links_lost += 1
         if link.address is not None:
-            self._fail(link.address, f"the link to {shown(link.address)} was lost: {reason}")
+            # A peer that accepts and drops links is full, or knows another process with our key.
+            has_stood = self._outbox.now_us - link.opened_us > self._config.stood_us
+            needed = self._needed if has_stood else self.missing_witnesses()
+            problem = f"the link to {shown(link.address)} was lost: {reason}"
+            self._fail(link.address, problem, needed)
         elif link.via is not None:
             self.address_book.retry(link.peer_id)
         self._tell_down(link, reason)
@@ -426,12 +430,12 @@ class Peering(Part):
         self.dialling.pop(failed.address, None)
         # An earlier, slow dial may have succeeded meanwhile.
         if not any(link.address == failed.address for link in self.links.values()):
-            self._fail(failed.address, failed.reason)
+            self._fail(failed.address, failed.reason, self._needed)
         self._outbox.after("dial", 0)
         self._has_changed = True
 
-    def _fail(self, address: Address, problem: str) -> None:
-        now_us, needed = self._outbox.now_us, self._needed
+    def _fail(self, address: Address, problem: str, needed: Collection[PeerId]) -> None:
+        now_us = self._outbox.now_us
         self.address_book.failed(address, now_us, problem, needed=needed, kept=self._witnesses)
 
     def learn(self, address: Address, peer_id: PeerId | None) -> None:
@@ -606,7 +610,6 @@ class Peering(Part):
     def _on_refused(self, link: Link, address: Address) -> None:
         self._outbox.put(DropLink(link.id, NO_ROOM))
         self._lose(link, NO_ROOM)
-        self.address_book.back_off(address, self._outbox.now_us)
         if address not in self._refused_by:
             self._refused_by[address] = None
             drop_oldest(self._refused_by, self._config.address_book_limit)
