@@ -28,7 +28,7 @@ from gossipbook.sim.adversaries import Adversary
 from gossipbook.sim.checkers import check_all
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, 2, pytest.param(1039, marks=pytest.mark.long)])
 def test_ledger_and_positions_equal_the_replay(seed: int) -> None:
     assert play_ledger_story(seed)["trades"] > 0
 

@@ -20,6 +20,8 @@ class RollingUpgrade(Cluster):
         self.withholds_sums = False
         """Whether votes on positions are lost, so that peers lack them after state sync. Of the
         witnesses it affects only peer 0: if a quorum lacked them, positions would restart at 0."""
+        self.has_lost_positions = False
+        """Whether, before activation, too few witnesses had the positions to vouch for them."""
         self.failing_ledgers: set[int] = set()
         """The peers whose writes to the ledger fail, while those to the store succeed."""
         self.unledgered: dict[int, int] = {}
@@ -59,6 +61,7 @@ class RollingUpgrade(Cluster):
             self.tally["state syncs"] += 1
             extension, counts = checkpoint.extension, _final_trade_counts(replica)
             updates = go_on_from(checkpoint, **kwargs)
+            self._note_lost_positions(replica.sealed.membership)
             ledgers = zip(extension.ledgers, counts, strict=False) if extension else ()
             if extension is None or any(count < ledger.first for ledger, count in ledgers):
                 self.unledgered[peer.index] = replica.head(peer.peer_id).length
@@ -72,6 +75,11 @@ class RollingUpgrade(Cluster):
             return has_sums
 
         replica.go_on_from, sums.obtain = counted_go_on_from, counted_obtain
+
+    def _note_lost_positions(self, membership: Any) -> None:
+        witnesses = [peer for peer in self.correct_peers if peer.peer_id in membership.witnesses]
+        lacking = sum(not peer.replica.past.is_agreed for peer in witnesses)
+        self.has_lost_positions |= lacking >= membership.quorum
 
     def _use_ledger(self, peer: SimulatedPeer, request: Any) -> gossip.Input:
         if isinstance(request, gossip.WriteBlocks) and peer.index in self.failing_ledgers:

@@ -25,7 +25,7 @@ def missing_blocks(peer: SimulatedPeer) -> list[Reference]:
     return missing
 
 
-def check_against_replay(peer: SimulatedPeer, replay: Replay) -> None:
+def check_against_replay(peer: SimulatedPeer, replay: Replay, *, positions: bool = True) -> None:
     """Check a peer that has all the seals of the replay."""
     assert list(peer.genesis.revisions) == replay.listings.revisions, f"{peer}: wrong markets"
     pending = {listing.market: listing.approved_by for listing in peer.listings}
@@ -35,7 +35,8 @@ def check_against_replay(peer: SimulatedPeer, replay: Replay) -> None:
         ledger = peer.ledger(symbol)
         assert (ledger.first, ledger.next) == (naive.ledger_first, len(trades)), f"{where}: extent"
         assert ledger == trades[ledger.first :], f"{where}: wrong ledger"
-        _check_positions(peer, symbol, trades)
+        if positions:
+            _check_positions(peer, symbol, trades)
         book = [(of.order_id, of.side, of.price, of.quantity) for of in peer.book(symbol).orders]
         assert book == naive.orders(), f"{where}: wrong book"
 

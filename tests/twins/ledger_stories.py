@@ -286,8 +286,12 @@ class LedgerStory(ChangingStory):
         )
         now_ms = (cluster.epoch_us + cluster.now_us) // 1_000
         replay = replay_of(members[0], until_ms=now_ms, others=cluster.peers)
+        if cluster.has_lost_positions:  # as in 0.3, they may restart at zero, at all peers alike
+            self.tally["positions lost before activation"] += 1
+            number = members[0].replica.checkpoints[-1].number
+            assert len({peer.replica.past.digest_at(number) for peer in members}) == 1
         for peer in members:
-            check_against_replay(peer, replay)
+            check_against_replay(peer, replay, positions=not cluster.has_lost_positions)
             if not peer.rolled_back:
                 known_from = cluster.unledgered.get(peer.index, 0)
                 self.tally["own orders"] += check_own_orders(peer, replay, known_from=known_from)
