@@ -105,7 +105,7 @@ def lose_the_last_fill(patch):
 
 
 def catch_up_without_waiting(patch):
-    patch(CatchingUp, "_is_through", lambda *_: True)
+    patch(CatchingUp, "_has_paid", lambda *_: True)
 
 
 def hide_own_orders(patch):
