@@ -50,8 +50,11 @@ class TlsStream:
 
     @property
     def certificate(self) -> bytes:
-        """The certificate of the other end (DER)."""
-        return self._tls.getpeercert(binary_form=True) or b""
+        """The certificate of the other end (DER). Raises SSLError."""
+        try:
+            return self._tls.getpeercert(binary_form=True) or b""
+        except ValueError as error:  # a bad record has ended the session
+            raise SSLError("the TLS session is broken") from error
 
     async def do_handshake(self) -> None:
         """Agree on keys; before that nothing can be sent or received."""

@@ -120,6 +120,20 @@ async def test_replayed_bytes_deliver_no_frame_twice():
         assert received in ([], [SECRET])
 
 
+async def test_bad_record_right_after_the_hello_fails_the_handshake_only():
+    async with relaying() as relay:
+        legs = await relay.leg(ANN, BEN), await relay.leg(BEN, ANN)
+        send, pieces_sent = legs[0].send, []
+
+        async def replay_after_tls_handshake(pieces):
+            pieces_sent.append(pieces)
+            await send(pieces * 2 if len(pieces_sent) > 1 else pieces)
+
+        legs[0].send = replay_after_tls_handshake
+        relay.splice(*legs)
+        assert isinstance(await relay.outcome(ANN), Unreachable)
+
+
 async def test_relay_cannot_join_a_witness_with_another_member():
     async with relaying() as relay:
         relay.splice(await relay.leg(ANN, BEN), await relay.leg(CAT, ANN))
