@@ -95,6 +95,11 @@ class Sample(Generic[Item]):
         return self._seen % self._every == 0
 
 
+def _would_checkpoint(peer: gb.sim.SimulatedPeer) -> bool:
+    """Return whether reading the peer's books would make a checkpoint early, and change the run."""
+    return peer.alive and peer.replica.sealed.checkpoint_is_due and peer.replica.needs_settling
+
+
 class Recorder:
     """Watches a cluster, and changes nothing in it. The cluster has to be ``watched`` and to
     ``track_arrivals``.
@@ -166,7 +171,7 @@ class Recorder:
     # ---------------------------------------------------------------- frames
 
     def _watch(self, cluster: gb.sim.Cluster) -> None:
-        if cluster.now >= self._due_s:
+        if cluster.now >= self._due_s and not any(map(_would_checkpoint, cluster.peers)):
             is_disputed = self.proven_s is None and any(not peer.correct for peer in cluster.peers)
             self._due_s = cluster.now + (DISPUTE_FRAME_S if is_disputed else self.frame_s)
             self.take()
