@@ -522,7 +522,7 @@ class ScheduleRun(_Player):
         try:
             self.cluster.run_until_converged(deadline)
         except NotConverged as error:
-            if self._restart_damaged():
+            if self._restart_damaged() or self._set_clocks_forward():  # a queued submit signed late
                 return self._converge(deadline)
             raise NotConverged(f"{error}\n\n{self.cluster.transcript()}") from None
 
@@ -541,19 +541,22 @@ class ScheduleRun(_Player):
             peer.corrupted = False
         return bool(damaged)
 
-    def _set_clocks_forward(self) -> None:
+    def _set_clocks_forward(self) -> bool:
         """If entries are dated far ahead, set all clocks forward together instead of waiting.
 
         Authors whose clock was wrong have applied their own entries; the others hold them back.
+        Returns whether the clocks were changed.
         """
         cluster = self.cluster
         running = [peer for peer in cluster.peers if peer.alive]
         ahead_ms = self._longest_wait_ms(running)
         offset_us = running[0].clock_offset_us
-        if ahead_ms - offset_us // 1000 > WORTH_WAITING_MS:
+        is_far_ahead = ahead_ms - offset_us // 1000 > WORTH_WAITING_MS
+        if is_far_ahead:
             # Pongs under way still show the old clocks: leave room for the greatest correction.
             for peer in cluster.peers:
                 cluster.set_clock_offset(peer.index, ahead_ms // 1000 + 120)
+        return is_far_ahead
 
     def _wait_for_held_entries(self) -> None:
         """Wait for entries that all peers hold back, so that they are applied, too."""

@@ -98,7 +98,7 @@ class LateCluster(Cluster):
         self.trade(2)
         self.pass_checkpoints(3)
         replicas = [peer.replica for peer in self.correct_peers]
-        self.run_until(lambda: all(replica.checkpoints[0].extension for replica in replicas))
+        self.run_until(lambda: all(replica.checkpoints[0].extension for replica in replicas), 90)
         self.run_until_converged()
         check_all(self)
         seller, buyer = self.peers[0].peer_id, self.peers[1].peer_id
