@@ -58,6 +58,12 @@ SLOW_US = 2_000_000
 """A tunnel with a longer round trip is moved if there is another relay, since its relay may be
 delaying it."""
 
+WAIT_US = 30_000_000
+"""At a relay: the longest that a leg waits for the other, and that a tunnel may be silent."""
+CALL_AGAIN_US = 1_000_000
+BURST_US = 250_000
+"""A tunnel may be this far ahead of its rate, so that small messages are never delayed."""
+
 _TAG = b"gossipbook/1 seeking\0"
 
 
@@ -407,6 +413,25 @@ class Tunnels(LinkedPart):
         """Return whether this witness can be asked to come. A relay never dials on request."""
         link = self._peering.by_peer.get(target)
         return link is not None and link.via is None and link.has(Capability.TUNNELS)
+
+    def why_refuse(
+        self,
+        caller: PeerId,
+        target: PeerId,
+        legs: Iterable[tuple[PeerId, PeerId]],
+        *,
+        is_awaited: bool,
+    ) -> str | None:
+        """Return why this relay refuses a new leg; None if it takes it. ``legs`` are the caller and
+        target of those that it has. ``is_awaited``: the target's leg waits for this one."""
+        if not self.may_relay(caller, target):
+            return "this peer relays only between current witnesses, if at all"
+        if is_awaited:
+            return None
+        if not self.can_call(target):
+            return "that witness is not linked to this peer"
+        pairs = {frozenset(leg) for leg in legs} - {frozenset((caller, target))}
+        return "there is no room" if len(pairs) >= self._config.relay_tunnels else None
 
     def on_requested(self, request: TunnelRequested) -> None:
         if self.may_relay(*request) and self.can_call(request.target):

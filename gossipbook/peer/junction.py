@@ -15,17 +15,15 @@ import trio
 from gossipbook.errors import ConnectionLost
 from gossipbook.gossip.interface import Input, TunnelRequested
 from gossipbook.gossip.protocol import GossipProtocol
+from gossipbook.gossip.tunnels import BURST_US, CALL_AGAIN_US, WAIT_US
 from gossipbook.identity import PeerId, short
 from gossipbook.transport.interface import Leg, TunnelEndpoint
 
 log = logging.getLogger("gossipbook.links")
 
-WAIT_S = 30.0
-"""The longest that a leg waits for the other, and that a tunnel may be silent."""
-
-CALL_AGAIN_S = 1.0
-BURST_S = 0.25
-"""A tunnel may be this far ahead of its rate, so that small messages are never delayed."""
+WAIT_S = WAIT_US / 1e6
+CALL_AGAIN_S = CALL_AGAIN_US / 1e6
+BURST_S = BURST_US / 1e6
 
 
 @dataclass(eq=False)
@@ -71,7 +69,8 @@ class Junction:
         pair = leg.peer_id, leg.target
         end = _End(leg, trio.CancelScope(deadline=trio.current_time() + WAIT_S))
         try:
-            if (refusal := self._refusal(*pair)) is not None:
+            is_awaited = self._waiting(leg.target, leg.peer_id) is not None
+            if refusal := self._tunnels.why_refuse(*pair, self._ends, is_awaited=is_awaited):
                 log.debug("no tunnel from %s to %s: %s", *map(short, pair), refusal)
                 return
             if (older := self._ends.get(pair)) is not None:
@@ -89,16 +88,6 @@ class Junction:
             if end.other is not None:
                 end.other.scope.cancel()
             leg.close()
-
-    def _refusal(self, caller: PeerId, target: PeerId) -> str | None:
-        if not self._tunnels.may_relay(caller, target):
-            return "this peer relays only between current witnesses, if at all"
-        if self._waiting(target, caller) is not None:
-            return None
-        if not self._tunnels.can_call(target):
-            return "that witness is not linked to this peer"
-        pairs = {frozenset(pair) for pair in self._ends} - {frozenset((caller, target))}
-        return "there is no room" if len(pairs) >= self._config.relay_tunnels else None
 
     def _waiting(self, caller: PeerId, target: PeerId) -> _End | None:
         end = self._ends.get((caller, target))

@@ -16,14 +16,10 @@ from typing import Any, Protocol
 
 from gossipbook.gossip import interface as gossip
 from gossipbook.gossip.interface import LinkId
+from gossipbook.gossip.tunnels import BURST_US, CALL_AGAIN_US, WAIT_US
 from gossipbook.identity import PeerId
 from gossipbook.sim.connection import Connection
 from gossipbook.sim.simulated_peer import SimulatedPeer
-
-# As in the junction, which needs trio.
-WAIT_US = 30_000_000
-CALL_AGAIN_US = 1_000_000
-BURST_US = 250_000
 
 
 @dataclass(slots=True)
@@ -145,14 +141,10 @@ class Relays:
             relay.alive
             and (relay.peer_id, relay.network) == (leg.request.relay, leg.peer.network)
             and leg.peer.running.may_link(relay.peer_id, dialled=True)
-            and relay.running.tunnels.may_relay(*_pair(leg))
         ):
             return False
-        if self._waiting(relay, leg) is not None:
-            return True
-        pairs = {*map(frozenset, self._junctions[relay.index].legs)} - {frozenset(_pair(leg))}
-        has_room = len(pairs) < relay.running.config.relay_tunnels
-        return has_room and relay.running.tunnels.can_call(leg.request.witness)
+        legs, is_awaited = self._junctions[relay.index].legs, self._waiting(relay, leg) is not None
+        return relay.running.tunnels.why_refuse(*_pair(leg), legs, is_awaited=is_awaited) is None
 
     def _waiting(self, relay: SimulatedPeer, leg: _Leg) -> _Leg | None:
         """Return the leg that waits for this one."""
