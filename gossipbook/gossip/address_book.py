@@ -62,7 +62,8 @@ class AddressBook:
     _by_id: dict[PeerId, Address] = field(default_factory=dict)
     _nameless_count: int = 0  # addresses that were never reached
     _unproven_failures: int = 0  # in a row
-    _unproven_not_before_us: int = 0
+    unproven_not_before_us: int = 0
+    """While ``is_throttled``, the earliest time of the next such dial."""
     _banned_until_us: dict[PeerId, int] = field(default_factory=dict)
 
     def __len__(self) -> int:
@@ -137,7 +138,7 @@ class AddressBook:
             self._unname(known.peer_id, address)
         known.peer_id = peer_id
         if not (known.has_worked or known.bootstrap):
-            self._unproven_failures = self._unproven_not_before_us = 0
+            self._unproven_failures = self.unproven_not_before_us = 0
         known.answers = known.has_worked = True
         known.problem = ""
         self._by_id[peer_id] = address
@@ -180,17 +181,14 @@ class AddressBook:
         if is_dead and not is_kept and len(self._peers) > config.link_target:
             self._remove(address)
             return
-        pause_us = config.dial_backoff_us << min(known.failures, 16)
+        backoff_us = config.dial_backoff_us << min(known.failures, 16)
+        pause_us = min(backoff_us, config.dial_backoff_limit_us)
         if is_needed and known.has_worked:
             pause_us = NEEDED_REDIAL_US
         elif is_dead and not (known.has_worked or known.bootstrap):
             pause_us = LONGEST_REDIAL_US
-        else:
-            pause_us = min(
-                pause_us,
-                UNPROVEN_REDIAL_US if is_needed else pause_us,
-                config.dial_backoff_limit_us,
-            )
+        elif is_needed:
+            pause_us = min(pause_us, UNPROVEN_REDIAL_US)
         known.not_before_us = now_us + jittered(pause_us, self._random)
 
     def _slow_down(self, now_us: int) -> None:
@@ -199,14 +197,12 @@ class AddressBook:
             gap_us = min(
                 self._config.dial_backoff_us << min(excess // 2, 16), LONGEST_UNPROVEN_GAP_US
             )
-            self._unproven_not_before_us = now_us + gap_us
+            self.unproven_not_before_us = now_us + gap_us
 
-    def unproven_room(self, now_us: int) -> tuple[int | None, int]:
-        """Return how many dials to addresses that have never worked may be in flight, None for any
-        number; and from when on."""
-        if self._unproven_failures <= FREE_FAILURES:
-            return None, now_us
-        return 1, max(now_us, self._unproven_not_before_us)
+    @property
+    def is_throttled(self) -> bool:
+        """Whether addresses that have never worked are dialled one at a time."""
+        return self._unproven_failures > FREE_FAILURES
 
     def retry(self, peer_id: PeerId) -> None:
         """The peer is needed now: skip the pause, unless its address has never worked for long."""
@@ -317,8 +313,8 @@ class AddressBook:
         leave_out: PeerId,
         may_share: Callable[[Address], bool] = lambda _: True,
     ) -> list[tuple[PeerId, Address]]:
-        """Random peers to tell ``leave_out`` about. Half of them are such that we have reached, if
-        there are so many: among a crowd behind NAT, the others would hide these."""
+        """Return random peers to send to ``leave_out``. Up to half are drawn from those that we
+        have reached, which a crowd behind NAT would otherwise hide."""
         known = [
             (peer.peer_id, peer.address)
             for peer in self._peers.values()

@@ -481,13 +481,12 @@ class Peering(Part):
         named = [known for known in candidates if known.bootstrap]
         chosen = random_subset(named, max(0, room), self._random)
         others = [known for known in candidates if not known.bootstrap]
-        most, from_us = self.address_book.unproven_room(now_us)
         self._unproven &= self.dialling.keys()
-        if most is not None and self.links:
+        if self.address_book.is_throttled and self.links:
             unproven = [known for known in others if not known.has_worked]
-            free = most - len(self._unproven) if now_us >= from_us else 0
+            is_due = not self._unproven and now_us >= self.address_book.unproven_not_before_us
             others = [known for known in others if known.has_worked]
-            others += random_subset(unproven, max(0, free), self._random)
+            others += random_subset(unproven, int(is_due), self._random)
         others = random_subset(others, max(0, room - len(chosen)), self._random)
         self._unproven.update(known.address for known in others if not known.has_worked)
         return chosen + others
@@ -560,12 +559,13 @@ class Peering(Part):
             ]
             if not links:
                 return
-            link = self._random.choice(links)
-            reason = "making room for another peer"
-            self._outbox.put(DropLink(link.id, reason))
-            self._forget(link)
-            self._tell_down(link, reason)
-            self._outbox.after("dial", 0)
+            self._exchange(self._random.choice(links), "making room for another peer")
+
+    def _exchange(self, link: Link, reason: str) -> None:
+        """Drop a working link, and dial another peer instead."""
+        self._drop(link, reason)
+        self._tell_down(link, reason)
+        self._outbox.after("dial", 0)
 
     def _is_essential(self, link: Link) -> bool:
         """Return whether consensus may need this link: it leads to a witness, or to our relay."""
@@ -619,11 +619,8 @@ class Peering(Part):
         """Give up a link to a crowded peer, if enough others remain and nothing depends on it."""
         has_others = len(self._dialled_links()) > max(1, self._config.links_dialled)
         if has_others and not (self._is_catching_up or self._is_essential(link)):
-            reason = "it is crowded, and other peers are linked"
             self.address_book.crowded(address, self._outbox.now_us)
-            self._drop(link, reason)
-            self._tell_down(link, reason)
-            self._outbox.after("dial", 0)
+            self._exchange(link, "it is crowded, and other peers are linked")
 
     def on_pong(self, link: Link, pong: Pong) -> None:
         """The link lives, and tells what time it is there."""
