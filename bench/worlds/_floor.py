@@ -1,8 +1,8 @@
 """The least processor time that an order can cost each peer.
 
-Its author signs the entry, every other peer checks the signature, and each hashes it. Between
-processes it also travels in a TLS frame to each. Matching, gossip, decoding, the store and Python's
-own time are not in it.
+Its author signs the entry, every other peer checks the signature, and each hashes it. It also
+travels in a TLS frame to each. Consensus, matching, gossip, decoding, the store and Python's own
+time are not in it.
 """
 
 import ssl
@@ -17,7 +17,7 @@ from gossipbook.merkle import hash_bytes
 from gossipbook.transport.certificate import dialler_context, listener_context
 
 
-def floor_us(peers: int, batch: int, *, processes: bool) -> float:
+def floor_us(peers: int, batch: int) -> float:
     """Microseconds per order and peer, with ``batch`` orders in an entry."""
     payload = encode_payload([Placement(0, BUY, 64_000, 100 + n, GTC) for n in range(batch)])
     header, others, keypair = bytes(150), peers - 1, Keypair.generate()
@@ -26,9 +26,8 @@ def floor_us(peers: int, batch: int, *, processes: bool) -> float:
         _least_us(lambda: keypair.sign(header))
         + others * _least_us(lambda: verify(keypair.peer_id, header, signature))
         + peers * _least_us(lambda: (hash_bytes(b"", payload), hash_bytes(b"", header)))
+        + others * _least_us(_tls_frame(header + payload))
     )
-    if processes:
-        entry_us += others * _least_us(_tls_frame(header + payload))
     return entry_us / peers / batch
 
 

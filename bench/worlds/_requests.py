@@ -1,4 +1,4 @@
-"""Requests to a live peer, in this process or in one of its own.
+"""Requests to a live peer in a process of its own.
 
 Each public coroutine of ``PeerRequests`` is a request; its result, which JSON can carry, is the
 answer. Times are those of ``time.monotonic``, the one clock that all processes of a machine share
@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from hashlib import sha256
 from importlib import import_module
-from itertools import chain, islice
+from itertools import islice
 from math import inf
 from pathlib import Path
 from time import monotonic, process_time
@@ -47,7 +47,6 @@ class PeerRequests:
         self._peer: gb.Peer | None = None
         self._leaving, self._left = trio.Event(), trio.Event()
         self._trading: _Submits | None = None
-        self._orders: Iterator[gb.LimitOrder] = iter(())
         self._changes: list[tuple[float, str, str, str]] = []
         self._events: list[str] = []
         self._seen_s: dict[str, float] = {}
@@ -96,11 +95,6 @@ class PeerRequests:
         called = getattr(import_module(f"bench.worlds.{module}"), name)
         return await called(self._peer, **arguments)
 
-    async def prepare(self, *, count: int, seed: int = 1) -> Answer:
-        """Prepare the next orders to submit, so that this takes no time later."""
-        self._orders = iter(list(islice(random_orders(self.peer, seed), count)))
-        return {}
-
     async def submit(
         self,
         *,
@@ -138,8 +132,7 @@ class PeerRequests:
         return trading.result()
 
     def _submits(self, batch: int, seed: int, **options: Any) -> _Submits:
-        orders, self._orders = self._orders, iter(())
-        return _Submits(self.peer, chain(orders, random_orders(self.peer, seed)), batch, **options)
+        return _Submits(self.peer, random_orders(self.peer, seed), batch, **options)
 
     async def watch(self) -> Answer:
         """From now on, note when each command's first event comes out of a subscription."""

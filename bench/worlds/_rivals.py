@@ -1,10 +1,14 @@
-"""The same work on other libraries, neither of which signs, checks or matches anything.
+"""The loads of ``live`` on other libraries, neither of which signs, encrypts or matches anything.
 
-- *PySyncObj*, a replicated list: a process a node on the loopback address, and a callback a record.
-  All goes through an elected leader, and a node shows what a majority has committed. With
-  ``processes`` it keeps a journal: a mapped file that the kernel writes back when it likes. So it
-  outlives a killed process, not a power cut: version 0.3 syncs it when it is closed.
-- *pycrdt*: a document a node, all in one process; an update is applied to all others at once.
+- *PySyncObj* (Raft), a replicated list with a process for each node. A request is one command with
+  ``batch`` records. It ends when a majority has committed it and the requesting node has applied
+  it. Nodes take no snapshots, whereas gossipbook makes its checkpoints.
+- *pycrdt*: a document for each node, all in one process and in memory. An update is applied to all
+  others at once, which ends the request. There is no consensus, so nothing is ever final.
+
+PySyncObj's journal is a mapped file that it syncs only on closing, so a commit does not survive a
+power cut. With ``durable``, ``_Node`` adds what Raft requires and gossipbook's store does: each
+node syncs its journal before it acknowledges an entry, once for all entries of a tick.
 
 A record is the text of one limit order, 100 bytes: PySyncObj pickles bytes more slowly.
 """
@@ -12,12 +16,13 @@ A record is the text of one limit order, 100 bytes: PySyncObj pickles bytes more
 from __future__ import annotations
 
 import socket
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from hashlib import sha256
 from importlib.util import find_spec
+from itertools import cycle, islice
 from pathlib import Path
-from threading import Event
+from threading import Semaphore
 from time import monotonic, process_time, sleep
 from typing import Any, NamedTuple
 
@@ -25,70 +30,51 @@ import trio
 
 import gossipbook as gb
 from bench.worlds import Lacks, Measures
+from bench.worlds._loads import START_DELAY_S, Flood, flood_measures, steady_measures
 from bench.worlds._peer_processes import open_processes
-from bench.worlds._requests import Answer, all_of, collect_rarely, percentile
+from bench.worlds._requests import POLL_S, Answer, all_of, collect_rarely
 
-START_DELAY_S = 0.1
-"""The delay of the common start, in which every process learns its time."""
+PREPARED_RECORDS = 4_096
+LARGE_BUFFERS = {"sendBufferSize": 1 << 20, "recvBufferSize": 1 << 20}
 PYSYNCOBJ: dict[str, dict[str, Any]] = {
-    "PySyncObj": {},  # the library's defaults, except for the tick
-    # For the highest rate: entries are appended every 10 ms, not every 100, and a socket
-    # takes a whole run's messages.
-    "PySyncObj, tuned": {
-        "appendEntriesPeriod": 0.01,
-        "sendBufferSize": 1 << 20,
-        "recvBufferSize": 1 << 20,
-    },
-    "PySyncObj, prompt": {"appendEntriesUseBatch": False},  # the lowest latency, the lowest rate
+    "PySyncObj": {},  # the library's defaults
+    # For throughput: the leader sends what has accumulated every 2 ms, not every 100 ms.
+    "PySyncObj, tuned": {"appendEntriesPeriod": 0.002, "autoTickPeriod": 0.001, **LARGE_BUFFERS},
+    # For latency: the leader sends each command at once.
+    "PySyncObj, prompt": {"appendEntriesUseBatch": False, **LARGE_BUFFERS},
 }
 
 
-class Load(NamedTuple):
-    """The records that each node writes: its share, ``batch`` in each command, at once or at a
-    rate."""
+class Steady(NamedTuple):
+    """An open loop: ``nodes`` take turns, and each writes ``share`` single records."""
 
+    nodes: int
     share: int
-    batch: int
-    per_s: float | None = None
+    per_s: float
+    start_s: float
 
-    def due_s(self, start_s: float, number: int, node: int, nodes: int) -> float:
-        """The time at which a node's record is due; the nodes take turns."""
-        return start_s + (number * nodes + node) / self.per_s if self.per_s else start_s
+    @classmethod
+    def of(cls, settings: dict[str, Any]) -> Steady:
+        """Return the load of these settings that begins now."""
+        nodes, per_s = settings["peers"], settings["steady.orders_per_s"]
+        share = round(settings["steady.seconds"] * per_s / nodes)
+        return cls(nodes, share, per_s, monotonic() + START_DELAY_S)
+
+    def due_s(self, node: int, number: int) -> float:
+        """Return the time at which a node's record is due."""
+        return self.start_s + (number * self.nodes + node) / self.per_s
 
 
 async def measure_rival(settings: dict[str, Any], folder: Path) -> Measures:
-    """The measures of ``live`` for another system. Raises Lacks if it is not installed."""
-    system, nodes = settings["system"], settings["peers"]
+    """Return the measures of ``live`` for another system. Raises Lacks if it is not installed."""
+    system = settings["system"]
     if system not in {*PYSYNCOBJ, "pycrdt"}:
         raise gb.UsageError(f"system = {system!r}; there are {', '.join(PYSYNCOBJ)} and pycrdt")
     if find_spec("pycrdt" if system == "pycrdt" else "pysyncobj") is None:
         raise Lacks(f"{system}, which is not installed; pip install -e '.[bench]' brings it")
-    write = _write_pycrdt if system == "pycrdt" else partial(_write_pysyncobj, settings, folder)
-    measures: Measures = {}
-    if share := settings["orders"]:
-        batch = settings["their_batch"] or settings["batch"]
-        wall_s, processor_s, *_ = await write(nodes, Load(share, batch))
-        measures["orders_per_s"] = nodes * share / wall_s
-        measures["cpu_us_per_order"] = 1e6 * processor_s / (nodes * nodes * share)
-    if seconds := settings["steady.seconds"]:
-        per_s = settings["steady.orders_per_s"]
-        *_, delays = await write(nodes, Load(round(seconds * per_s / nodes), 1, per_s))
-        measures |= steady_measures(*delays)
-    return measures
-
-
-def steady_measures(visible_s: Sequence[float], answered_s: Sequence[float]) -> Measures:
-    """The measures of orders that fell due one by one."""
-    measures: Measures = {}
-    for name, delays_s in (("visible", visible_s), ("answered", answered_s)):
-        measures[f"{name}_ms"] = [1_000 * delay_s for delay_s in delays_s]
-        measures[f"{name}_p99_ms"] = percentile(measures[f"{name}_ms"], 99)
-    return measures
-
-
-def _sleep_until(due_s: float) -> None:
-    if (rest_s := due_s - monotonic()) > 0:  # sleep(0) would let other threads run
-        sleep(rest_s)
+    if system == "pycrdt":
+        return _measure_pycrdt(settings)
+    return await _measure_pysyncobj(settings, folder)
 
 
 def record(node: int, number: int) -> str:
@@ -101,67 +87,97 @@ def record(node: int, number: int) -> str:
     )
 
 
-async def _write_pycrdt(nodes: int, load: Load) -> tuple[Any, ...]:
+def _endless_records(node: int) -> Iterator[str]:
+    return cycle([record(node, number) for number in range(PREPARED_RECORDS)])
+
+
+def _sleep_until(due_s: float) -> None:
+    if (rest_s := due_s - monotonic()) > 0:  # sleep(0) would let other threads run
+        sleep(rest_s)
+
+
+def _measure_pycrdt(settings: dict[str, Any]) -> Measures:
     from pycrdt import Array, Doc
 
-    docs: list[Any] = [Doc() for _ in range(nodes)]
+    if settings["durable"]:
+        raise gb.UsageError("pycrdt has no store; set durable = false")
+    nodes = range(settings["peers"])
+    docs: list[Any] = [Doc() for _ in nodes]
     arrays: list[Any] = [doc.get("records", type=Array) for doc in docs]
-    news: list[bytes] = []
+    updates: list[bytes] = []
+    _subscriptions = [doc.observe(lambda event: updates.append(event.update)) for doc in docs]
 
-    def note(event: Any) -> None:
-        if not news:  # otherwise it is called for applied updates
-            news.append(event.update)
+    def write(node: int, records: list[str], due_s: float) -> float:
+        _sleep_until(due_s)
+        updates.clear()
+        arrays[node].extend(records)
+        for other in docs[:node] + docs[node + 1 :]:
+            other.apply_update(updates[0])
+        return monotonic() - due_s
 
-    _subscriptions = [doc.observe(note) for doc in docs]
-    delays_s, start_s, start_processor_s = [], monotonic(), process_time()
-    for first in range(0, load.share, load.batch):
-        numbers = range(first, min(first + load.batch, load.share))
-        for node, doc in enumerate(docs):
-            due_s = load.due_s(start_s, first, node, nodes)
-            _sleep_until(due_s)
-            news.clear()
-            arrays[node].extend([record(node, number) for number in numbers])
-            for other in docs:
-                if other is not doc:
-                    other.apply_update(news[0])
-            delays_s.append(monotonic() - due_s)
-    lists = [array.to_py() for array in arrays]
-    assert len(lists[0]) == nodes * load.share and all(one == lists[0] for one in lists)
-    spent_s = monotonic() - start_s, process_time() - start_processor_s
-    return *spent_s, (delays_s, delays_s)
+    measures: Measures = {}
+    if settings["steady.seconds"]:
+        steady = Steady.of(settings)
+        turns = [(node, number) for number in range(steady.share) for node in nodes]
+        visible_s = [write(turn[0], [record(*turn)], steady.due_s(*turn)) for turn in turns]
+        measures |= steady_measures(visible_s, [])
+    if settings["flood.seconds"]:
+        records, load, began_s = _endless_records(0), Flood.of(settings), process_time()
+        latencies_s: list[list[float]] = [[] for _ in nodes]
+        _sleep_until(load.start_s)
+        while monotonic() < load.end_s:
+            for node in nodes:
+                batch = list(islice(records, load.batch))
+                latencies_s[node].append(write(node, batch, monotonic()))
+        shared = {"done_s": monotonic(), "processor_s": (process_time() - began_s) / len(nodes)}
+        measures |= flood_measures(load, [{"latencies_s": one, **shared} for one in latencies_s])
+    assert all(array.to_py() == arrays[0].to_py() for array in arrays[1:]), "the lists differ"
+    return measures
 
 
-async def _write_pysyncobj(
-    settings: dict[str, Any], folder: Path, nodes: int, load: Load
-) -> tuple[Any, ...]:
+async def _measure_pysyncobj(settings: dict[str, Any], folder: Path) -> Measures:
     # Only on the loopback address: PySyncObj unpickles whatever it receives.
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(nodes)]
+    nodes = range(settings["peers"])
+    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in nodes]
     addresses = [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
     for one in sockets:
         one.close()
-    journal = str(folder) if settings["processes"] else None
-    settings = {"options": PYSYNCOBJ[settings["system"]], "journal": journal}
+    journals = str(folder) if settings["durable"] else None
     async with open_processes(folder, gb.Genesis("not used", [gb.Market("X")])) as processes:
-        running = await all_of([partial(processes.start, f"node-{me}") for me in range(nodes)])
+        running = await all_of([partial(processes.start, f"node-{me}") for me in nodes])
 
-        async def ask_nodes(function: str, **arguments: Any) -> list[Answer]:
-            asking = [partial(node.ask, "call", function=f"_rivals:{function}") for node in running]
-            return await all_of([partial(ask, me=me, **arguments) for me, ask in enumerate(asking)])
+        async def ask_nodes(method: str, **arguments: Any) -> list[Answer]:
+            arguments |= {"function": "_rivals:call_node", "method": method}
+            return await all_of([partial(node.ask, "call", **arguments) for node in running])
 
-        await ask_nodes("join", addresses=addresses, **settings)
-        start_s = monotonic() + START_DELAY_S
-        answers = await ask_nodes("write", load=load, start_s=start_s)
-    assert len({one["digest"] for one in answers}) == 1, "the lists differ"
+        options = PYSYNCOBJ[settings["system"]]
+        joining = {"addresses": addresses, "options": options, "journals": journals}
+        joining["function"] = "_rivals:join"
+        await all_of([partial(running[me].ask, "call", me=me, **joining) for me in nodes])
+        measures: Measures = {}
+        written = len(nodes)
+        if settings["steady.seconds"]:
+            steady = Steady.of(settings)
+            measures |= _steady_measures(steady, await ask_nodes("steady", load=steady))
+            written += len(nodes) * steady.share
+        if settings["flood.seconds"]:
+            load = Flood.of(settings)
+            measures |= flood_measures(load, await ask_nodes("flood", load=load))
+            written += measures["orders"]
+        digests = {one["digest"] for one in await ask_nodes("digest", length=written)}
+        assert len(digests) == 1, "the lists differ"
+    return measures
+
+
+def _steady_measures(load: Steady, answers: Sequence[Answer]) -> Measures:
     seen_s = [one["seen_s"] for one in answers]
     visible_s = [
         max(times[record(me, number)] for times in seen_s[:me] + seen_s[me + 1 :])
-        - load.due_s(start_s, number, me, nodes)
+        - load.due_s(me, number)
         for number in range(load.share)
-        for me in range(nodes)
+        for me in range(load.nodes)
     ]
-    answered_s = [delay_s for one in answers for delay_s in one["answered_s"]]
-    wall_s = max(one["done_s"] for one in answers) - start_s
-    return wall_s, sum(one["processor_s"] for one in answers), (visible_s, answered_s)
+    return steady_measures(visible_s, [delay_s for one in answers for delay_s in one["final_s"]])
 
 
 # ==================================================================== in the process of a node
@@ -177,28 +193,24 @@ async def join(_: None, **settings: Any) -> Answer:
     return {}
 
 
-async def write(_: None, me: int, load: Sequence[Any], start_s: float) -> Answer:
-    """Hand over this node's share; answers when the list is complete."""
-    return await trio.to_thread.run_sync(_node.write, Load(*load), start_s)
+async def call_node(_: None, method: str, **arguments: Any) -> Answer:
+    """Call a method of this process's node."""
+    return await trio.to_thread.run_sync(partial(getattr(_node, method), **arguments))
 
 
 class _Node:
-    """One replicated list. The library's thread calls ``_look`` after each of its ticks."""
+    """One replicated list. The library's thread runs the callbacks of commands and of ticks."""
 
-    def __init__(self, me: int, addresses: list[str], options: Any, journal: str | None) -> None:
+    def __init__(self, me: int, addresses: list[str], options: Any, journals: str | None) -> None:
         from pysyncobj import SyncObj, SyncObjConf
         from pysyncobj.batteries import ReplList
 
         self._me, self._nodes = me, len(addresses)
         self._list: Any = ReplList()
-        self._seen_s: list[float] = []  # when each record of the list was first seen in it
-        self._answered_s: list[float] = []
-        self._expected, self._complete = self._nodes, Event()
         # Node 0 stands for election at once and the others much later, so that the first election
-        # succeeds and none follows while a busy machine keeps the leader waiting. No snapshots.
+        # succeeds and none follows while a busy machine keeps the leader waiting.
         election_s = (0.4, 0.5) if me == 0 else (10.0, 12.0)
         conf = SyncObjConf(
-            autoTickPeriod=0.005,
             bindAddress=addresses[me],
             connectionRetryTime=0.1,
             connectionTimeout=60.0,
@@ -207,50 +219,96 @@ class _Node:
             leaderFallbackTimeout=60.0,
             logCompactionMinEntries=1 << 30,
             logCompactionMinTime=1 << 30,
-            journalFile=journal and f"{journal}/{addresses[me]}.journal",
+            journalFile=journals and f"{journals}/node-{me}.journal",
             **options,
         )
-        others = [address for address in addresses if address != addresses[me]]
+        others = addresses[:me] + addresses[me + 1 :]
         self._raft: Any = SyncObj(addresses[me], others, conf=conf, consumers=[self._list])
-        self._raft.waitBinded()
-        self._raft.addOnTickCallback(self._look)
-        self._submit([f"node {me} is there"], monotonic())
-        self._complete.wait()
+        if journals:  # the library has no public way to either
+            journal, transport = self._raft._SyncObj__raftLog, self._raft._SyncObj__transport
+            self._raft.addOnTickCallback(GroupCommit(journal, transport).sync)
+        self._list.append(f"node {me} is there")
+        self._wait_for_length(self._nodes)
 
-    def write(self, load: Load, start_s: float) -> Answer:
-        self._expected += self._nodes * load.share  # others may have begun already
-        self._complete.clear()
-        self._answered_s.clear()
-        mine = [record(self._me, number) for number in range(load.share)]
-        _sleep_until(start_s)
-        start_processor_s = process_time()
-        for first in range(0, load.share, load.batch):
-            due_s = load.due_s(start_s, first, self._me, self._nodes)
-            _sleep_until(due_s)
-            self._submit(mine[first : first + load.batch], due_s)
-        self._complete.wait()
-        held = self._list.rawData()
-        return {
-            "digest": sha256("".join(held).encode()).hexdigest(),
-            "done_s": self._seen_s[-1],
-            "processor_s": self._done_processor_s - start_processor_s,
-            "seen_s": dict(zip(held, self._seen_s, strict=True)),
-            "answered_s": self._answered_s,
-        }
+    def steady(self, load: Sequence[Any]) -> Answer:
+        """Write this node's records when they are due; return when all nodes' are here."""
+        steady, final_s = Steady(*load), []
+        seen_s: list[float] = []  # when each record of the list was first seen in it
 
-    def _submit(self, mine: list[str], due_s: float) -> None:
-        def note(_: object, refusal: int) -> None:
+        def note_records() -> None:
+            seen_s.extend([monotonic()] * (len(self._list) - len(seen_s)))
+
+        def note_commit(due_s: float, _: object, refusal: int) -> None:
             assert not refusal, f"PySyncObj refused a write: {refusal}"
-            self._answered_s.append(monotonic() - due_s)
+            final_s.append(monotonic() - due_s)
 
-        if len(mine) == 1:
-            self._list.append(mine[0], callback=note)
-        else:
-            self._list.extend(mine, callback=note)
+        self._raft.addOnTickCallback(note_records)
+        for number in range(steady.share):
+            _sleep_until(due_s := steady.due_s(self._me, number))
+            self._list.append(record(self._me, number), callback=partial(note_commit, due_s))
+        while len(seen_s) < self._nodes * (1 + steady.share):
+            sleep(POLL_S)
+        self._raft.removeOnTickCallback(note_records)
+        return {"seen_s": dict(zip(self._list.rawData(), seen_s, strict=True)), "final_s": final_s}
 
-    def _look(self) -> None:
-        held = len(self._list)
-        self._seen_s += [monotonic()] * (held - len(self._seen_s))
-        if held >= self._expected and not self._complete.is_set():
-            self._done_processor_s = process_time()
-            self._complete.set()
+    def flood(self, load: Sequence[Any]) -> Answer:
+        """Keep requests in flight until the time is up; return when the last one is committed."""
+        batch, in_flight, start_s, end_s = load
+        records, latencies_s, ended = _endless_records(self._me), [], Semaphore(0)
+
+        def request() -> None:
+            self._list.extend(list(islice(records, batch)), callback=partial(finish, monotonic()))
+
+        def finish(began_s: float, _: object, refusal: int) -> None:
+            assert not refusal, f"PySyncObj refused a write: {refusal}"
+            latencies_s.append((now_s := monotonic()) - began_s)
+            if now_s < end_s:
+                request()
+            else:
+                ended.release()
+
+        _sleep_until(start_s)
+        began_processor_s = process_time()
+        for _ in range(in_flight):
+            request()
+        for _ in range(in_flight):
+            ended.acquire()
+        processor_s = process_time() - began_processor_s
+        return {"latencies_s": latencies_s, "done_s": monotonic(), "processor_s": processor_s}
+
+    def digest(self, length: int) -> Answer:
+        """Return a hash of the list, once it has this length."""
+        self._wait_for_length(length)
+        assert len(self._list) == length
+        return {"digest": sha256("".join(self._list.rawData()).encode()).hexdigest()}
+
+    def _wait_for_length(self, length: int) -> None:
+        while len(self._list) < length:
+            sleep(POLL_S)
+
+
+class GroupCommit:
+    """Holds back a PySyncObj follower's acknowledgements until its journal is on disk.
+
+    ``sync`` runs in every tick, after the leader has appended commands and before it reads
+    acknowledgements. So the leader's own copy is on disk, too, when it counts towards a majority.
+    """
+
+    def __init__(self, journal: Any, transport: Any) -> None:
+        self._journal, self._synced_length = journal, 0
+        self._held: list[tuple[Any, Answer]] = []
+        self._send, transport.send = transport.send, self._send_or_hold
+
+    def sync(self) -> None:
+        """Sync the journal if it has grown, and send the acknowledgements."""
+        if len(self._journal) != self._synced_length:
+            self._journal.flush()
+            self._synced_length = len(self._journal)
+        while self._held:
+            self._send(*self._held.pop(0))
+
+    def _send_or_hold(self, node: Any, message: Answer) -> Any:
+        if message["type"] != "next_node_idx":
+            return self._send(node, message)
+        self._held.append((node, message))
+        return True

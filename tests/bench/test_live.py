@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from hashlib import sha256
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -11,6 +12,7 @@ import trio
 import gossipbook as gb
 from bench import scenario
 from bench.worlds import Lacks, _rivals, _tape, engine, live
+from bench.worlds._loads import Flood, flood_measures
 from bench.worlds._logs import GENESIS, sample_log
 from bench.worlds._peer_processes import PeerProcessFailed, open_processes
 from bench.worlds._requests import percentile
@@ -76,8 +78,41 @@ def test_records_are_distinct_orders_of_100_bytes() -> None:
     assert len(records) == 800 and {len(one.encode()) for one in records} == {100}
 
 
+def test_flood_counts_orders_until_the_last_node_is_done() -> None:
+    answers = [
+        {"latencies_s": [0.1, 0.3], "done_s": 11.5, "processor_s": 0.25},
+        {"latencies_s": [0.2], "done_s": 12.0, "processor_s": 0.5},
+    ]
+    assert flood_measures(Flood(batch=10, in_flight=1, start_s=10.0, end_s=11.0), answers) == {
+        "orders": 30,
+        "orders_per_s": 15.0,
+        "request_ms": [100.0, 200.0, 300.0],
+        "request_p99_ms": 300.0,
+        "cpu_us_per_order": 12_500.0,
+    }
+
+
+def test_durable_pysyncobj_syncs_its_journal_once_before_it_acknowledges() -> None:
+    steps: list[str] = []
+
+    class Journal(list[str]):
+        def flush(self) -> None:
+            steps.append("sync")
+
+    journal = Journal()
+    transport = SimpleNamespace(send=lambda _, message: steps.append(message["type"]))
+    commit = _rivals.GroupCommit(journal, transport)
+    for entry in "ab":
+        journal.append(entry)
+        transport.send("leader", {"type": "next_node_idx"})
+    transport.send("leader", {"type": "apply_command"})
+    commit.sync()
+    commit.sync()
+    assert steps == ["apply_command", "sync", "next_node_idx", "next_node_idx"]
+
+
 def test_system_that_is_unknown_or_not_installed_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    settings = scenario.defaults("live") | {"orders": 1, "batch": 1}
+    settings = scenario.defaults("live") | {"flood.seconds": 1.0}
     with pytest.raises(gb.UsageError, match=r"system = 'etcd'; there are PySyncObj.* and pycrdt"):
         live.run(settings | {"system": "etcd"}, 1)
     monkeypatch.setattr(_rivals, "find_spec", lambda _: None)
