@@ -4,6 +4,9 @@ from dataclasses import dataclass, field
 
 from gossipbook.gossip.messages import KINDS
 
+_ARRAY_HEAD_BYTES = {b"\x98": 2, b"\x99": 3, b"\x9a": 5, b"\x9b": 9}
+"""The size of an array's head by its first byte. Arrays of under 24 items have only that byte."""
+
 
 @dataclass(frozen=True, slots=True)
 class SentMessage:
@@ -36,7 +39,8 @@ class SentMessage:
     def kind(self) -> str:
         """The kind of message: "News", "GetEntries", "Ping" and so on, as in a peer's statistics;
         empty for bytes that only a cheat sends."""
-        # An array that begins with a small integer: in CBOR one byte, or two from 24 on.
-        first, second = (self.data[1:3] + b"\xff\xff")[:2]
+        # A CBOR array that begins with a small integer, which takes one byte, or two from 24 on.
+        start = _ARRAY_HEAD_BYTES.get(self.data[:1], 1)
+        first, second = (self.data[start : start + 2] + b"\xff\xff")[:2]
         number = second if first == 0x18 else first
         return KINDS[number].__name__ if number < len(KINDS) else ""

@@ -284,6 +284,15 @@ def test_messages_that_only_cheats_send_have_no_kind() -> None:
     assert {kind(data) for data in (b"", b"x", b"xx", encode([99]), encode([200]))} == {""}
 
 
+@pytest.mark.parametrize("items", [23, 24, 25, 255, 256, 65_536])
+@pytest.mark.parametrize(("number", "kind"), [(0, "News"), (10, "Peers"), (28, "Block")])
+def test_message_kind_is_independent_of_the_number_of_fields(
+    number: int, kind: str, items: int
+) -> None:
+    frame = encode([number, *[1] * (items - 1)])
+    assert SentMessage(0, 1, 0.0, (), frame).kind == kind
+
+
 def test_the_transcript_gives_the_same_trace_again() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=4, seed=9, link=gb.sim.Link(loss=0.1))
     trade(cluster, 10, at=[0, 1, 2, 3])
