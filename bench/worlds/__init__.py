@@ -18,6 +18,10 @@ class Lacks(Exception):
     """The package under test has no such feature: an older commit, with ``--against``."""
 
 
+class Unsupported(Exception):
+    """The world cannot run on this operating system. The message is one sentence for the user."""
+
+
 def tables(settings: dict[str, Any], name: str) -> list[dict[str, Any]]:
     """The tables of a list, which settings hold by their numbers: ``at.0.do``."""
     found: dict[int, dict[str, Any]] = {}

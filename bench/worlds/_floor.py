@@ -11,6 +11,7 @@ from time import process_time
 from timeit import repeat
 
 from bench.worlds import GTC
+from bench.worlds._platform import ABSENT, FINE_TICK_S, tick_s
 from gossipbook.book.payload import BUY, Placement, encode_payload
 from gossipbook.identity import Keypair, verify
 from gossipbook.merkle import hash_bytes
@@ -19,6 +20,8 @@ from gossipbook.transport.certificate import dialler_context, listener_context
 
 def floor_us(peers: int, batch: int) -> float:
     """Microseconds per order and peer, with ``batch`` orders in an entry."""
+    if tick_s(process_time) > FINE_TICK_S:
+        return ABSENT
     payload = encode_payload([Placement(0, BUY, 64_000, 100 + n, GTC) for n in range(batch)])
     header, others, keypair = bytes(150), peers - 1, Keypair.generate()
     signature = keypair.sign(header)

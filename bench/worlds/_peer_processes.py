@@ -1,4 +1,4 @@
-"""Peers as operating-system processes, to start, ask, stop and kill. None outlives its parent.
+"""Peers as operating-system processes, to start, ask and kill. None outlives its parent.
 
     async with open_processes(folder, genesis) as processes:
         alice = await processes.start("alice")              # a Python that has imported everything
@@ -19,7 +19,6 @@ from __future__ import annotations
 import json
 import logging
 import os
-import signal
 import subprocess
 import sys
 import threading
@@ -30,11 +29,13 @@ from functools import partial
 from itertools import count
 from math import inf
 from pathlib import Path
+from time import monotonic
 from typing import Any
 
 import trio
 
 import gossipbook as gb
+from bench.worlds._platform import require_fine_clock
 from bench.worlds._requests import Answer, PeerRequests, collect_rarely, keypair_of, write_line
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -53,6 +54,7 @@ class PeerProcessFailed(Exception):
 @asynccontextmanager
 async def open_processes(folder: Path, genesis: gb.Genesis) -> AsyncIterator[PeerProcesses]:
     """A context in which peer processes can be started. All have ended when the block is left."""
+    require_fine_clock(monotonic)  # the processes report their times by it
     async with trio.open_nursery() as nursery:
         processes = PeerProcesses(folder, genesis, nursery)
         try:
@@ -118,7 +120,7 @@ class PeerProcess:
     @property
     def complaints(self) -> str:
         """The output of processes of this name to stderr."""
-        return self._complaints.read_text(errors="replace")
+        return self._complaints.read_text(encoding="utf-8", errors="replace")
 
     async def ask(self, what: str, *, limit_s: float = ANSWER_LIMIT_S, **arguments: Any) -> Answer:
         """The answer to a request of ``PeerRequests``.
@@ -164,16 +166,8 @@ class PeerProcess:
         self._heard.set()
 
     def kill(self) -> None:
-        """SIGKILL: end the process at once, in the middle of its work."""
+        """End the process at once, in the middle of its work."""
         self._process.kill()
-
-    def stop(self) -> None:
-        """SIGSTOP: pause the process, while the kernel goes on accepting connections for it."""
-        self._process.send_signal(signal.SIGSTOP)
-
-    def wake(self) -> None:
-        """SIGCONT, after ``stop``."""
-        self._process.send_signal(signal.SIGCONT)
 
     async def wait(self) -> None:
         """Return when the process has ended and its output has been read."""

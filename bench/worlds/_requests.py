@@ -10,7 +10,6 @@ from __future__ import annotations
 import gc
 import json
 import os
-import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
@@ -18,13 +17,13 @@ from hashlib import sha256
 from importlib import import_module
 from itertools import islice
 from math import inf
-from pathlib import Path
 from time import monotonic, process_time
 from typing import Any
 
 import trio
 
 import gossipbook as gb
+from bench.worlds._platform import peak_memory_bytes
 from gossipbook.randomness import SeededRandom
 
 Answer = dict[str, Any]
@@ -366,14 +365,6 @@ def collect_rarely() -> None:
     """Run the garbage collector rarely, as ``gossipbook peer`` does, for a peer has many objects
     that live long."""
     gc.set_threshold(50_000, 20, 100)
-
-
-def peak_memory_bytes() -> int:
-    """The largest resident set of this process so far; 0 except on Linux. (``ru_maxrss`` starts
-    from the size of the process that this one was forked from.)"""
-    status = Path("/proc/self/status")
-    found = re.search(r"VmHWM:\s+(\d+) kB", status.read_text() if status.exists() else "")
-    return 1024 * int(found[1]) if found else 0
 
 
 def write_line(what: Answer) -> None:

@@ -16,6 +16,7 @@ import trio
 import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._peer_processes import PeerProcess, open_processes
+from bench.worlds._platform import require_loopback_range
 from bench.worlds._requests import percentile, until_linked
 
 SETTINGS: dict[str, Any] = {
@@ -32,6 +33,8 @@ GATHER_S = 0.5
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
     """Measure one attack."""
+    if settings["sources"] > 1 or settings["attack"] == "tell_false_addresses":
+        require_loopback_range()
 
     async def start() -> Measures:
         with TemporaryDirectory() as stores:

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 import gc
 import sqlite3
-import subprocess
 import tempfile
+from contextlib import closing
 from itertools import cycle, islice
 from pathlib import Path
 from time import perf_counter
@@ -25,6 +25,7 @@ import trio
 import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._logs import AUTHORS, GENESIS
+from bench.worlds._platform import file_system_of
 from bench.worlds._requests import percentile, random_orders
 from gossipbook.book.payload import encode_payload, to_instructions
 
@@ -49,9 +50,14 @@ class Turn(NamedTuple):
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
     """Measure the durable orders per second, and compare them with bare SQLite."""
-    with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
-        turns = trio.run(_take_turns, Path(name), settings, seed)[WARM_TURNS:]
-        kind = subprocess.run(["stat", "-f", "-c", "%T", name], capture_output=True, text=True)
+    with (
+        tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name,
+        closing(_table(Path(name, "single.db"))) as first,  # Windows deletes no open file
+        closing(_table(Path(name, "grouped.db"))) as second,
+    ):
+        store = Path(name, "peer.db")
+        turns = trio.run(_take_turns, store, first, second, settings, seed)[WARM_TURNS:]
+        file_system = file_system_of(name)
     ways = ours, single, _ = list(zip(*turns, strict=True))
     rates = [sum(one.orders for one in way) / sum(one.wall_s for one in way) for way in ways]
     submits_ms = [ms for one in ours for ms in one.delays_ms]
@@ -63,13 +69,18 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
         "commit_ms": percentile([ms for one in single for ms in one.delays_ms], 50),
         "times_sqlite": rates[0] / rates[1],
         "times_sqlite_grouped": rates[0] / rates[2],
-        "file_system": kind.stdout.strip() or "unknown",  # on tmpfs a sync keeps nothing
+        "file_system": file_system,  # on tmpfs a sync keeps nothing
     }
 
 
-async def _take_turns(folder: Path, settings: dict[str, Any], seed: int) -> list[list[Turn]]:
-    store, turns = folder / "peer.db", []
-    single, grouped = _table(folder / "single.db"), _table(folder / "grouped.db")
+async def _take_turns(
+    store: Path,
+    single: sqlite3.Connection,
+    grouped: sqlite3.Connection,
+    settings: dict[str, Any],
+    seed: int,
+) -> list[list[Turn]]:
+    turns = []
     async with gb.open_peer(GENESIS, AUTHORS[0], store=store, alone=True, seed=seed) as peer:
         orders = list(islice(random_orders(peer, seed), 1_024))
         rows = [(encode_payload(to_instructions(one, GENESIS, peer.peer_id)),) for one in orders]

@@ -12,6 +12,7 @@ from typing import Any
 
 from bench.worlds import Measures
 from bench.worlds._logs import MARKET, order_flow
+from bench.worlds._platform import require_fine_clock
 from bench.worlds._tape import play
 from gossipbook.book.matching import MatchingEngine
 
@@ -24,6 +25,7 @@ SETTINGS: dict[str, Any] = {
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
     """Measure the messages per second that the engine applies and undoes."""
+    require_fine_clock(process_time)
     if settings["tape"]:
         return play(settings["tape"])
     flow = list(order_flow(settings["orders"], 1, seed))

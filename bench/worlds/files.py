@@ -13,6 +13,7 @@ import trio
 
 import gossipbook as gb
 from bench.worlds import Measures
+from bench.worlds._platform import require_fine_clock
 from gossipbook.cli.network import read_toml
 from gossipbook.cli.prompt import Session
 from gossipbook.cli.replay import _read, run_case
@@ -22,6 +23,7 @@ SETTINGS: dict[str, Any] = {"lines": 10_000}
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
     """Measure how many times as long ten times the lines take, for each kind of input."""
+    require_fine_clock(process_time)
     random, lines = Random(seed), settings["lines"]
     kinds: dict[str, tuple[Callable[[int], str], Callable[[Path], object]]] = {
         "table_times": (lambda count: _table(random, count), _play),

@@ -23,7 +23,8 @@ import trio
 import gossipbook as gb
 from bench.worlds import Measures, _venue
 from bench.worlds._peer_processes import PeerProcess, open_processes
-from bench.worlds._requests import POLL_S, Answer, peak_memory_bytes
+from bench.worlds._platform import peak_memory_bytes
+from bench.worlds._requests import POLL_S, Answer
 
 SETTINGS = _venue.SETTINGS | {"trades": 1_000_000, "batch": 256, "sweep_size": 8, "tries": 7}
 PAGE = 100

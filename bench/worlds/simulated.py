@@ -14,12 +14,8 @@ Your own Python file (``python = "mine.py"``) may have functions for ``at``;
 
 from __future__ import annotations
 
-import gc
-import os
-import resource
-import sys
 from collections.abc import Callable
-from pathlib import Path
+from hashlib import sha256
 from statistics import mean
 from time import process_time
 from typing import Any
@@ -28,6 +24,7 @@ import gossipbook as gb
 from bench.worlds import Lacks, Measures, tables
 from bench.worlds._events import own, planned
 from bench.worlds._older import OlderCluster
+from bench.worlds._platform import resident_bytes
 from bench.worlds._watching import WATCHERS, Deliveries, Submit, Watcher
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.log.entry import encode_run
@@ -39,7 +36,8 @@ DEADLINE_S = 1_200.0
 
 SETTINGS: dict[str, Any] = {
     "peers": 32,
-    "witnesses": 0,
+    "members": False,  # the genesis lists all peers, which makes up to 31 of them witnesses
+    "witnesses": 0,  # the first peers; 0 leaves it to the genesis
     "warm_s": 4.0,  # in which links are made and clocks compared
     "link": {"latency_ms": [5, 50], "loss": 0.0, "duplication": 0.0, "kb_per_s": 0.0},
     "regions": 1,  # peers take turns in them
@@ -81,7 +79,7 @@ def follow_orders(settings: dict[str, Any], seed: int) -> Measures:
     round_s = mean(settings["link.latency_ms"]) / 1_000
     for name in ("half", "most", "all"):
         measures[f"{name}_rounds"] = [time_s / round_s for time_s in measures[f"{name}_s"]]
-    return measures | {"trace": cluster.trace_hash.hex()[:16]}
+    return measures | {"fanout": cluster.config.fanout, "trace": cluster.trace_hash.hex()[:16]}
 
 
 def follow(cluster: Any, author: int, order: gb.LimitOrder) -> Submit:
@@ -167,10 +165,22 @@ def agree(cluster: gb.sim.Cluster) -> Measures:
     return {"settled_s": settled_s, "trades": peers[0].replica.trade_count(), "undone": undone}
 
 
-PARTS = {"News": "heads", "GetEntries": "requests"} | dict.fromkeys(
-    ("Ping", "Pong", "Peers", "YourHead", "Goodbye", "ForkProofs"), "upkeep"
-)
-"""The purposes of messages; all others compare the peers' entries."""
+PURPOSES = {
+    "heads": ("News",),
+    "requests": ("GetEntries",),
+    "consensus": (
+        "Votes",
+        "Seals",
+        "GetSeals",
+        "CannotVote",
+        "StateVotes",
+        "SumVotes",
+        "GetSumVotes",
+    ),
+    "anti_entropy": ("Compare", "AllHeads", "GetHeads", "GetIds", "Ids"),
+}
+"""The kinds of messages by their purpose; all others are "upkeep"."""
+PURPOSE_OF = {kind: purpose for purpose, kinds in PURPOSES.items() for kind in kinds}
 
 
 class Flow:
@@ -230,13 +240,13 @@ class Flow:
         In messages with news, the receivers have counted which bytes are entries and which are
         heads and framing. So if messages are lost, lost entries count as heads; the sum is right.
         """
-        names = "first", "again", "heads", "requests", "anti_entropy", "upkeep"
+        names = "first", "again", *PURPOSES, "upkeep"
         total = dict.fromkeys((*names, "novel_entries", "duplicate_entries"), 0)
         for peer in self._cluster.peers:
             if peer.alive:
                 found = peer.running.statistics
                 for kind, size_bytes in found.sent_bytes.items():
-                    total[PARTS.get(kind, "anti_entropy")] += size_bytes
+                    total[PURPOSE_OF.get(kind, "upkeep")] += size_bytes
                 total["first"] += found.novel_bytes
                 total["again"] += found.duplicate_bytes
                 total["heads"] -= found.novel_bytes + found.duplicate_bytes
@@ -251,10 +261,13 @@ def make_world(
     settings: dict[str, Any], seed: int, *, tracked: bool = False, watched: bool = False
 ) -> tuple[Any, SeededRandom]:
     """A cluster whose peers have made their links, and the source of chance for their actions."""
-    genesis = gb.Genesis("bench convergence", [gb.Market(SYMBOL, "0.01", "0.0001")])
+    keypairs = member_keypairs(settings["peers"], seed) if settings["members"] else []
+    members = [keypair.peer_id for keypair in keypairs] or None
+    genesis = gb.Genesis("bench convergence", [gb.Market(SYMBOL, "0.01", "0.0001")], members)
     given = {name[7:]: value for name, value in settings.items() if name.startswith("gossip.")}
     options: dict[str, Any] = {"peers": settings["peers"], "seed": seed, "link": links(settings)}
     options |= {"witnesses": settings["witnesses"]} if settings["witnesses"] else {}
+    options |= {"keypairs": keypairs} if keypairs else {}
     options |= {"watched": True} if watched else {}
     kind: Any = gb.sim.Cluster
     if tracked and not hasattr(kind, "arrivals"):
@@ -267,6 +280,12 @@ def make_world(
         raise Lacks(str(error)) from None
     cluster.run_for(settings["warm_s"])
     return cluster, SeededRandom(seed).child("orders")
+
+
+def member_keypairs(count: int, seed: int) -> list[gb.Keypair]:
+    """Return keys that depend on the seed alone."""
+    seeds = (sha256(f"member {index} of seed {seed}".encode()).digest() for index in range(count))
+    return [gb.Keypair.from_seed(key_seed) for key_seed in seeds]
 
 
 def links(settings: dict[str, Any]) -> Any:
@@ -299,14 +318,3 @@ def random_order(random: SeededRandom) -> gb.LimitOrder:
     side = "buy" if random.below(2) else "sell"
     price, quantity = f"{100 + random.below(20)}.00", f"{1 + random.below(5)}"
     return gb.LimitOrder(SYMBOL, side, price=price, quantity=quantity)
-
-
-def resident_bytes() -> int:
-    """The process's resident memory now; on systems that do not tell, its greatest so far."""
-    gc.collect()
-    try:
-        pages = int(Path("/proc/self/statm").read_text().split()[1])
-    except OSError:
-        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-        return peak if sys.platform == "darwin" else peak * 1024  # macOS counts bytes, others KiB
-    return pages * os.sysconf("SC_PAGE_SIZE")

@@ -13,6 +13,7 @@ from typing import Any
 
 from bench.worlds import Measures
 from bench.worlds._logs import GENESIS, sample_log
+from bench.worlds._platform import require_fine_clock
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.entry import Entry, decode_run, encode_run
@@ -25,6 +26,7 @@ CHUNK_ORDERS = 1_024
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
     """Microseconds per order for each stage."""
+    require_fine_clock(process_time)
     chunks = list(_chunks(settings["orders"], settings["batch"], seed))
     decode_run.cache_clear()
     gc.collect()

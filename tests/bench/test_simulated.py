@@ -12,6 +12,7 @@ from bench import scenario
 from bench.worlds import Measures, simulated
 from bench.worlds._older import OlderCluster
 from bench.worlds._watching import settled_s
+from gossipbook.gossip import messages
 from gossipbook.randomness import SeededRandom
 
 
@@ -95,6 +96,28 @@ def test_every_delivery_pays_at_least_for_its_entry_and_the_parts_are_all_there_
     deliveries, peer_seconds = 2 * found["orders"], 3 * 3.0
     sent_bytes = found["peer_bytes_per_s"] * peer_seconds
     assert found["bytes_per_delivery"] * deliveries == pytest.approx(sent_bytes)
+
+
+@pytest.mark.parametrize(("witnesses", "expected"), [(0, 4), (1, 1)])
+def test_members_are_all_witnesses_unless_fewer_are_named(witnesses: int, expected: int) -> None:
+    changes = {"peers": 4, "members": True, "witnesses": witnesses, "warm_s": 0.0}
+    cluster, _ = simulated.make_world(scenario.defaults("simulated") | changes, 1)
+    assert set(cluster.genesis.members) == {peer.peer_id for peer in cluster.peers}
+    assert len(cluster.genesis.witnesses) == expected
+
+
+def test_votes_and_seals_count_as_consensus_and_not_as_anti_entropy() -> None:
+    load = {"orders_per_s": 10.0, "seconds": 2.0}
+    plain, sealed = (measured(peers=4, members=members, load=load) for members in (False, True))
+    assert plain["consensus_bytes"] == 0
+    assert sealed["consensus_bytes"] > sealed["first_bytes"] > 0
+    assert 0 < sealed["anti_entropy_bytes"] < 2 * plain["anti_entropy_bytes"]
+    stacked = scenario.load("bytes").show["y"][0]
+    assert sum(sealed[name] for name in stacked) == pytest.approx(sealed["bytes_per_delivery"])
+
+
+def test_purposes_name_existing_kinds_of_messages() -> None:
+    assert simulated.PURPOSE_OF.keys() <= {kind.__name__ for kind in messages.KINDS}
 
 
 def test_survivors_of_a_crash_hold_every_order_and_the_dead_none() -> None:

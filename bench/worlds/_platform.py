@@ -1,0 +1,86 @@
+"""What worlds need from the operating system, and what happens where it is missing.
+
+A figure that the system cannot give is `ABSENT`. That is NaN, so that whatever is computed from it
+is NaN too, and the run's row holds null. A world that cannot work at all raises `Unsupported`.
+"""
+
+from __future__ import annotations
+
+import gc
+import re
+import socket
+import subprocess
+import sys
+from collections.abc import Callable
+from math import nan
+from pathlib import Path
+
+from bench.worlds import Unsupported
+
+ABSENT = nan
+STATUS = Path("/proc/self/status")
+FINE_TICK_S = 0.001
+"""Windows counts processor time in ticks of 15.6 ms, and before Python 3.13 ``monotonic`` too."""
+
+
+def resident_bytes() -> float:
+    """Return the process's resident memory: on Linux now, on macOS its peak so far."""
+    gc.collect()
+    if sys.platform == "darwin":
+        import resource
+
+        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    return _status_bytes("VmRSS")
+
+
+def peak_memory_bytes() -> float:
+    """Return the largest resident set of this process so far. Linux only: ``ru_maxrss`` starts from
+    the size of the process that this one was forked from."""
+    return _status_bytes("VmHWM")
+
+
+def _status_bytes(field: str) -> float:
+    status = STATUS.read_bytes() if STATUS.exists() else b""
+    found = re.search(rf"{field}:\s+(\d+) kB".encode(), status)
+    return 1024 * int(found[1]) if found else ABSENT
+
+
+def file_system_of(folder: str) -> str | None:
+    """Return the type of a folder's file system; None without the GNU ``stat`` command."""
+    try:
+        ended = subprocess.run(["stat", "-f", "-c", "%T", folder], capture_output=True, text=True)
+    except FileNotFoundError:
+        return None
+    return None if ended.returncode else ended.stdout.strip()
+
+
+def tick_s(clock: Callable[[], float]) -> float:
+    """Measure the smallest step of a clock."""
+    steps_s = []
+    for _ in range(3):
+        before_s = clock()
+        while (after_s := clock()) == before_s:
+            pass
+        steps_s.append(after_s - before_s)
+    return min(steps_s)
+
+
+def require_fine_clock(clock: Callable[[], float]) -> None:
+    """Raise Unsupported if a clock is too coarse to time single operations."""
+    if (step_s := tick_s(clock)) > FINE_TICK_S:
+        raise Unsupported(
+            f"this scenario times short operations, but time.{clock.__name__} advances in steps of "
+            f"{1_000 * step_s:.0f} ms here; run it on Linux or macOS"
+        )
+
+
+def require_loopback_range() -> None:
+    """Raise Unsupported if 127.0.0.1 is the only loopback address, as on macOS."""
+    with socket.socket() as probe:
+        try:
+            probe.bind(("127.0.0.2", 0))
+        except OSError:
+            raise Unsupported(
+                "this attack uses many loopback addresses, but 127.0.0.2 does not exist here; "
+                "run it on Linux"
+            ) from None
