@@ -25,6 +25,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from heapq import heappop, heappush
 from itertools import islice
 from threading import get_ident
@@ -167,6 +168,32 @@ class MatchingEngine(Reports):
         """The order's status by now; None if no command placed it here. With orders that ended
         by `for_good_ms` nobody trades any more, whatever comes."""
         return self.status(key, self._states.get(key), now_ms, for_good_ms)
+
+    def final_order(self, key: Key, for_good_ms: int = 0) -> OrderStatus | None:
+        """Return the order's status after the final commands; None if none of them placed it."""
+        position = self._index.position_of(key)
+        if position is None or position >= self.final_position:
+            return None
+        is_changed = self._tentative.count(key) > 0
+        state = self._as_final(key) if is_changed else self._states.get(key)
+        status = self.status(key, state, for_good_ms, for_good_ms)
+        return status if status is None or status.final else replace(status, final=True)
+
+    def _as_final(self, key: Key) -> RestingOrder:
+        """Return a copy of an order that tentative commands have changed, without these changes.
+
+        Under load every seal has many readers, and a `rewind` for each would dominate all else.
+        """
+        start = self._marks[self.final_position - self.first_position]
+        orders = self._journal_orders
+        places = [place for place, order in enumerate(orders[start:], start) if order.key == key]
+        stay = orders[places[0]]  # a replacement may have begun others since
+        earlier = replace(stay)
+        for place in reversed(places):
+            change = self._journal_changes[place]
+            if orders[place] is stay and change != _REMOVED:
+                _undo_change(earlier, change)
+        return earlier
 
     def closed_by(
         self, author: PeerId, last: int | None, now_ms: int = 0, for_good_ms: int = 0
@@ -632,15 +659,10 @@ class MatchingEngine(Reports):
             elif change == _QUEUED:
                 book.remove(order)
                 queued += 1
-            elif change >= _END_WAS:
-                order.expires_ms = change - _END_WAS
-                self._note_end(order)
-            elif change > 0:
-                order.level.resize(order, change - 1)
             else:
-                size = _resize_of(change)
-                order.quantity -= size
-                order.level.resize(order, -size)
+                order.level.volume += _undo_change(order, change)
+                if change >= _END_WAS:
+                    self._note_end(order)
         del orders[start:]
         del changes[start:]
         del self._marks[position - first :]
@@ -742,6 +764,21 @@ def _why_not_open(state: int | None) -> int:
     if state is None:
         return outcomes.UNKNOWN_ORDER
     return outcomes.ALREADY_CANCELLED if state & 1 else outcomes.ALREADY_FILLED
+
+
+def _undo_change(order: RestingOrder, change: int) -> int:
+    """Undo a journalled change that left the order in its place. Returns the lots that its level
+    gains."""
+    if change >= _END_WAS:
+        order.expires_ms = change - _END_WAS
+        return 0
+    if change > 0:
+        lots = change - 1
+    else:
+        lots = -_resize_of(change)
+        order.quantity += lots
+    order.remaining += lots
+    return lots
 
 
 def _resize_code(change: int) -> int:

@@ -168,11 +168,19 @@ class Reports:
 
     def fills_of(self, key: Key) -> list[Fill]:
         """The fills of one order that stand for good."""
-        position, order_id = self._index.position_of(key), self._command_id(key)
-        if position is None:
+        history, placed = self._history, self._index.position_of(key)
+        if placed is None or placed >= history.final:
             return []
-        fills = self.fills(key[0], position, self._history.final)
-        return [fill for fill in fills if fill.order_id == order_id]
+        start = history.end(placed)
+        later = history.keys[start : history.first_record(history.final)]
+        # It takes when it is placed or replaced; a replacement, like a maker, has its key recorded.
+        positions = {self._position_at(at) for at, of in enumerate(later, start) if of == key}
+        return [
+            self._trade(position, record).fills[history.keys[record] == key]
+            for position in (placed, *sorted(positions))
+            for record in self.trade_records(position, position + 1)
+            if key in (history.keys[record], history.taker(position)[0])
+        ]
 
     @property
     def tentative_trade_count(self) -> int:

@@ -2,10 +2,14 @@
 
 from decimal import Decimal
 
+import pytest
+from twins.matching import random_commands
+
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import FOK, GTC, IOC
 from gossipbook.book.payload import BUY, SELL, Cancellation, Placement, Replacement
 from gossipbook.genesis import Market
+from gossipbook.randomness import SeededRandom
 
 A, B = b"a" * 32, b"b" * 32
 
@@ -59,3 +63,22 @@ def test_the_list_of_trades_is_the_callers_own():
     )
     engine.trades().clear()
     assert len(engine.trades()) == 1
+
+
+@pytest.mark.parametrize("self_trade", ["allow", "cancel-resting", "cancel-both"])
+@pytest.mark.parametrize("seed", range(3))
+def test_final_status_and_fills_ignore_tentative_commands(seed, self_trade):
+    market = Market("X", "0.5", "1", self_trade=self_trade)
+    commands = random_commands(SeededRandom(seed), 120, authors=3, ending_from_ms=1_000)
+    engine, sealed = MatchingEngine(market), MatchingEngine(market)
+    for time_ms, command in enumerate(commands, 1_000):
+        engine.apply(*command, time_ms)
+    for position, command in enumerate(commands):
+        sealed.apply(*command, now_ms := 1_000 + position)
+        engine.final_position = sealed.final_position = position + 1
+        fills = [fill for trade in sealed.trades() for fill in trade.fills]
+        for key, _ in commands[max(0, position - 12) : position + 2]:
+            assert engine.final_order(key, now_ms + 2) == sealed.order(key, now_ms + 2, now_ms + 2)
+            assert engine.fills_of(key) == [fill for fill in fills if fill.order_id[1:] == key]
+    assert engine.undone_count == 0
+    engine.check()
