@@ -614,6 +614,13 @@ class PeerView:
                 raise UsageError(f"place({one!r}): place limit and market orders; submit the rest")
         return orders
 
+    def _replay_due_us(self, receipts: Sequence[Receipt]) -> int:
+        """Return the monotonic time from which a read applies the latest seal in the markets of
+        these commands. It is in the future while an expensive replay is paced."""
+        symbols = dict.fromkeys([receipt.order_id.market for receipt in receipts])
+        due_us = [self.replica.market(symbol).earliest_settle_us() for symbol in symbols]
+        return max(due_us, default=0)
+
     def _final_status(self, order_id: OrderId) -> OrderStatus | None:
         """The status after the latest seal of an order that is sealed."""
         replica = self._settled()

@@ -358,10 +358,8 @@ class Peer(PeerView):
         all that ``submit`` raises. After PeerClosed, too, the order stands if it was signed.
         """
         receipts = await self.submit(self._to_place(order), client_id=client_id)
-        results = []
-        for receipt in receipts:
-            await self.wait_until_final(receipt)
-            results.append(self._result_of(receipt))
+        await self._wait_for_results(receipts)
+        results = [self._result_of(receipt) for receipt in receipts]
         return results if isinstance(order, list | tuple) else results[0]
 
     async def receipts(self, client_id: int) -> list[Receipt]:
@@ -635,8 +633,22 @@ class Peer(PeerView):
         it changes nothing.
         """
         self._require_witnesses()
-        order_id = receipt.order_id
+        await self._wait_for_results([receipt])
+        return self._final_status(receipt.order_id)
+
+    async def _wait_for_results(self, receipts: Sequence[Receipt]) -> None:
+        """Wait until the final effects of these commands can be read."""
         await trio.lowlevel.checkpoint()
+        for receipt in receipts:
+            await self._wait_for_seal(receipt)
+            while self._is_being_recovered(receipt.order_id) and not self._driver.closed:
+                await trio.sleep(POLL_S)
+        due_s = self._replay_due_us(receipts) / 1e6
+        if due_s > trio.current_time():
+            await trio.sleep_until(due_s)
+
+    async def _wait_for_seal(self, receipt: Receipt) -> None:
+        order_id = receipt.order_id
         while not self._is_sealed(receipt):
             log = self.replica.logs.get(receipt.command_id.author)
             if log is not None and log.is_closed:
@@ -648,9 +660,6 @@ class Peer(PeerView):
             if self.replica.sealed.listed:
                 raise PeerClosed(f"{order_id} stands, but is not final: {self.submit_obstacle}")
             await self._driver.sealed.park()
-        while self._is_being_recovered(order_id) and not self._driver.closed:
-            await trio.sleep(POLL_S)
-        return self._final_status(order_id)
 
     def _is_being_recovered(self, order_id: OrderId) -> bool:
         """Return whether the order closed during an absence, and backfill may still show how."""

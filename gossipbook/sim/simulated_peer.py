@@ -216,6 +216,9 @@ class SimulatedPeer(PeerView):
                 text = f"the order is not final after {deadline} simulated seconds"
                 raise NotConverged(f"{text}; {self.stall}" if self.stall else text)
             cluster.run_for(STEP_S)
+        due_us = self._replay_due_us(receipts)
+        while self.now(cluster.now_us).monotonic_us < due_us:
+            cluster.run_for(STEP_S)
         results = [self._result_of(receipt) for receipt in receipts]
         return results if isinstance(order, list | tuple) else results[0]
 

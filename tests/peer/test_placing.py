@@ -76,3 +76,24 @@ async def test_after_a_timeout_the_order_stands_and_can_be_found() -> None:
         with trio.fail_after(60):
             again = await alice.place(limit(), client_id=7)
         assert again.receipt == receipt and again.state == "open" and alice.entry_count == 1
+
+
+async def test_results_wait_for_a_paced_replay(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gossipbook.replica.market.REPLAY_COST_US", 20_000)
+    network = gb.MemoryNetwork(link=gb.Link((0.01, 0.05)))
+    settings = gb.ReplicaSettings(free_undo=0)
+    results: list[gb.OrderResult] = []
+
+    async def trade(peer: gb.Peer) -> None:
+        for _ in range(4):
+            results.append(await peer.place(limit()))
+
+    async with (
+        linked_peers(3, genesis=ALL_MUST_SIGN, network=network, settings=settings) as peers,
+        trio.open_nursery() as nursery,
+    ):
+        for peer in peers * 2:
+            nursery.start_soon(trade, peer)
+            await trio.sleep(0.01)
+            peer.book("ONE")  # applies tentative orders, which late ones then displace
+    assert [(result.state, result.order.final) for result in results] == [("open", True)] * 24
