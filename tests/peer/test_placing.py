@@ -85,8 +85,7 @@ async def test_results_wait_for_a_paced_replay(monkeypatch: pytest.MonkeyPatch) 
     results: list[gb.OrderResult] = []
 
     async def trade(peer: gb.Peer) -> None:
-        for _ in range(4):
-            results.append(await peer.place(limit()))
+        results.extend([await peer.place(limit()) for _ in range(4)])
 
     async with (
         linked_peers(3, genesis=ALL_MUST_SIGN, network=network, settings=settings) as peers,
