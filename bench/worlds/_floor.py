@@ -24,14 +24,20 @@ def floor_us(peers: int, batch: int) -> float:
         return ABSENT
     payload = encode_payload([Placement(0, BUY, 64_000, 100 + n, GTC) for n in range(batch)])
     header, others, keypair = bytes(150), peers - 1, Keypair.generate()
-    signature = keypair.sign(header)
     entry_us = (
         _least_us(lambda: keypair.sign(header))
-        + others * _least_us(lambda: verify(keypair.peer_id, header, signature))
+        + others * check_us()
         + peers * _least_us(lambda: (hash_bytes(b"", payload), hash_bytes(b"", header)))
         + others * _least_us(_tls_frame(header + payload))
     )
     return entry_us / peers / batch
+
+
+def check_us() -> float:
+    """Microseconds for one signature check."""
+    message, keypair = bytes(150), Keypair.generate()
+    signature = keypair.sign(message)
+    return _least_us(lambda: verify(keypair.peer_id, message, signature))
 
 
 def _least_us(call: Callable[[], object]) -> float:

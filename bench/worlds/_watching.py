@@ -6,13 +6,21 @@ Each looks at the world every ``sample_s`` simulated seconds, or after every ste
 
 from __future__ import annotations
 
+import gc
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from itertools import pairwise
+from time import process_time
 from typing import Any, NamedTuple
+from unittest import mock
 
 import gossipbook as gb
 from bench.worlds import Measures
+from bench.worlds._floor import check_us
 from bench.worlds._requests import percentile
+from gossipbook.log.seal import Vote
 
 IN_TIME_S = 1.0
 
@@ -36,6 +44,13 @@ class Watcher:
     """The end of the orders, on the time axis of ``sample``."""
     event_us: int = 0
     """The time of the latest event: a split, a heal, a crash."""
+
+    def __post_init__(self) -> None:
+        """Note the state of the world before the first order."""
+
+    def installed(self) -> AbstractContextManager[None]:
+        """Return a context that holds this watcher's hooks in the process while peers trade."""
+        return nullcontext()
 
     def happened(self) -> None:
         """Note that an event has just happened."""
@@ -245,31 +260,128 @@ class Trades(Watcher):
 
 @dataclass
 class Finality(Watcher):
-    """The time until an author knows that its order is final."""
+    """The time until an author holds a seal that covers its order, which is how long ``place``
+    waits. Orders of authors that are down do not count."""
 
     noted: int = 0
     waiting: dict[int, list[Submit]] = field(default_factory=dict)
     seals: dict[int, int] = field(default_factory=dict)
     final_s: list[float] = field(default_factory=list)
+    last_final_us: int = 0
 
     def look(self, cluster: Any) -> None:
         for submit in self.submits[self.noted :]:
             self.waiting.setdefault(submit.author, []).append(submit)
         self.noted = len(self.submits)
-        for author, submits in self.waiting.items():
+        for author in list(self.waiting):
             peer = cluster.peers[author]
-            if not peer.alive or peer.replica.sealed.number == self.seals.get(author):
-                continue
-            self.seals[author] = peer.replica.sealed.number
-            written = [one for one in submits if one.pending.receipts]
-            final = [one for one in written if peer.is_final(one.pending.receipts[0])]
-            self.final_s += [(cluster.now_us - one.at_us) / 1_000_000 for one in final]
-            self.waiting[author] = [one for one in submits if one not in final]
+            if peer.alive and peer.replica.sealed.number != self.seals.get(author):
+                self.seals[author] = peer.replica.sealed.number
+                self._note_final(peer)
+
+    def _note_final(self, peer: Any) -> None:
+        waiting, log = self.waiting[peer.index], peer.replica.logs.get(peer.peer_id)
+        for submit in [one for one in waiting if one.pending.receipts]:
+            if submit.pending.receipts[0].command_id.seq < log.sealed_length:
+                waiting.remove(submit)
+                self.final_s.append((self.cluster.now_us - submit.at_us) / 1_000_000)
+                self.last_final_us = self.cluster.now_us
+        if not waiting:
+            del self.waiting[peer.index]
 
     def measures(self) -> Measures:
-        slowest_s = percentile(self.final_s, 99) if self.final_s else None
-        waiting = sum(map(len, self.waiting.values()))
-        return {"final_s": self.final_s, "final_p99_s": slowest_s, "not_final": waiting}
+        peers = self.cluster.peers
+        waiting = sum(len(own) for author, own in self.waiting.items() if peers[author].alive)
+        is_drained = self.final_s and not waiting
+        return {
+            "final_s": self.final_s,
+            "final_p99_s": percentile(self.final_s, 99) if self.final_s else None,
+            "not_final": waiting,
+            "drained_s": (self.last_final_us - self.submits[-1].at_us) / 1e6
+            if is_drained
+            else None,
+        }
+
+
+class Work(Watcher):
+    """The signature checks and the processor time of a peer while orders flow.
+
+    Simulated peers share the results of their checks. So each check that a peer in a process of its
+    own would make, but that was shared, is added to the time at the price of one check.
+    """
+
+    def __post_init__(self) -> None:
+        self._vote_checks: Counter[bytes] = Counter()  # by signature
+        self._found: Measures = {}
+        self._entry_checks, self._began_s = self._entries_received(), process_time()
+
+    @contextmanager
+    def installed(self) -> Iterator[None]:
+        is_good = Vote.is_good
+
+        def counted(vote: Vote, network_id: bytes) -> bool:
+            self._vote_checks[vote.signature] += 1
+            return is_good(vote, network_id)
+
+        with mock.patch.object(Vote, "is_good", counted):
+            yield
+
+    def sample(self, second: float) -> None:
+        if self._found or second < self.stopped_s:
+            return
+        spent_s, peers = process_time() - self._began_s, len(self.cluster.correct_peers)
+        checks = self._vote_checks.total() + self._entries_received() - self._entry_checks
+        shared = max(0, checks - len(self._vote_checks) - len(self.submits))
+        self._found = {
+            "checks_per_order": checks / peers / len(self.submits) if self.submits else None,
+            "cpu_ms_per_s": 1_000 * (spent_s + shared * check_us() / 1e6) / peers / second,
+        }
+
+    def measures(self) -> Measures:
+        return self._found
+
+    def _entries_received(self) -> int:
+        return sum(peer.running.statistics.novel_entries for peer in self.cluster.correct_peers)
+
+
+class Pauses(Watcher):
+    """The processor time of the longest step, during which a real peer's event loop would stand
+    still: with the garbage collector's share, and without."""
+
+    def __post_init__(self) -> None:
+        self._longest_s = self._longest_own_s = self._collector_s = 0.0
+        self._began_s = process_time()
+        self._checkpoint, self._is_timing = self._latest_checkpoint(), True
+
+    @contextmanager
+    def installed(self) -> Iterator[None]:
+        gc.callbacks.append(self._note_collection)
+        try:
+            yield
+        finally:
+            gc.callbacks.remove(self._note_collection)
+            self._is_timing = False  # the world's own work between later steps is no pause
+
+    def _note_collection(self, phase: str, _: object) -> None:
+        self._collector_s += process_time() if phase == "stop" else -process_time()
+
+    def look(self, cluster: Any) -> None:
+        if not self._is_timing:
+            return
+        step_s = process_time() - self._began_s
+        self._longest_s = max(self._longest_s, step_s)
+        self._longest_own_s = max(self._longest_own_s, step_s - self._collector_s)
+        self._began_s, self._collector_s = process_time(), 0.0
+
+    def measures(self) -> Measures:
+        return {
+            "step_ms": 1_000 * self._longest_s,
+            "own_step_ms": 1_000 * self._longest_own_s,
+            "checkpoints_made": self._latest_checkpoint() - self._checkpoint,
+        }
+
+    def _latest_checkpoint(self) -> int:
+        return int(self.cluster.peers[0].replica.checkpoints[-1].number)
 
 
 class Priority(Watcher):
@@ -288,5 +400,5 @@ class Priority(Watcher):
 
 WATCHERS: dict[str, Any] = {
     one.__name__.lower(): one
-    for one in (Roots, Deliveries, Links, Forks, Joins, Trades, Finality, Priority)
+    for one in (Roots, Deliveries, Links, Forks, Joins, Trades, Finality, Work, Pauses, Priority)
 }

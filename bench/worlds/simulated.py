@@ -15,7 +15,9 @@ Your own Python file (``python = "mine.py"``) may have functions for ``at``;
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import ExitStack
 from hashlib import sha256
+from itertools import islice
 from statistics import mean
 from time import process_time
 from typing import Any
@@ -33,13 +35,19 @@ from gossipbook.randomness import SeededRandom
 SYMBOL = "BTC-USD"
 DEADLINE_S = 1_200.0
 """If half of the messages are lost, the last of 32 peers may wait for a minute or two."""
+RESTING_LEVELS = 1_000
+RESTING_BATCH = 250
 
 SETTINGS: dict[str, Any] = {
+    "case": "",  # a name for tables
     "peers": 32,
     "members": False,  # the genesis lists all peers, which makes up to 31 of them witnesses
     "witnesses": 0,  # the first peers; 0 leaves it to the genesis
     "warm_s": 4.0,  # in which links are made and clocks compared
     "link": {"latency_ms": [5, 50], "loss": 0.0, "duplication": 0.0, "kb_per_s": 0.0},
+    "disk_ms": [0.5, 2.0],  # the least and the most that a write takes
+    "markets": 1,  # orders flow in the first
+    "resting": 0,  # orders in each market from the start, at prices that never trade
     "regions": 1,  # peers take turns in them
     "apart_ms": 0.0,  # additional latency between two regions
     "between": [{}],  # [{ regions = [0, 1], latency_ms = [100, 200], loss = 0.1 }]: other links
@@ -47,6 +55,8 @@ SETTINGS: dict[str, Any] = {
     "follow": 0,
     "load": {
         "orders_per_s": 40.0,
+        "batch": 1,  # orders in a submit
+        "waits": False,  # an author skips its turns until its previous submit has returned
         "authors": 32,  # the first peers; the cost of anti-entropy grows with them
         "lead_s": 0.0,  # orders flow for this time before the count begins
         "seconds": 0.0,
@@ -134,10 +144,13 @@ def trade(settings: dict[str, Any], seed: int) -> Measures:
         every_s = settings["sample_s"]
         seconds = [round(step * every_s, 3) for step in range(round(end_s / every_s) + 1)]
         moments += [(second, sample, (second,)) for second in seconds]
-    for at_s, act, arguments in sorted(moments, key=lambda moment: moment[0]):
-        cluster.run_for((began_us - cluster.now_us) / 1_000_000 + at_s)
-        act(*arguments)
-    cluster.run_for((began_us - cluster.now_us) / 1_000_000 + end_s)
+    with ExitStack() as hooks:
+        for watcher in watchers:
+            hooks.enter_context(watcher.installed())
+        for at_s, act, arguments in sorted(moments, key=lambda moment: moment[0]):
+            cluster.run_for((began_us - cluster.now_us) / 1_000_000 + at_s)
+            act(*arguments)
+        cluster.run_for((began_us - cluster.now_us) / 1_000_000 + end_s)
     measures = agree(cluster) | flow.found
     grown_bytes, entries = resident_bytes() - warm_bytes, max(1, len(flow.submits))
     measures |= {
@@ -191,18 +204,22 @@ class Flow:
         self._cluster = cluster
         self._random = random
         self._authors = min(settings["load.authors"], settings["peers"])
-        self._per_s = settings["load.orders_per_s"]
+        self._batch, self._waits = settings["load.batch"], settings["load.waits"]
+        self._per_s = settings["load.orders_per_s"] / self._batch
+        self._latest: dict[int, Any] = {}  # each author's pending submit
         self.found: Measures = {}
         """The traffic between ``count_from_now`` and ``stop``."""
 
     def start(self) -> None:
-        """Submit an order now; each schedules the next."""
+        """Submit now; each submit schedules the next."""
         if self.found or not self._per_s:
             return
-        author, order = self._random.below(self._authors), random_order(self._random)
-        if self._cluster.peers[author].alive:
-            pending = self._cluster.submit_nowait(author, order)
-            self.submits.append(Submit(self._cluster.now_us, author, pending))
+        author = self._random.below(self._authors)
+        orders = [random_order(self._random) for _ in range(self._batch)]
+        is_waiting = self._waits and author in self._latest and not self._latest[author].done
+        if self._cluster.peers[author].alive and not is_waiting:
+            self._latest[author] = self._cluster.submit_nowait(author, orders)
+            self.submits.append(Submit(self._cluster.now_us, author, self._latest[author]))
         pause_us = self._random.between(0, round(2_000_000 / self._per_s))
         self._cluster.call_at(pause_us / 1_000_000, self.start)
 
@@ -212,20 +229,23 @@ class Flow:
 
     def stop(self) -> None:
         """End the orders and the count."""
-        before, orders, began_us = self._before
+        before, submits, began_us = self._before
         counted = {name: count - before[name] for name, count in self._count().items()}
         sent_bytes, peers = counted.pop("sent"), len(self._cluster.peers)
-        orders = len(self.submits) - orders
+        orders = (len(self.submits) - submits) * self._batch
         passed_s = (self._cluster.now_us - began_us) / 1_000_000
         self.found = {
             "orders": orders,
             "messages": counted.pop("messages"),
             "peer_bytes_per_s": sent_bytes / (peers * passed_s),
+            "order_bytes": sent_bytes / (peers * orders) if orders else None,
         }
         restarts = counted.pop("restarts")
-        if orders and restarts:  # a restarted peer has lost its counts
+        if not orders or peers == 1:  # nothing is delivered
+            return
+        if restarts:  # a restarted peer has lost its counts
             self.found["bytes_per_delivery"] = sent_bytes / (orders * (peers - 1))
-        elif orders:
+        else:
             again = counted.pop("duplicate_entries") / counted.pop("novel_entries")
             parts = {name: count / (orders * (peers - 1)) for name, count in counted.items()}
             entries = self._cluster.peers[0].replica.merged_entries()
@@ -263,9 +283,12 @@ def make_world(
     """A cluster whose peers have made their links, and the source of chance for their actions."""
     keypairs = member_keypairs(settings["peers"], seed) if settings["members"] else []
     members = [keypair.peer_id for keypair in keypairs] or None
-    genesis = gb.Genesis("bench convergence", [gb.Market(SYMBOL, "0.01", "0.0001")], members)
+    symbols = [SYMBOL, *(f"M{number}-USD" for number in range(1, settings["markets"]))]
+    markets = [gb.Market(symbol, "0.01", "0.0001") for symbol in symbols]
+    genesis = gb.Genesis("bench convergence", markets, members)
     given = {name[7:]: value for name, value in settings.items() if name.startswith("gossip.")}
     options: dict[str, Any] = {"peers": settings["peers"], "seed": seed, "link": links(settings)}
+    options["store_delay"] = tuple(delay_ms / 1_000 for delay_ms in settings["disk_ms"])
     options |= {"witnesses": settings["witnesses"]} if settings["witnesses"] else {}
     options |= {"keypairs": keypairs} if keypairs else {}
     options |= {"watched": True} if watched else {}
@@ -279,7 +302,22 @@ def make_world(
     except TypeError as error:
         raise Lacks(str(error)) from None
     cluster.run_for(settings["warm_s"])
+    if settings["resting"]:
+        fill_books(cluster, symbols, settings["resting"])
+        cluster.run_for(settings["warm_s"])
     return cluster, SeededRandom(seed).child("orders")
+
+
+def fill_books(cluster: Any, symbols: list[str], count: int) -> None:
+    """Let peer 0 place ``count`` offers in each market, above all prices of ``random_order``."""
+    offers = (
+        gb.LimitOrder(symbol, "sell", price=200 + number % RESTING_LEVELS, quantity=1)
+        for symbol in symbols
+        for number in range(count)
+    )
+    while batch := list(islice(offers, RESTING_BATCH)):
+        cluster.submit_nowait(0, batch)
+        cluster.run_for(0.1)
 
 
 def member_keypairs(count: int, seed: int) -> list[gb.Keypair]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from statistics import median
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ from bench.worlds import Measures, simulated
 from bench.worlds._older import OlderCluster
 from bench.worlds._watching import settled_s
 from gossipbook.gossip import messages
+from gossipbook.log.seal import Vote
 from gossipbook.randomness import SeededRandom
 
 
@@ -127,6 +129,35 @@ def test_survivors_of_a_crash_hold_every_order_and_the_dead_none() -> None:
     assert (
         found["false_alarms"] == 0 and 2 < min(found["detected_s"]) <= max(found["detected_s"]) < 6
     )
+
+
+def test_order_is_final_when_its_author_holds_the_seal() -> None:
+    """A lone witness needs no link: the disk takes 100 ms for the entry, and as long for each of
+    the two votes. Later fills of the order do not count."""
+    load = {"orders_per_s": 0.5, "seconds": 20.0, "rest_s": 2.0}
+    found = measured(peers=1, members=True, disk_ms=[100, 100], load=load, watch=["finality"])
+    assert len(found["final_s"]) == found["orders"] > 5 and found["not_final"] == 0
+    assert median(found["final_s"]) == pytest.approx(0.3, abs=0.01)
+    assert found["drained_s"] == found["final_s"][-1]
+
+
+def test_orders_without_a_quorum_are_never_final() -> None:
+    load, at = {"seconds": 1.0, "rest_s": 1.0}, [{"s": 0, "do": "crash", "count": 2}]
+    found = measured(peers=4, members=True, load=load, at=at, watch=["finality"])
+    assert found["final_s"] == [] and found["drained_s"] is None
+    assert found["orders"] - 1 <= found["not_final"] <= found["orders"] > 5  # one before the crash
+
+
+def test_without_witnesses_each_other_peer_checks_one_signature_for_an_order() -> None:
+    is_good, link = Vote.is_good, {"latency_ms": [0, 0]}
+    found = measured(peers=4, link=link, load={"seconds": 2.0}, watch=["work"])
+    assert found["checks_per_order"] == pytest.approx(3 / 4, abs=0.02)
+    assert Vote.is_good is is_good
+
+
+def test_author_that_waits_submits_one_batch_for_each_write() -> None:
+    load = {"orders_per_s": 1_000.0, "batch": 5, "waits": True, "seconds": 1.0}
+    assert measured(peers=1, disk_ms=[250, 250], load=load)["orders"] == 4 * 5
 
 
 def test_wrong_clocks_cost_time_priority() -> None:
