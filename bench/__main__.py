@@ -20,9 +20,10 @@ from pathlib import Path
 from typing import Any
 
 from bench import scenario
-from bench.rows import Rows, Run, carry_out, code_of
+from bench.figure import save_figure
+from bench.rows import Rows, Run, carry_out, codes_of
 from bench.scenario import ScenarioError
-from bench.show import print_table, save_figure, view_of
+from bench.show import measures_of, print_table, view_of
 
 RESULTS = Path(__file__).resolve().parent / "results"
 _tell = partial(print, "   ", file=sys.stderr, flush=True)
@@ -40,7 +41,7 @@ def main(arguments: list[str] | None = None) -> None:
     except BrokenPipeError:  # `| head` has read enough
         os._exit(0)
     except KeyboardInterrupt:
-        sys.exit("stopped; the same command goes on where it was")
+        sys.exit("stopped; the same command resumes")
 
 
 def run(options: argparse.Namespace) -> bool:
@@ -48,7 +49,7 @@ def run(options: argparse.Namespace) -> bool:
     asked = scenario.load(options.scenario, small=options.small)
     asked = asked.with_values(map(scenario.parse_change, options.set))
     asked = asked.with_seeds(asked.seeds if options.seeds is None else options.seeds)
-    codes = [code_of(one, own=asked.own) for one in (None, *options.against)]
+    codes = codes_of(options.against, own=asked.own)
     runs = [  # those of different commits in turn
         Run(asked.world, settings, seed, code)
         for settings in asked.combinations()
@@ -57,8 +58,12 @@ def run(options: argparse.Namespace) -> bool:
     ]
     rows = kept_rows(options)
     rows.ask(runs)
-    todo = [one for one in runs if one.id not in rows.by_run]
-    _tell(f"{asked.name}: {len(runs)} runs, {len(runs) - len(todo)} of them made before")
+    distinct = {one.id: one for one in reversed(runs)}
+    todo = [one for one in runs if distinct[one.id] is one and one.id not in rows.by_run]
+    _tell(f"{asked.name}: {len(distinct)} runs, {len(distinct) - len(todo)} of them made before")
+    for code in codes[1:]:
+        if code.digest == codes[0].digest:
+            _tell(f"{code.commit} has the same package as the checkout, and shares its runs")
     problems: list[str] = []
 
     def done(one: Run, answer: dict[str, Any]) -> None:
@@ -86,7 +91,11 @@ def show(options: argparse.Namespace) -> bool:
         wanted["y"] = options.y.split(",")
     view = view_of(found, wanted | {key: one for key in ("x", "by") if (one := vars(options)[key])})
     print_table(view, found)
-    if options.save is not None:
+    if "y" not in wanted:
+        print(f"--y can be {', '.join(measures_of(found))}\n")
+    if options.save is not None and not view.y:
+        print("no figure: these runs have no values to draw; choose other measures with --y")
+    elif options.save is not None:
         save_figure(view, found, options.save, width_in=options.width)
         print(f"figure: {options.save}", flush=True)
     return True
@@ -96,9 +105,12 @@ def print_rows(options: argparse.Namespace) -> bool:
     """Print the rows of the latest question, or all rows."""
     rows = kept_rows(options)
     found = list(rows.by_run.values()) if options.all else rows.answer()
+    if not found:
+        raise ScenarioError(f"there are no rows in {rows.path} yet; `run` makes them")
     if not options.csv:
         print("\n".join(map(json.dumps, found)))
         return True
+    sys.stdout.reconfigure(newline="")  # csv ends its own lines, also on Windows
     writer = csv.DictWriter(sys.stdout, dict.fromkeys(name for row in found for name in row))
     writer.writeheader()
     writer.writerows(found)
@@ -170,7 +182,13 @@ def parser() -> argparse.ArgumentParser:
     running.set_defaults(act=run)
     add = running.add_argument
     add("--set", action="append", default=[], metavar="NAME=A,B", help="other values, each in turn")
-    add("--against", action="append", default=[], metavar="COMMIT", help="and with its package")
+    add(
+        "--against",
+        action="append",
+        default=[],
+        metavar="COMMIT",
+        help="and with its package, for ratios",
+    )
     add("--seeds", type=int, metavar="N", help="seeds 1 to N")
     add("--dask", metavar="ADDRESS", help="run on this Dask cluster")
     for one in (whole, running):

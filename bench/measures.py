@@ -36,15 +36,35 @@ class Meaning(NamedTuple):
 
 def _read() -> dict[str, Meaning]:
     """The lines of all tables that begin with a name: | `all_s` | time to all peers | s | ... |"""
-    rows = [line.split("|") for line in README.read_text().splitlines() if line[:3] == "| `"]
+    lines = README.read_text(encoding="utf-8").splitlines()
+    rows = [line.split("|") for line in lines if line[:3] == "| `"]
     return {row[1].strip(" `"): Meaning(row[2].strip(), row[3].strip()) for row in rows}
 
 
 MEANINGS = _read()
-REFERENCES: dict[str, Callable[[float], float]] = {
-    "log2 N + ln N": lambda peers: log2(peers) + log(peers),
-    "log3 N": lambda peers: log(peers, 3),
+HEADLINES = (
+    "all_s",
+    "final_s",
+    "late_share",
+    "caught_up_s",
+    "detected_s",
+    "proven_s",
+    "joined_s",
+    "taken_back_0s",
+    "priority_lost",
+    "bytes_per_delivery",
+    "hops",
+    "peer_bytes_per_s",
+    "settled_s",
+)
+"""The main measures of the simulated world and its watchers, shown if a scenario names none."""
+REFERENCES: dict[str, Callable[[float, int], float]] = {
+    "push model": lambda peers, fanout: log(peers, fanout + 1) + log(peers) / fanout,
+    "log2 N + ln N": lambda peers, _: log2(peers) + log(peers),
+    "log3 N": lambda peers, _: log(peers, 3),
 }
+"""Rounds until all peers are informed, by the number of peers and the fan-out. The last two ignore
+the fan-out: they hold for one push a round, and for one push and one pull."""
 
 
 def meaning(name: str) -> Meaning:

@@ -17,16 +17,16 @@ import os
 import shutil
 import subprocess
 import sys
-import tarfile
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Executor, Future, ThreadPoolExecutor, wait
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
 from statistics import median
 from time import monotonic, time
 from typing import Any, NamedTuple
+from zipfile import ZIP_DEFLATED, ZipFile
 
 from bench.scenario import ScenarioError
 
@@ -58,6 +58,13 @@ class Run(NamedTuple):
         return sha256(json.dumps(what, sort_keys=True).encode()).hexdigest()[:16]
 
 
+def codes_of(against: Iterable[str], *, own: Path | None = None) -> list[Code]:
+    """Return the checkout's code, followed by that of each other commit, with distinct names."""
+    others = {code.commit: code for code in (code_of(commit, own=own) for commit in against)}
+    ours = code_of(own=own)
+    return [ours._replace(commit="checkout") if ours.commit in others else ours, *others.values()]
+
+
 def code_of(commit: str | None = None, *, own: Path | None = None) -> Code:
     """The package as it stands here, or as it was at a commit. Raises ScenarioError.
 
@@ -71,19 +78,18 @@ def code_of(commit: str | None = None, *, own: Path | None = None) -> Code:
     else:
         name = _git("rev-parse", "--short", "--verify", f"{commit}^{{commit}}").decode().strip()
         if not name:
-            raise ScenarioError(f"--against {commit}: git knows no such commit")
-        with tarfile.open(fileobj=io.BytesIO(_git("archive", name, "gossipbook"))) as tar:
-            found = {member.name: tar.extractfile(member) for member in tar.getmembers()}
-            files |= {path: file.read() for path, file in found.items() if file is not None}
+            raise ScenarioError(f"--against {commit}: git knows no such commit; see `git log`")
+        if not (package := _git("archive", "--format=zip", name, "gossipbook")):
+            raise ScenarioError(f"--against {commit}: it has no gossipbook; give a later commit")
+        with ZipFile(io.BytesIO(package)) as old:
+            files |= {path: old.read(path) for path in old.namelist() if not path.endswith("/")}
     if own is not None:
         files["bench/worlds/_own.py"] = own.read_bytes()
     digest = sha256(repr(sorted(files.items())).encode()).hexdigest()[:12]
     packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w:gz") as tar:
+    with ZipFile(packed, "w", ZIP_DEFLATED) as archive:
         for path, data in files.items():
-            member = tarfile.TarInfo(path)
-            member.size = len(data)
-            tar.addfile(member, io.BytesIO(data))
+            archive.writestr(path, data)
     return Code(name, digest, packed.getvalue())
 
 
@@ -102,27 +108,16 @@ def _files(folder: Path) -> dict[str, bytes]:
 
 
 def measure(archive: bytes, digest: str, request: str) -> dict[str, Any]:
-    """Unpack the code, and let a fresh process answer the request."""
-    name = f"gossipbook-bench-{os.getuid()}-"
-    folder = Path(tempfile.gettempdir()) / f"{name}{digest}"
-    if not folder.exists():
-        for old in folder.parent.glob(f"{name}*"):
-            if time() - old.stat().st_mtime > 86_400:  # unused for a day
-                shutil.rmtree(old, ignore_errors=True)
-        fresh = Path(tempfile.mkdtemp(dir=folder.parent))
-        with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-            tar.extractall(fresh, filter="data")
-        try:
-            fresh.rename(folder)
-        except OSError:  # another run was faster
-            shutil.rmtree(fresh)
-    if folder.stat().st_uid != os.getuid():
-        return {"error": f"{folder} belongs to another user"}
-    os.utime(folder)
+    """Unpack the code, and let a fresh process answer the request.
+
+    This runs on Dask workers too, so it uses nothing but the standard library and this module.
+    """
+    folder = _unpacked(archive, digest)
+    path = os.pathsep.join(filter(None, [str(folder), os.environ.get("PYTHONPATH")]))
     process = subprocess.Popen(
         [sys.executable, "-m", "bench.worlds"],
         cwd=folder,
-        env={**os.environ, "PYTHONDONTWRITEBYTECODE": ""},
+        env={**os.environ, "PYTHONPATH": path, "PYTHONDONTWRITEBYTECODE": ""},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
@@ -131,7 +126,33 @@ def measure(archive: bytes, digest: str, request: str) -> dict[str, Any]:
         process.stdin.write(request + "\n")
         process.stdin.flush()  # stdin stays open: the process ends when this one does
         answer = process.stdout.read()
-    return json.loads(answer or '{"error": "the process ended without an answer"}')  # type: ignore[no-any-return]
+    if not answer:
+        return {"error": f"the process ended with status {process.returncode} and no answer"}
+    return json.loads(answer)  # type: ignore[no-any-return]
+
+
+def _unpacked(archive: bytes, digest: str) -> Path:
+    """Return a temporary folder with the code. Later runs reuse it, and its bytecode."""
+    # Windows has no user ids, but a temporary folder for each user.
+    user = os.getuid() if hasattr(os, "getuid") else None
+    name = f"gossipbook-bench-{user}-"
+    folder = Path(tempfile.gettempdir()) / f"{name}{digest}"
+    if not folder.exists():
+        for old in folder.parent.glob(f"{name}*"):
+            with suppress(OSError):  # another run may be deleting it
+                if time() - old.stat().st_mtime > 86_400:  # unused for a day
+                    shutil.rmtree(old)
+        fresh = Path(tempfile.mkdtemp(dir=folder.parent))
+        with ZipFile(io.BytesIO(archive)) as files:
+            files.extractall(fresh)
+        try:
+            fresh.rename(folder)
+        except OSError:  # another run was faster
+            shutil.rmtree(fresh)
+    if user is not None and folder.stat().st_uid != user:
+        raise PermissionError(f"{folder} belongs to another user; set TMPDIR to your own folder")
+    os.utime(folder)
+    return folder
 
 
 class Rows:
@@ -157,15 +178,18 @@ class Rows:
         self.by_run[run.id] = row
 
     def ask(self, runs: Iterable[Run]) -> None:
-        """Remember which runs answer the latest question."""
+        """Remember which runs answer the latest question, and for which commit: commits with equal
+        packages share their runs."""
         self.path.parent.mkdir(parents=True, exist_ok=True)
-        self._question.write_text(json.dumps([run.id for run in runs]))
+        asked = [{"run": run.id, "commit": run.code.commit} for run in runs]
+        self._question.write_text(json.dumps(asked))
 
     def answer(self, *, lists: bool = False) -> list[Row]:
         """The existing rows of the latest question, in its order; with ``lists``, whole lists
         instead of medians."""
         asked = json.loads(self._question.read_text()) if self._question.exists() else []
-        rows = [self.by_run[run] for run in asked if run in self.by_run]
+        asked = [{"run": run} if isinstance(run, str) else run for run in asked]  # earlier format
+        rows = [self.by_run[run["run"]] | run for run in asked if run["run"] in self.by_run]
         found = {one["run"]: one for one in (_lines(self._lists) if lists else ())}
         return [row | found.get(row["run"], {}) for row in rows]
 
@@ -199,24 +223,40 @@ def carry_out(
     done: Callable[[Run, dict[str, Any]], None],
     tell: Callable[[str], None],
 ) -> None:
-    """Make the runs, ``jobs`` at a time; hand over each answer as it comes, and tell progress."""
+    """Make the runs, ``jobs`` at a time; hand over each answer as it comes, and report progress."""
+    if not runs:
+        return
     started_s, finished, waiting = monotonic(), 0, iter(runs)
     pending: dict[Future[dict[str, Any]], Run] = {}
+
+    def measure_anywhere(archive: bytes, digest: str, request: str) -> dict[str, Any]:
+        # Dask pickles a module's function by its name, which a cluster may be unable to import.
+        # A local function has no such name, so its code is sent, with the code that it calls.
+        return measure(archive, digest, request)
+
     with _executor(jobs, dask) as (executor, jobs):
         while True:
             while len(pending) < jobs and (run := next(waiting, None)) is not None:
                 request = {"world": run.world, "settings": run.settings, "seed": run.seed}
-                task = measure, run.code.archive, run.code.digest, json.dumps(request)
-                pending[executor.submit(*task)] = run
+                task = run.code.archive, run.code.digest, json.dumps(request)
+                pending[executor.submit(measure_anywhere, *task)] = run
             if not pending:
                 return
             for future in wait(pending, 30, FIRST_COMPLETED).done:
-                done(pending.pop(future), future.result())
+                done(pending.pop(future), _answer_of(future))
                 finished += 1
             passed_s = monotonic() - started_s
             left_s = passed_s / max(1, finished) * (len(runs) - finished)
             left = f"; about {left_s:,.0f} s left" if finished and left_s else ""
             tell(f"{finished} of {len(runs)} runs, {passed_s:,.0f} s{left}")
+
+
+def _answer_of(future: Future[dict[str, Any]]) -> dict[str, Any]:
+    """Return a run's answer. A full disk or a lost worker fails this run, and not the others."""
+    try:
+        return future.result()
+    except Exception as error:
+        return {"error": f"{type(error).__name__}: {error}"}
 
 
 @contextmanager
@@ -231,5 +271,15 @@ def _executor(jobs: int, dask: str | None) -> Iterator[tuple[Executor, int]]:
     from distributed import Client
 
     register_pickle_by_value(sys.modules[__name__])  # the workers need not have this file
-    with Client(dask) as client:
-        yield client.get_executor(pure=False), sum(client.ncores().values())
+    try:
+        client = Client(dask)
+    except (OSError, ValueError) as error:
+        raise ScenarioError(
+            f"--dask {dask}: {error}; give the address of a running scheduler, as tcp://HOST:PORT"
+        ) from None
+    with closing(client):
+        if not (threads := sum(client.nthreads().values())):
+            raise ScenarioError(
+                f"--dask {dask}: the cluster has no workers; start one with `dask worker {dask}`"
+            )
+        yield client.get_executor(pure=False), threads

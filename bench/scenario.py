@@ -7,7 +7,7 @@
     link = { loss = 0.1 }
     sweep = { gossip.fanout = [3, 5] }            # every combination is run
     cases = [{ peers = 8, orders = 100 }, { peers = 100, orders = 20 }]  # settings that go together
-    show = { x = "peers", y = ["all_s"], by = "gossip.fanout" } # see show.py
+    show = { x = "peers", y = ["all_s"], by = "gossip.fanout" } # show.py, figure.py
     small = { seeds = 1, peers = 8 }              # what differs in the small form
     python = "mine.py"              # functions of one's own, for worlds that take them
 
@@ -86,12 +86,14 @@ def load(name: str, *, small: bool = False) -> Scenario:
     """Read one of this package's scenarios, or a file of your own. Raises ScenarioError."""
     path = Path(name) if name.endswith(".toml") else FOLDER / f"{name}.toml"
     try:
-        return _read(path, tomllib.loads(path.read_text()), small=small)
+        return _read(path, tomllib.loads(path.read_text(encoding="utf-8-sig")), small=small)
     except FileNotFoundError:
         raise ScenarioError(
             f"there is no scenario {name!r}{_near(name, names())}; there are {', '.join(names())}, "
             "and any file that ends in .toml"
         ) from None
+    except UnicodeDecodeError:
+        raise ScenarioError(f"{path}: invalid text; save the file as UTF-8") from None
     except (tomllib.TOMLDecodeError, ScenarioError) as error:
         raise ScenarioError(f"{path}: {error}") from None
 

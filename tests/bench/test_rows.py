@@ -5,8 +5,13 @@ from __future__ import annotations
 import csv
 import io
 import json
+import os
+import subprocess
+import sys
+import tempfile
 from pathlib import Path
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 
@@ -21,6 +26,16 @@ seeds = 4
 follow = 1
 show = { x = "peers", y = ["all_s"] }
 """
+CLUSTER = """
+import sys
+sys.modules["bench"] = sys.modules["gossipbook"] = None
+from distributed import LocalCluster
+with LocalCluster(n_workers=1, threads_per_worker=2, processes=False, protocol="tcp",
+                  host="127.0.0.1", dashboard_address="127.0.0.1:0") as cluster:
+    print(cluster.scheduler_address, flush=True)
+    sys.stdin.read()
+"""
+RELEASE_0_3 = "0339918"
 HAS_HISTORY = (rows.ROOT / ".git").exists()
 
 
@@ -69,7 +84,7 @@ def test_interrupted_sweep_goes_on_and_ends_as_an_unbroken_one(
     assert whole == [(peers, seed) for peers in (2, 3, 4) for seed in (1, 2, 3, 4)]
 
     laboratory.asked, laboratory.stops_before = [], 5
-    assert "goes on where it was" in str(ask(tmp_path / "cut"))
+    assert "the same command resumes" in str(ask(tmp_path / "cut"))
     laboratory.stops_before = -1
     assert ask(tmp_path / "cut", "--jobs", "2") == 0
     assert sorted(laboratory.asked) == whole, "each run is made once"
@@ -157,12 +172,98 @@ def test_other_commit_brings_its_package_and_todays_worlds(tmp_path: Path) -> No
 
 
 @pytest.mark.long
-def test_dask_cluster_makes_the_same_runs(tmp_path: Path) -> None:
-    distributed = pytest.importorskip("distributed")
-    assert ask(tmp_path / "here", "--seeds", "1") == 0
-    options = {"n_workers": 2, "threads_per_worker": 1, "dashboard_address": None}
-    with distributed.LocalCluster(host="127.0.0.1", **options) as cluster:
-        address = cluster.scheduler_address
-        assert ask(tmp_path / "there", "--seeds", "1", "--jobs", "2", "--dask", address) == 0
+def test_released_package_runs_a_simulated_scenario_and_ratios_are_printed(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    try:
+        code_of(RELEASE_0_3)
+    except ScenarioError:
+        pytest.skip("no git history")
+    changes = ["--set", "peers=4", "--set", "members=true", "--seeds", "1"]
+    assert ask(tmp_path, *changes, "--against", RELEASE_0_3) == 0
+    ours, theirs = Rows(tmp_path / "mine.jsonl").answer()
+    assert ours["run"] != theirs["run"] and theirs["commit"].startswith(RELEASE_0_3)
+    assert f" x{ours['all_s'] / theirs['all_s']:.2f} " in table(capsys)
+
+
+@pytest.mark.long
+def test_commits_with_equal_packages_share_runs_and_keep_their_names(
+    laboratory: Laboratory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def equal_code(commit: str | None = None, own: None = None) -> rows.Code:
+        return rows.Code(commit or "abc", "digest", b"")
+
+    monkeypatch.setattr(rows, "code_of", equal_code)
+    changes = ["--set", "peers=2", "--seeds", "1"]
+    assert ask(tmp_path, *changes, "--against", "abc", "--against", "def") == 0
+    assert laboratory.asked == [(2, 1)]
+    commits = [row["commit"] for row in Rows(tmp_path / "mine.jsonl").answer()]
+    assert commits == ["checkout", "abc", "def"]
+
+
+@pytest.mark.long
+def test_scenario_without_a_show_table_prints_and_draws_its_main_measures(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    pytest.importorskip("matplotlib")
+    # With the byte order mark of some Windows editors.
+    (tmp_path / "bare.toml").write_text("peers = 2\nfollow = 2\nseeds = 1", encoding="utf-8-sig")
+    with pytest.raises(SystemExit) as ended:
+        main(["run", str(tmp_path / "bare.toml")])
+    assert ended.value.code == 0
+    assert "--y can be half_s, " in capsys.readouterr().out
+    assert (tmp_path / "bare.png").exists()
+
+
+@pytest.mark.long
+def test_run_that_raises_is_reported_and_the_others_are_kept(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    answers = [OSError("disk full"), {"measures": {"all_s": 1.0}}]
+    monkeypatch.setattr(rows, "measure", MagicMock(side_effect=answers))
+    assert ask(tmp_path, "--set", "peers=2", "--seeds", "2") == 1
+    assert "1 runs are missing: OSError: disk full" in table(capsys)
+    assert [row["seed"] for row in Rows(tmp_path / "mine.jsonl").answer()] == [2]
+
+
+@pytest.mark.skipif(not hasattr(os, "getuid"), reason="no user ids")
+def test_code_in_a_folder_of_another_user_is_not_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    user = os.getuid() + 1
+    (tmp_path / f"gossipbook-bench-{user}-digest").mkdir()
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    monkeypatch.setattr(os, "getuid", lambda: user)
+    with pytest.raises(PermissionError, match="belongs to another user; set TMPDIR"):
+        rows.measure(b"", "digest", "{}")
+
+
+@pytest.mark.parametrize(
+    ("client", "words"),
+    [
+        (MagicMock(**{"return_value.nthreads.return_value": {}}), "has no workers; start one"),
+        (MagicMock(side_effect=OSError("Timed out")), "Timed out; give the address"),
+    ],
+    ids=["no workers", "no scheduler"],
+)
+def test_unusable_dask_cluster_fails_with_the_remedy(
+    client: MagicMock, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sys.modules, "distributed", MagicMock(Client=client))
+    monkeypatch.setitem(sys.modules, "cloudpickle", MagicMock())
+    assert words in str(ask(tmp_path, "--dask", "mock"))
+
+
+@pytest.mark.long
+def test_dask_cluster_without_the_checkout_makes_the_same_runs(tmp_path: Path) -> None:
+    pytest.importorskip("distributed")
+    question = ["--seeds", "1", "--set", "peers=2,3"]
+    assert ask(tmp_path / "here", *question) == 0
+    pipes: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen([sys.executable, "-c", CLUSTER], cwd=tmp_path, **pipes) as cluster:
+        address = cluster.stdout.readline().strip()
+        assert ask(tmp_path / "there", *question, "--dask", address) == 0
     here, there = (Rows(tmp_path / name / "mine.jsonl").answer() for name in ("here", "there"))
     assert [row["trace"] for row in here] == [row["trace"] for row in there]

@@ -1,15 +1,14 @@
-"""Tables and figures say what rows hold, and never mix runs with different settings."""
+"""Tables say what rows hold, and never mix runs with different settings."""
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from bench.rows import Row
 from bench.scenario import ScenarioError
-from bench.show import print_table, save_figure, view_of
+from bench.show import print_table, view_of
 
 
 def row(*, commit: str = "new", seed: int = 1, **values: Any) -> Row:
@@ -56,40 +55,46 @@ def test_two_commits_are_compared_seed_by_seed(capsys: pytest.CaptureFixture[str
     rows = [row(commit="new", seed=seed, peers=8, all_s=ours) for seed, _, ours in pairs]
     rows += [row(commit="old", seed=seed, peers=8, all_s=theirs) for seed, theirs, _ in pairs]
     print_table(view_of(rows, {"x": "peers", "y": ["all_s"]}), rows)
-    assert cells(capsys, 2) == [
+    assert cells(capsys, 3) == [
         ["new", "2", "(1-9)", "x0.50", "3"],  # of 0.5, 0.9 and 0.5
         ["old", "4", "(2-10)", "3"],
+        ["x:", "new", "divided", "by", "old;", "median", "of", "the", "seeds'", "ratios"],
     ]
 
 
-CURVES = [
-    row(seed=seed, at__0__s=1, at__0__do="split", second=[0, 1, 2], roots=[1, None, seed])
-    for seed in (1, 2)
-]
-LISTS = [row(link__loss=loss, delivery_s=[0.1, 0.2 + loss, 0.4]) for loss in (0.0, 0.2)]
+def test_each_other_commit_has_its_own_ratio(capsys: pytest.CaptureFixture[str]) -> None:
+    values = {"new": 3.0, "old": 6.0, "oldest": 125.0, "zero": 0.0}
+    rows = [row(commit=commit, peers=8, all_s=value) for commit, value in values.items()]
+    print_table(view_of(rows, {"y": ["all_s"]}), rows)
+    assert cells(capsys, 5)[0] == ["new", "3", "x0.50", "x0.024", "x-", "1"]
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("ending", ["png", "svg", "pdf"])
-@pytest.mark.parametrize(
-    ("rows", "wanted"),
-    [
-        (ROWS, {"x": "peers", "y": ["all_s", "hops"], "lines": ["log3 N"]}),
-        (ROWS, {"x": "peers", "y": [["all_s", "hops"]], "log": "xy"}),
-        (ROWS, {"x": "peers", "y": [["all_s", "hops"]], "stack": True}),
-        (CURVES, {"x": "second", "y": ["roots"]}),
-        (LISTS, {"y": ["delivery_s"], "log": "x"}),
-    ],
-    ids=["medians", "shared", "stacked", "curves", "distribution"],
-)
-def test_every_kind_of_figure_is_drawn(
-    rows: list[Row], wanted: dict[str, Any], ending: str, tmp_path: Path
-) -> None:
-    pytest.importorskip("matplotlib")
-    path = tmp_path / "new" / f"figure.{ending}"
-    save_figure(view_of(rows, wanted), rows, path, width_in=3.5)
-    start = {"png": b"\x89PNG", "svg": b"<?xml", "pdf": b"%PDF"}[ending]
-    assert path.read_bytes().startswith(start)
+def test_view_without_y_shows_own_measures_and_then_the_main_ones() -> None:
+    measures = {"orders": 9, "trace": "ab", "hops": [2], "all_s": [0.1], "depth": 3}
+    rows = [row(peers=peers, final_s=None, **measures) for peers in (8, 16)]
+    view = view_of(rows, {})
+    assert (view.x, view.y) == ("peers", [["depth"], ["all_s"]])
+    assert view.table == ["depth", "all_s", "hops"]
+    assert view_of(rows, {"table": ["orders"]}).y == [["orders"]]
+
+
+def test_view_without_y_draws_lists_against_the_setting_that_varies() -> None:
+    rows = [row(link__loss=loss, all_s=[0.1, 0.2]) for loss in (0.0, 0.2)]
+    assert view_of(rows, {}).x == "link.loss"
+    assert view_of(rows[:1], {}).x == "", "a distribution"
+
+
+def test_view_without_y_shows_the_first_measures_of_another_world() -> None:
+    view = view_of([row(world="disk", submitters=1, durable_per_s=9.0, file_system="ext4")], {})
+    assert (view.x, view.y, view.table) == ("commit", [["durable_per_s"]], ["durable_per_s"])
+
+
+def test_absent_measure_has_a_dash_and_no_panel(capsys: pytest.CaptureFixture[str]) -> None:
+    rows = [row(peers=8, all_s=0.5, peer_memory_bytes=None)]
+    view = view_of(rows, {"x": "peers", "y": ["peer_memory_bytes", "all_s"]})
+    print_table(view, rows)
+    assert cells(capsys, 1) == [["8", "-", "0.5", "1"]]
+    assert view.y == [["all_s"]]
 
 
 @pytest.mark.parametrize(
@@ -98,6 +103,9 @@ def test_every_kind_of_figure_is_drawn(
         ([], {"y": ["all_s"]}, "`run` makes the runs"),
         (ROWS, {"y": ["weather"]}, "can be .*all_s, hops"),
         (ROWS, {"y": ["all_s"], "colour": "red"}, "'colour'"),
+        (ROWS, {"y": ["all_s"], "x": "weather"}, "--x can be peers, link.loss"),
+        (ROWS, {"y": ["all_s"], "lines": ["N"]}, "there are .*push model"),
+        ([row(peers=8)], {}, "no measures"),
     ],
 )
 def test_what_cannot_be_shown_is_refused_with_what_can(

@@ -1,0 +1,213 @@
+"""Figures of benchmark rows. The ``x`` and ``y`` of the view decide the kind:
+
+- numbers against a setting: medians, with bars from the least to the most seed;
+- numbers and ``stack = true``: means as bars, one measure above the other;
+- lists against ``x = "second"``: curves over time, each seed thin and their median bold;
+- lists alone: which part of what they list stays below each value.
+
+Each ``y`` gets a panel; those in an inner list share one. ``lines`` names reference lines.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import cycle, groupby, product
+from pathlib import Path
+from statistics import mean, median
+from textwrap import wrap
+from typing import Any
+
+from bench.measures import REFERENCES, Meaning, meaning
+from bench.rows import Row
+from bench.scenario import ScenarioError
+from bench.show import View, grouped, is_list, is_number, pooled, spread
+from bench.worlds import tables
+
+STYLE = Path(__file__).with_name("print.mplstyle")
+GREY: Any = {"color": "0.3", "linewidth": 0.8, "marker": ""}
+AXIS_WIDTH_IN = 0.7
+"""The room left of a panel, for its ticks and its label."""
+
+
+def save_figure(view: View, rows: Sequence[Row], path: Path, *, width_in: float) -> None:
+    """Save the figure as PNG, SVG or PDF."""
+    from matplotlib import style
+
+    if path.suffix not in (".png", ".svg", ".pdf"):
+        raise ScenarioError(f"--save {path}: give a file that ends in .png, .svg or .pdf")
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with style.context(STYLE):
+        draw_figure(view, rows, width_in=width_in).savefig(path)
+
+
+def draw_figure(view: View, rows: Sequence[Row], *, width_in: float) -> Any:
+    """Return a matplotlib figure with a panel for each ``y``, one below the other."""
+    from matplotlib.backends.backend_agg import FigureCanvasAgg
+    from matplotlib.figure import Figure
+
+    count, seeds = len(view.y), len({row["seed"] for row in rows})
+    height_in = 0.35 + (2.1 if count == 1 else 1.55) * count + 0.06 * _longest(view, rows)
+    figure = Figure(figsize=(width_in, height_in), layout="constrained")
+    FigureCanvasAgg(figure)  # to measure legends
+    panels = figure.subplots(count, squeeze=False, sharex=bool(view.x) and count > 1)
+    explained: set[str] = set()
+    for panel, names in zip(panels.flat, view.y, strict=True):
+        note = _draw(panel, view, names, rows)
+        height_in += _add_legend(panel, explained, width_in)
+        if panel is panels.flat[-1] or not view.x:
+            keys = [view.x or names[0], *(reversed(view.by) if view.stack else ())]
+            panel.set_xlabel(" / ".join(view.meaning(key).axis for key in keys))
+    note = f"{seeds} seeds{note}" if seeds > 1 else "1 seed"
+    figure.supxlabel(note, x=0.99, ha="right", fontsize=6, color="0.4")
+    figure.set_figheight(height_in)
+    return figure
+
+
+def _add_legend(panel: Any, explained: set[str], width_in: float) -> float:
+    """Put the labels that no earlier panel explained above this one, where they hide no data.
+
+    Returns the legend's height in inches.
+    """
+    handles, labels = panel.get_legend_handles_labels()
+    new = {
+        label: handle
+        for label, handle in zip(labels, handles, strict=True)
+        if label not in explained
+    }
+    if not new:
+        return 0.0
+    explained.update(new)
+    place = {"loc": "lower left", "bbox_to_anchor": (0, 1), "borderaxespad": 0.2}
+    wrapped = ["\n".join(wrap(label, round(14 * width_in))) for label in new]
+    for columns in (3, 2, 1):
+        legend = panel.legend(new.values(), wrapped, ncols=columns, columnspacing=1, **place)
+        size_in = legend.get_window_extent().size / panel.figure.dpi
+        if size_in[0] <= width_in - AXIS_WIDTH_IN:
+            break
+    return size_in[1]
+
+
+def _longest(view: View, rows: Sequence[Row]) -> int:
+    """The length of the longest word on the x axis."""
+    return max(len(one) if isinstance(one := row.get(view.x), str) else 0 for row in rows)
+
+
+def _draw(panel: Any, view: View, names: list[str], rows: Sequence[Row]) -> str:
+    """Draw a panel: a line for each measure and each group of runs, or bars. Returns a note on its
+    marks."""
+    known = meaning(names[0])
+    if view.stack:
+        _draw_stack(panel, view, names, rows)
+        panel.set_ylabel(known.unit)
+        return ": mean; a dot for each"
+    for name, (key, group) in product(names, grouped(rows, view.by)):
+        words = [meaning(name).label] if len(names) > 1 else []
+        for setting, value in zip(view.by, key, strict=True):
+            told = view.meaning(setting)
+            text = f"{told.words(value)} {told.unit}".strip()
+            words.append(text if setting == "commit" else f"{told.label}: {text}")
+        _draw_line(panel, view, name, group, ", ".join(words))
+    if not view.x:
+        panel.set(ylabel="share until then (%)", ylim=(0, 1.02))
+        panel.yaxis.set_major_formatter(lambda value, _: f"{100 * value:.0f}")
+        panel.set_xscale("log" if "x" in view.log else "linear")
+        panel.xaxis.set_major_formatter("{x:g}")
+        return " together"
+    _set_scales(panel, view, rows, with_lines="rounds" in names[0])
+    unit = {"s": "seconds", "ms": "milliseconds"}.get(known.unit, known.unit)
+    label = known.axis if len(names) == 1 else unit
+    panel.set_ylabel("\n".join(wrap(label, 34 if len(view.y) == 1 else 27)))
+    panel.yaxis.set_major_formatter(lambda value, _: known.words(value))
+    return (
+        ", thin; their median, bold" if is_list(rows, view.x) else ": median, least and most seed"
+    )
+
+
+def _draw_line(panel: Any, view: View, name: str, rows: Sequence[Row], label: str) -> None:
+    """Draw medians over a setting, a distribution, or a curve over time."""
+    if not view.x:
+        values = sorted(pooled(rows, name))
+        shares = [(place + 1) / len(values) for place in range(len(values))]
+        panel.step(values, shares, where="post", marker="", label=label)
+    elif is_list(rows, view.x):
+        gap = float("nan")
+        curves = [[gap if value is None else value for value in row[name]] for row in rows]
+        medians = list(map(median, zip(*curves, strict=True)))
+        (bold,) = panel.plot(rows[0][view.x], medians, marker="", label=label)
+        for curve in curves:
+            thin = {"color": bold.get_color(), "linewidth": 0.4, "alpha": 0.4, "marker": ""}
+            panel.plot(rows[0][view.x], curve, **thin)
+    else:
+        words, groups = view.meaning(view.x).words, grouped(rows, [view.x])
+        points = [(key[0], *spread(group, name)) for key, group in groups if pooled(group, name)]
+        xs = [x if is_number(x) else words(x) for x, *_ in points]
+        bars = [
+            [usual - low for _, low, usual, _ in points],
+            [high - usual for *_, usual, high in points],
+        ]
+        named = any(isinstance(x, str) for x in xs)  # no line between words
+        line = {"linestyle": "" if named else "-", "elinewidth": 0.7, "label": label}
+        panel.errorbar(xs, [usual for _, _, usual, _ in points], bars, **line)
+        if named and _longest(view, rows) > 12:
+            panel.tick_params(axis="x", rotation=90)
+
+
+def _draw_stack(panel: Any, view: View, names: list[str], rows: Sequence[Row]) -> None:
+    """Draw means, one above the other, for each group of runs, and a dot for the sum of each
+    seed."""
+    keys = [*view.by, view.x]
+    groups = grouped(rows, keys)
+    places, floors = range(len(groups)), [0.0] * len(groups)
+    for name in names:
+        heights = [mean(pooled(group, name) or [0]) for _, group in groups]
+        panel.bar(places, heights, 0.65, floors, label=meaning(name).label)
+        floors = [floor + height for floor, height in zip(floors, heights, strict=True)]
+    for place, (_, group) in enumerate(groups):
+        sums = [sum(row.get(name) or 0 for name in names) for row in group]
+        panel.plot([place] * len(sums), sums, "k.", markersize=2.5)
+    words = [list(map(Meaning.words, map(view.meaning, keys), key)) for key, _ in groups]
+    _label_bars(panel, words)
+
+
+def _label_bars(panel: Any, bars: list[list[str]]) -> None:
+    """Label each bar with its last word, and each group of bars once with the words it shares."""
+    depth = len(bars[0])
+    ticks: dict[float, list[str]] = {}
+    for level in range(depth):
+        starts = [bar[: level + 1] for bar in bars]
+        for start, group in groupby(range(len(bars)), starts.__getitem__):
+            ticks.setdefault(mean(group), [""] * depth)[level] = start[-1]
+    panel.set_xticks(list(ticks), ["\n".join(reversed(lines)) for lines in ticks.values()])
+    panel.tick_params(axis="x", length=0)
+    panel.grid(visible=False, axis="x")
+
+
+def _set_scales(panel: Any, view: View, rows: Sequence[Row], *, with_lines: bool) -> None:
+    """Set scales and ticks, and draw reference lines or the events of this world."""
+    values = sorted({row[view.x] for row in rows if is_number(row.get(view.x))})
+    if values:
+        if 0 < 30 * values[0] <= values[-1] or ("x" in view.log and len(values) > 1):
+            panel.set_xscale("log")
+            panel.set_xticks([], minor=True)
+        if len(values) <= 7:
+            panel.set_xticks(values, list(map(view.meaning(view.x).words, values)))
+    if view.x == "peers" and with_lines:
+        _draw_references(panel, view, rows, values[0], values[-1])
+    for event in tables(rows[0], "at") if is_list(rows, view.x) else ():
+        panel.axvline(event["s"], linestyle=":", **GREY)
+        place = {"transform": panel.get_xaxis_transform(), "va": "top", "fontsize": 6}
+        panel.text(event["s"], 1, f" {event['do']}", color="0.3", **place)
+    panel.set_yscale("log" if "y" in view.log else "linear")
+    if "y" not in view.log:
+        panel.set_ylim(0, 1.05 * panel.get_ylim()[1])
+
+
+def _draw_references(panel: Any, view: View, rows: Sequence[Row], least: int, most: int) -> None:
+    """Draw the view's reference lines; the push model once for each fan-out of the runs."""
+    sizes = [least * (most / least) ** (step / 50) for step in range(51)]
+    fanouts, dashes = sorted(set(pooled(rows, "fanout")) - {0}), cycle(("--", ":", "-."))
+    for name in view.lines:
+        labels = {fanout: f"{name}, fan-out {fanout}" for fanout in fanouts}
+        for fanout, label in (labels if name == "push model" else {1: name}).items():
+            rounds = [REFERENCES[name](size, fanout) for size in sizes]
+            panel.plot(sizes, rounds, next(dashes), label=label, **GREY)

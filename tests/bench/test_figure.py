@@ -1,0 +1,108 @@
+"""Figures draw what rows hold, beside reference lines that fit them, and hide nothing."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from bench import scenario
+from bench.figure import STYLE, draw_figure, save_figure
+from bench.rows import Row
+from bench.show import view_of
+
+style = pytest.importorskip("matplotlib.style")
+pytestmark = pytest.mark.long
+
+
+def row(*, commit: str = "new", seed: int = 1, **values: Any) -> Row:
+    named = {name.replace("__", "."): value for name, value in values.items()}
+    return {"run": "", "world": "simulated", "commit": commit, "seed": seed, **named}
+
+
+ROWS = [
+    row(seed=seed, peers=peers, link__loss=loss, all_s=peers / 10 + seed / 100, hops=seed)
+    for peers in (8, 16)
+    for loss in (0.0, 0.2)
+    for seed in (1, 2, 3)
+]
+
+
+CURVES = [
+    row(seed=seed, at__0__s=1, at__0__do="split", second=[0, 1, 2], roots=[1, None, seed])
+    for seed in (1, 2)
+]
+LISTS = [row(link__loss=loss, delivery_s=[0.1, 0.2 + loss, 0.4]) for loss in (0.0, 0.2)]
+
+
+@pytest.mark.parametrize("ending", ["png", "svg", "pdf"])
+@pytest.mark.parametrize(
+    ("rows", "wanted"),
+    [
+        (ROWS, {"x": "peers", "y": ["all_s", "hops"], "lines": ["log3 N"]}),
+        (ROWS, {"x": "peers", "y": [["all_s", "hops"]], "log": "xy"}),
+        (ROWS, {"x": "peers", "y": [["all_s", "hops"]], "stack": True}),
+        (CURVES, {"x": "second", "y": ["roots"]}),
+        (LISTS, {"y": ["delivery_s"], "log": "x"}),
+    ],
+    ids=["medians", "shared", "stacked", "curves", "distribution"],
+)
+def test_every_kind_of_figure_is_drawn(
+    rows: list[Row], wanted: dict[str, Any], ending: str, tmp_path: Path
+) -> None:
+    path = tmp_path / "new" / f"figure.{ending}"
+    save_figure(view_of(rows, wanted), rows, path, width_in=3.5)
+    start = {"png": b"\x89PNG", "svg": b"<?xml", "pdf": b"%PDF"}[ending]
+    assert path.read_bytes().startswith(start)
+
+
+def drawn(rows: list[Row], wanted: dict[str, Any]) -> Any:
+    with style.context(STYLE):
+        figure = draw_figure(view_of(rows, wanted), rows, width_in=3.5)
+        figure.draw_without_rendering()
+    return figure
+
+
+def spread_rows(*fanouts: int) -> list[Row]:
+    measures = {"all_s": [0.1], "all_rounds": [3.0], "hops": [2]}
+    return [
+        row(peers=peers, gossip__fanout=fanout, link__loss=loss, fanout=fanout, **measures)
+        for peers in (6, 36)
+        for loss in (0.0, 0.2)
+        for fanout in fanouts
+    ]
+
+
+def test_spread_draws_the_push_model_for_each_fan_out_of_its_runs() -> None:
+    seconds, rounds, hops = drawn(spread_rows(1, 5), scenario.load("spread").show).axes
+
+    def references(panel: Any) -> dict[str, float]:
+        lines = (line for line in panel.lines if not line.get_label().startswith("_"))
+        return {line.get_label(): round(line.get_ydata()[-1], 2) for line in lines}
+
+    # For 36 peers, ln N is 3.58; log2 N is 5.17, and log6 N is 2.
+    assert references(rounds) == {"push model, fan-out 1": 8.75, "push model, fan-out 5": 2.72}
+    assert references(seconds) == references(hops) == {}
+
+
+@pytest.mark.parametrize("fanouts", [(5,), (1, 3, 5)])
+def test_legends_lie_within_the_figure_and_cover_no_panel(fanouts: tuple[int, ...]) -> None:
+    figure = drawn(spread_rows(*fanouts), scenario.load("spread").show)
+    legends = [panel.get_legend() for panel in figure.axes if panel.get_legend()]
+    assert [len(legend.texts) for legend in legends] == [2 * len(fanouts), len(fanouts)]
+    for box in (legend.get_window_extent() for legend in legends):
+        assert figure.bbox.contains(*box.min) and figure.bbox.contains(*box.max)
+        assert not any(box.overlaps(panel.bbox) for panel in figure.axes)
+
+
+def test_stacked_bars_of_two_commits_name_each_group_once() -> None:
+    rows = [
+        row(commit=commit, link__loss=loss, peers=peers, first_bytes=160)
+        for commit in ("1234567-dirty", "89abcde")
+        for loss in (0.0, 0.1)
+        for peers in (4, 7, 31)
+    ]
+    (panel,) = drawn(rows, {"x": "peers", "y": ["first_bytes"], "stack": True}).axes
+    ticks = {label.get_position()[0]: label.get_text() for label in panel.get_xticklabels()}
+    assert (ticks[0], ticks[4], ticks[8.5]) == ("4\n\n", "7\n10\n", "\n\n89abcde")

@@ -1,0 +1,143 @@
+"""On a system without Linux's facilities, a measure is absent or the run fails with a sentence."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from itertools import count
+from math import isnan
+from pathlib import Path
+from typing import Any
+from unittest.mock import MagicMock
+
+import pytest
+
+from bench import scenario
+from bench.rows import ROOT
+from bench.worlds import _floor, _peer_processes, _platform, stages
+from bench.worlds.__main__ import answer
+
+LIKE_WINDOWS = """
+import os, signal, sys, tarfile
+import trio  # chooses its own calls by the real platform
+for name in ("resource", "fcntl", "pwd", "grp", "termios"):
+    sys.modules[name] = None
+for name in ("getuid", "fork", "sysconf", "killpg", "setsid", "register_at_fork"):
+    delattr(os, name)
+for name in ("SIGKILL", "SIGSTOP", "SIGCONT", "SIGHUP", "SIGALRM"):
+    delattr(signal, name)
+del tarfile.TarFile.extractall  # has no filter before Python 3.11.4
+"""
+
+
+def run(world: str, **changes: Any) -> dict[str, Any]:
+    settings = scenario.defaults(world) | scenario.flat(changes)
+    return answer({"world": world, "settings": settings, "seed": 1})
+
+
+def coarse_clock(name: str) -> Any:
+    """A clock that advances by 1/64 s at every fifth reading."""
+    readings = count()
+    return MagicMock(__name__=name, side_effect=lambda: next(readings) // 5 / 64)
+
+
+@pytest.mark.long
+def test_scenario_runs_and_all_worlds_load_without_posix_calls(tmp_path: Path) -> None:
+    pytest.importorskip("matplotlib")
+    (tmp_path / "sitecustomize.py").write_text(LIKE_WINDOWS)
+    program = (
+        "import sys; from bench import scenario, __main__; "
+        "assert sys.modules['resource'] is None; "
+        "[scenario.load(name) for name in scenario.names()]; __main__.main()"
+    )
+    question = ["run", "bytes", "--small", "--seeds", "1", "--results", str(tmp_path)]
+    question += ["--set", "peers=2", "--set", "load.orders_per_s=10"]
+    environment = {"PYTHONPATH": str(tmp_path), "TMPDIR": str(tmp_path)}
+    ended = subprocess.run(
+        [sys.executable, "-c", program, *question],
+        cwd=ROOT,
+        env=os.environ | environment,
+        capture_output=True,
+        text=True,
+    )
+    assert ended.returncode == 0, ended.stderr
+    assert "figure: " in ended.stdout
+
+
+def test_memory_is_read_from_the_process_status(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    (tmp_path / "status").write_text("VmHWM:\t      30 kB\nVmRSS:\t      20 kB\n")
+    monkeypatch.setattr(_platform, "STATUS", tmp_path / "status")
+    monkeypatch.setattr(_platform, "sys", MagicMock(platform="linux"))
+    assert (_platform.resident_bytes(), _platform.peak_memory_bytes()) == (20_480, 30_720)
+
+
+def test_resident_memory_on_macos_comes_from_getrusage(monkeypatch: pytest.MonkeyPatch) -> None:
+    resource = MagicMock()
+    resource.getrusage.return_value.ru_maxrss = 12_345
+    monkeypatch.setitem(sys.modules, "resource", resource)
+    monkeypatch.setattr(_platform, "sys", MagicMock(platform="darwin"))
+    assert _platform.resident_bytes() == 12_345
+
+
+def test_memory_measures_are_absent_without_proc(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(_platform, "STATUS", tmp_path / "missing")
+    monkeypatch.setattr(_platform, "sys", MagicMock(platform="win32"))
+    measures = run("simulated", peers=2, load={"seconds": 0.2})["measures"]
+    assert (measures["peer_memory_bytes"], measures["entry_memory_bytes"]) == (None, None)
+    assert measures["orders"] > 0
+
+
+@pytest.mark.parametrize(
+    "stat",
+    [FileNotFoundError(), [subprocess.CompletedProcess([], 1, "-c\n")]],
+    ids=["Windows", "macOS"],
+)
+def test_file_system_is_absent_without_gnu_stat(stat: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(subprocess, "run", MagicMock(side_effect=stat))
+    assert _platform.file_system_of(".") is None
+
+
+def test_floor_is_absent_with_a_coarse_processor_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_floor, "process_time", coarse_clock("process_time"))
+    assert isnan(_floor.floor_us(3, 1))
+
+
+@pytest.mark.parametrize(
+    ("world", "module", "clock"),
+    [("stages", stages, "process_time"), ("history", _peer_processes, "monotonic")],
+)
+def test_world_that_needs_a_fine_clock_fails_with_a_sentence(
+    world: str, module: Any, clock: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(module, clock, coarse_clock(clock))
+    assert run(world)["error"] == (
+        f"this scenario times short operations, but time.{clock} advances in steps of 16 ms here; "
+        "run it on Linux or macOS"
+    )
+
+
+def test_attack_from_many_addresses_fails_with_a_sentence_if_loopback_has_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    sockets = MagicMock()
+    sockets.socket().__enter__().bind.side_effect = OSError("Can't assign requested address")
+    monkeypatch.setattr(_platform, "socket", sockets)
+    error = run("attacked", attack="hello_and_hang_up", sources=2)["error"]
+    assert error.endswith("127.0.0.2 does not exist here; run it on Linux")
+
+
+@pytest.mark.parametrize(
+    ("missing", "kind", "words"),
+    [("trio", "error", "cannot import trio; install"), ("gossipbook.ledger", "lacks", "ledger")],
+)
+def test_missing_dependency_is_distinguished_from_a_feature_of_a_newer_package(
+    missing: str, kind: str, words: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    error = ModuleNotFoundError(f"No module named {missing!r}", name=missing)
+    monkeypatch.setattr(stages, "run", MagicMock(side_effect=ExceptionGroup("", [error])))
+    assert words in run("stages")[kind]
