@@ -72,6 +72,10 @@ class Accounts:
             if bought or sold
         }
 
+    def update_final_sums(self) -> None:
+        """Add the trades that have become final, so that a later `final_sums` costs little."""
+        self._current(final=True)
+
     def _current(self, *, final: bool) -> dict[PeerId, list[int]]:
         history = self._history
         if final:
@@ -104,7 +108,7 @@ class _RunningSums:
         """The sums over so many commands, as [bought, sold, spent, received]. The cost is that of
         the commands between this question and the one before."""
         history, sign = self._history, 1 if end > self._end else -1
-        low, high = sorted((self._end, end))
+        low, high = [max(at, history.carried) for at in sorted((self._end, end))]
         keys, codes, sizes, by_author = history.keys, history.codes, history.lots, self._by_author
         bounds = [*history.starts[low:high], history.first_record(high)]
         # Every checkpoint sums all its trades here, and `_fills` would take twice as long.

@@ -19,8 +19,8 @@ from gossipbook.encoding import decode, encode
 from gossipbook.errors import EncodingError
 from gossipbook.identity import PeerId
 
-_ORDER = Struct(">32sQHQQQQQBQQ")
-_LOW = (1 << 64) - 1
+ORDER_RECORD = Struct(">32sQHQQQQQBQQ")
+LOW_BITS = (1 << 64) - 1
 
 
 class CarriedMarket(NamedTuple):
@@ -38,7 +38,12 @@ def encode_market(
 ) -> bytes:
     """The market as bytes: equal for equal markets, and about 99 a resting order."""
     sides = [b"".join([_pack(order, time_of(order[0])) for order in orders]) for orders in dump]
-    return encode([encode_totals(totals), next_ticket, *sides])
+    return encode_sides(totals, next_ticket, *sides)
+
+
+def encode_sides(totals: Totals, next_ticket: int, bids: bytes, asks: bytes) -> bytes:
+    """The market as bytes, given the records of its orders."""
+    return encode([encode_totals(totals), next_ticket, bids, asks])
 
 
 def decode_market(data: bytes) -> CarriedMarket:
@@ -46,11 +51,13 @@ def decode_market(data: bytes) -> CarriedMarket:
     match decode(data, max_size=len(data)):
         case [bytes(totals), int(next_ticket), bytes(bids), bytes(asks)] if len(
             totals
-        ) == TOTALS_BYTES and not (len(bids) % _ORDER.size or len(asks) % _ORDER.size):
+        ) == TOTALS_BYTES and not (len(bids) % ORDER_RECORD.size or len(asks) % ORDER_RECORD.size):
             pass
         case _:
             raise EncodingError("a market is [sums, next ticket, bids, asks]")
-    halves = [[_unpack(fields) for fields in _ORDER.iter_unpack(side)] for side in (bids, asks)]
+    halves = [
+        [unpack_order(fields) for fields in ORDER_RECORD.iter_unpack(side)] for side in (bids, asks)
+    ]
     (bid_orders, bid_times), (ask_orders, ask_times) = [
         (tuple(order for order, _ in half), tuple(time_ms for _, time_ms in half))
         for half in halves
@@ -63,12 +70,13 @@ def decode_market(data: bytes) -> CarriedMarket:
 def _pack(order: DumpedOrder, time_ms: int) -> bytes:
     (author, seq, index), price, quantity, remaining, ticket, order_type, expires_ms = order
     filled = quantity - remaining  # over many replacements more than 64 bits may hold
-    sizes = filled >> 64, filled & _LOW, remaining
+    sizes = filled >> 64, filled & LOW_BITS, remaining
     number = RESTING_TYPES.index(order_type)
-    return _ORDER.pack(author, seq, index, price, *sizes, ticket, number, expires_ms, time_ms)
+    return ORDER_RECORD.pack(author, seq, index, price, *sizes, ticket, number, expires_ms, time_ms)
 
 
-def _unpack(fields: tuple[int, ...]) -> tuple[DumpedOrder, int]:
+def unpack_order(fields: tuple[int, ...]) -> tuple[DumpedOrder, int]:
+    """Return the order with these fields of a record, and when it was signed."""
     author, seq, index, price, high, low, remaining, ticket, number, expires_ms, time_ms = fields
     key = PeerId(author), seq, index  # type: ignore[arg-type]  # the struct's first field is bytes
     if number >= len(RESTING_TYPES):

@@ -30,7 +30,7 @@ class RestingOrder:
 
     `quantity` is the total asked for, so `quantity - remaining` lots are filled. `ticket` is the
     number that the market drew when the order joined the queue. `expires_ms` is when it ends, in
-    milliseconds since 1970; 0 means never.
+    milliseconds since 1970; 0 means never. `signed_ms` is when its author placed it.
     """
 
     key: Key
@@ -40,6 +40,7 @@ class RestingOrder:
     order_type: int
     expires_ms: int
     level: Level
+    signed_ms: int = 0
     previous: RestingOrder | None = None
     next: RestingOrder | None = None
 

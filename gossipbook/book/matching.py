@@ -23,17 +23,16 @@ The journal also says what was touched since the last digest, so the matching lo
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from heapq import heappop, heappush
+from heapq import heapify, heappop, heappush
 from itertools import islice
 from threading import get_ident
 from typing import Any, final
 
 from gossipbook.book import outcomes
 from gossipbook.book.accounts import Sums
-from gossipbook.book.carried import CarriedMarket, decode_market, encode_market
 from gossipbook.book.digest import (
     LONGEST_FLAT_QUEUE,
     BookHasher,
@@ -42,6 +41,7 @@ from gossipbook.book.digest import (
     outcomes_digest,
 )
 from gossipbook.book.events import Cancelled, OrderStatus
+from gossipbook.book.handover import Handover
 from gossipbook.book.level import Key, RestingOrder
 from gossipbook.book.order_book import Book, Dump, Half, OrderBook, PriceLevel
 from gossipbook.book.order_types import FOK, IOC, POST_ONLY
@@ -71,29 +71,34 @@ _END_WAS = 1 << 64
 # order, whose price is 0, takes any rank.
 _ANY_RANK = -(1 << 64)
 
+# The heap of expiries is compacted when it has doubled, and grown by so many besides.
+_SPARE_ENDS = 1_024
+
 
 @final
 class MatchingEngine(Reports):
     """One market's book, history and undo; `Reports` reads the history for people.
 
-    `begin` is what `carried` gave: the engine goes on from there. The orders that rested then stand
-    at its first positions, before the first command.
+    `begin` is what `carried` gave, or a live book: the engine goes on from there. The orders that
+    rested then stand at its first positions, before the first command.
     """
 
-    def __init__(self, market: Market, *, begin: bytes = b"") -> None:
-        rested = decode_market(begin) if begin else None
-        history = History() if rested is None else _begun(rested)
-        super().__init__(market, history)
+    def __init__(self, market: Market, *, begin: bytes | Handover = b"") -> None:
+        handover = begin if isinstance(begin, Handover) else Handover.decode(begin)
+        history = History(handover.totals, handover.carried.keys)
+        super().__init__(market, history, handover.carried)
         self.undone_count = 0
         self._policy = market.self_trade
         self._guarded = market.self_trade != "allow"
 
-        self._book = OrderBook()
-        self._states: dict[Key, RestingOrder | int] = {}  # resting, or 2 x filled lots + cancelled
-        self._next_ticket = 0
+        self._book = handover.book
+        self._states: dict[Key, RestingOrder | int]  # resting, or 2 x filled lots + cancelled
+        self._states = dict(zip(handover.carried.keys, handover.resting, strict=True))
+        self._next_ticket = handover.next_ticket
         # A heap of when orders end. What has left the book or ends later may still stand here.
-        self._ends: list[tuple[int, Key]] = []
-        self._most_ends = 0
+        self._ends = handover.expiries
+        heapify(self._ends)
+        self._most_ends = 2 * len(self._ends) + _SPARE_ENDS
         # The matching loop's own names for the history's lists, which are never replaced.
         self._record_keys = history.keys
         self._record_codes = history.codes
@@ -104,7 +109,7 @@ class MatchingEngine(Reports):
         self._journal_changes: list[int] = []
 
         self._hasher = BookHasher()
-        self._digested = 0
+        self._digested = -1 if handover.resting else 0
         self._digested_ticket = 0
         self._also_touched: list[RestingOrder] = []
         self._stale_ranks: tuple[set[int], set[int]] = (set(), set())
@@ -112,8 +117,6 @@ class MatchingEngine(Reports):
         self._digest: tuple[int, MarketDigest] | None = None
         self._view: tuple[int, Book] | None = None
         self._other_changes = 0
-        if rested is not None:
-            self._load(rested)
 
     # -- what is there ------------------------------------------------------------------------
 
@@ -129,7 +132,7 @@ class MatchingEngine(Reports):
 
     def carried_keys(self) -> list[Key]:
         """The orders that rested when it began."""
-        return self._history.command_keys[: self._history.carried]
+        return self._carried.keys
 
     @property
     def applied_count(self) -> int:
@@ -211,6 +214,17 @@ class MatchingEngine(Reports):
                 if status.state != "open":
                     found.append(status)
         return found[::-1]
+
+    def closed_keys(self, author: PeerId) -> Iterator[Key]:
+        """Yield the author's orders that a command has rejected or closed, newest first."""
+        history, states, positions = self._history, self._states, self.accounts.orders(author)
+        keys, first = history.command_keys, bisect_left(positions, history.carried)
+        for position in reversed(positions[first:]):
+            is_rejected = history.outcomes[position] >= outcomes.FIRST_REJECTION
+            if is_rejected or type(states.get(keys[position])) is int:
+                yield keys[position]
+        changed = states.keys() & map(keys.__getitem__, positions[:first])
+        yield from sorted([key for key in changed if type(states[key]) is int], reverse=True)
 
     def depth(self, levels: int, now_ms: int = 0) -> tuple[list[PriceLevel], list[PriceLevel]]:
         """The best prices of both sides, bids first, without orders whose time is over by now."""
@@ -329,8 +343,25 @@ class MatchingEngine(Reports):
 
     def carried(self) -> bytes:
         """The market as it stands, by value: what another engine can `begin` with."""
-        time_of = self.time_of
-        return encode_market(self.totals, self._next_ticket, self._book.dump(), time_of)
+        return Handover.of(self._book, self.totals, self._next_ticket).encode()
+
+    def hand_over(self, market: Market) -> tuple[bytes, MatchingEngine]:
+        """Retire. Returns what `carried` would, and an engine that equals one begun with that but
+        reuses this book and its Merkle trees. `market` must have the same units.
+
+        Raises an exception, and changes nothing, if the book is corrupt.
+        """
+        handover = Handover.of(self._book, self.totals, self._next_ticket)
+        carried, engine = handover.encode(), MatchingEngine(market, begin=handover)
+        engine._scrubbed = self._scrubbed
+        # With more changes than orders it is cheaper to hash the book anew.
+        if self._digested >= 0 and len(touched := self._touched_orders()) <= len(handover.resting):
+            engine._hasher, engine._stale_ranks = self._hasher, self._stale_ranks
+            engine._also_touched, engine._digested_ticket = touched, self._digested_ticket
+            engine._digested = 0
+        self._book, self._stale_ranks = OrderBook(), (set(), set())
+        self.retire()
+        return carried, engine
 
     def successor(self, past: Callable[[Key], int | None] | None = None) -> MatchingEngine:
         """An engine that goes on where this one stands and has nothing of its past but the sums.
@@ -352,10 +383,12 @@ class MatchingEngine(Reports):
         self._journal_orders.clear()
         self._journal_changes.clear()
         self._marks.clear()
-        self._states = dict(self.closed_orders())
+        self._states = {key: state for key, state in self._states.items() if type(state) is int}
         self._book.load(((), ()))
         self._ends.clear()
+        self._also_touched.clear()
         self._hasher, self._digest, self._view = BookHasher(), None, None
+        self._other_changes += 1  # a `Book` taken earlier must not ask for the digest any more
         self.final_position = self.position
 
     def closed_orders(self) -> Iterator[tuple[Key, int]]:
@@ -383,7 +416,7 @@ class MatchingEngine(Reports):
         over = self._take_over(now_ms) if self._ends and self._ends[0][0] <= now_ms else ()
         kind = type(instruction)
         if kind is Placement:
-            outcome = self._place(key, instruction, now_ms)  # type: ignore[arg-type]
+            outcome = self._place(key, instruction, time_ms, now_ms)  # type: ignore[arg-type]
         elif kind is Cancellation:
             outcome = self._cancel(key, instruction)  # type: ignore[arg-type]
         elif kind is Replacement:
@@ -419,9 +452,9 @@ class MatchingEngine(Reports):
         heappush(self._ends, (order.expires_ms, order.key))
         if len(self._ends) > self._most_ends:
             self._ends = sorted({end for end in self._ends if self._ending(*end)})
-            self._most_ends = 2 * len(self._ends) + 1_024
+            self._most_ends = 2 * len(self._ends) + _SPARE_ENDS
 
-    def _place(self, key: Key, placement: Placement, now_ms: int) -> int:
+    def _place(self, key: Key, placement: Placement, signed_ms: int, now_ms: int) -> int:
         _, side, price, quantity, order_type, expires_ms = placement
         if expires_ms:
             self.is_timed = True
@@ -447,7 +480,7 @@ class MatchingEngine(Reports):
             self._close(key, quantity, remaining, pack_code(reason, side, price))
         else:
             assert order_type != FOK
-            self._queue(key, side, price, quantity, remaining, order_type, expires_ms)
+            self._queue(key, side, price, quantity, remaining, order_type, expires_ms, signed_ms)
         return outcomes.ACCEPTED
 
     def _match(self, author: PeerId, makers: Half, limit: int, remaining: int) -> int:
@@ -586,7 +619,9 @@ class MatchingEngine(Reports):
         elif remaining < 0:
             self._close(key, quantity, -remaining, pack_code(outcomes.SELF_TRADE, side, price))
         else:
-            self._queue(key, side, price, quantity, remaining, order.order_type, expires_ms)
+            self._queue(
+                key, side, price, quantity, remaining, order.order_type, expires_ms, order.signed_ms
+            )
         return outcomes.REPLACED_AND_QUEUED
 
     def _queue(
@@ -598,12 +633,15 @@ class MatchingEngine(Reports):
         remaining: int,
         order_type: int,
         expires_ms: int,
+        signed_ms: int,
     ) -> None:
         ticket = self._next_ticket
         self._next_ticket = ticket + 1
         half, rank = self._book.halves[side], price if side == BUY else -price
         level = half.levels.get(rank) or half.level_at(rank)
-        order = RestingOrder(key, quantity, remaining, ticket, order_type, expires_ms, level)
+        order = RestingOrder(
+            key, quantity, remaining, ticket, order_type, expires_ms, level, signed_ms
+        )
         level.append(order)
         self._states[key] = order
         self._note_end(order)
@@ -674,17 +712,6 @@ class MatchingEngine(Reports):
         self.forget(position)
         history.truncate(position)
 
-    def _load(self, market: CarriedMarket) -> None:
-        """Take over the orders that rest at first."""
-        self._book.load(market.dump)
-        for side in (BUY, SELL):
-            for order in self._book.orders(side):
-                self._states[order.key] = order
-                self._note_end(order)
-        self.is_timed = bool(self._ends)
-        self._next_ticket = market.next_ticket
-        self._digested = -1
-
     @property
     def version(self) -> int:
         """A number that grows with every change."""
@@ -746,18 +773,6 @@ class _StatesWithPast(dict[Key, RestingOrder | int]):
         """The state of an order, or None if there never was one."""
         known = super().get(key)
         return self._past(key) if known is None else known
-
-
-def _begun(market: CarriedMarket) -> History:
-    """A history in which the orders stand that rested at first."""
-    history = History(market.totals)
-    for side, (orders, signed) in enumerate(zip(market.dump, market.times, strict=True)):
-        for (key, price, quantity, remaining, _, order_type, expires_ms), time_ms in zip(
-            orders, signed, strict=True
-        ):
-            placement = Placement(0, side, price, quantity, order_type, expires_ms)
-            history.carry(key, placement, remaining, time_ms)
-    return history
 
 
 def _why_not_open(state: int | None) -> int:

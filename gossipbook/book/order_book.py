@@ -9,7 +9,7 @@ last of a sorted list, and a level exists exactly while an order rests at it.
 
 from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal
@@ -128,15 +128,16 @@ class OrderBook:
         bids, asks = [tuple(map(_dumped, self.orders(side))) for side in (BUY, SELL)]
         return bids, asks
 
-    def load(self, dump: Dump) -> None:
-        """Become the book that was dumped."""
+    def load(self, dump: Dump, times: Sequence[Iterable[int]] = ((), ())) -> None:
+        """Become the book that was dumped. `times` are when its orders were signed, if known."""
         self._clear()
-        for half, orders in zip(self.halves, dump, strict=True):
+        for half, orders, signed in zip(self.halves, dump, map(iter, times), strict=True):
             for key, price, quantity, remaining, ticket, order_type, expires_ms in orders:
                 level = half.level_at(price * half.sign)
-                level.append(
-                    RestingOrder(key, quantity, remaining, ticket, order_type, expires_ms, level)
+                order = RestingOrder(
+                    key, quantity, remaining, ticket, order_type, expires_ms, level, next(signed, 0)
                 )
+                level.append(order)
 
     def check(self) -> None:
         """Raise AssertionError naming the first thing that is not as it must be."""

@@ -14,6 +14,7 @@ asks: a trade costs three appends while orders are being matched, and nothing el
 """
 
 from array import array
+from collections.abc import Sequence
 from typing import NamedTuple, final, get_args
 
 from gossipbook.book.events import CancellationReason, RejectionReason
@@ -34,9 +35,7 @@ FOK_UNFILLABLE, POST_ONLY_WOULD_TRADE, TARGET_NOT_EARLIER = 16, 17, 18
 ALREADY_FILLED, ALREADY_CANCELLED, UNKNOWN_ORDER, TOO_LATE = 19, 20, 21, 22
 OUT_OF_RANGE = 23
 
-# Kinds of records that are not trades: what rested at first, reasons of a cancellation, then
-# replacements.
-RESTED = 0
+# Kinds of records that are not trades: reasons of a cancellation, then replacements.
 REQUESTED = 1
 IOC_REMAINDER = 2
 MARKET_REMAINDER = 3
@@ -56,6 +55,7 @@ CANCELLATION_REASONS: dict[int, CancellationReason] = {
 }
 
 _NOT_REJECTED = bytes(range(FIRST_REJECTION))
+_PLACEHOLDER = Placement(0, 0, 0, 0, 0)
 
 
 def pack_code(kind: int, side: int, price: int) -> int:
@@ -88,39 +88,28 @@ class History:
     """Outcomes and records of all commands applied so far.
 
     A history that begins at a checkpoint has first the orders that rested there, as if each were a
-    command, and goes on with the ``totals`` of what came before.
+    command without records, and goes on with the ``totals`` of what came before. It holds only
+    the keys of those orders: their instructions and times are placeholders.
     """
 
-    def __init__(self, totals: Totals = NO_TOTALS) -> None:
-        self.carried = 0  # so many orders stand before the first command
-        self.command_keys: list[Key] = []
-        self.instructions: list[Instruction] = []
-        self.times = array("Q")  # in milliseconds since 1970
+    def __init__(self, totals: Totals = NO_TOTALS, carried: Sequence[Key] = ()) -> None:
+        self.carried = len(carried)  # so many orders stand before the first command
+        self.command_keys: list[Key] = list(carried)
+        self.instructions: list[Instruction] = [_PLACEHOLDER] * self.carried
+        self.times = array("Q", [0]) * self.carried  # in milliseconds since 1970
         self.final = 0  # so many commands are sealed: nobody can take them back
-        self.outcomes = bytearray()
-        self.starts = array("Q")
+        self.outcomes = bytearray([CARRIED]) * self.carried
+        self.starts = array("Q", [0]) * self.carried
         self.keys: list[Key] = []
         self.codes: list[int] = []
         self.lots: list[int] = []
         self._summed = totals
-        self._summed_commands = 0
+        self._summed_commands = self.carried
         self._summed_records = 0
 
     def __len__(self) -> int:
         """The number of commands applied and orders carried over."""
         return len(self.outcomes)
-
-    def carry(self, key: Key, placement: Placement, remaining: int, time_ms: int) -> None:
-        """An order rested when this history began, before its first command."""
-        self.command_keys.append(key)
-        self.instructions.append(placement)
-        self.times.append(time_ms)
-        self.outcomes.append(CARRIED)
-        self.starts.append(len(self.codes))
-        self.keys.append(key)
-        self.codes.append(pack_code(RESTED, placement.side, placement.price))
-        self.lots.append(remaining)
-        self.carried = self._summed_commands = self._summed_records = len(self.outcomes)
 
     def records(self, position: int) -> list[tuple[Key, int, int]]:
         """(key, code, lots) of everything that the command at `position` did."""

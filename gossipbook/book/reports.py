@@ -21,6 +21,7 @@ from gossipbook.book.events import (
     Replaced,
     Trade,
 )
+from gossipbook.book.handover import CarriedOrders
 from gossipbook.book.level import Key, RestingOrder
 from gossipbook.book.outcomes import (
     ACCEPTED,
@@ -35,13 +36,20 @@ from gossipbook.book.outcomes import (
     History,
     unpack_code,
 )
-from gossipbook.book.payload import Cancellation, Placement, Replacement, expiry, user_command
+from gossipbook.book.payload import (
+    Cancellation,
+    Instruction,
+    Placement,
+    Replacement,
+    expiry,
+    user_command,
+)
 from gossipbook.book.tentative import TentativeRecords
 from gossipbook.book.trade_columns import TradeColumns, trade_columns
 from gossipbook.genesis import Market, time_at
 from gossipbook.identity import PeerId
 
-_HAVE_AN_ORDER_REST = ACCEPTED, CARRIED, REPLACED_IN_PLACE, REPLACED_AND_QUEUED
+_HAVE_AN_ORDER_REST = ACCEPTED, REPLACED_IN_PLACE, REPLACED_AND_QUEUED
 """The outcomes after which an order ends as the command says."""
 
 
@@ -57,13 +65,14 @@ class CommandRecord(NamedTuple):
 class Reports:
     """Reads one market's history for people."""
 
-    def __init__(self, market: Market, history: History) -> None:
+    def __init__(self, market: Market, history: History, carried: CarriedOrders) -> None:
         self.market = market
         self._history = history
-        self._index = Index(history)
+        self._carried = carried
+        self._index = Index(history, carried)
         self._tentative = TentativeRecords(history)
         self.accounts = Accounts(history)
-        self.is_timed = False
+        self.is_timed = carried.has_expiries
         """Whether a command so far depends on when it counts as given. The engine sets it."""
 
     def events(self, position: int) -> tuple[Event, ...]:
@@ -76,14 +85,17 @@ class Reports:
         outcome, instruction = history.outcomes[position], history.instructions[position]
         if outcome >= FIRST_REJECTION:
             yield Rejected(command_id, REJECTION_REASONS[outcome - FIRST_REJECTION])
-        elif outcome in (ACCEPTED, CARRIED):
+        elif outcome == CARRIED:
+            placement, remaining, _ = self._carried[position]
+            limit, resting = (
+                market.ticks_to_price(placement.price),
+                market.lots_to_quantity(remaining),
+            )
+            side, expires = SIDES[placement.side], expiry(placement.expires_ms)
+            yield Carried(command_id, side, limit, resting, expires)
+        elif outcome == ACCEPTED:
             assert isinstance(instruction, Placement)
             side, expires = SIDES[instruction.side], expiry(instruction.expires_ms)
-            if outcome == CARRIED:
-                resting = market.lots_to_quantity(history.lots[position])
-                limit = market.ticks_to_price(instruction.price)
-                yield Carried(command_id, side, limit, resting, expires)
-                return
             price = self._price(instruction.price)
             quantity = market.lots_to_quantity(instruction.quantity)
             yield Accepted(command_id, command_id, side, price, quantity, expires)
@@ -125,16 +137,30 @@ class Reports:
 
     def commands(self, start: int = 0) -> list[CommandRecord]:
         """Every command from a position on, with its outcome."""
-        history = self._history
-        return [
-            CommandRecord(
-                self._command_id(key := history.command_keys[position]),
-                user_command(history.instructions[position], self.market, key[0]),
-                next(self._events(position)),
-                time_at(history.times[position]),
+        records = []
+        for position in range(start, len(self._history)):
+            key = self._history.command_keys[position]
+            instruction, signed_ms = self._command_at(position)
+            command = user_command(instruction, self.market, key[0])
+            outcome = next(self._events(position))
+            records.append(
+                CommandRecord(self._command_id(key), command, outcome, time_at(signed_ms))
             )
-            for position in range(start, len(history))
-        ]
+        return records
+
+    def _command_at(self, position: int) -> tuple[Instruction, int]:
+        """Return the command at a position, and when it was signed."""
+        history = self._history
+        if position < history.carried:
+            placement, _, signed_ms = self._carried[position]
+            return placement, signed_ms
+        return history.instructions[position], history.times[position]
+
+    def update_indexes(self, author: PeerId | None) -> None:
+        """Bring up to date the final sums, and what finds this author's orders."""
+        self.accounts.update_final_sums()
+        if author is not None and self.accounts.orders(author):
+            self._index.extend()
 
     def trades(self, last: int | None = None, *, final: bool = False) -> list[Trade]:
         """The newest `last` trades (all if None), oldest first; of those that are final."""
@@ -190,12 +216,6 @@ class Reports:
             return 0
         return len(records) - bisect_left(records, history.starts[history.final])
 
-    def time_of(self, key: Key) -> int:
-        """The time at which the command with this key was signed, in milliseconds since 1970."""
-        position = self._index.position_of(key)
-        assert position is not None, f"{key} was never applied here"
-        return self._history.times[position]
-
     def status(
         self, key: Key, state: RestingOrder | int | None, now_ms: int = 0, for_good_ms: int = 0
     ) -> OrderStatus | None:
@@ -204,7 +224,7 @@ class Reports:
         position = self._index.position_of(key)
         if position is None:
             return None
-        placement = self._history.instructions[position]
+        placement, signed_ms = self._command_at(position)
         if not isinstance(placement, Placement):
             return None
         name: OrderState
@@ -237,7 +257,7 @@ class Reports:
             size(remaining),
             size(filled),
             reason,
-            time_at(self._history.times[position]),
+            time_at(signed_ms),
             expiry(expires_ms) if name == "open" else None,
             position < self._history.final and self._stands(key, state, reason, for_good_ms),
         )
@@ -305,9 +325,10 @@ class Index:
     """The places of commands, trades and what else was done to an order. Reads on from where it
     stopped when a reader asks, and so costs nothing if none does."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: History, carried: CarriedOrders) -> None:
         self._history = history
-        self._covered = 0
+        self._carried = carried
+        self._covered = history.carried
         self._positions: dict[Key, int] = {}
         self._trades = array("Q")  # records
         self._changes: dict[Key, list[int]] = {}  # records of replacements and cancellations
@@ -315,27 +336,31 @@ class Index:
 
     def position_of(self, key: Key) -> int | None:
         """Which command has this key."""
-        self._extend()
-        return self._positions.get(key)
+        self.extend()
+        position = self._positions.get(key)
+        return self._carried.positions.get(key) if position is None else position
 
     def trades(self) -> "array[int]":
         """The records of all trades."""
-        self._extend()
+        self.extend()
         return self._trades
 
     def last_change(self, key: Key) -> int | None:
         """The latest replacement of an order, or its cancellation."""
-        self._extend()
+        self.extend()
         changes = self._changes.get(key)
         return changes[-1] if changes else None
 
     def expires_ms(self, key: Key, position: int) -> int:
         """The order's end in ms, as it was after the command at this position; 0 for never."""
-        self._extend()
+        self.extend()
         ends = self._ends.get(key)
-        return ends[bisect_left(ends, (position + 1,)) - 1][1] if ends else 0
+        if ends and (count := bisect_left(ends, (position + 1,))):
+            return ends[count - 1][1]
+        return self._carried.expires_ms(key)
 
-    def _extend(self) -> None:
+    def extend(self) -> None:
+        """Read the commands that were applied since the last call."""
         history, start, end = self._history, self._covered, len(self._history)
         if start == end:
             return
@@ -347,7 +372,7 @@ class Index:
                 self._changes.setdefault(history.keys[record], []).append(record)
         for position, key, expires_ms in self._ends_in(start, end):
             if history.outcomes[position] in _HAVE_AN_ORDER_REST:
-                self._ends.setdefault(key, [(-1, 0)]).append((position, expires_ms))
+                self._ends.setdefault(key, []).append((position, expires_ms))
         self._covered = end
 
     def _ends_in(self, start: int, end: int) -> Iterator[tuple[int, Key, int]]:
@@ -363,6 +388,7 @@ class Index:
 
     def forget(self, position: int) -> None:
         """The commands from a position on are about to go."""
+        position = max(position, self._history.carried)
         if position >= self._covered:
             return
         history, first = self._history, self._history.starts[position]

@@ -7,6 +7,7 @@ by then. In one without it is a whole second since 1970: all entries dated below
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain, islice
 from typing import NamedTuple
 
 from gossipbook.book.digest import MarketDigest, book_root
@@ -22,8 +23,10 @@ from gossipbook.replica.audit import Audit
 from gossipbook.replica.market import NEVER, MarketReplica, ReplicaSettings
 from gossipbook.replica.sealed import SealedHistory
 
-SCRUBBED_LEVELS_PER_CUT = 16
-"""Price levels hashed again at each cut although nothing touched them: memory may rot."""
+SCRUBBED_MARKETS_PER_S = 4
+SCRUBBED_LEVELS = 16
+"""Memory may be corrupted, so each second a few markets, in turn, hash this many price levels again
+although nothing touched them. The cost does not grow with the number of markets."""
 
 
 class Cut(NamedTuple):
@@ -38,7 +41,7 @@ class Cut(NamedTuple):
 class _Noted(NamedTuple):
     """All markets at a cut."""
 
-    entries: bytes  # the root or the id that names them
+    cut: Cut
     digests: list[MarketDigest]
     counts: list[int]  # of the entries that each digest rests on
 
@@ -51,16 +54,25 @@ class Cuts:
     _settings: ReplicaSettings
     _noted: dict[int, _Noted] = field(default_factory=dict)  # by number, ascending
     _scrubbed_second: int | None = None
+    _next_scrubbed: int = 0  # the index of the market whose turn it is
 
     def recent(self, *, local_ms: int, count: int) -> list[Cut]:
         """Up to ``count`` latest cuts that are old enough to compare, ascending."""
         newest = local_ms // 1000 - self._settings.cut_delay_s
         if newest != self._scrubbed_second:  # not "above": clocks go back
             self._scrubbed_second = newest
-            for market in self._markets:
-                market.engine.scrub(SCRUBBED_LEVELS_PER_CUT)
+            self._scrub()
         self._note(newest, count)
         return self.kept(count)
+
+    def _scrub(self) -> None:
+        """Scrub the markets whose turn it is. One without orders or commands needs no turn."""
+        first = self._next_scrubbed
+        in_turn = chain(self._markets[first:], self._markets[:first])
+        used = (market for market in in_turn if market.engine.position)
+        for market in islice(used, SCRUBBED_MARKETS_PER_S):
+            market.engine.scrub(SCRUBBED_LEVELS)
+            self._next_scrubbed = market.index + 1
 
     def kept(self, count: int = 0) -> list[Cut]:
         """The latest ``count`` cuts, or all that are kept, ascending."""
@@ -69,7 +81,7 @@ class Cuts:
     def at(self, number: int) -> Cut | None:
         """The roots at a cut; None if it is not kept."""
         noted = self._noted.get(number)
-        return None if noted is None else Cut(number, noted.entries, book_root(noted.digests))
+        return None if noted is None else noted.cut
 
     def audits(self, number: int) -> list[Audit]:
         """A check of each market that there was at a cut that is kept."""
@@ -106,9 +118,12 @@ class Cuts:
     def _note(self, newest_second: int, count: int) -> None:
         raise NotImplementedError
 
-    def _keep(self, number: int, noted: _Noted) -> None:
+    def _keep(
+        self, number: int, entries: bytes, digests: list[MarketDigest], counts: list[int]
+    ) -> None:
+        """Keep a cut. ``entries`` is the root or the id that names its entries."""
         self._noted.pop(number, None)
-        self._noted[number] = noted
+        self._noted[number] = _Noted(Cut(number, entries, book_root(digests)), digests, counts)
         drop_oldest(self._noted, self._settings.cuts_kept)
 
 
@@ -142,7 +157,7 @@ class SealCuts(Cuts):
     def _keep_seal(self, digests: list[MarketDigest]) -> None:
         self._noted_ms = self._sealed.time_ms
         counts = [market.order.sealed_count for market in self._markets]
-        self._keep(self._sealed.number, _Noted(self._sealed.id, digests, counts))
+        self._keep(self._sealed.number, self._sealed.id, digests, counts)
 
 
 @dataclass(eq=False, kw_only=True)
@@ -175,7 +190,7 @@ class SecondCuts(Cuts):
             if len(digests) == len(self._markets):
                 end = hlc_at(second * 1000)
                 counts = [market.order.count_below(end) for market in self._markets]
-                self._keep(second, _Noted(self._root_below(second), digests, counts))
+                self._keep(second, self._root_below(second), digests, counts)
         oldest = newest_second - self._settings.cuts_kept
         self._writers = {at: who for at, who in self._writers.items() if at >= oldest}
 

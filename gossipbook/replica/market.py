@@ -9,8 +9,8 @@ settling undoes the engine to the first place that changed, and replays from the
 When matching passes a whole second, the digest of the market there is noted, if peers compare such
 `cuts`. An engine whose memory turns out to be damaged is replaced.
 
-At a checkpoint a new engine takes over that knows the resting orders only. The old one is retired,
-and can be read until the replica prunes it::
+At a checkpoint a new engine takes over that knows the resting orders only, and reuses their book
+(``book/handover.py``). The old one is retired, and can be read until the replica prunes it::
 
     retired             | engine                            positions count on
     ... all is final ...| what rested, then new commands
@@ -51,6 +51,10 @@ others' clocks, which always moves a little."""
 REPLAY_PAUSE_FACTOR = 3
 """An expensive replay is followed by a pause of so many times its cost: at most a quarter of
 one core goes into the replays that backdated entries cause."""
+
+INDEX_BATCH_COMMANDS = 128
+"""Final commands that are summed and indexed at a time. A checkpoint does the rest, in every
+market."""
 
 T = TypeVar("T")
 
@@ -169,6 +173,7 @@ class MarketReplica:
         """What to add to its positions, to count from the beginning of the market."""
         self._told_final = engine.final_position = engine.first_position
         self._first_trade = engine.totals.trades
+        self._indexed = 0  # the final position at which `update_indexes` last did its work
         self._builder = SegmentBuilder(engine, first=self._first_trade, offset=self._offset)
 
     @property
@@ -334,6 +339,13 @@ class MarketReplica:
         """Encode the ledger segments that are full, ahead of the checkpoint that needs them."""
         self._builder.advance(self.final_position)
 
+    def update_indexes(self, owner: PeerId | None) -> None:
+        """Sum the final trades and index the owner's orders, ahead of the checkpoint that needs
+        both."""
+        if self.final_position >= self._indexed + INDEX_BATCH_COMMANDS:
+            self._indexed = self.final_position
+            self.engine.update_indexes(owner)
+
     def segments(self) -> list[Segment]:
         """Return the final trades since the latest checkpoint, encoded for the ledger."""
         return self._builder.segments(self.final_position)
@@ -347,12 +359,17 @@ class MarketReplica:
         before = _events(old, self.final_position) if watched else []
         old.rewind(self.final_position)
         units = Units.between(old.market, revision.market)
-        self.begin, self.revision = converted(old.carried(), units, revision.market), revision
+        if units.ticks == units.lots == 1:
+            self.begin, engine = old.hand_over(revision.market)
+        else:
+            self.begin = converted(old.carried(), units, revision.market)
+            engine = MatchingEngine(revision.market, begin=self.begin)
+            old.retire()
+        self.revision = revision
         self._applied_before += old.applied_count
         self._undone_before += old.undone_count
-        old.retire()
         self._retired.append(_Retired(number, old, self._offset))
-        self._start(self.new_engine())
+        self._start(engine)
         self.closings.clear()
         self._apply(self.order.forget_sealed())
         return self._finish(self.engine.first_position, before, watched=watched)

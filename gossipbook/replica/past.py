@@ -7,6 +7,8 @@ of 0.3, which lacks the sums, they are unknown until they are adopted (``gossip/
 
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
+from heapq import merge
+from itertools import islice, repeat
 from typing import Any, Final, NamedTuple, get_args
 
 from gossipbook.book.accounts import Sums
@@ -145,7 +147,7 @@ class Past:
         """The next checkpoint is made, with the markets of ``genesis``. These engines have matched
         what came since the last."""
         self._genesis = genesis
-        self._at[number] = self._next(engines, self._closed_in(engines), genesis.markets)
+        self._at[number] = self._next(engines, self._newest_closed(engines), genesis.markets)
         if self._first is not None and self._first.since == number:
             self.take_over(number, self._first)
 
@@ -164,6 +166,17 @@ class Past:
         if self.owner is not None:
             for engine in engines:
                 yield from engine.closed_by(self.owner, MAX_CLOSED)
+
+    def _newest_closed(self, engines: Sequence[MatchingEngine]) -> list[OrderStatus]:
+        """Return the owner's ``MAX_CLOSED`` newest closed orders in all these retired engines."""
+        if self.owner is None:
+            return []
+        by_market = [
+            zip(engine.closed_keys(self.owner), repeat(index))
+            for index, engine in enumerate(engines)
+        ]
+        chosen = islice(merge(*by_market, reverse=True), MAX_CLOSED)
+        return [status for key, index in chosen if (status := engines[index].order(key))]
 
     def forget_before(self, number: int) -> None:
         """History begins with this checkpoint now."""

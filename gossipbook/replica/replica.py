@@ -117,7 +117,6 @@ class Replica:
         self.change_count = 0
         """Grows whenever entries or proofs come in, or the time of an entry has come."""
         self._faults: list[tuple[str, str]] = []
-        self._scrubbed_second: int | None = None
         self._latest_hlc = 0  # later ones are dated ahead
         self.unwritten = UnwrittenBlocks()
         self.past = Past(genesis.origin, owner)
@@ -315,6 +314,7 @@ class Replica:
             update = self._mend(market, error, watched=self.watched)
         if self.is_upgraded:
             self._guarded(market, market.encode_final_trades)
+        self._guarded(market, lambda: market.update_indexes(self.past.owner))
         self.latest_undo = market.latest_undo
         if self.latest_undo:
             self.undos.add(self.latest_undo)
@@ -864,7 +864,9 @@ class Replica:
         is_ahead = checkpoint.number > self.sealed.number
         counts = [market.final_trade_count for market in self._markets]
         told = [
-            market.standing() if is_ahead else market.events_since(checkpoint.number)
+            self._guarded(market, market.standing)
+            if is_ahead
+            else market.events_since(checkpoint.number)
             for market in (self._markets if is_watched else ())
         ]
         entries = [entry for log in self.logs.values() for entry in log.entries]

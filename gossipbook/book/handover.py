@@ -1,0 +1,149 @@
+"""The handover of a book from one engine to the next, at a checkpoint.
+
+The next engine reuses the live book, because building and hashing 100,000 orders again would block
+the peer for seconds. One pass over the book encodes its orders for the checkpoint. The same pass
+verifies every field that is not encoded (links, counts, volumes, ranks), so a book that passes
+equals the one that other peers build from those bytes. Corruption of an encoded field changes the
+checkpoint's root, which the witnesses' votes expose.
+"""
+
+from functools import cached_property
+from typing import Final, NamedTuple, final
+
+from gossipbook.book.carried import (
+    LOW_BITS,
+    ORDER_RECORD,
+    decode_market,
+    encode_sides,
+    unpack_order,
+)
+from gossipbook.book.level import Key, RestingOrder
+from gossipbook.book.order_book import Half, OrderBook
+from gossipbook.book.order_types import RESTING_TYPES
+from gossipbook.book.outcomes import NO_TOTALS, Totals
+from gossipbook.book.payload import BUY, SELL, Placement
+
+_TYPE_NUMBERS: Final = {order_type: number for number, order_type in enumerate(RESTING_TYPES)}
+
+
+class CarriedOrder(NamedTuple):
+    """An order as it rested at a checkpoint."""
+
+    placement: Placement
+    remaining: int
+    signed_ms: int
+
+
+@final
+class CarriedOrders:
+    """The orders that rested at a checkpoint, by position: bids, then asks, in queue order. An
+    order is decoded when it is read."""
+
+    def __init__(self, keys: list[Key], bids: bytes, asks: bytes, *, has_expiries: bool) -> None:
+        self.keys: Final = keys
+        self.sides: Final = bids, asks
+        self.has_expiries: Final = has_expiries
+
+    def __getitem__(self, position: int) -> CarriedOrder:
+        side, offset = BUY, position * ORDER_RECORD.size
+        if offset >= len(self.sides[BUY]):
+            side, offset = SELL, offset - len(self.sides[BUY])
+        order, signed_ms = unpack_order(ORDER_RECORD.unpack_from(self.sides[side], offset))
+        _, price, quantity, remaining, _, order_type, expires_ms = order
+        placement = Placement(0, side, price, quantity, order_type, expires_ms)
+        return CarriedOrder(placement, remaining, signed_ms)
+
+    @cached_property
+    def positions(self) -> dict[Key, int]:
+        """The position of each order."""
+        return dict(zip(self.keys, range(len(self.keys)), strict=True))
+
+    def expires_ms(self, key: Key) -> int:
+        """Return an order's expiry at the checkpoint; 0 if it had none, or did not rest."""
+        position = self.positions.get(key) if self.has_expiries else None
+        return 0 if position is None else self[position].placement.expires_ms
+
+
+class Handover(NamedTuple):
+    """What an engine begins with. ``resting`` are the orders of ``book``, ordered as in
+    ``carried``, and ``expiries`` is (time, key) for those that expire."""
+
+    totals: Totals
+    next_ticket: int
+    book: OrderBook
+    resting: list[RestingOrder]
+    expiries: list[tuple[int, Key]]
+    carried: CarriedOrders
+
+    @staticmethod
+    def of(book: OrderBook, totals: Totals, next_ticket: int) -> "Handover":
+        """Encode a book without changing it. Raises an exception if the book is corrupt."""
+        resting: list[RestingOrder] = []
+        keys: list[Key] = []
+        expiries: list[tuple[int, Key]] = []
+        bids, asks = [_encode_side(half, resting, keys, expiries) for half in book.halves]
+        carried = CarriedOrders(keys, bids, asks, has_expiries=bool(expiries))
+        return Handover(totals, next_ticket, book, resting, expiries, carried)
+
+    @staticmethod
+    def decode(data: bytes) -> "Handover":
+        """Build the book of a market's part of a checkpoint. Raises EncodingError."""
+        book = OrderBook()
+        if not data:
+            return Handover.of(book, NO_TOTALS, 0)
+        market = decode_market(data)
+        book.load(market.dump, market.times)
+        return Handover.of(book, market.totals, market.next_ticket)
+
+    def encode(self) -> bytes:
+        """Return the market's part of a checkpoint."""
+        return encode_sides(self.totals, self.next_ticket, *self.carried.sides)
+
+
+def _encode_side(
+    half: Half, resting: list[RestingOrder], keys: list[Key], expiries: list[tuple[int, Key]]
+) -> bytes:
+    """Encode and verify one side of a book, and append its orders to the three lists.
+
+    This loop is most of a checkpoint's pause, so it visits each order once and calls nothing
+    but C.
+    """
+    side, sign, levels = half.side, half.sign, half.levels
+    assert len(half.ranks) == len(levels), "ranks and levels differ"
+    pack, numbers = ORDER_RECORD.pack, _TYPE_NUMBERS
+    records = bytearray()
+    better_rank = None
+    for rank in reversed(half.ranks):
+        level = levels[rank]
+        price, order, previous, count, volume = level.price, level.head, None, 0, 0
+        while order is not None:
+            assert order.previous is previous and order.level is level, f"{price}: broken queue"
+            author, seq, index = key = order.key
+            remaining, expires_ms = order.remaining, order.expires_ms
+            filled = order.quantity - remaining
+            records += pack(
+                author,
+                seq,
+                index,
+                price,
+                filled >> 64,
+                filled & LOW_BITS,
+                remaining,
+                order.ticket,
+                numbers[order.order_type],
+                expires_ms,
+                order.signed_ms,
+            )
+            resting.append(order)
+            keys.append(key)
+            if expires_ms:
+                expiries.append((expires_ms, key))
+            count += 1
+            volume += remaining
+            previous, order = order, order.next
+        assert level.tail is previous is not None, f"{price}: broken queue"
+        assert level.count == count and level.volume == volume, f"{price}: wrong count or volume"
+        assert level.side == side and level.rank == rank == price * sign, f"{price}: wrong rank"
+        assert better_rank is None or rank < better_rank, f"{price}: ranks are not sorted"
+        better_rank = rank
+    return bytes(records)
