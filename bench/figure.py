@@ -56,7 +56,7 @@ def draw_figure(view: View, rows: Sequence[Row], *, width_in: float) -> Any:
         height_in += _add_legend(panel, explained, width_in)
         if panel is panels.flat[-1] or not view.x:
             keys = [view.x or names[0], *(reversed(view.by) if view.stack else ())]
-            panel.set_xlabel(" / ".join(view.meaning(key).axis for key in keys))
+            panel.set_xlabel("; ".join(view.meaning(key).axis for key in keys))
     note = f"{seeds} seeds{note}" if seeds > 1 else "1 seed"
     figure.supxlabel(note, x=0.99, ha="right", fontsize=6, color="0.4")
     figure.set_figheight(height_in)

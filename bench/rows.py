@@ -142,8 +142,8 @@ def _unpacked(archive: bytes, digest: str) -> Path:
             with suppress(OSError):  # another run may be deleting it
                 if time() - old.stat().st_mtime > 86_400:  # unused for a day
                     shutil.rmtree(old)
-        fresh = Path(tempfile.mkdtemp(dir=folder.parent))
         with ZipFile(io.BytesIO(archive)) as files:
+            fresh = Path(tempfile.mkdtemp(prefix=name, dir=folder.parent))
             files.extractall(fresh)
         try:
             fresh.rename(folder)

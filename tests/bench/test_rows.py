@@ -265,5 +265,11 @@ def test_dask_cluster_without_the_checkout_makes_the_same_runs(tmp_path: Path) -
     with subprocess.Popen([sys.executable, "-c", CLUSTER], cwd=tmp_path, **pipes) as cluster:
         address = cluster.stdout.readline().strip()
         assert ask(tmp_path / "there", *question, "--dask", address) == 0
+        # Dask sends by value whatever contains "__main__", as the real archive happens to.
+        run, answers = Run("simulated", {}, 1, rows.Code("", "unreadable", b"")), {}
+        rows.carry_out(
+            [run], jobs=1, dask=address, done=lambda _, answer: answers.update(answer), tell=print
+        )
+        assert answers["error"].startswith("BadZipFile")
     here, there = (Rows(tmp_path / name / "mine.jsonl").answer() for name in ("here", "there"))
     assert [row["trace"] for row in here] == [row["trace"] for row in there]
