@@ -38,7 +38,7 @@ from gossipbook.randomness import SeededRandom
 
 SETTINGS: dict[str, Any] = {
     "peers": 4,
-    "witnesses": True,  # all peers are; without them nothing is forgotten
+    "witnesses": True,  # all peers are; without them nothing is pruned
     "checkpoint_every": 16_384,
     "orders": 100_000,
     "resting": 3_000,

@@ -3,17 +3,18 @@
 Both stores come from the same flow of orders, and end halfway between two checkpoints. The two take
 turns, ``tries`` times each:
 
-- a fresh process opens a copy of the store, and at once reads pages of the ledger;
+- a fresh process opens a copy of the store, and reads its book;
 - a newcomer with an empty store links to it over TLS, and catches up.
 
-In the first try both peers run until they have verified or fetched every block. Memory and the
-speed of backfill are from that try; times are the least of all tries.
+In the first try both peers run until they have verified or fetched every block, and then the idle
+peer reads pages. Memory, pages and backfill are from that try; other times are the least of all.
 """
 
 from __future__ import annotations
 
 import shutil
 import tempfile
+from math import inf
 from pathlib import Path
 from time import monotonic
 from typing import Any
@@ -28,6 +29,7 @@ from bench.worlds._requests import POLL_S, Answer
 
 SETTINGS = _venue.SETTINGS | {"trades": 1_000_000, "batch": 256, "sweep_size": 8, "tries": 7}
 PAGE = 100
+PAGE_TRIES = 25
 PAGES = "first_page_ms", "middle_page_ms", "last_page_ms"
 RATIOS = {
     "start_times": ("start_s",),
@@ -70,8 +72,7 @@ async def _try(folder: Path, genesis: gb.Genesis, trades: int, *, is_first: bool
             witness = await processes.start(_venue.WITNESS)
             newcomer = await processes.start("newcomer")
             opened = await witness.ask("open", listen="127.0.0.1:0", alone=True)
-            measures = await _call(witness, "read_pages")
-            measures["start_s"] = measures.pop("settled_s") - opened["began_s"]
+            measures = {"start_s": (await witness.ask("hold"))["settled_s"] - opened["began_s"]}
             began_s = (await newcomer.ask("open", bootstrap=[opened["address"]]))["began_s"]
             caught_up_s = (await _call(newcomer, "catch_up"))["at_s"]
             measures["joined_s"] = caught_up_s - began_s
@@ -82,6 +83,7 @@ async def _try(folder: Path, genesis: gb.Genesis, trades: int, *, is_first: bool
                 measures["newcomer_mb"] = fetched["peak_memory_bytes"] / 1e6
                 measures["backfill_per_s"] = trades / (fetched["at_s"] - caught_up_s)
                 measures["trade_bytes"] = _venue.ledger_bytes(folder) / trades
+                measures |= await _call(witness, "read_pages")
             return measures
 
 
@@ -93,21 +95,20 @@ async def _call(process: PeerProcess, function: str, **arguments: Any) -> Answer
 
 
 async def read_pages(peer: gb.Peer) -> Answer:
-    """Read the book, and time pages of the ledger file. The number of blocks on the way to a page
-    varies with its place, so the time of a middle page is the mean of several."""
+    """Time pages of the ledger file, each the least of several reads. The number of blocks on the
+    way to a page varies with its place, so the time of a middle page is the mean of several."""
     symbol = peer.genesis.markets[0].symbol
-    peer.book(symbol)
-    answer = {"settled_s": monotonic()}
-    assert not peer.replica.needs_settling
     count = peer.replica.checkpoints[-1].totals[0].trades
     last = count - PAGE
     middle = [last * tenth // 10 for tenth in range(1, 10)]
-    for name, starts in zip(PAGES, ([0], middle, [last]), strict=True):
-        began_s = monotonic()
-        for start in starts:
-            page = await peer.ledger(symbol, start, limit=PAGE)
-            assert len(page) == PAGE and page.next == start + PAGE
-        answer[name] = 1_000 * (monotonic() - began_s) / len(starts)
+    answer = dict.fromkeys(PAGES, inf)
+    for _ in range(PAGE_TRIES):
+        for name, starts in zip(PAGES, ([0], middle, [last]), strict=True):
+            began_s = monotonic()
+            for start in starts:
+                page = await peer.ledger(symbol, start, limit=PAGE)
+                assert len(page) == PAGE and page.next == start + PAGE
+            answer[name] = min(answer[name], 1_000 * (monotonic() - began_s) / len(starts))
     return answer
 
 

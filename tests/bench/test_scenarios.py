@@ -27,3 +27,10 @@ def test_scenario_measures_what_it_shows(name: str, monkeypatch: pytest.MonkeyPa
     assert shown <= MEANINGS.keys(), "bench/README.md has a line for each measure"
     assert not measures.keys() & settings.keys()
     assert asked.about and asked.show.get("x", "peers") in {*settings, *measures}
+
+
+@pytest.mark.parametrize("name", scenario.names())
+def test_simulated_scenario_has_the_default_witnesses_or_says_otherwise(name: str) -> None:
+    asked = scenario.load(name)
+    runs = asked.combinations() if asked.world == "simulated" else []
+    assert "witness" in asked.about or all(one["members"] and not one["witnesses"] for one in runs)
