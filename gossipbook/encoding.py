@@ -123,15 +123,15 @@ _ARRAYS: Final = (list, tuple)
 
 def _check(items: Sequence[object], depth_left: int) -> None:
     for item in items:
-        kind = type(item)
-        if kind is bytes:
-            continue
         if type(item) is int:
             if not 0 <= item <= MAX_INTEGER:
                 raise UsageError(f"the integer {item} cannot be encoded; only 0 to 2^63-1 can")
+        elif type(item) is bytes:
+            continue
         elif isinstance(item, _ARRAYS):
             if not depth_left:
                 raise UsageError(f"arrays nested deeper than {MAX_DEPTH} cannot be encoded")
             _check(item, depth_left - 1)
         else:
-            raise UsageError(f"a {kind.__name__} cannot be encoded; use int, bytes, list or tuple")
+            kind = type(item).__name__
+            raise UsageError(f"a {kind} cannot be encoded; use int, bytes, list or tuple")

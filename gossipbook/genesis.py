@@ -608,6 +608,8 @@ def _number(value: object) -> tuple[int, int]:
 
     Raises ValueError with the end of a sentence that begins with the value.
     """
+    if isinstance(value, Decimal):
+        return _ratio(value)
     value = plain(value)
     if type(value) is int:
         if value.bit_length() > 256:
@@ -619,11 +621,14 @@ def _number(value: object) -> tuple[int, int]:
             raise ValueError('is not a plain decimal number; write digits, such as "0.01"')
         if len(match[1] or "") > 9:
             raise ValueError("has an exponent out of range; write it without one")
-        value = Decimal(value)
+        return _ratio(Decimal(value))
     if isinstance(value, float):
         raise ValueError(f'is a float, which is not exact; write it in quotes: "{value!r}"')
-    if not isinstance(value, Decimal):
-        raise ValueError(f"is a {type(value).__name__}; write a Decimal, str or int")
+    raise ValueError(f"is a {type(value).__name__}; write a Decimal, str or int")
+
+
+def _ratio(value: Decimal) -> tuple[int, int]:
+    """Return the numerator and denominator of a Decimal. Raises ValueError as `_number` does."""
     if not value.is_finite():
         raise ValueError("is not a finite number; write a number")
     if len(str(value)) > _MAX_TEXT_LENGTH < len(value.as_tuple().digits):

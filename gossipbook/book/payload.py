@@ -307,14 +307,14 @@ def _target_market(order_id: CommandId, genesis: Genesis, author: PeerId) -> int
     return index
 
 
-def _to_array(instruction: Instruction) -> tuple[int, ...]:
+def _to_array(instruction: Instruction) -> list[Encodable]:
     if isinstance(instruction, Placement):
         if instruction.price == 0:
-            return (1, instruction.market, instruction.side, instruction.quantity)
-        return (0, *instruction) if instruction.expires_ms else (0, *instruction[:5])
+            return [1, instruction.market, instruction.side, instruction.quantity]
+        return [0, *instruction] if instruction.expires_ms else [0, *instruction[:5]]
     if isinstance(instruction, Cancellation):
-        return (2, *instruction)
-    return (3, *instruction) if instruction.expires_ms else (3, *instruction[:6])
+        return [2, *instruction]
+    return [3, *instruction] if instruction.expires_ms else [3, *instruction[:6]]
 
 
 def _market_order(market: int, side: int, quantity: int) -> Placement:
