@@ -623,7 +623,10 @@ class PeerView:
 
     def _final_status(self, order_id: OrderId) -> OrderStatus | None:
         """The status after the latest seal of an order that is sealed."""
-        replica = self._settled()
+        replica = self.replica
+        # A seal has many readers, and only the first has anything to apply, unless orders expire.
+        if replica.needs_settling or replica.market(order_id.market).engine.is_timed:
+            replica = self._settled()
         status = replica.market(order_id.market).final_status_of(order_id[1:])
         return status or replica.closed_order(order_id)
 
