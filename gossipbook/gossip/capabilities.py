@@ -3,7 +3,7 @@
 A transport need not report a version, and 0.3 bans a peer that sends an unknown message. So every
 ``Ping`` carries flags in the high bits of its token, which 0.3 merely echoes::
 
-    token = flags << 44 | counter
+    token = flags << 44 | mesh digest << 28 | counter
 
 A ping is among the first messages on a link and is repeated every second, so a lost announcement
 needs no acknowledgement, and a ping without flags identifies 0.3. Unknown flags are ignored. Send a
@@ -12,7 +12,10 @@ message that 0.3 lacks only over a link that ``has`` its flag.
 
 from enum import IntFlag
 
+from gossipbook.gossip.mesh import NO_MESH
+
 _SHIFT = 44
+_MESH_SHIFT = 28
 
 
 class Capability(IntFlag):
@@ -43,9 +46,14 @@ class Capability(IntFlag):
     """The peer is a witness, and has been linked to too few witnesses for seconds."""
 
 
-def ping_token(capabilities: Capability, counter: int) -> int:
-    """Return the token that announces these capabilities."""
-    return int(capabilities) << _SHIFT | counter % (1 << _SHIFT)
+def ping_token(capabilities: Capability, counter: int, *, mesh: int = NO_MESH) -> int:
+    """Return the token that announces these capabilities and this mesh digest."""
+    return int(capabilities) << _SHIFT | mesh << _MESH_SHIFT | counter % (1 << _MESH_SHIFT)
+
+
+def mesh_in(token: int) -> int:
+    """Return the mesh digest in a ping's token. In a token of 0.3 these bits are the counter's."""
+    return token % (1 << _SHIFT) >> _MESH_SHIFT if flags_in(token) else NO_MESH
 
 
 def flags_in(token: int) -> int:

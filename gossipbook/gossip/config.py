@@ -175,9 +175,9 @@ class GossipConfig:
     four times as long for later ones. Slow links extend it to three round trips."""
     seal_gap_us: int = 100_000
     """The least time from the beginning of one seal to that of the next. Each costs two commits to
-    disk."""
+    disk. If no entry has gathered during a seal, an eighth of it applies."""
     seal_resend_us: int = 200_000
-    """After this long without a seal, all known votes are told again; later if links are slow."""
+    """After this long without a seal, all known votes are sent again; later if links are slow."""
     seal_ask_us: int = 40_000
     """If a vote makes no sense yet, a witness waits this long for what explains it, and then
     asks."""
@@ -195,6 +195,12 @@ class GossipConfig:
     """The most that is relayed in one direction of one tunnel."""
     relay_bytes_per_s: int = 16_000_000
     """The most that is relayed in all tunnels together."""
+
+    # Backpressure
+    backlog_bytes: int = 32_768
+    """Own entries of this size may always await finality: about 300 single orders, or 3,000 in
+    large batches. Beyond it, ``submit`` may wait for a seal. A very large value switches that
+    off."""
 
     def __post_init__(self) -> None:
         for name in [field.name for field in fields(self)]:

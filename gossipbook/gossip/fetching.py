@@ -148,8 +148,23 @@ class Fetching(LinkedPart):
         they are being fetched."""
         if self._outbox.now_us < self._paused_until_us or not self.claims(author):
             return False
+        self._requests.drop_overdue(author, self._is_overdue)
         self.want(author, 0)
         return True
+
+    def expect(self, holders: Iterable[Link], author: PeerId, length: int) -> None:
+        """Request the author's log up to ``length`` now, from links that must hold it."""
+        for link in holders:
+            self.learn(link, author, max(length, link.known_length(author)))
+        self.hurry(author)
+
+    def _is_overdue(self, request: Range) -> bool:
+        """Return whether a request is so small and old that a duplicate costs less than waiting."""
+        if (request.end - request.first) * request.entry_bytes > QUICK_BYTES:
+            return False
+        link = self._peering.links[request.link]
+        wait_us = max(self._config.quick_fetch_us, round_trip_us(link))
+        return self._outbox.now_us >= request.mark.asked_us + wait_us
 
     def measure(self, link: Link, span: Span, size_bytes: int) -> None:
         """Count a run that answers a request towards the link's delivery rate."""

@@ -132,12 +132,14 @@ class Submit(NamedTuple):
 
     Commands that are in our log already with this ``client_id`` are not written again. A submit
     without commands is answered once our log is known and no own entry is being written.
+    ``is_urgent`` exempts orders from backpressure; cancels and approvals always are.
     """
 
     token: int
     commands: tuple[Instruction, ...]
     approval: bytes = b""
     client_id: int = 0
+    is_urgent: bool = False
 
 
 class Withdraw(NamedTuple):

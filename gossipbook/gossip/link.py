@@ -11,6 +11,7 @@ from typing import Any, Generic, TypeVar
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import PUBLIC, Address, LinkId
+from gossipbook.gossip.mesh import NO_MESH
 from gossipbook.identity import PeerId
 from gossipbook.limits import TokenBucket, drop_oldest
 
@@ -154,6 +155,8 @@ class Link:
     """Whether it has told all that it holds, at least once. Only ``anti_entropy`` writes it."""
     flags: int | None = None
     """The capabilities in its latest ping; None before the first. Only ``peering`` writes it."""
+    mesh: int = NO_MESH
+    """The mesh digest in its latest ping. Only ``peering`` writes it."""
     _bulk_asked_us: int = field(default=-2, init=False, repr=False)
     states: "dict[PerLink[Any], Any]" = field(default_factory=dict, repr=False)
 
@@ -179,6 +182,10 @@ class Link:
     def is_stale(self, now_us: int) -> bool:
         """Return whether it has been silent for longer than a working link is."""
         return now_us - self.detector.last_us > STALE_LINK_US + self.round_trip_us
+
+    def is_heard(self, now_us: int) -> bool:
+        """Return whether it has delivered a ping, and has not fallen silent since."""
+        return self.flags is not None and not self.is_stale(now_us)
 
     def has(self, capability: Capability) -> bool:
         """Return whether the peer has announced this capability."""

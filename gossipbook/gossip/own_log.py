@@ -12,6 +12,7 @@ from typing import NamedTuple
 from gossipbook.book.payload import (
     MAX_COMMANDS,
     MAX_PAYLOAD_BYTES,
+    Cancellation,
     Instruction,
     dated,
     encode_payload,
@@ -33,6 +34,8 @@ class _Queued(NamedTuple):
     deadline_us: int  # by which our head must be confirmed
     approval: bytes
     client_id: int
+    is_urgent: bool
+    """Whether it is exempt from backpressure, as cancels and approvals are."""
 
     @property
     def is_query(self) -> bool:
@@ -100,10 +103,11 @@ class OwnLog:
         return approvals
 
     def submit(self, submit: Submit, now_us: int) -> None:
-        token, commands, approval, client_id = submit
+        token, commands, approval, client_id, is_urgent = submit
         assert len(commands) <= MAX_COMMANDS, "submits are checked before"
         deadline_us = now_us + self._config.confirm_timeout_us
-        self._queue[token] = _Queued(commands, deadline_us, approval, client_id)
+        is_urgent |= bool(approval) or any(type(command) is Cancellation for command in commands)
+        self._queue[token] = _Queued(commands, deadline_us, approval, client_id, is_urgent)
 
     def is_queued(self, token: int) -> bool:
         """Whether a submit still waits to be taken into an entry."""
@@ -159,8 +163,11 @@ class OwnLog:
         entry_id = self._replica.logs[call.author].id_at(call.seq) or NO_ENTRY
         return Submitted(token, entry_id, call.seq, call.first)
 
-    def take_batch(self, now: Instant) -> tuple[InFlight | None, list[Refusal]]:
-        """Sign the next entry, if one may be signed now; and the submits refused on the way."""
+    def take_batch(
+        self, now: Instant, *, only_urgent: bool = False
+    ) -> tuple[InFlight | None, list[Refusal]]:
+        """Sign the next entry, if one may be signed now; and the submits refused on the way.
+        With ``only_urgent``, orders stay in the queue."""
         permission = self.permission
         if (error := permission.undecided_error()) is not None:
             return None, self.refuse_all(error)
@@ -173,11 +180,14 @@ class OwnLog:
         clock_error = permission.clock_error(now)
         if clock_error is not None:
             return None, [] if self._can_wait(now) else self.refuse_all(clock_error)
+        tokens = self._urgent_tokens() if only_urgent else list(self._queue)
+        if not tokens and not self.has_late_entries:
+            return None, []
         hlc = permission.next_hlc(now)
         if (late := self._late()) is not None:
             kind, payload, submits = late.kind, late.payload, list[tuple[int, int]]()
         else:
-            kind, payload, submits = self._take_payload(hlc_milliseconds(hlc))
+            kind, payload, submits = self._take_payload(tokens, hlc_milliseconds(hlc))
         head = self._replica.head(self._keypair.peer_id)
         entry = sign_entry(
             self._keypair,
@@ -193,6 +203,17 @@ class OwnLog:
         self.in_flight = InFlight(entry, submits)
         return self.in_flight, []
 
+    def _urgent_tokens(self) -> list[int]:
+        """Return the urgent submits. Client ids must rise along the log, so one with an id takes
+        the earlier submits with ids along."""
+        tokens: list[int] = []
+        takes_ids = False
+        for token, queued in reversed(self._queue.items()):
+            if queued.is_urgent or (takes_ids and queued.client_id):
+                tokens.append(token)
+                takes_ids |= queued.client_id > 0
+        return tokens[::-1]
+
     def _can_wait(self, now: Instant) -> bool:
         """Whether the time will let us sign before the first submit loses its patience."""
         if not self._queue:
@@ -200,14 +221,17 @@ class OwnLog:
         patience_us = min(queued.deadline_us for queued in self._queue.values()) - now.monotonic_us
         return patience_us > (0 if self._clock.jump_us else self.permission.early_ms(now) * 1_000)
 
-    def _take_payload(self, time_ms: int) -> tuple[int, bytes, list[tuple[int, int]]]:
+    def _take_payload(
+        self, tokens: list[int], time_ms: int
+    ) -> tuple[int, bytes, list[tuple[int, int]]]:
         """Kind and payload of the next entry: the commands of as many submits as fit, or one
         approval. And the submits: (token, first index)."""
         commands: list[Instruction] = []
         client_ids: list[int] = []
         submits: list[tuple[int, int]] = []
         size_bytes = 0
-        for token, queued in list(self._queue.items()):
+        for token in tokens:
+            queued = self._queue[token]
             if queued.client_id and queued.client_id in client_ids:
                 continue  # the same call again: it is answered once this entry has landed
             more_bytes = 82 * len(queued.commands)  # no command takes more

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from gossipbook.gossip.address_book import AddressBook, KnownPeer
-from gossipbook.gossip.capabilities import Capability, flags_in, ping_token
+from gossipbook.gossip.capabilities import Capability, flags_in, mesh_in, ping_token
 from gossipbook.gossip.fields import read_bytes, read_peer_id, require
 from gossipbook.gossip.interface import (
     LOOPBACK,
@@ -35,6 +35,7 @@ from gossipbook.gossip.interface import (
 )
 from gossipbook.gossip.key_use import KeyUse
 from gossipbook.gossip.link import ClockOffset, Link
+from gossipbook.gossip.mesh import NO_MESH, mesh_digest
 from gossipbook.gossip.outbox import Part, Saver
 from gossipbook.gossip.settling import Settling
 from gossipbook.identity import PeerId, short
@@ -129,6 +130,7 @@ class Peering(Part):
     reached_ms: dict[str, int] = field(default_factory=dict)
     """By scope: when another peer last dialled this one from there."""
     _capabilities: Capability = Capability.LEDGER | Capability.SEEKING
+    _mesh: int = NO_MESH  # as announced in our latest pings
     _refused_by: dict[Address, None] = field(default_factory=dict)  # reported, for lack of room
     _unproven: set[Address] = field(default_factory=set)  # of the addresses being dialled
     _has_changed: bool = False
@@ -223,6 +225,10 @@ class Peering(Part):
     def is_linked_to_everyone(self) -> bool:
         most = max(self._config.link_target, len(self._witnesses))
         return max(1, self.address_book.peer_count) <= len(self.links) <= most
+
+    def is_in_mesh(self, link: Link) -> bool:
+        """Return whether both ends of a link are witnesses that hear the same witnesses."""
+        return link.mesh == self._mesh != NO_MESH
 
     def may_ask(self, link: Link, tokens: int = 1) -> bool:
         """Take tokens for a question from the link's bucket; a question too many is ignored."""
@@ -580,14 +586,22 @@ class Peering(Part):
         if self._outbox.clock.jump_us and self._outbox.now_us >= self._outbox.clock.judge_us:
             self._judge_jump()
         self._mark_guests()
+        self._mesh = self._current_mesh()
         for link in self.links.values():
             self._send_ping(link)
             for ask in self.when_pinged:
                 ask(link)
 
+    def _current_mesh(self) -> int:
+        if not self._witnesses:
+            return NO_MESH
+        links = filter(None, map(self.by_peer.get, self._witnesses))
+        heard = [link.peer_id for link in links if link.is_heard(self._outbox.now_us)]
+        return mesh_digest([self._own_id, *heard])
+
     def _send_ping(self, link: Link) -> None:
         flags = self._capabilities | Capability.CROWDED if link.is_guest else self._capabilities
-        token = ping_token(flags, self._outbox.next_token())
+        token = ping_token(flags, self._outbox.next_token(), mesh=self._mesh)
         link.trips.sent(token, self._outbox.now_us)
         self._outbox.send(link.id, Ping(token, self._outbox.now.wall_us))
 
@@ -600,7 +614,7 @@ class Peering(Part):
             self._send_ping(link)
 
     def on_ping(self, link: Link, ping: Ping) -> None:
-        link.flags = flags_in(ping.token)
+        link.flags, link.mesh = flags_in(ping.token), mesh_in(ping.token)
         self._outbox.send(link.id, Pong(ping.token, self._outbox.now.wall_us))
         if link.address is not None and link.has(Capability.FULL):
             self._on_refused(link, link.address)

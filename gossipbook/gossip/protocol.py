@@ -15,18 +15,19 @@ timers and state of one idea, and uses only the parts above it:
     tunnels       how witnesses find each other, and connect through a relay
     fetching      missing entries, and which link to ask for them          (requests, flow_control)
     forks         where an author's log forks, and the proof of it
-    relay         entries that come in are checked, and passed on
+    seal_pace     how long a leader waits for earlier entries
+    relay         entries that come in are checked, and passed on                            (mesh)
     checkpoints   what history comes to, and what may be forgotten        (retention)
     joining       where those go on from who come late                    (chunk_download)
     agreed_sums   what each author traded, although the trades are forgotten
     divergence    equal entries and different books
     anti_entropy  the comparison with one link, about once a second
     may_sign      whether this peer may sign, and why not
-    signing       what becomes of submits                                    (own_log)
     catching_up   whether all that the others held is here
     backfill      this peer's copy of the ledger             (local_blocks, block_exchange)
     activation    the upgrade from 0.3                                       (capabilities)
     witnessing    votes and seals: what is final                           (sealing, seal_fetching)
+    signing       what becomes of submits                                    (own_log, backpressure)
 
 It never asks for the time and never waits. Whatever takes time (writing, checking signatures) is an
 output with a token, and comes back as an input. ``interface`` lists both.
@@ -43,6 +44,7 @@ from gossipbook.gossip.agreed_sums import AgreedSums, GetSums, GetSumVotes, Sums
 from gossipbook.gossip.anti_entropy import AllHeads, AntiEntropy, Compare, GetHeads
 from gossipbook.gossip.attendance import CannotVote
 from gossipbook.gossip.backfill import Backfill
+from gossipbook.gossip.backpressure import Backpressure
 from gossipbook.gossip.block_exchange import Block, BlockExchange, GetBlock
 from gossipbook.gossip.catching_up import CatchingUp
 from gossipbook.gossip.checkpoints import Checkpoints, StateVotes
@@ -59,6 +61,7 @@ from gossipbook.gossip.outbox import Outbox, Saver
 from gossipbook.gossip.own_log import OwnLog
 from gossipbook.gossip.peering import Goodbye, KeyInUse, Peering, Peers, Ping, Pong
 from gossipbook.gossip.relay import Relay
+from gossipbook.gossip.seal_pace import SealPace
 from gossipbook.gossip.settling import Settling
 from gossipbook.gossip.signing import Signing
 from gossipbook.gossip.tunnels import Seeking, TunnelCall, Tunnels
@@ -153,7 +156,8 @@ class GossipProtocol:
         )
         self._fetching = fetching = Fetching(*linked)
         self._forks = forks = Forks(*linked)
-        self._relay = relay = Relay(*linked, _fetching=fetching, _forks=forks)
+        pace = SealPace(*linked)
+        self._relay = relay = Relay(*linked, _fetching=fetching, _forks=forks, _pace=pace)
         self.checkpoints = checkpoints = Checkpoints(*linked, _keypair=keypair)
         checkpoints.restore(stored)
         if trusted is None and genesis.continues is not None:
@@ -181,14 +185,6 @@ class GossipProtocol:
             _relay=relay,
         )
         self.own = own = OwnLog(keypair, replica, outbox.clock, config, permission)
-        self._signing = signing = Signing(
-            *linked,
-            own=own,
-            _confirmation=confirmation,
-            _fetching=fetching,
-            _forks=forks,
-            _relay=relay,
-        )
         self.activation = Activation(*linked, _own=own)
         self.witnessing = witnessing = Witnessing(
             *linked,
@@ -199,6 +195,17 @@ class GossipProtocol:
             _activation=self.activation,
             _agreed_sums=agreed_sums,
             _tunnels=tunnels,
+            _pace=pace,
+        )
+        self._signing = signing = Signing(
+            *linked,
+            own=own,
+            _confirmation=confirmation,
+            _fetching=fetching,
+            _forks=forks,
+            _relay=relay,
+            _pace=pace,
+            _backpressure=Backpressure(*linked, _witnessing=witnessing),
         )
         self._anti_entropy = anti_entropy = AntiEntropy(
             *linked,
@@ -332,6 +339,7 @@ class GossipProtocol:
             self.checkpoints.look()
             self.agreed_sums.look()
             self.witnessing.look()
+            self._signing.resume()
             self.blocks.look()
             self._report_markets()
         self._catching_up.look()

@@ -4,6 +4,9 @@ What comes in is a claim: a signature is checked before anything believes the en
 round each log that grew goes, as one run, to a few random links that are not known to have it; the
 others get its head, and fetch it if no link brings it. Deciding in the round and not on arrival
 saves what links have told meanwhile. A push may be lost: anti-entropy puts that right.
+
+A witness pushes its own entries to all witnesses. Within its ``mesh`` they are therefore not
+forwarded, and only a few links get their head, as a hint in case the push was lost.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -17,7 +20,9 @@ from gossipbook.gossip.flow_control import is_congested
 from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.interface import LinkId, Verified, Verify
 from gossipbook.gossip.link import Link, PerLink
+from gossipbook.gossip.mesh import NO_MESH
 from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.seal_pace import SealPace
 from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import Entry, decode_run, encode_run
 from gossipbook.log.frontier import Head
@@ -25,6 +30,9 @@ from gossipbook.randomness import random_subset
 
 TELL, PUSH, PUSH_TO_ALL = range(3)
 """The ways to spread a log that grew: tell every link; push to a few; push to every link."""
+
+HINTED_LINKS = 2
+"""The witnesses, next in key order, that get the head of an entry which was pushed to all."""
 
 SMALL_RUN_BYTES = 1_024
 """Larger runs are only announced to a congested link, which then fetches them at its own pace."""
@@ -46,9 +54,11 @@ class Relay(LinkedPart):
 
     _fetching: Fetching
     _forks: Forks
+    _pace: SealPace
     _checking: dict[int, _Checking] = field(default_factory=dict)
     _checking_ids: dict[bytes, None] = field(default_factory=dict)
     _fresh: dict[PeerId, int] = field(default_factory=dict)  # how to spread each log that grew
+    _reached: dict[PeerId, int] = field(default_factory=dict)  # of these, the mesh that has it
     _announced: dict[PeerId, int] = field(default_factory=dict)  # lengths, as of the last round
 
     def __post_init__(self) -> None:
@@ -172,6 +182,8 @@ class Relay(LinkedPart):
             authors = dict.fromkeys([entry.author for entry in good])
             for author in authors:
                 self._took(author, link, tell_only=checked.reply)
+            if added.entries and self._replica.has_witnesses and not checked.reply:
+                self._pace.measure(added.entries[0])
             self._forks.announce(added.proofs)
             has_own = self._own_id in authors and any(
                 entry.author == self._own_id for entry in added.entries
@@ -181,7 +193,7 @@ class Relay(LinkedPart):
                 answers = added.entries + self._replica.first_waiting(link.peer_id)
                 for author, length in self._replica.missing_names(answers).items():
                     self._fetching.learn(link, author, max(length, link.known_length(author)))
-                    self._fetching.want(author, self._patience_us(link), length)
+                    self._fetching.want(author, self._patience_us(link, author), length)
             self._settling.schedule()
             self._settling.schedule_release()
         if link is not None:
@@ -200,8 +212,11 @@ class Relay(LinkedPart):
         if log is None:
             return
         if log.entries:
-            from_author = link is not None and link.peer_id == author and self._is_complete[link]
-            self.spread(author, TELL if tell_only or from_author else PUSH)
+            if link is not None and link.peer_id == author and not tell_only:
+                how = TELL if self._reaches_everyone(link) else PUSH
+                self.spread(author, how, reached=link.mesh)
+            else:
+                self.spread(author, TELL if tell_only else PUSH)
         if log.waiting_count:
             self._fetching.want(author, 0)
         else:
@@ -235,26 +250,33 @@ class Relay(LinkedPart):
             self._outbox.send(link.id, News((), (ours,)))  # it then shows its proof
         if length > ours.length:
             if ours.forked_at is None or ours.length < ours.forked_at:
-                patience_us = self._config.fetch_timeout_us if reply else self._patience_us(link)
+                patience_us = (
+                    self._config.fetch_timeout_us if reply else self._patience_us(link, author)
+                )
                 self._fetching.want(author, 0 if from_frontier else patience_us, length)
         elif length and self._replica.logs[author].id_at(length - 1) not in (None, head.head_id):
             self._forks.search(link, author, length - 1)
 
-    def _patience_us(self, link: Link) -> int:
+    def _patience_us(self, link: Link, author: PeerId) -> int:
         """The time to wait for a push after being told: another link may send it a round later,
-        over a link about as slow as this one."""
+        over a link about as slow as this one. An author in our mesh has sent it already."""
+        direct = self._peering.by_peer.get(author)
+        if direct is not None and self._peering.is_in_mesh(direct):
+            return max(self._config.pull_us, direct.round_trip_us)
         on_its_way_us = self._config.frame_gap_us + 2 * link.clock.round_trip_us
         return max(self._config.pull_us, on_its_way_us)
 
     # ---------------------------------------------------------------- entries out
 
-    def spread(self, author: PeerId, how: int) -> None:
-        """A log grew: it goes out with the next round.
+    def spread(self, author: PeerId, how: int, *, reached: int = NO_MESH) -> None:
+        """A log grew: it goes out with the next round. ``reached``: the digest of the mesh to which
+        its author has pushed it.
 
         Our own entries, and anything after a pause, leave almost at once; under load the rounds in
         which others' entries are passed on come at regular gaps. Our own gather only if the
         processor is busy.
         """
+        self._reached[author] = reached if self._reached.get(author) in (None, reached) else NO_MESH
         if how <= self._fresh.get(author, -1):
             return  # the next round is set
         self._fresh[author] = how
@@ -294,9 +316,14 @@ class Relay(LinkedPart):
         for author, how in self._take_fresh().items():
             head = self._replica.frontier.get(author)
             lacking = [link for link in links if link.known.get(author, 0) < head.length]
-            pushed = self._push_run(head, self._choose(lacking, how), runs)
+            covered = self._covered(lacking, self._reached.pop(author))
+            others = [link for link in lacking if link.id not in covered]
+            pushed = self._push_run(head, self._choose(others, author, how), runs)
+            hinted = self._hinted(covered.values())
             for link in lacking:
-                if link.id not in pushed:
+                if link.id in covered and link.id not in hinted:
+                    self._fetching.note_held(link, author, head.length)
+                elif link.id not in pushed:
                     heads.setdefault(link.id, []).append(head)
         for link in links:
             its_runs, its_heads = runs.get(link.id, []), heads.get(link.id, [])
@@ -325,10 +352,31 @@ class Relay(LinkedPart):
         ]
         return {author: self._fresh.pop(author) for author in due}
 
-    def _choose(self, lacking: list[Link], how: int) -> list[Link]:
-        if how == PUSH_TO_ALL:
-            return lacking
-        return random_subset(lacking, self._config.fanout, self._random) if how == PUSH else []
+    def _covered(self, links: list[Link], mesh: int) -> dict[LinkId, Link]:
+        """Return the links that a push to this mesh has reached, unless it was lost."""
+        return {link.id: link for link in links if link.mesh == mesh != NO_MESH}
+
+    def _hinted(self, covered: Iterable[Link]) -> set[LinkId]:
+        """Return the covered links that get the head all the same: so every witness has a few
+        predecessors that hint it."""
+        ring = sorted(covered, key=lambda link: (link.peer_id < self._own_id, link.peer_id))
+        return {link.id for link in ring[:HINTED_LINKS]}
+
+    def _reaches_everyone(self, link: Link) -> bool:
+        """Return whether the link pushes its own entries to all peers. A witness's mesh digest
+        shows dead links sooner than its claim does."""
+        return self._is_complete[link] and (link.mesh == NO_MESH or self._peering.is_in_mesh(link))
+
+    def _choose(self, lacking: list[Link], author: PeerId, how: int) -> list[Link]:
+        """Return the links to push to. A witness's own entries go to every witness, since one that
+        lacks them cannot accept the seal."""
+        if how != PUSH:
+            return lacking if how == PUSH_TO_ALL else []
+        witnesses = self._replica.sealed.membership.witnesses
+        is_broadcast = author == self._own_id and author in witnesses
+        always = [link for link in lacking if is_broadcast and link.peer_id in witnesses]
+        others = [link for link in lacking if not (is_broadcast and link.peer_id in witnesses)]
+        return always + random_subset(others, self._config.fanout, self._random)
 
     def _push_run(
         self, head: Head, chosen: Iterable[Link], runs: dict[LinkId, list[bytes]]

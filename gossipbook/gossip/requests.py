@@ -122,9 +122,10 @@ class Requests:
 
     def _deadline_us(self, request: Range) -> int:
         """A request waits its turn behind others to the same link: as long as answers come over
-        it, nothing is asked again behind its own first copy."""
+        it, nothing is asked again behind its own first copy. A short queue excuses nothing."""
         answered_us = self._answered_us.get(request.link)
-        if answered_us is None:
+        is_short = self._link_load.get(request.link, 0) <= self._config.quick_fetch_entries
+        if answered_us is None or is_short:
             return request.deadline_us
         return max(request.deadline_us, answered_us + self._config.fetch_timeout_us)
 
@@ -153,6 +154,11 @@ class Requests:
         if after != before:
             self._answered_us[link] = now_us
         return after != before
+
+    def drop_overdue(self, author: PeerId, is_overdue: Callable[[Range], bool]) -> None:
+        """Forget some requests before their deadline, so that they can be made again."""
+        if author in self.on_order:
+            self._keep(author, lambda request: not is_overdue(request))
 
     def refused(self, author: PeerId, link: LinkId) -> None:
         """The link does not hold what it was asked for."""

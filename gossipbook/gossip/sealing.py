@@ -26,7 +26,7 @@ number has one final value. ``docs/ALGORITHM.md`` has the argument in full.
 Nothing here sends, writes or checks a signature; ``witnessing`` does, and tells what is on disk.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -102,12 +102,14 @@ class Sealing:
     # ---------------------------------------------------------------- what is known
 
     def wanted(self, votes: Iterable[Vote]) -> list[Vote]:
-        """Those that would be news, and may be kept if their signatures are good."""
+        """Return the votes that are worth a signature check: those that are new and may be kept.
+        A vote that only adds to a certificate is not, unless it shows that its witness is back."""
         return [
             vote
             for (number, what), voters in self._news(votes).items()
             for vote in voters.values()
             if self._is_near(vote) or self._is_quorum(number, what, voters)
+            if vote.witness in self._absent or not self._is_quorum(number, what, {})
         ]
 
     def count(self, votes: Iterable[Vote]) -> list[Vote]:
@@ -165,6 +167,21 @@ class Sealing:
     def is_named(self, seal: Seal) -> bool:
         """Whether a vote for its number names it."""
         return any(what[2] == seal.id for what in self.votes.get(seal.number, ()))
+
+    def lacks_named_seal(self) -> bool:
+        """Return whether a vote on this number names a seal that is not here."""
+        named = self.votes.get(self.number, ())
+        return any(kind != SKIP and value not in self.seals for _, kind, value in named)
+
+    def pending_proposals(self) -> list[Seal]:
+        """Return the proposals of this view, while our vote for one could still be needed."""
+        if self._has_signed(ACCEPT) or self.own_id not in self.witnesses:
+            return []
+        return [self.seals[value] for value in self._proposed() if value in self.seals]
+
+    def voters(self, kind: int, value: SealId) -> Collection[PeerId]:
+        """Return the witnesses that have cast this vote in this view."""
+        return self.votes.get(self.number, {}).get((self.view, kind, value), {}).keys()
 
     def certified(self, view: int, kind: int) -> list[SealId]:
         """The values for which a quorum has cast this kind of vote."""

@@ -2,13 +2,14 @@
 
 Nothing leaves before the store has it::
 
-    submit --> may we sign? --> sign --> store --> count it, push it, answer the submits
-               may_sign         own_log
+    submit --> may we sign? --> is there room? --> sign --> store --> count it, push it, answer
+               may_sign         backpressure       own_log
 """
 
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from gossipbook.gossip.backpressure import Backpressure
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.flow_control import slowest_round_trip_us
 from gossipbook.gossip.forks import Forks
@@ -26,6 +27,7 @@ from gossipbook.gossip.may_sign import IN_USE, Confirmation, YourHead
 from gossipbook.gossip.own_log import OwnLog, Refusal
 from gossipbook.gossip.peering import KeyInUse, LinkedPart
 from gossipbook.gossip.relay import PUSH, PUSH_TO_ALL, Relay
+from gossipbook.gossip.seal_pace import SealPace
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.replica.stored import Write
 
@@ -43,6 +45,8 @@ class Signing(LinkedPart):
     _fetching: Fetching
     _forks: Forks
     _relay: Relay
+    _pace: SealPace
+    _backpressure: Backpressure
     _has_told_in_use: bool = False
 
     def __post_init__(self) -> None:
@@ -76,6 +80,13 @@ class Signing(LinkedPart):
         if self.own.has_work and self.own.in_flight is None:
             self._next_batch()  # we may have been admitted, or its time has come
         self._fetching.trust_own_claims(not self.own.permission.is_confirmed)
+
+    def resume(self) -> None:
+        """After consensus has had its turn in a step: a seal may have made room."""
+        was_applied = self._backpressure.is_applied
+        self._backpressure.look()
+        if was_applied and self.own.in_flight is None:
+            self._next_batch()
 
     def check_may_sign(self) -> None:
         """Sign if the links confirm our log by now; refuse the submits that waited too long."""
@@ -118,7 +129,9 @@ class Signing(LinkedPart):
             if (error := self._confirmation.obstacle()) is not None:
                 self._refuse(self.own.refuse_all(error))
             return
-        batch, refusals = self.own.take_batch(self._outbox.now)
+        batch, refusals = self.own.take_batch(
+            self._outbox.now, only_urgent=self._backpressure.is_applied
+        )
         self._refuse(refusals)
         if batch is not None:
             high_water = self._replica.clock.high_water
@@ -139,6 +152,8 @@ class Signing(LinkedPart):
             entry = batch.entry
             for token, first_index in batch.submits:
                 self._outbox.put(Submitted(token, entry.id, entry.seq, first_index))
+            self._backpressure.add(entry)
+            self._pace.measure(entry)
             to_all = self._peering.is_linked_to_everyone
             self._relay.spread(self._own_id, PUSH_TO_ALL if to_all else PUSH)
         else:

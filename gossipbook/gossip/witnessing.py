@@ -28,6 +28,7 @@ from gossipbook.gossip.link import Link
 from gossipbook.gossip.may_sign import Permission
 from gossipbook.gossip.peering import LinkedPart
 from gossipbook.gossip.seal_fetching import SEALS_AT_ONCE, EarlySeal, SealFetching
+from gossipbook.gossip.seal_pace import SealPace
 from gossipbook.gossip.seal_timeouts import seal_timeouts
 from gossipbook.gossip.sealing import Sealing
 from gossipbook.gossip.settling import LONGEST_HOLD_US
@@ -49,9 +50,10 @@ from gossipbook.log.seal import (
     pack_votes,
     unpack_votes,
 )
+from gossipbook.randomness import random_subset
 from gossipbook.replica.last_word import SAID
 from gossipbook.replica.membership import MemberChange, Membership
-from gossipbook.replica.next_seal import MAX_CLOCK_ERROR_MS, MIN_AGE_MS, NextSeal
+from gossipbook.replica.next_seal import MAX_CLOCK_ERROR_MS, NextSeal
 from gossipbook.replica.stored import NEVER, StoredState, Write
 
 MAX_VOTES = 900
@@ -59,6 +61,9 @@ MAX_VOTES = 900
 VOTES_A_TOKEN = 16
 """A link may make us check so many signatures for one question of its budget: 0.2 s of each second
 at most."""
+FIRST_RESENDS = 3
+"""The first resend in a view goes to this many witnesses of the mesh; their answers usually fill
+the gap. Later ones go to all."""
 
 
 class Votes(NamedTuple):
@@ -123,6 +128,7 @@ class Witnessing(LinkedPart):
     _activation: Activation
     _agreed_sums: AgreedSums
     _tunnels: Tunnels
+    _pace: SealPace
     is_stalled: bool = False
     _has_news: bool = False
     _seen_changes: int = 0
@@ -131,14 +137,15 @@ class Witnessing(LinkedPart):
     _fetched_us: int = -NEVER  # when entries of a seal were last asked for
     _hurry_until: int = 0  # seals up to this number may be empty
     _ask: Link | None = None  # it knows of a seal or a vote that we have not seen
+    _highest_voted: int = 0  # the highest seal number in the votes of the link to ask
     _progress_us: int = 0
     _membership: Membership | None = None  # as we knew it last
     _began_us: int = NEVER  # when this life did
 
     def __post_init__(self) -> None:
         self._next_seal = NextSeal(self._replica)
-        self._timeouts = seal_timeouts(self._config, (), 0)
-        self.sealing = Sealing(self._own_id, self, self._timeouts.view_us)
+        self.timeouts = seal_timeouts(self._config, (), 0)
+        self.sealing = Sealing(self._own_id, self, self.timeouts.view_us)
         common = (self._own_id, self._replica, self._config, self._outbox, self._random)
         linked = (*common, self._saver, self._settling, self._peering)
         self.attendance = Attendance(*linked, self._permission, self.sealing, self._tunnels)
@@ -146,6 +153,7 @@ class Witnessing(LinkedPart):
         self._backlog = SealFetching(*linked)
         self._outbox.add_timer("seal", self.go_on)
         self._outbox.add_timer("seal an end", self.go_on)
+        self._outbox.add_timer("seal fetch", self.go_on)
         self._outbox.add_timer("ask seals", self._ask_seals)
         self._outbox.add_timer("stalled", self._look_for_progress)
 
@@ -179,8 +187,8 @@ class Witnessing(LinkedPart):
         has_rotated = self.sealing.view >= len(self.witnesses)
         needed = len(self.witnesses) if has_rotated else self.quorum - 1
         round_trips_us = [link.round_trip_us for link in self._witness_links()]
-        self._timeouts = seal_timeouts(self._config, round_trips_us, needed)
-        self.sealing.patience_us = self._timeouts.view_us
+        self.timeouts = seal_timeouts(self._config, round_trips_us, needed)
+        self.sealing.patience_us = self.timeouts.view_us
 
     # ---------------------------------------------------------------- the start
 
@@ -220,7 +228,11 @@ class Witnessing(LinkedPart):
         if self._outbox.now_us < self._not_before_us:
             return None
         may_be_empty = self._hurries or self._seals_an_end
-        seal = self._next_seal.draft(self._outbox.local_ms, may_be_empty=may_be_empty)
+        if not may_be_empty and self._replica.oldest_unsealed_ms() is None:
+            return None
+        seal = self._next_seal.draft(
+            self._outbox.local_ms, may_be_empty=may_be_empty, min_age_ms=self._pace.min_age_ms()
+        )
         if seal is None or self._replica.is_upgraded:
             return seal
         return self._activation.upgraded(seal, self.sealing.view)
@@ -235,12 +247,12 @@ class Witnessing(LinkedPart):
             seal,
             self._outbox.local_ms,
             may_be_empty=may_be_empty,
-            max_age_ms=self._timeouts.max_age_ms,
+            max_age_ms=self.timeouts.max_age_ms,
         )
         return objection is None
 
     def is_outdated(self, seal: Seal) -> bool:
-        return seal.time_ms < self._outbox.local_ms - self._timeouts.max_age_ms
+        return seal.time_ms < self._outbox.local_ms - self.timeouts.max_age_ms
 
     @property
     def _hurries(self) -> bool:
@@ -289,7 +301,7 @@ class Witnessing(LinkedPart):
         """Sign what may be signed, and take in what is final."""
         self._has_news = False
         now_us = self._outbox.now_us
-        if self.sealing.since_us is None or self._timeouts.view_us > self._config.seal_patience_us:
+        if self.sealing.since_us is None or self.timeouts.view_us > self._config.seal_patience_us:
             self._adapt_timeouts()
         while True:
             if self._take_decided() or self._count_early_seal():
@@ -301,11 +313,37 @@ class Witnessing(LinkedPart):
             self._sign(vote)
         since_us = self.sealing.since_us
         if since_us is not None and now_us >= self._tell_again_us(since_us):
-            self._told_us = now_us  # something may have been lost
-            self._adapt_timeouts()
-            for link in self._witness_links():
-                self._tell_votes(link)
+            self._resend_votes(is_first=self._told_us <= since_us)
+        self._fetch_proposed()
         self._schedule()
+
+    def _resend_votes(self, *, is_first: bool) -> None:
+        """Send all votes of this view again, since some may have been lost. Witnesses outside our
+        mesh always get them: we may be their only path to the others."""
+        self._told_us = self._outbox.now_us
+        self._adapt_timeouts()
+        links = self._witness_links()
+        if is_first:
+            inside = [link for link in links if self._peering.is_in_mesh(link)]
+            outside = [link for link in links if not self._peering.is_in_mesh(link)]
+            links = outside + random_subset(inside, FIRST_RESENDS, self._random)
+        for link in links:
+            self._tell_votes(link)
+
+    def _fetch_proposed(self) -> None:
+        """Request the entries that keep us from accepting a proposal. Whoever accepted it holds
+        them, and their pushes should have arrived before it."""
+        if self._outbox.now_us < self._fetched_us + self.timeouts.fetch_us:
+            return
+        for seal in self.sealing.pending_proposals():
+            holders = self.sealing.voters(ACCEPT, seal.id)
+            links = [link for link in self._witness_links() if link.peer_id in holders]
+            for author, length, _ in seal.logs:
+                is_other = author != self._own_id and self._replica.may_write(author)
+                if is_other and links and self._fetching.length(author) < length:
+                    self._fetching.expect(links, author, length)
+                    self._fetched_us = self._outbox.now_us
+                    self._outbox.after("seal fetch", self.timeouts.fetch_us)
 
     def _schedule(self, *, is_first: bool = False) -> None:
         """Choose the time to look again if nothing comes. ``is_first``: no draft has been tried
@@ -316,7 +354,7 @@ class Witnessing(LinkedPart):
             late_us = self.sealing.late_at_us()
             if late_us is not None and late_us > now_us:
                 at_us = min(at_us, late_us)
-            if self._timeouts.view_us > self._config.seal_patience_us:  # the links may recover
+            if self.timeouts.view_us > self._config.seal_patience_us:  # the links may recover
                 at_us = min(at_us, now_us + self._config.ping_us)
         elif self._own_id not in self.witnesses:
             return  # others begin
@@ -327,10 +365,10 @@ class Witnessing(LinkedPart):
                 self._schedule_end()
                 return
             age_ms = self._outbox.local_ms - (oldest_ms or 0)
-            wait_us = (MIN_AGE_MS + 1 - age_ms) * 1_000 if age_ms <= MIN_AGE_MS else 0
+            wait_us = max(0, self._pace.min_age_ms() + 1 - age_ms) * 1_000
             at_us = max(now_us + wait_us, self._not_before_us)
             if at_us <= now_us and not is_first:  # it is old enough, and still cannot be sealed
-                at_us = now_us + self._timeouts.resend_us
+                at_us = now_us + self.timeouts.resend_us
         self._outbox.reset("seal", max(at_us, now_us + 1_000))
 
     def _schedule_end(self) -> None:
@@ -344,13 +382,13 @@ class Witnessing(LinkedPart):
         else:
             wait_us = (due_ms - outbox.local_ms) * 1_000
             if wait_us <= 0:  # too few witnesses are here
-                wait_us = self._timeouts.resend_us
+                wait_us = self.timeouts.resend_us
             outbox.reset("seal an end", outbox.now_us + min(wait_us, LONGEST_HOLD_US))
 
     def _tell_again_us(self, since_us: int) -> int:
         """Twice as long after the begin of the view each time."""
         told_us = max(since_us, self._told_us)
-        return told_us + max(self._timeouts.resend_us, told_us - since_us)
+        return told_us + max(self.timeouts.resend_us, told_us - since_us)
 
     def _sign(self, vote: Vote) -> None:
         """Write a vote with all that it rests on; then send it."""
@@ -419,8 +457,8 @@ class Witnessing(LinkedPart):
         self._saver.add_write(Write(asides=asides, seals=[seal], votes=certificate))
         self.begin(after_seal=True)
         now_us = self._outbox.now_us
-        self._not_before_us = (began_us or now_us) + self._config.seal_gap_us
-        self._progress_us = now_us
+        self._not_before_us = (began_us or now_us) + self._pace.gap_us()
+        self._progress_us, self._fetched_us = now_us, -NEVER
         self.attendance.restart_timers()
         if self.is_stalled:
             self.is_stalled = False
@@ -463,9 +501,10 @@ class Witnessing(LinkedPart):
         links = [
             link for link in self._peering.links.values() if link.seal_number >= seal.number
         ] or self._witness_links()
-        if now_us < self._fetched_us + self._timeouts.fetch_us or not links:
+        if now_us < self._fetched_us + self.timeouts.fetch_us or not links:
             return
         self._fetched_us = now_us
+        self._outbox.after("seal fetch", self.timeouts.fetch_us)
         wanted: list[tuple[PeerId, int, int]] = []
         for author, length, head_id in seal.logs:
             log = self._replica.logs.get(author)
@@ -504,23 +543,34 @@ class Witnessing(LinkedPart):
                 self._has_news = True
         latest = max(vote.number for vote in message.votes)
         if latest < sealing.number:
-            if any(vote.kind != FINAL for vote in message.votes):  # else it has it in a moment
-                link.seal_number = min(link.seal_number, latest - 1)
-                self._show_seals(link)
+            if not (_is_straggler(message) and self._peering.is_in_mesh(link)):
+                self._help_lagging(link, message, latest)
         elif latest > sealing.number or any(
             vote.kind != SKIP and vote.value not in sealing.seals for vote in news
         ):
-            self._ask_soon(link)
+            self._ask_soon(link, latest)
 
-    def _ask_soon(self, link: Link) -> None:
+    def _help_lagging(self, link: Link, message: Votes, number: int) -> None:
+        """Send the seal to a witness that still votes on it. It gets no later ones: its votes may
+        have waited in a queue, and if it is further behind, it asks."""
+        if any(vote.kind != FINAL for vote in message.votes):  # else it has it in a moment
+            link.seal_number = number - 1
+            self._show_seals(link, most=1)
+
+    def _ask_soon(self, link: Link, voted_number: int = 0) -> None:
         """It knows more than we do, which may clear up by itself."""
+        self._highest_voted = max(voted_number, self._highest_voted if self._ask else 0)
         self._ask = link
         self._outbox.after("ask seals", self._config.seal_ask_us)
 
     def _ask_seals(self) -> None:
         """Something odd did not clear up by itself: we have missed a word."""
         link, self._ask = self._ask, None
-        if link is not None and link.id in self._peering.links:
+        if link is None or link.id not in self._peering.links:
+            return
+        number = self.sealing.number
+        is_behind = link.seal_number >= number or self._highest_voted > number
+        if is_behind or self.sealing.lacks_named_seal():
             self._request_seals(link)
 
     @property
@@ -564,14 +614,14 @@ class Witnessing(LinkedPart):
         elif question.number == ours:
             self._tell_votes(link)
 
-    def _show_seals(self, link: Link) -> None:
+    def _show_seals(self, link: Link, *, most: int = SEALS_AT_ONCE) -> None:
         """The seals that the link lacks, some at a time; it asks for more."""
         seals = self._replica.seals
         held = self._replica.sealed.number - len(seals)  # the last that is not here
         if link.seal_number < held:
             return  # it goes on from a checkpoint
         first = link.seal_number - held
-        lacking = seals[first : first + SEALS_AT_ONCE]
+        lacking = seals[first : first + most]
         shown: list[tuple[bytes, bytes]] = []
         size_bytes = 0
         for seal, certificate in lacking:
@@ -680,7 +730,7 @@ class Witnessing(LinkedPart):
         """Tell the user when nothing becomes final for long although there is something."""
         if self._replica.oldest_unsealed_ms() is None:
             return
-        now_us, limit_us = self._outbox.now_us, self._timeouts.stalled_us
+        now_us, limit_us = self._outbox.now_us, self.timeouts.stalled_us
         if now_us >= self._progress_us + limit_us:
             stall = self.attendance.diagnose()
             if self._stall_reports.is_news(stall, now_us, is_first=not self.is_stalled):
@@ -718,6 +768,12 @@ class Witnessing(LinkedPart):
             needed=self.quorum,
             witnesses=len(self.witnesses),
         )
+
+
+def _is_straggler(message: Votes) -> bool:
+    """Return whether this is one fresh vote for a seal, which the quorum did not wait for. The
+    votes that decided it are then on their way to the sender, too."""
+    return len(message.votes) == 1 and not message.seals and message.votes[0].kind != SKIP
 
 
 def _can_read(link: Link, seal: Seal | None) -> bool:

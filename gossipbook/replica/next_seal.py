@@ -11,7 +11,8 @@ from gossipbook.log.seal import MAX_BACKDATING_MS, MAX_LOGS, MAX_PROOFS, Seal, S
 from gossipbook.replica.replica import Replica
 
 MIN_AGE_MS = 50
-"""A leader leaves out what was dated later: an earlier entry may still be on its way."""
+"""A leader leaves out younger entries, since an earlier one may still be on its way. Where all
+authors are near, it waits less (``gossip/seal_pace.py``)."""
 
 MAX_CLOCK_ERROR_MS = 1_000
 """How far the time of a new seal may be from our own clock; on slow links it may be older."""
@@ -34,14 +35,16 @@ class NextSeal:
         end_ms = self._replica.next_end_ms(self._replica.sealed.not_before_ms)
         return None if end_ms is None else end_ms + MAX_BACKDATING_MS
 
-    def draft(self, local_ms: int, *, may_be_empty: bool = False) -> Seal | None:
+    def draft(
+        self, local_ms: int, *, may_be_empty: bool = False, min_age_ms: int = MIN_AGE_MS
+    ) -> Seal | None:
         """The seal that covers all that is old enough; None if there is nothing to seal, or the
         network has ended."""
         sealed = self._replica.sealed
         if sealed.listed:
             return None
         logs, forked = self._replica.logs, self._replica.forked_authors()
-        newest = hlc_at(local_ms - MIN_AGE_MS)
+        newest = hlc_at(local_ms - min_age_ms)
         lengths = {
             author: length
             for author in self._replica.unsealed_authors()

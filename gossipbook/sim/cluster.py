@@ -242,13 +242,14 @@ class Cluster:
         it can be repeated, as ``Peer.submit``.
 
         Returns a receipt, or a list of them, when the simulated store holds the entry; advances no
-        time. Raises UsageError for a command that is wrong in any state, IdentityForked,
-        ClockError, OwnHeadUnconfirmed.
+        time, and so is exempt from backpressure. Raises UsageError for a command that is wrong in
+        any state, IdentityForked, ClockError, OwnHeadUnconfirmed.
         """
         line = _call("submit", index, command, client_id)
         self.log_call(line)
         try:
-            receipts = self._wait_for_answer(self._submit(index, command, client_id=client_id))
+            pending = self._submit(index, command, client_id=client_id, is_urgent=True)
+            receipts = self._wait_for_answer(pending)
         except GossipbookError:
             self._script[-1] = f"with contextlib.suppress(gb.GossipbookError):\n    {line}"
             raise
@@ -272,7 +273,8 @@ class Cluster:
     def submit_nowait(
         self, index: int, command: Command | Sequence[Command], client_id: int | None = None
     ) -> PendingSubmit:
-        """Like ``submit``, but leaves the entry in flight: a crash may lose it."""
+        """Like ``submit``, but leaves the entry in flight: a crash may lose it, and backpressure
+        may delay it, as at a real peer."""
         self.log_call(_call("submit_nowait", index, command, client_id))
         return self._submit(index, command, client_id=client_id)
 
@@ -934,6 +936,8 @@ class Cluster:
         command: Command | Sequence[Command],
         approval: bytes = b"",
         client_id: int | None = None,
+        *,
+        is_urgent: bool = False,
     ) -> PendingSubmit:
         peer = self._peer(index)
         peer.running  # noqa: B018  (raises if the peer is down)
@@ -944,7 +948,7 @@ class Cluster:
         pending = PendingSubmit(token, peer, instructions)
         self._pending[index, token] = pending
         self._trace.update(_TRACE(self.now_us, index, 255, token))
-        self._give(peer, gossip.Submit(token, instructions, approval, call))
+        self._give(peer, gossip.Submit(token, instructions, approval, call, is_urgent))
         return pending
 
     def _submitted(self, peer: SimulatedPeer, submitted: gossip.Submitted) -> None:

@@ -68,6 +68,8 @@ class Case(NamedTuple):
     checkpoint_every: int = 16_384
     is_open: bool = False
     store: str = "memory"
+    has_tight_window: bool = False
+    """Whether backpressure sets in with the first unsealed entry."""
 
     @property
     def genesis(self) -> gb.Genesis:
@@ -116,6 +118,7 @@ def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False) -> Case:
         checkpoint_every=draw(st.sampled_from((16_384, 48, 12))),
         is_open=draw(st.booleans()),
         store=draw(st.sampled_from(("memory",) * 7 + ("sqlite",))),
+        has_tight_window=draw(st.sampled_from((False, False, True))),
     )
 
 
@@ -175,8 +178,15 @@ def check_case(case: Case) -> Counter[str]:
         paths = (Path(folder, f"{number}.db") for number in count())
         is_on_disk = case.store == "sqlite"
         tap = Tap(lambda: gb.SqliteStore(next(paths)) if is_on_disk else gb.MemoryStore())
+        config = gb.GossipConfig(backlog_bytes=0) if case.has_tight_window else gb.GossipConfig()
         testing.run_programs(
-            schedule, case.genesis, programs, check=check, seed=case.seed, store=tap.new_store
+            schedule,
+            case.genesis,
+            programs,
+            check=check,
+            seed=case.seed,
+            store=tap.new_store,
+            config=config,
         )
     return counts
 

@@ -500,7 +500,7 @@ async def test_books_are_not_equal_while_this_peer_has_not_caught_up() -> None:
 
 async def test_a_trade_that_was_forgotten_meanwhile_is_not_called_busted() -> None:
     """Alice was cut off before it was final, and goes on from a checkpoint."""
-    network = gb.MemoryNetwork(link=SHORT_WAY)
+    network = gb.MemoryNetwork(link=gb.Link((0.05, 0.05)))
     genesis = gb.Genesis(
         "majority", MARKETS, members=MEMBERS, quorum="majority", checkpoint_every=10
     )

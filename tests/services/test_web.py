@@ -107,7 +107,7 @@ async def test_orders_are_placed_changed_cancelled_and_told_as_at_the_prompt() -
         _, changed = await site.ask(place, "PATCH", {"reduce_by": 2})
         assert (changed["remaining"], changed["refused"]) == ("3", None)
         buy = {"market": "ONE", "side": "buy", "type": "market", "quantity": "1"}
-        _, bought = await site.ask("/api/orders", "POST", buy)
+        _, bought = await site.ask("/api/orders", "POST", buy | {"wait": "final"})
         assert (bought["state"], bought["price"]) == ("filled", None)
         _, trades = await site.ask("/api/trades?market=ONE")
         assert [trade["own_side"] for trade in trades] == ["buy"]

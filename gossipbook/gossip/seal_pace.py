@@ -1,0 +1,68 @@
+"""The pace of seals: how long a leader waits for earlier entries, and between two seals.
+
+A seal fixes the order, so an entry that arrives after a later one was sealed loses its time
+priority, and its tentative trades may be rolled back. A leader therefore leaves out entries below
+a minimum age. If every author is linked, that age follows the round trips and the age at which
+entries have arrived lately, which includes their authors' disks and clock errors.
+"""
+
+from dataclasses import dataclass, field
+
+from gossipbook.gossip.peering import LinkedPart
+from gossipbook.identity import PeerId
+from gossipbook.limits import drop_oldest
+from gossipbook.log.entry import Entry
+from gossipbook.replica.next_seal import MIN_AGE_MS
+
+MARGIN_MS = 3
+"""Covers the rounding of timestamps, and the time for which own entries gather."""
+
+REMEMBERED_US = 60_000_000
+MAX_AUTHORS = 64
+"""The delays of this many authors are kept, each for ``REMEMBERED_US`` after its latest entry."""
+
+FRESH_MS = 5
+"""An entry this young was probably submitted in response to the seal that is just being applied."""
+
+QUIET_GAP_DIVISOR = 8
+
+
+@dataclass(eq=False, repr=False)
+class SealPace(LinkedPart):
+    """The delays that entries have shown, and the waits that follow from them."""
+
+    _delays: dict[PeerId, tuple[int, int]] = field(default_factory=dict)  # (ms, when measured)
+
+    def measure(self, entry: Entry) -> None:
+        """Note the age of an entry that has just arrived. An author's delay rises at once, and
+        falls by a quarter with each entry."""
+        age_ms = min(self._outbox.local_ms - entry.time_ms, MIN_AGE_MS)
+        before_ms, _ = self._delays.pop(entry.author, (0, 0))
+        self._delays[entry.author] = max(age_ms, before_ms * 3 // 4), self._outbox.now_us
+        drop_oldest(self._delays, MAX_AUTHORS)
+
+    def min_age_ms(self) -> int:
+        """Return the age below which a leader leaves an entry to a later seal."""
+        links = self._peering.links.values()
+        if not self._hears_every_author() or any(link.clock.offset_us is None for link in links):
+            return MIN_AGE_MS
+        since_us = self._outbox.now_us - REMEMBERED_US
+        delays_ms = [delay_ms for delay_ms, at_us in self._delays.values() if at_us > since_us]
+        trips_ms = [link.round_trip_us // 1_000 for link in links]
+        return min(MIN_AGE_MS, MARGIN_MS + 2 * max(delays_ms + trips_ms, default=0))
+
+    def _hears_every_author(self) -> bool:
+        peering, membership = self._peering, self._replica.sealed.membership
+        if membership.members is not None and len(membership.members) == len(membership.witnesses):
+            return all(map(peering.is_in_mesh, peering.links.values()))
+        return peering.is_linked_to_everyone or not (peering.links or peering.is_cut_off)
+
+    def gap_us(self) -> int:
+        """Return the least time from the start of the seal just applied to that of the next.
+
+        The gap lets entries share a seal. If none has gathered meanwhile, the authors are probably
+        waiting for each seal, and a full gap would only slow them down.
+        """
+        oldest_ms = self._replica.oldest_unsealed_ms()
+        is_quiet = oldest_ms is None or oldest_ms >= self._outbox.local_ms - FRESH_MS
+        return self._config.seal_gap_us // (QUIET_GAP_DIVISOR if is_quiet else 1)

@@ -1,0 +1,135 @@
+"""Witnesses that hear the same broadcasts do not repeat them, and bridge to those that do not."""
+
+from collections import Counter
+
+import pytest
+from twins.scenario import cluster_of, limit, trade
+
+import gossipbook as gb
+from gossipbook.gossip.capabilities import Capability, flags_in, mesh_in, ping_token
+from gossipbook.gossip.mesh import NO_MESH, mesh_digest
+from gossipbook.gossip.messages import KINDS, News, Votes
+from gossipbook.identity import PeerId
+from gossipbook.log.seal import Vote
+
+NEAR = gb.Link((0.02, 0.02))
+DEAD = gb.Link(loss=1)
+
+
+def witnesses(count, **options):
+    return cluster_of(count, witnesses=count, settled_s=5, track_arrivals=True, **options)
+
+
+def sent_bytes(cluster):
+    counts = Counter()
+    for peer in cluster.correct_peers:
+        counts.update(peer.statistics().gossip.sent_bytes)
+    return counts
+
+
+def test_token_carries_flags_and_digest_whatever_the_counter():
+    token = ping_token(Capability.LEDGER, (1 << 40) + 7, mesh=0xABCD)
+    assert token == (1 << 44) + (0xABCD << 28) + 7
+    assert (flags_in(token), mesh_in(token)) == (1, 0xABCD)
+
+
+def test_large_counter_of_release_03_is_not_a_digest():
+    assert mesh_in(1 << 30) == NO_MESH
+
+
+def test_digest_depends_on_the_set_and_not_on_its_order():
+    first, second, third = (PeerId(bytes([number]) * 32) for number in range(3))
+    assert mesh_digest([first, second]) == mesh_digest([second, first])
+    assert mesh_digest([first, second]) != mesh_digest([first, third])
+
+
+@pytest.mark.parametrize("away", [0, 1, 3])
+def test_entry_goes_once_to_each_witness_also_while_some_are_down(away):
+    cluster = witnesses(10, link=NEAR)
+    for index in range(10 - away, 10):
+        cluster.crash(index)
+    cluster.run_for(8)
+    receipt = cluster.submit(0, limit())
+    cluster.run_for(1)
+    senders = [arrival.sender for arrival in cluster.arrivals(receipt) if arrival.peer != 0]
+    assert senders == [0] * (9 - away)
+    assert cluster.copies(receipt) == ()
+
+
+def test_each_witness_announces_an_entry_to_two_links_only():
+    cluster = witnesses(10, link=NEAR)
+    announced = Counter()
+    cluster.on_message(lambda sent: announced.update([sent.sender] * (sent.kind == "News")))
+    cluster.submit(0, limit())
+    cluster.run_for(0.05)
+    assert announced == {0: 9} | dict.fromkeys(range(1, 10), 2)
+
+
+def test_witnesses_are_not_sent_the_seals_that_they_voted_on():
+    cluster = witnesses(7)
+    before = sent_bytes(cluster)
+    trade(cluster, 30, at=range(7), per_s=10)
+    sent = sent_bytes(cluster) - before
+    assert sent["Seals"] < 0.05 * sent["Votes"]
+
+
+def test_votes_beyond_a_certificate_are_not_verified(monkeypatch):
+    cluster = witnesses(7, link=NEAR)
+    checks, is_good = [], Vote.is_good
+    monkeypatch.setattr(Vote, "is_good", lambda *given: checks.append(1) or is_good(*given))
+    cluster.submit(0, limit())
+    cluster.run_for(0.5)
+    assert cluster.peers[0].finality.complete
+    assert len(checks) <= 7 * 2 * 5, "two rounds, and a quorum of five in each"
+
+
+@pytest.mark.parametrize("minority", [2, 3])
+def test_bridge_forwards_entries_at_once(minority):
+    """Peer 0 is the bridge. With a minority of two, the other side has a quorum of its own."""
+    cluster = witnesses(7, link=NEAR)
+
+    def links(sender, receiver):
+        is_across = 0 not in (sender, receiver) and (sender > minority) != (receiver > minority)
+        return DEAD if is_across else NEAR
+
+    cluster.set_link(links)
+    cluster.run_for(3.5)
+    began, receipt = cluster.now, cluster.submit(6, limit())
+    cluster.run_for(0.5)
+    across = [arrival for arrival in cluster.arrivals(receipt) if 0 < arrival.peer <= minority]
+    assert [arrival.sender for arrival in across] == [0] * minority
+    assert max(arrival.at_s for arrival in across) - began < 0.05
+
+
+def test_lost_push_is_fetched_after_a_hint_even_without_a_seal():
+    cluster = witnesses(7, link=NEAR, config=gb.GossipConfig(compare_us=60_000_000))
+    for peer in cluster.peers:
+        peer.outgoing = lambda frame: frame[1] != KINDS.index(Votes)
+    cluster.set_link(lambda sender, receiver: DEAD if (sender, receiver) == (0, 3) else NEAR)
+    began, receipt = cluster.now, cluster.submit(0, limit())
+    cluster.run_for(0.5)
+    (arrival,) = [arrival for arrival in cluster.arrivals(receipt) if arrival.peer == 3]
+    assert arrival.at_s - began < 0.13, "push, hint, a round trip of patience, request and answer"
+
+
+def test_proposal_makes_witnesses_fetch_what_only_the_leader_holds():
+    cluster = witnesses(4, link=NEAR, config=gb.GossipConfig(compare_us=60_000_000))
+    sealing = cluster.peers[0].running.witnessing.sealing
+    (leader,) = [peer for peer in cluster.peers if peer.peer_id == sealing.leader(0)]
+    is_push = bytes([KINDS.index(News), 2])  # news with the flag "complete", unlike a reply
+    leader.outgoing = lambda frame: frame[1:3] != is_push
+    receipt = cluster.submit(leader.index, limit())
+    cluster.run_for(0.17)  # the minimum age, three votes, a request and its answer
+    assert leader.is_final(receipt)
+
+
+@pytest.mark.long
+def test_orders_become_final_in_a_few_round_trips_at_20_percent_loss():
+    cluster = cluster_of(10, witnesses=10, link=gb.Link(loss=0.2), settled_s=8)
+    receipts, in_time = [], 0
+    for number in range(100):
+        receipts.append(cluster.submit(number % 10, limit(price=1 + number)))
+        cluster.run_for(0.1)
+        if number >= 5:
+            in_time += cluster.peers[(number - 5) % 10].is_final(receipts[number - 5])
+    assert in_time > 95 // 2, "the median is below 0.6 s"
