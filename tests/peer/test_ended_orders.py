@@ -97,3 +97,11 @@ async def test_nobody_waits_for_final_events_where_there_are_none(options: dict[
         with pytest.raises(gb.NoFinality, match="witnesses"):
             async with peer.subscribe("ONE", final=True, **options):
                 pass
+
+
+async def test_the_final_status_shows_an_expiry_that_an_empty_seal_made_final() -> None:
+    async with linked_peers(1, genesis=SEALED) as (peer,):
+        receipt = (await peer.place(quote(1))).receipt
+        await trio.sleep(5)
+        status = await peer.wait_until_final(receipt)
+        assert status is not None and (status.reason, status.final) == ("expired", True)
