@@ -8,7 +8,7 @@ checkpoint's root, which the witnesses' votes expose.
 """
 
 from functools import cached_property
-from typing import Final, NamedTuple, final
+from typing import Final, NamedTuple, TypeAlias, final
 
 from gossipbook.book.carried import (
     LOW_BITS,
@@ -22,6 +22,9 @@ from gossipbook.book.order_book import Half, OrderBook
 from gossipbook.book.order_types import RESTING_TYPES
 from gossipbook.book.outcomes import NO_TOTALS, Totals
 from gossipbook.book.payload import BUY, SELL, Placement
+
+States: TypeAlias = dict[Key, RestingOrder | int]
+"""Each known order: itself while it rests, then 2 x filled lots, plus 1 if it was cancelled."""
 
 _TYPE_NUMBERS: Final = {order_type: number for number, order_type in enumerate(RESTING_TYPES)}
 
@@ -65,25 +68,25 @@ class CarriedOrders:
 
 
 class Handover(NamedTuple):
-    """What an engine begins with. ``resting`` are the orders of ``book``, ordered as in
-    ``carried``, and ``expiries`` is (time, key) for those that expire."""
+    """An engine's initial state. ``states`` has the orders of ``book`` by key, and ``expiries`` is
+    (time, key) for those that expire."""
 
     totals: Totals
     next_ticket: int
     book: OrderBook
-    resting: list[RestingOrder]
+    states: States
     expiries: list[tuple[int, Key]]
     carried: CarriedOrders
 
     @staticmethod
     def of(book: OrderBook, totals: Totals, next_ticket: int) -> "Handover":
         """Encode a book without changing it. Raises an exception if the book is corrupt."""
-        resting: list[RestingOrder] = []
+        states: States = {}
         keys: list[Key] = []
         expiries: list[tuple[int, Key]] = []
-        bids, asks = [_encode_side(half, resting, keys, expiries) for half in book.halves]
+        bids, asks = [_encode_side(half, states, keys, expiries) for half in book.halves]
         carried = CarriedOrders(keys, bids, asks, has_expiries=bool(expiries))
-        return Handover(totals, next_ticket, book, resting, expiries, carried)
+        return Handover(totals, next_ticket, book, states, expiries, carried)
 
     @staticmethod
     def decode(data: bytes) -> "Handover":
@@ -101,15 +104,15 @@ class Handover(NamedTuple):
 
 
 def _encode_side(
-    half: Half, resting: list[RestingOrder], keys: list[Key], expiries: list[tuple[int, Key]]
+    half: Half, states: States, keys: list[Key], expiries: list[tuple[int, Key]]
 ) -> bytes:
-    """Encode and verify one side of a book, and append its orders to the three lists.
+    """Encode and verify one side of a book, and add its orders to the other arguments.
 
     This loop is most of a checkpoint's pause, so it visits each order once and calls nothing
     but C.
     """
     side, sign, levels = half.side, half.sign, half.levels
-    assert len(half.ranks) == len(levels), "ranks and levels differ"
+    assert len(half.ranks) == len(levels), "corrupt book: ranks and levels differ"
     pack, numbers = ORDER_RECORD.pack, _TYPE_NUMBERS
     records = bytearray()
     better_rank = None
@@ -117,7 +120,7 @@ def _encode_side(
         level = levels[rank]
         price, order, previous, count, volume = level.price, level.head, None, 0, 0
         while order is not None:
-            assert order.previous is previous and order.level is level, f"{price}: broken queue"
+            assert order.previous is previous and order.level is level, "corrupt book: links"
             author, seq, index = key = order.key
             remaining, expires_ms = order.remaining, order.expires_ms
             filled = order.quantity - remaining
@@ -134,16 +137,16 @@ def _encode_side(
                 expires_ms,
                 order.signed_ms,
             )
-            resting.append(order)
+            states[key] = order
             keys.append(key)
             if expires_ms:
                 expiries.append((expires_ms, key))
             count += 1
             volume += remaining
             previous, order = order, order.next
-        assert level.tail is previous is not None, f"{price}: broken queue"
-        assert level.count == count and level.volume == volume, f"{price}: wrong count or volume"
-        assert level.side == side and level.rank == rank == price * sign, f"{price}: wrong rank"
-        assert better_rank is None or rank < better_rank, f"{price}: ranks are not sorted"
+        assert level.tail is previous is not None, "corrupt book: end of a queue"
+        assert level.count == count and level.volume == volume, "corrupt book: count or volume"
+        assert level.side == side and level.rank == rank == price * sign, "corrupt book: price"
+        assert better_rank is None or rank < better_rank, "corrupt book: ranks are not sorted"
         better_rank = rank
     return bytes(records)

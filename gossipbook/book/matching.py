@@ -92,8 +92,7 @@ class MatchingEngine(Reports):
         self._guarded = market.self_trade != "allow"
 
         self._book = handover.book
-        self._states: dict[Key, RestingOrder | int]  # resting, or 2 x filled lots + cancelled
-        self._states = dict(zip(handover.carried.keys, handover.resting, strict=True))
+        self._states = handover.states
         self._next_ticket = handover.next_ticket
         # A heap of when orders end. What has left the book or ends later may still stand here.
         self._ends = handover.expiries
@@ -109,7 +108,7 @@ class MatchingEngine(Reports):
         self._journal_changes: list[int] = []
 
         self._hasher = BookHasher()
-        self._digested = -1 if handover.resting else 0
+        self._digested = -1 if handover.states else 0
         self._digested_ticket = 0
         self._also_touched: list[RestingOrder] = []
         self._stale_ranks: tuple[set[int], set[int]] = (set(), set())
@@ -346,8 +345,9 @@ class MatchingEngine(Reports):
         return Handover.of(self._book, self.totals, self._next_ticket).encode()
 
     def hand_over(self, market: Market) -> tuple[bytes, MatchingEngine]:
-        """Retire. Returns what `carried` would, and an engine that equals one begun with that but
-        reuses this book and its Merkle trees. `market` must have the same units.
+        """Return what `carried` would, and an engine that equals one begun with that but reuses
+        this book and its Merkle trees. `market` must have the same units. From now on only the
+        history of this engine can be read; `retire` frees the rest.
 
         Raises an exception, and changes nothing, if the book is corrupt.
         """
@@ -355,12 +355,12 @@ class MatchingEngine(Reports):
         carried, engine = handover.encode(), MatchingEngine(market, begin=handover)
         engine._scrubbed = self._scrubbed
         # With more changes than orders it is cheaper to hash the book anew.
-        if self._digested >= 0 and len(touched := self._touched_orders()) <= len(handover.resting):
+        if self._digested >= 0 and len(touched := self._touched_orders()) <= len(handover.states):
             engine._hasher, engine._stale_ranks = self._hasher, self._stale_ranks
             engine._also_touched, engine._digested_ticket = touched, self._digested_ticket
             engine._digested = 0
-        self._book, self._stale_ranks = OrderBook(), (set(), set())
-        self.retire()
+        self._book, self._hasher, self._stale_ranks = OrderBook(), BookHasher(), (set(), set())
+        self._other_changes += 1  # a `Book` taken earlier must not ask for the digest any more
         return carried, engine
 
     def successor(self, past: Callable[[Key], int | None] | None = None) -> MatchingEngine:
@@ -388,7 +388,7 @@ class MatchingEngine(Reports):
         self._ends.clear()
         self._also_touched.clear()
         self._hasher, self._digest, self._view = BookHasher(), None, None
-        self._other_changes += 1  # a `Book` taken earlier must not ask for the digest any more
+        self._other_changes += 1
         self.final_position = self.position
 
     def closed_orders(self) -> Iterator[tuple[Key, int]]:

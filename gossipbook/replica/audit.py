@@ -17,7 +17,7 @@ from gossipbook.replica.market_table import KeyedCommands
 
 class Damage(NamedTuple):
     """The first price at which a market is not what its entries come to; side and price are None if
-    only its past is wrong."""
+    only its past is wrong, and the price alone if only a hash of that side is."""
 
     side: str | None
     price_ticks: int | None
@@ -77,7 +77,7 @@ class Audit:
         return Damage(None, None, ours.root, right.root)
 
 
-def _first_difference(ours: MerkleTree, right: MerkleTree) -> int:
-    """The least price at which two sides of a book differ."""
+def _first_difference(ours: MerkleTree, right: MerkleTree) -> int | None:
+    """The least price at which two sides of a book differ; None if only a cached hash does."""
     different = {*ours.items()} ^ {*right.items()}
-    return min(int.from_bytes(price, "big") for price, _ in different)
+    return min((int.from_bytes(price, "big") for price, _ in different), default=None)

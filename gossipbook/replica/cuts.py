@@ -73,6 +73,10 @@ class Cuts:
         for market in islice(used, SCRUBBED_MARKETS_PER_S):
             market.engine.scrub(SCRUBBED_LEVELS)
             self._next_scrubbed = market.index + 1
+            self._on_scrubbed(market)
+
+    def _on_scrubbed(self, market: MarketReplica) -> None:
+        """The market's next digest may differ, although no command has come."""
 
     def kept(self, count: int = 0) -> list[Cut]:
         """The latest ``count`` cuts, or all that are kept, ascending."""
@@ -145,14 +149,23 @@ class SealCuts(Cuts):
             self._keep_seal([market.as_sealed(MatchingEngine.digest) for market in self._markets])
 
     def _note(self, newest_second: int, count: int) -> None:
-        engines = [market.engine for market in self._markets]
         if (
             self._sealed.number
+            and self._sealed.number not in self._noted
             and not self._sealed.checkpoint_is_due
-            and self.are_settled(0)
-            and all(engine.final_position == engine.position for engine in engines)
+            and all(market.is_all_final for market in self._markets)
         ):
-            self._keep_seal([engine.digest() for engine in engines])
+            self._keep_seal([market.engine.digest() for market in self._markets])
+
+    def _on_scrubbed(self, market: MarketReplica) -> None:
+        """Without new seals there are no new cuts, so the latest has to show any damage."""
+        noted = self._noted.get(self._sealed.number)
+        if noted is None or self._sealed.checkpoint_is_due or not market.is_all_final:
+            return
+        if (digest := market.engine.digest()).root != noted.digests[market.index].root:
+            digests = list(noted.digests)
+            digests[market.index] = digest
+            self._keep(self._sealed.number, self._sealed.id, digests, noted.counts)
 
     def _keep_seal(self, digests: list[MarketDigest]) -> None:
         self._noted_ms = self._sealed.time_ms

@@ -141,6 +141,7 @@ class MarketReplica:
         self._settings = settings
         self.begin = begin
         self._retired: list[_Retired] = []  # oldest first
+        self._unfreed: MatchingEngine | None = None  # the latest of them, until the next settling
         self._applied_before = 0
         self._undone_before = 0
         self._ended: list[Cancelled] = []  # orders that readers know as ended, and the log not yet
@@ -186,6 +187,11 @@ class MarketReplica:
         """The number of final commands since the market began."""
         return self._offset + self.final_position
 
+    @property
+    def is_all_final(self) -> bool:
+        """Whether the engine stands as the latest seal left it."""
+        return not self.order.has_changed and self.engine.final_position == self.engine.position
+
     def has_come_to(self, final_position: int) -> bool:
         """Whether all that was final there is final here."""
         commands, ends = unpack_position(final_position)
@@ -218,6 +224,9 @@ class MarketReplica:
     def settle(self, *, now_us: int, watched: bool, noted_from: int = NEVER) -> Update | None:
         """Match what has come in, each entry in its place, however late it is. Digests are noted
         from the second ``noted_from`` on."""
+        if (unfreed := self._unfreed) is not None:  # here, to shorten the checkpoint's pause
+            self._unfreed = None
+            unfreed.retire()
         self._forget_digests()
         position = self.order.changed_position(end=self.engine.position)
         before = _events(self.engine, position) if watched else []
@@ -364,8 +373,7 @@ class MarketReplica:
         else:
             self.begin = converted(old.carried(), units, revision.market)
             engine = MatchingEngine(revision.market, begin=self.begin)
-            old.retire()
-        self.revision = revision
+        self.revision, self._unfreed = revision, old
         self._applied_before += old.applied_count
         self._undone_before += old.undone_count
         self._retired.append(_Retired(number, old, self._offset))
@@ -539,9 +547,7 @@ class MarketReplica:
 
     def final_status_of(self, key: Key) -> OrderStatus | None:
         """The order's status after the latest seal."""
-        over_ms = self._for_good_ms
-        status = self.as_sealed(lambda engine: engine.order(key, over_ms, over_ms))
-        return status or self._closed_status(key)
+        return self.engine.final_order(key, self._for_good_ms) or self._closed_status(key)
 
     def outcome(self, key: Key) -> Event | None:
         """The first event of a command; None if it is not known, or not any more."""

@@ -18,12 +18,14 @@ from dataclasses import replace
 from datetime import datetime
 from heapq import heappop, heappush
 from itertools import pairwise
+from operator import itemgetter
 from typing import Any, NamedTuple, TypeVar
 
 from gossipbook.book.accounts import Sums
 from gossipbook.book.commands import OrderId
 from gossipbook.book.digest import book_root
 from gossipbook.book.events import OrderStatus, Trade
+from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_book import Book
 from gossipbook.book.reports import CommandRecord
@@ -135,7 +137,7 @@ class Replica:
         self.genesis = self.table.genesis
         self._stretch_lengths: dict[int, int] = {}  # by the checkpoint that ends each
         self._history_begin = checkpoint  # the markets know what happened after it
-        self._sealed_calls: list[Call] = []  # since the latest checkpoint
+        self._calls = _by_client_id(state.calls)  # of the latest checkpoint, and sealed since
         self.logs: dict[PeerId, AuthorLog] = {}
         self.frontier = Frontier()
         self.entry_count = 0
@@ -656,7 +658,7 @@ class Replica:
         counts = [sum(len(of) for _, of in self.commands_in(entry)) for entry in covered]
         for entry, count in zip(covered, counts, strict=True):
             if count and entry.client_ids:
-                self._sealed_calls += calls_in(entry)
+                self._calls |= _by_client_id(calls_in(entry))
         removed = self.sealed.advance(
             seal,
             covered,
@@ -741,12 +743,13 @@ class Replica:
         ]
         proofs = [log.proof for _, log in sorted(self.logs.items()) if log.is_closed and log.proof]
         before = self.checkpoints[-1].vouched.root(self.genesis.network_id)
-        state = self.sealed.state(before, logs, self._remembered_calls(), proofs)
+        self._forget_calls()
+        state = self.sealed.state(before, logs, self._calls.values(), proofs)
         parts = [state.encode(), *[market.begin for market in self._markets]]
         if self.is_upgraded:
             parts.append(self._extension(segments))
         self.checkpoints.append(Checkpoint(number, witnesses, tuple(parts), self.sealed.deciders))
-        self._stretch_lengths[number], self._sealed_calls = self.sealed.stretch.length, []
+        self._stretch_lengths[number] = self.sealed.stretch.length
         self._history_begin = self.history_begin(self.checkpoints)
         for market in self._markets:
             market.prune(self._history_begin.number)
@@ -773,22 +776,22 @@ class Replica:
                 return earlier
         return checkpoints[0]
 
-    def _remembered_calls(self) -> list[Call]:
-        """Of the calls with an id: those of which an order rests, and each author's latest."""
-        calls = {call[:2]: call for call in (*self.checkpoints[-1].calls, *self._sealed_calls)}
-        if not calls:
-            return []
-        latest = dict(sorted(calls))
-        resting = {key for market in self._markets for key in market.engine.carried_keys()}
-        return [
-            call
-            for (author, client_id), call in sorted(calls.items())
-            if not self.is_closed(author)
-            and (
-                latest[author] == client_id
-                or any((author, call.seq, call.first + at) in resting for at in range(call.length))
-            )
-        ]
+    def _forget_calls(self) -> None:
+        """Keep, sorted, only the calls of which an order rests, and each author's latest."""
+        if not self._calls:
+            return
+        calls, self._calls = sorted(self._calls.items(), key=itemgetter(0)), {}
+        latest = {call.author: call for _, call in calls}
+        closed = {author for author in latest if self.is_closed(author)}
+        resting: set[Key] = set().union(*[market.engine.carried_keys() for market in self._markets])
+        for name, call in calls:
+            author, _, seq, first, length = call
+            if author not in closed and (
+                (author, seq, first) in resting
+                or any((author, seq, first + at) in resting for at in range(1, length))
+                or latest[author] is call
+            ):
+                self._calls[name] = call
 
     def _resting_count(self) -> int:
         """The number of orders that rested at the latest checkpoint."""
@@ -1071,6 +1074,10 @@ class Replica:
     def commands_in(self, entry: Entry) -> CommandsByMarket:
         """The entry's commands by market index, in present units."""
         return self.table.commands_in(entry)
+
+
+def _by_client_id(calls: Iterable[Call]) -> dict[tuple[PeerId, int], Call]:
+    return {(call.author, call.client_id): call for call in calls}
 
 
 def _closing_entry(author: PeerId, seal: Seal) -> Entry:

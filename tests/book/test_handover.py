@@ -1,0 +1,185 @@
+"""An engine that takes over a live book equals one that is built from the checkpoint's bytes."""
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from twins.corruptions import DETECTED, REPLACED
+from twins.matching import NaiveMarket, random_commands
+
+from gossipbook.book import digest
+from gossipbook.book.carried import decode_market, encode_market
+from gossipbook.book.level import Key
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.order_types import GTC
+from gossipbook.book.payload import BUY, SELL, Cancellation, Placement
+from gossipbook.genesis import SELF_TRADE_POLICIES, Market, time_at
+from gossipbook.identity import PeerId
+from gossipbook.randomness import SeededRandom
+
+A, B = PeerId(b"a" * 32), PeerId(b"b" * 32)
+MARKET = Market("X-Y", tick_size=1, lot_size=1)
+SIGNED_MS = 1_767_225_600_000
+
+
+def observed(engine: MatchingEngine, keys: list[Key], now_ms: int) -> list[object]:
+    """Everything that can be read from an engine, but for its digest."""
+    engine.check()
+    return [
+        engine.carried(),
+        engine.position,
+        engine.totals,
+        engine.is_timed,
+        engine.next_end(0),
+        engine.ended(now_ms + 5),
+        engine.depth(20),
+        engine.commands(),
+        [engine.events(position) for position in range(engine.position)],
+        [engine.order(key) for key in keys],
+    ]
+
+
+@pytest.mark.long
+@settings(max_examples=40, deadline=None)
+@given(
+    seed=st.integers(0, 1 << 32),
+    policy=st.sampled_from(SELF_TRADE_POLICIES),
+    prices=st.sampled_from([(1, 1), (1, 7), (1, 500)]),
+    expire=st.booleans(),
+)
+def test_reused_state_equals_the_state_rebuilt_from_the_bytes(
+    seed: int, policy: str, prices: tuple[int, int], expire: bool
+) -> None:
+    """With digests, scrubs and undos at random moments, and queues on both sides of 64 orders."""
+    market = Market("X-Y", tick_size=1, lot_size=1, self_trade=policy)  # type: ignore[arg-type]
+    random = SeededRandom(seed)
+    ending_from_ms = SIGNED_MS if expire else None
+    commands = random_commands(
+        random, 600, prices=prices, resting=True, ending_from_ms=ending_from_ms
+    )
+    keys = [key for key, _ in commands]
+    reused, rebuilt, twin = MatchingEngine(market), MatchingEngine(market), NaiveMarket(market)
+    for now_ms, (key, command) in enumerate(commands, SIGNED_MS):
+        if random.below(20) == 0:
+            position = reused.position
+            for later_key, later in commands[now_ms - SIGNED_MS :][:8]:
+                reused.apply(later_key, later, now_ms + 3)
+            if random.below(2):
+                reused.digest()
+            reused.rewind(position)
+            reused.is_timed = rebuilt.is_timed  # an undo leaves it set
+        if random.below(40) == 0:
+            reused.scrub(3)
+        if random.below(80) == 0:
+            old, expected = reused, rebuilt.carried()
+            carried, reused = old.hand_over(market)
+            old.retire()
+            twin.forget()
+            assert carried == expected
+            rebuilt = MatchingEngine(market, begin=carried)
+            assert observed(reused, keys, now_ms) == observed(rebuilt, keys, now_ms)
+        reused.apply(key, command, now_ms)
+        rebuilt.apply(key, command, now_ms)
+        assert list(reused.events(reused.position - 1)) == twin.apply(key, command, now_ms)
+        if random.below(60) == 0:
+            assert reused.digest().root == twin.root()
+    assert observed(reused, keys, now_ms) == observed(rebuilt, keys, now_ms)
+    assert reused.digest().root == rebuilt.digest().root == twin.root()
+
+
+def with_asks(count: int = 6, *, levels: int = 2) -> MatchingEngine:
+    engine = MatchingEngine(MARKET)
+    for seq in range(count):
+        engine.apply(
+            (A, seq, 0), Placement(0, SELL, 100 + seq % levels, 5, GTC, 9_000), 1_000 + seq
+        )
+    return engine
+
+
+def test_handover_encodes_orders_as_the_dump_does() -> None:
+    engine = with_asks()
+    engine.apply((B, 0, 0), Placement(0, BUY, 100, 7, GTC), 2_000)
+    engine.apply((B, 1, 0), Placement(0, BUY, 90, 1, GTC), 3_000)
+    engine._states[A, 2, 0].quantity += 1 << 70  # type: ignore[union-attr]
+    signed_ms = {(B, 1, 0): 3_000} | {(A, seq, 0): 1_000 + seq for seq in range(6)}
+    expected = encode_market(engine.totals, 7, engine._book.dump(), signed_ms.__getitem__)
+    carried, successor = engine.hand_over(MARKET)
+    assert carried == expected
+    assert decode_market(carried).times == ((3_000,), (1_002, 1_004, 1_001, 1_003, 1_005))
+    status = successor.order((A, 4, 0))
+    assert status is not None and (status.time, status.expires) == (time_at(1_004), time_at(9_000))
+
+
+@pytest.mark.parametrize(("levels", "hash_count"), [(1, 1), (500, 2)])
+def test_digest_after_a_handover_hashes_only_what_changed(
+    levels: int, hash_count: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One order is cancelled before the handover, and one placed after it."""
+    engine = with_asks(1_000, levels=levels)
+    engine.digest()
+    engine.apply((A, 1_000, 0), Cancellation(0, 7, 0), 3_000)
+    carried, successor = engine.hand_over(MARKET)
+    rebuilt = MatchingEngine(MARKET, begin=carried)
+    for each in (successor, rebuilt):
+        each.apply((B, 0, 0), Placement(0, SELL, 100, 1, GTC), 3_000)
+    expected, tags, hash_bytes = rebuilt.digest().root, [], digest.hash_bytes
+
+    def counting(tag: bytes, *parts: bytes) -> bytes:
+        tags.append(tag)
+        return hash_bytes(tag, *parts)
+
+    monkeypatch.setattr(digest, "hash_bytes", counting)
+    assert successor.digest().root == expected
+    assert tags.count(digest.ORDER_TAG) + tags.count(digest.LEVEL_TAG) == hash_count
+
+
+def test_scrubbing_resumes_after_a_handover_where_it_stopped() -> None:
+    engine = with_asks(4, levels=4)
+    engine.scrub(3)  # from the worst price on
+    engine.digest()
+    _, successor = engine.hand_over(MARKET)
+    root = successor.digest().root
+    successor._states[A, 0, 0].remaining -= 1  # type: ignore[union-attr]
+    successor.scrub(1)
+    assert successor.digest().root != root
+
+
+@pytest.mark.parametrize("name", DETECTED)
+def test_handover_refuses_a_book_that_contradicts_itself(name: str) -> None:
+    engine = with_asks()
+    DETECTED[name](engine)
+    with pytest.raises(AssertionError, match="corrupt book"):
+        engine.hand_over(MARKET)
+
+
+@pytest.mark.parametrize("name", REPLACED)
+def test_handover_replaces_corrupt_lookup_tables(name: str) -> None:
+    engine = with_asks()
+    REPLACED[name](engine)
+    with pytest.raises(AssertionError):
+        engine.check()
+    carried, successor = engine.hand_over(MARKET)
+    successor.check()
+    assert carried == with_asks().carried()
+
+
+@pytest.mark.parametrize("is_handed_over", [False, True])
+def test_book_keeps_its_root_when_its_engine_retires(is_handed_over: bool) -> None:
+    engine = with_asks()
+    book = engine.book()
+    if is_handed_over:
+        _, successor = engine.hand_over(MARKET)
+        successor.apply((B, 0, 0), Placement(0, BUY, 100, 7, GTC), 2_000)
+        successor.digest()
+    else:
+        engine.retire()
+    assert book.root == with_asks().digest().root
+
+
+def test_closed_keys_come_newest_first_with_carried_orders_last() -> None:
+    _, engine = with_asks().hand_over(MARKET)  # in the book: 0, 2, 4, then 1, 3, 5
+    engine.apply((A, 6, 0), Placement(0, BUY, 100, 15, GTC), 2_000)  # fills 0, 2 and 4
+    engine.apply((A, 7, 0), Cancellation(0, 1, 0), 2_000)
+    engine.apply((A, 8, 0), Placement(0, BUY, 90, 1, GTC), 2_000)  # rests
+    engine.apply((A, 9, 0), Placement(0, BUY, 90, 1, GTC, 1), 2_000)  # rejected: too late
+    assert [seq for _, seq, _ in engine.closed_keys(A)] == [9, 6, 4, 2, 1, 0]
+    assert list(engine.closed_keys(B)) == []

@@ -1,0 +1,64 @@
+"""Scrubbing has a constant budget, which the markets share in turn."""
+
+from collections import Counter
+
+import pytest
+from twins.scenario import events_of, limit
+
+import gossipbook as gb
+from gossipbook.book.matching import MatchingEngine
+
+
+def idle_cluster(*, markets: int, used: range, witnesses: int) -> gb.sim.Cluster:
+    """Two peers; an order rests in each used market."""
+    genesis = gb.Genesis("idle", [gb.Market(f"M{index}") for index in range(markets)])
+    cluster = gb.sim.Cluster(genesis, peers=2, witnesses=witnesses, seed=1)
+    cluster.run_for(0.5)
+    cluster.submit(0, [limit(quantity=5, market=f"M{index}") for index in used])
+    cluster.run_for(4)
+    return cluster
+
+
+def count_calls(monkeypatch: pytest.MonkeyPatch, method: str) -> Counter[str]:
+    """Count the calls of an engine's method by market."""
+    counts, original = Counter[str](), getattr(MatchingEngine, method)
+
+    def counting(engine: MatchingEngine, *arguments: int) -> object:
+        counts[engine.market.symbol] += 1
+        return original(engine, *arguments)
+
+    monkeypatch.setattr(MatchingEngine, method, counting)
+    return counts
+
+
+@pytest.mark.parametrize("witnesses", [0, 2])
+def test_used_markets_share_four_scrubs_a_second_equally(
+    witnesses: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    used = range(0, 30, 3)
+    cluster = idle_cluster(markets=30, used=used, witnesses=witnesses)
+    scrubs, cuts = count_calls(monkeypatch, "scrub"), cluster.peers[0].replica.cuts
+    now_ms = (cluster.epoch_us + cluster.now_us) // 1_000
+    for second in (1, 1, 2, 3, 3, 4, 5):
+        cuts.recent(local_ms=now_ms + 1_000 * second, count=1)
+    assert scrubs == {f"M{index}": 2 for index in used}
+
+
+def test_idle_peer_with_witnesses_digests_only_the_scrubbed_markets(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    cluster = idle_cluster(markets=30, used=range(30), witnesses=2)
+    scrubs, digests = count_calls(monkeypatch, "scrub"), count_calls(monkeypatch, "digest")
+    cluster.run_for(3)
+    assert scrubs and digests == scrubs
+
+
+@pytest.mark.parametrize("witnesses", [0, 2])
+@pytest.mark.parametrize("market", ["M0", "M11"])
+def test_idle_network_heals_any_of_many_markets(market: str, witnesses: int) -> None:
+    cluster = idle_cluster(markets=12, used=range(12), witnesses=witnesses)
+    assert cluster.corrupt(1, market)
+    cluster.run_for(8)  # three rounds of scrubbing, and the comparison
+    healed = [event for event in events_of(cluster, 1, gb.Divergence) if event.status == "healed"]
+    assert [event.market for event in healed] == [market]
+    assert cluster.peers[1].book(market) == cluster.peers[0].book(market)

@@ -1,0 +1,78 @@
+"""Corrupt memory reaches no stored checkpoint, and is healed although the next engine reuses the
+book."""
+
+from datetime import UTC, datetime
+
+import pytest
+from twins.corruptions import DETECTED, ENCODED, INHERITED, REPLACED, Corruption
+from twins.scenario import events_of, limit
+
+import gossipbook as gb
+from gossipbook.replica.checkpoint import Checkpoint
+
+GENESIS = gb.Genesis("corrupt", [gb.Market("ONE")], checkpoint_every=100)
+FAR_FUTURE = datetime(2100, 1, 1, tzinfo=UTC)
+
+
+def corrupted_cluster(peers: int, corruption: Corruption) -> gb.sim.Cluster:
+    """Corrupt peer 0 and trade until the next checkpoint. The best queue is too long for scrubbing
+    to reach its end."""
+    cluster = gb.sim.Cluster(GENESIS, peers=peers, witnesses=peers, seed=1)
+    cluster.run_for(0.5)
+    asks = [
+        gb.LimitOrder("ONE", "sell", price=price, quantity=5, expires=FAR_FUTURE)
+        for price in [200] * 70 + [201]
+    ]
+    cluster.submit(0, asks)
+    cluster.run_for(1.5)
+    replica = cluster.peers[0].replica
+    number = replica.checkpoints[-1].number
+    corruption(replica.market("ONE").engine)
+    cluster.submit(0, [limit("buy", 100)] * 40)
+    cluster.run_for(0.6)
+    assert replica.checkpoints[-1].number > number
+    return cluster
+
+
+def assert_stores_only_certified(cluster: gb.sim.Cluster, witness: int) -> None:
+    """Trade until peer 0's store begins with a checkpoint made after the corruption."""
+    first = cluster.peers[0].replica.checkpoints[-1].number
+    stored: dict[int, Checkpoint] = {}
+
+    def note_stored(cluster: gb.sim.Cluster) -> None:
+        if checkpoint := cluster.peers[0].store.checkpoint:
+            stored[id(checkpoint)] = checkpoint
+
+    cluster.on_step(note_stored)
+    cluster.submit(0, [limit("buy", 99)] * 120)
+    cluster.run_for(4)
+    assert max(checkpoint.number for checkpoint in stored.values()) >= first
+    vouched = cluster.peers[witness].running.checkpoints.vouched
+    for checkpoint in stored.values():
+        assert checkpoint.vouched.contents_hash == vouched[checkpoint.number].contents_hash
+
+
+@pytest.mark.parametrize("name", [*DETECTED, *REPLACED])
+def test_lone_witness_heals_a_corrupt_structure_at_the_checkpoint(name: str) -> None:
+    """Nobody could outvote it, so its checkpoint has to be right at once."""
+    sound = corrupted_cluster(1, lambda engine: None).peers[0].replica
+    replica = corrupted_cluster(1, (DETECTED | REPLACED)[name]).peers[0].replica
+    assert replica.checkpoints[-1] == sound.checkpoints[-1]
+    assert replica.rebuilt_count == (name in DETECTED)
+    assert replica.book_root() == sound.book_root()
+    replica.market("ONE").engine.check()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", [*ENCODED, *INHERITED])
+def test_witness_heals_a_corrupt_order_or_tree_and_stores_the_certified_checkpoint(
+    name: str,
+) -> None:
+    cluster = corrupted_cluster(4, (ENCODED | INHERITED)[name])
+    assert_stores_only_certified(cluster, witness=1)
+    cluster.run_until_converged(10)
+    assert "healed" in [event.status for event in events_of(cluster, 0, gb.Divergence)]
+    ours, theirs = (peer.replica.market("ONE").engine for peer in cluster.peers[:2])
+    assert ours.carried() == theirs.carried()
+    assert ours.digest().root == theirs.digest().root
+    ours.check()
