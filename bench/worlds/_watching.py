@@ -351,7 +351,7 @@ class Pauses(Watcher):
     def __post_init__(self) -> None:
         self._longest_s = self._longest_own_s = self._collector_s = 0.0
         self._began_s = process_time()
-        self._checkpoint, self._is_timing = self._latest_checkpoint(), True
+        self._checkpoints, self._is_timing = {self._latest_checkpoint()}, True
 
     @contextmanager
     def installed(self) -> Iterator[None]:
@@ -371,13 +371,14 @@ class Pauses(Watcher):
         step_s = process_time() - self._began_s
         self._longest_s = max(self._longest_s, step_s)
         self._longest_own_s = max(self._longest_own_s, step_s - self._collector_s)
+        self._checkpoints.add(self._latest_checkpoint())
         self._began_s, self._collector_s = process_time(), 0.0
 
     def measures(self) -> Measures:
         return {
             "step_ms": 1_000 * self._longest_s,
             "own_step_ms": 1_000 * self._longest_own_s,
-            "checkpoints_made": self._latest_checkpoint() - self._checkpoint,
+            "checkpoints_made": len(self._checkpoints) - 1,
         }
 
     def _latest_checkpoint(self) -> int:

@@ -14,7 +14,7 @@ Your own Python file (``python = "mine.py"``) may have functions for ``at``;
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from hashlib import sha256
 from itertools import islice
@@ -35,6 +35,7 @@ from gossipbook.randomness import SeededRandom
 SYMBOL = "BTC-USD"
 DEADLINE_S = 1_200.0
 """If half of the messages are lost, the last of 32 peers may wait for a minute or two."""
+POISSON_SUBMITS = 20
 RESTING_LEVELS = 1_000
 RESTING_BATCH = 250
 
@@ -56,6 +57,8 @@ SETTINGS: dict[str, Any] = {
     "load": {
         "orders_per_s": 40.0,
         "batch": 1,  # orders in a submit
+        "prices": 20,  # with one, nearly all orders trade and the book stays small
+        "poisson": False,  # independent submit times; otherwise no pause exceeds twice the mean
         "waits": False,  # an author skips its turns until its previous submit has returned
         "authors": 32,  # the first peers; the cost of anti-entropy grows with them
         "lead_s": 0.0,  # orders flow for this time before the count begins
@@ -206,6 +209,10 @@ class Flow:
         self._authors = min(settings["load.authors"], settings["peers"])
         self._batch, self._waits = settings["load.batch"], settings["load.waits"]
         self._per_s = settings["load.orders_per_s"] / self._batch
+        self._prices = settings["load.prices"]
+        self._pauses_us = self._uniform_pauses_us()
+        if settings["load.poisson"]:
+            self._pauses_us = self._poisson_pauses_us()
         self._latest: dict[int, Any] = {}  # each author's pending submit
         self.found: Measures = {}
         """The traffic between ``count_from_now`` and ``stop``."""
@@ -215,13 +222,29 @@ class Flow:
         if self.found or not self._per_s:
             return
         author = self._random.below(self._authors)
-        orders = [random_order(self._random) for _ in range(self._batch)]
-        is_waiting = self._waits and author in self._latest and not self._latest[author].done
-        if self._cluster.peers[author].alive and not is_waiting:
+        if not (self._waits and author in self._latest and not self._latest[author].done):
+            self._submit(author)
+        self._cluster.call_at(next(self._pauses_us) / 1_000_000, self.start)
+
+    def _submit(self, author: int) -> None:
+        orders = [random_order(self._random, self._prices) for _ in range(self._batch)]
+        if self._cluster.peers[author].alive:
             self._latest[author] = self._cluster.submit_nowait(author, orders)
             self.submits.append(Submit(self._cluster.now_us, author, self._latest[author]))
-        pause_us = self._random.between(0, round(2_000_000 / self._per_s))
-        self._cluster.call_at(pause_us / 1_000_000, self.start)
+
+    def _uniform_pauses_us(self) -> Iterator[int]:
+        while True:
+            yield self._random.between(0, round(2_000_000 / self._per_s))
+
+    def _poisson_pauses_us(self) -> Iterator[int]:
+        """Yield the pauses of a Poisson process with a fixed number of submits in each period, so
+        that even a short run has the rate that was asked for."""
+        period_us, latest_us = round(1_000_000 * POISSON_SUBMITS / self._per_s), 0
+        while True:
+            for at_us in sorted(self._random.below(period_us) for _ in range(POISSON_SUBMITS)):
+                yield at_us - latest_us
+                latest_us = at_us
+            latest_us -= period_us
 
     def count_from_now(self) -> None:
         """Begin to count the traffic."""
@@ -351,8 +374,8 @@ def links(settings: dict[str, Any]) -> Any:
     return own("link") or link
 
 
-def random_order(random: SeededRandom) -> gb.LimitOrder:
+def random_order(random: SeededRandom, prices: int = 20) -> gb.LimitOrder:
     """A limit order near a fixed price: about half of them trade."""
     side = "buy" if random.below(2) else "sell"
-    price, quantity = f"{100 + random.below(20)}.00", f"{1 + random.below(5)}"
+    price, quantity = f"{100 + random.below(prices)}.00", f"{1 + random.below(5)}"
     return gb.LimitOrder(SYMBOL, side, price=price, quantity=quantity)

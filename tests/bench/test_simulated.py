@@ -160,6 +160,11 @@ def test_author_that_waits_submits_one_batch_for_each_write() -> None:
     assert measured(peers=1, disk_ms=[250, 250], load=load)["orders"] == 4 * 5
 
 
+def test_poisson_load_has_its_rate_even_in_a_short_run() -> None:
+    load = {"orders_per_s": 20.0, "poisson": True, "seconds": 3.0}
+    assert measured(peers=1, load=load)["orders"] == 1 + 3 * 20  # one at the very start
+
+
 def test_wrong_clocks_cost_time_priority() -> None:
     right, wrong = (
         measured(
