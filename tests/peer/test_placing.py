@@ -96,3 +96,16 @@ async def test_results_wait_for_a_paced_replay(monkeypatch: pytest.MonkeyPatch) 
             await trio.sleep(0.01)
             peer.book("ONE")  # applies tentative orders, which late ones then displace
     assert [(result.state, result.order.final) for result in results] == [("open", True)] * 24
+
+
+async def test_reading_a_final_result_undoes_no_tentative_orders() -> None:
+    network = gb.MemoryNetwork()
+    async with linked_peers(3, genesis=ALL_MUST_SIGN, network=network) as (alice, bob, _):
+        offer = await alice.place(gb.LimitOrder("ONE", "sell", price=10, quantity=5))
+        network.partition(["2"])
+        await bob.submit(gb.LimitOrder("ONE", "buy", price=10, quantity=2))
+        await trio.sleep(2)
+        assert alice.order(offer.order.order_id).remaining == 3
+        undone = alice.statistics().undone_commands
+        assert await alice.wait_until_final(offer.receipt) == offer.order
+        assert alice.statistics().undone_commands == undone
