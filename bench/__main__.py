@@ -15,8 +15,10 @@ import json
 import os
 import re
 import sys
+from dataclasses import is_dataclass
 from functools import partial
 from pathlib import Path
+from textwrap import fill
 from typing import Any
 
 from bench import scenario
@@ -89,10 +91,12 @@ def show(options: argparse.Namespace) -> bool:
     if options.y:  # the columns, lines and scales of the scenario belong to its own figure
         wanted = {name: wanted[name] for name in ("x", "by", "labels") if name in wanted}
         wanted["y"] = options.y.split(",")
+    if options.by and found and not any(options.by in row for row in found):
+        raise ScenarioError(f"--by {options.by}: no run has it; `list SCENARIO` shows the settings")
     view = view_of(found, wanted | {key: one for key in ("x", "by") if (one := vars(options)[key])})
     print_table(view, found)
     if "y" not in wanted:
-        print(f"--y can be {', '.join(measures_of(found))}\n")
+        print(fill(f"--y can be {', '.join(measures_of(found))}", 100), end="\n\n")
     if options.save is not None and not view.y:
         print("no figure: these runs have no values to draw; choose other measures with --y")
     elif options.save is not None:
@@ -125,9 +129,12 @@ def print_list(options: argparse.Namespace) -> bool:
         return True
     asked = scenario.load(options.scenario)
     print(f"{asked.about}\n\n--set NAME=VALUE,VALUE changes:")
-    for name in asked.combinations()[0]:
+    for name in dict.fromkeys(name for settings in asked.combinations() for name in settings):
         values = dict.fromkeys(json.dumps(one.get(name)) for one in asked.combinations())
         print(f"  {name:<24}{', '.join(values)}")
+    for name, value in scenario.import_world(asked.world).SETTINGS.items():
+        if is_dataclass(value):
+            print(f"  {name + '.FIELD':<24}any field of {value.__module__}.{value.__name__}")
     return True
 
 

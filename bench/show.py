@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, fields
+from math import inf
 from statistics import median
 from textwrap import wrap
 from typing import Any
@@ -161,7 +162,12 @@ def _ratio(name: str, group: Sequence[Row], rows: Sequence[Row], commit: str) ->
 
     theirs = {key(row): middle(pooled([row], name)) for row in rows if row["commit"] == commit}
     pairs = [(middle(pooled([row], name)), theirs.get(key(row))) for row in group]
-    ratios = [value / other for value, other in pairs if value is not None and other]
+    # A seed in which only the other commit measured 0 counts: to skip it would hide a regression.
+    ratios = [
+        value / other if other else inf if value else 1.0
+        for value, other in pairs
+        if value is not None and other is not None
+    ]
     if not ratios:
         return "x-"
     ratio = median(ratios)

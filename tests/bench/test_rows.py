@@ -138,6 +138,19 @@ def test_lists_come_back_with_their_rows(laboratory: Laboratory, tmp_path: Path)
     assert [row["hops"] for row in found[:2]] == [[1.0, 1], [1.0, 2]]
 
 
+@pytest.mark.long
+def test_unknown_by_option_is_refused(laboratory: Laboratory, tmp_path: Path) -> None:
+    assert "--by weather: no run has it" in str(ask(tmp_path, "--by", "weather"))
+
+
+def test_list_names_the_settings_that_a_scenario_leaves_to_the_package(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    with pytest.raises(SystemExit):
+        main(["list", "spread"])
+    assert "any field of gossipbook.gossip.config.GossipConfig" in capsys.readouterr().out
+
+
 def test_run_is_the_same_only_with_equal_settings_seed_and_code() -> None:
     code = code_of()
     run = Run("simulated", {"peers": 3}, 1, code)

@@ -63,10 +63,23 @@ def test_two_commits_are_compared_seed_by_seed(capsys: pytest.CaptureFixture[str
 
 
 def test_each_other_commit_has_its_own_ratio(capsys: pytest.CaptureFixture[str]) -> None:
-    values = {"new": 3.0, "old": 6.0, "oldest": 125.0, "zero": 0.0}
+    values = {"new": 3.0, "old": 6.0, "oldest": 125.0, "absent": None}
     rows = [row(commit=commit, peers=8, all_s=value) for commit, value in values.items()]
     print_table(view_of(rows, {"y": ["all_s"]}), rows)
     assert cells(capsys, 5)[0] == ["new", "3", "x0.50", "x0.024", "x-", "1"]
+
+
+def test_seeds_in_which_the_other_commit_measured_zero_count_in_the_ratio(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    pairs = [(0.0, 0.0), (2.0, 0.0), (3.0, 2.0)]  # ratios of 1, infinity and 1.5
+    rows = [
+        row(commit=commit, seed=seed, peers=8, all_s=pair[side])
+        for side, commit in enumerate(("new", "old"))
+        for seed, pair in enumerate(pairs)
+    ]
+    print_table(view_of(rows, {"y": ["all_s"]}), rows)
+    assert cells(capsys, 3)[0] == ["new", "2", "(0-3)", "x1.50", "3"]
 
 
 def test_view_without_y_shows_own_measures_and_then_the_main_ones() -> None:
