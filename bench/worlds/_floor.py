@@ -20,8 +20,6 @@ from gossipbook.transport.certificate import dialler_context, listener_context
 
 def floor_us(peers: int, batch: int) -> float:
     """Microseconds per order and peer, with ``batch`` orders in an entry."""
-    if tick_s(process_time) > FINE_TICK_S:
-        return ABSENT
     payload = encode_payload([Placement(0, BUY, 64_000, 100 + n, GTC) for n in range(batch)])
     header, others, keypair = bytes(150), peers - 1, Keypair.generate()
     entry_us = (
@@ -42,6 +40,8 @@ def check_us() -> float:
 
 def _least_us(call: Callable[[], object]) -> float:
     """The least processor time of one call, as if nothing disturbed it."""
+    if tick_s(process_time) > FINE_TICK_S:
+        return ABSENT
     return 1e6 * min(repeat(call, timer=process_time, repeat=5, number=200)) / 200
 
 

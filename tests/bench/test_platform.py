@@ -104,7 +104,7 @@ def test_file_system_is_absent_without_gnu_stat(stat: Any, monkeypatch: pytest.M
 
 def test_floor_is_absent_with_a_coarse_processor_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_floor, "process_time", coarse_clock("process_time"))
-    assert isnan(_floor.floor_us(3, 1))
+    assert isnan(_floor.floor_us(3, 1)) and isnan(_floor.check_us())
 
 
 @pytest.mark.parametrize(

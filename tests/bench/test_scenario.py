@@ -81,7 +81,7 @@ def test_values_on_the_command_line_are_json_or_words(text: str, change: object)
         ("peers = true", "give a value such as 32"),
         ("link = { los = 1 }", "did you mean link.loss"),
         ("gossip = { fanot = 1 }", "did you mean gossip.fanout"),
-        ("xyz = 1", "there are peers, members"),
+        ("xyz = 1", "there are .*peers, members"),
         ("seeds = 0", "at least 1"),
         ("sweep = { peers = 5 }", "give a list"),
         ("sweep = { peers = [5, '6'] }", "give a value such as 32"),
