@@ -5,9 +5,14 @@ the peer for seconds. One pass over the book encodes its orders for the checkpoi
 verifies every field that is not encoded (links, counts, volumes, ranks), so a book that passes
 equals the one that other peers build from those bytes. Corruption of an encoded field changes the
 checkpoint's root, which the witnesses' votes expose.
+
+Most of that pass happens in slices shortly before the checkpoint (`EncodedLevels`). Nothing encoded
+outlives a checkpoint, so each one reads every order again.
 """
 
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
+from operator import attrgetter
 from typing import Final, NamedTuple, TypeAlias, final
 
 from gossipbook.book.carried import (
@@ -17,7 +22,7 @@ from gossipbook.book.carried import (
     encode_sides,
     unpack_order,
 )
-from gossipbook.book.level import Key, RestingOrder
+from gossipbook.book.level import Key, Level, RestingOrder
 from gossipbook.book.order_book import Half, OrderBook
 from gossipbook.book.order_types import RESTING_TYPES
 from gossipbook.book.outcomes import NO_TOTALS, Totals
@@ -25,6 +30,9 @@ from gossipbook.book.payload import BUY, SELL, Placement
 
 States: TypeAlias = dict[Key, RestingOrder | int]
 """Each known order: itself while it rests, then 2 x filled lots, plus 1 if it was cancelled."""
+
+SHORTEST_ENCODED_AHEAD: Final = 16
+"""For a level with fewer orders, keeping the encoding costs more than it saves."""
 
 _TYPE_NUMBERS: Final = {order_type: number for number, order_type in enumerate(RESTING_TYPES)}
 
@@ -79,13 +87,20 @@ class Handover(NamedTuple):
     carried: CarriedOrders
 
     @staticmethod
-    def of(book: OrderBook, totals: Totals, next_ticket: int) -> "Handover":
+    def of(
+        book: OrderBook, totals: Totals, next_ticket: int, ahead: "EncodedLevels | None" = None
+    ) -> "Handover":
         """Encode a book without changing it. Raises an exception if the book is corrupt."""
         states: States = {}
         keys: list[Key] = []
         expiries: list[tuple[int, Key]] = []
-        bids, asks = [_encode_side(half, states, keys, expiries) for half in book.halves]
-        carried = CarriedOrders(keys, bids, asks, has_expiries=bool(expiries))
+        sides = []
+        for half in book.halves:
+            assert len(half.ranks) == len(half.levels), "corrupt book: ranks and levels differ"
+            encoded = _Encoded(bytearray(), states, keys, expiries)
+            _encode_levels(half, half.ranks, ahead.levels if ahead else {}, encoded)
+            sides.append(bytes(encoded.records))
+        carried = CarriedOrders(keys, *sides, has_expiries=bool(expiries))
         return Handover(totals, next_ticket, book, states, expiries, carried)
 
     @staticmethod
@@ -103,22 +118,75 @@ class Handover(NamedTuple):
         return encode_sides(self.totals, self.next_ticket, *self.carried.sides)
 
 
-def _encode_side(
-    half: Half, states: States, keys: list[Key], expiries: list[tuple[int, Key]]
-) -> bytes:
-    """Encode and verify one side of a book, and add its orders to the other arguments.
+@final
+class EncodedLevels:
+    """Price levels that were encoded and verified ahead of a checkpoint, in slices.
 
-    This loop is most of a checkpoint's pause, so it visits each order once and calls nothing
-    but C.
+    The engine discards a level when a command or an undo touches it.
+    """
+
+    def __init__(self, book: OrderBook) -> None:
+        self._book = book
+        self._waiting = [
+            level
+            for half in book.halves
+            for level in half.levels.values()
+            if level.count >= SHORTEST_ENCODED_AHEAD
+        ]
+        self.levels: dict[Level, _Encoded] = {}
+
+    def encode(self, order_count: int) -> int:
+        """Encode whole levels until `order_count` is reached, each level at most once. Returns the
+        number of their orders. Raises an exception if a level is corrupt."""
+        count = 0
+        while self._waiting and count < order_count:
+            level = self._waiting.pop()
+            half = self._book.halves[level.side]
+            if half.levels.get(level.rank) is level:
+                encoded = self.levels[level] = _Encoded(bytearray(), {}, [], [])
+                _encode_levels(half, [level.rank], {}, encoded)
+                count += level.count
+        return count
+
+    def discard(self, touched: Iterable[RestingOrder]) -> None:
+        """Discard the levels of these orders."""
+        for level in self.levels.keys() & map(attrgetter("level"), touched):
+            del self.levels[level]
+
+
+class _Encoded(NamedTuple):
+    """Orders in book order: their records in a checkpoint, and the next engine's lookup tables."""
+
+    records: bytearray
+    states: States
+    keys: list[Key]
+    expiries: list[tuple[int, Key]]
+
+
+def _encode_levels(
+    half: Half, ranks: Sequence[int], ahead: Mapping[Level, _Encoded], output: _Encoded
+) -> None:
+    """Verify the levels with these ascending ranks, and add their orders to ``output``.
+
+    This loop is most of a checkpoint's cost, so it visits each order once and calls only builtins.
     """
     side, sign, levels = half.side, half.sign, half.levels
-    assert len(half.ranks) == len(levels), "corrupt book: ranks and levels differ"
+    records, states, keys, expiries = output
     pack, numbers = ORDER_RECORD.pack, _TYPE_NUMBERS
-    records = bytearray()
     better_rank = None
-    for rank in reversed(half.ranks):
+    for rank in reversed(ranks):
         level = levels[rank]
         price, order, previous, count, volume = level.price, level.head, None, 0, 0
+        assert level.side == side and level.rank == rank == price * sign, "corrupt book: price"
+        assert better_rank is None or rank < better_rank, "corrupt book: ranks are not sorted"
+        better_rank = rank
+        if level in ahead:
+            encoded = ahead[level]
+            records += encoded.records
+            states |= encoded.states
+            keys += encoded.keys
+            expiries += encoded.expiries
+            continue
         while order is not None:
             assert order.previous is previous and order.level is level, "corrupt book: links"
             author, seq, index = key = order.key
@@ -146,7 +214,3 @@ def _encode_side(
             previous, order = order, order.next
         assert level.tail is previous is not None, "corrupt book: end of a queue"
         assert level.count == count and level.volume == volume, "corrupt book: count or volume"
-        assert level.side == side and level.rank == rank == price * sign, "corrupt book: price"
-        assert better_rank is None or rank < better_rank, "corrupt book: ranks are not sorted"
-        better_rank = rank
-    return bytes(records)

@@ -41,7 +41,7 @@ from gossipbook.book.digest import (
     outcomes_digest,
 )
 from gossipbook.book.events import Cancelled, OrderStatus
-from gossipbook.book.handover import Handover
+from gossipbook.book.handover import EncodedLevels, Handover
 from gossipbook.book.level import Key, RestingOrder
 from gossipbook.book.order_book import Book, Dump, Half, OrderBook, PriceLevel
 from gossipbook.book.order_types import FOK, IOC, POST_ONLY
@@ -106,6 +106,9 @@ class MatchingEngine(Reports):
         self._marks: list[int] = []  # where each command begins in the journal
         self._journal_orders: list[RestingOrder] = []
         self._journal_changes: list[int] = []
+
+        self._encoded: EncodedLevels | None = None
+        self._encoded_at = 0  # `_encoded` reflects the journal up to here
 
         self._hasher = BookHasher()
         self._digested = -1 if handover.states else 0
@@ -344,6 +347,20 @@ class MatchingEngine(Reports):
         """The market as it stands, by value: what another engine can `begin` with."""
         return Handover.of(self._book, self.totals, self._next_ticket).encode()
 
+    def encode_ahead(self, order_count: int) -> int:
+        """Do the work of `hand_over` for about so many orders. Returns for how many it did."""
+        if self._encoded is None:
+            self._encoded = EncodedLevels(self._book)
+            self._encoded_at = len(self._journal_orders)
+        self._discard_encoded(self._encoded_at)
+        self._encoded_at = len(self._journal_orders)
+        return self._encoded.encode(order_count)
+
+    def _discard_encoded(self, start: int) -> None:
+        """Discard the encoded levels that the journal touches from `start` on."""
+        if self._encoded is not None:
+            self._encoded.discard(self._journal_orders[start:])
+
     def hand_over(self, market: Market) -> tuple[bytes, MatchingEngine]:
         """Return what `carried` would, and an engine that equals one begun with that but reuses
         this book and its Merkle trees. `market` must have the same units. From now on only the
@@ -351,7 +368,8 @@ class MatchingEngine(Reports):
 
         Raises an exception, and changes nothing, if the book is corrupt.
         """
-        handover = Handover.of(self._book, self.totals, self._next_ticket)
+        self._discard_encoded(self._encoded_at)
+        handover = Handover.of(self._book, self.totals, self._next_ticket, self._encoded)
         carried, engine = handover.encode(), MatchingEngine(market, begin=handover)
         engine._scrubbed = self._scrubbed
         # With more changes than orders it is cheaper to hash the book anew.
@@ -387,6 +405,7 @@ class MatchingEngine(Reports):
         self._book.load(((), ()))
         self._ends.clear()
         self._also_touched.clear()
+        self._encoded = None
         self._hasher, self._digest, self._view = BookHasher(), None, None
         self._other_changes += 1
         self.final_position = self.position
@@ -684,6 +703,9 @@ class MatchingEngine(Reports):
         book, states, history = self._book, self._states, self._history
         orders, changes = self._journal_orders, self._journal_changes
         start = self._marks[position - first]
+        if start < self._encoded_at:
+            self._discard_encoded(start)
+            self._encoded_at = start
         if start < self._digested:  # what the last digest saw, the next one has to look at
             self._also_touched += orders[start : self._digested]
             self._digested = start

@@ -355,6 +355,10 @@ class MarketReplica:
             self._indexed = self.final_position
             self.engine.update_indexes(owner)
 
+    def encode_ahead(self, order_count: int) -> int:
+        """Encode about so many resting orders for the next checkpoint. Returns how many."""
+        return self.engine.encode_ahead(order_count)
+
     def segments(self) -> list[Segment]:
         """Return the final trades since the latest checkpoint, encoded for the ledger."""
         return self._builder.segments(self.final_position)

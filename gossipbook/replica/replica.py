@@ -16,6 +16,7 @@ came before it.
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
+from functools import partial
 from heapq import heappop, heappush
 from itertools import pairwise
 from operator import itemgetter
@@ -80,6 +81,10 @@ UNDO_DEPTHS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 10_000, 100_000, 1_000
 MAX_STRETCHES = 16
 """History covers ``checkpoint_every`` commands before the latest checkpoint, so that a change of
 markets or witnesses does not shorten it, but no more checkpoint intervals than this."""
+
+ENCODED_AHEAD_PER_COMMAND = 8
+"""A quarter of the commands between two checkpoints then covers twice as many orders as there are
+such commands, which is the most that can rest."""
 
 
 class Added(NamedTuple):
@@ -173,7 +178,7 @@ class Replica:
             if is_closed:
                 log.close(proofs.get(author))
             self._note_head(author, begin.length)
-        self.sealed.begin_stretch(self._resting_count())
+        self._begin_stretch()
 
     # ---------------------------------------------------------------- what goes in
 
@@ -306,6 +311,7 @@ class Replica:
                 updates += self.settle(now_us=now_us, local_ms=local_ms, at_once=True)
         if not self._dirty:
             self.cuts.when_settled()
+        self._encode_ahead()
         return updates
 
     def _settle(self, market: MarketReplica, now_us: int, local_ms: int) -> list[Update]:
@@ -753,7 +759,7 @@ class Replica:
         self._history_begin = self.history_begin(self.checkpoints)
         for market in self._markets:
             market.prune(self._history_begin.number)
-        self.sealed.begin_stretch(self._resting_count())
+        self._begin_stretch()
         self.cuts.forget()
         return [update for update in updates if update is not None] + self.late_sums()
 
@@ -793,9 +799,21 @@ class Replica:
             ):
                 self._calls[name] = call
 
-    def _resting_count(self) -> int:
-        """The number of orders that rested at the latest checkpoint."""
-        return sum(market.engine.first_position for market in self._markets)
+    def _begin_stretch(self) -> None:
+        """Count the commands until the next checkpoint."""
+        resting = sum(market.engine.first_position for market in self._markets)
+        self.sealed.begin_stretch(resting)
+        self._encoded_until = max(self.genesis.checkpoint_every, resting) * 3 // 4
+
+    def _encode_ahead(self) -> None:
+        """In the last quarter before a checkpoint, encode some orders for each sealed command."""
+        length = self.sealed.stretch.length
+        budget = ENCODED_AHEAD_PER_COMMAND * (length - self._encoded_until)
+        self._encoded_until = max(length, self._encoded_until)
+        for market in self._markets:
+            if budget <= 0:
+                break
+            budget -= self._guarded(market, partial(market.encode_ahead, budget))
 
     def carried(self, index: int) -> bytes:
         """Return a settled market as the latest seal left it, encoded as in a checkpoint."""

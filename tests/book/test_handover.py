@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.corruptions import DETECTED, REPLACED
+from twins.corruptions import DETECTED, ENCODED, REPLACED
 from twins.matching import NaiveMarket, random_commands
 
 from gossipbook.book import digest
@@ -49,7 +49,8 @@ def observed(engine: MatchingEngine, keys: list[Key], now_ms: int) -> list[objec
 def test_reused_state_equals_the_state_rebuilt_from_the_bytes(
     seed: int, policy: str, prices: tuple[int, int], expire: bool
 ) -> None:
-    """With digests, scrubs and undos at random moments, and queues on both sides of 64 orders."""
+    """With digests, scrubs, early encoding and undos at random moments, in short and long
+    queues."""
     market = Market("X-Y", tick_size=1, lot_size=1, self_trade=policy)  # type: ignore[arg-type]
     random = SeededRandom(seed)
     ending_from_ms = SIGNED_MS if expire else None
@@ -65,8 +66,12 @@ def test_reused_state_equals_the_state_rebuilt_from_the_bytes(
                 reused.apply(later_key, later, now_ms + 3)
             if random.below(2):
                 reused.digest()
+            if random.below(3) == 0:
+                reused.encode_ahead(40)
             reused.rewind(position)
             reused.is_timed = rebuilt.is_timed  # an undo leaves it set
+        if random.below(60) == 0:
+            reused.encode_ahead(1)
         if random.below(40) == 0:
             reused.scrub(3)
         if random.below(80) == 0:
@@ -130,6 +135,48 @@ def test_digest_after_a_handover_hashes_only_what_changed(
     monkeypatch.setattr(digest, "hash_bytes", counting)
     assert successor.digest().root == expected
     assert tags.count(digest.ORDER_TAG) + tags.count(digest.LEVEL_TAG) == hash_count
+
+
+def test_encoding_ahead_takes_each_long_level_once() -> None:
+    engine = with_asks(62, levels=4)  # 16, 16, 15 and 15 orders
+    assert [engine.encode_ahead(1) for _ in range(3)] == [16, 16, 0]
+
+
+def test_encoding_ahead_skips_a_level_that_has_closed_meanwhile() -> None:
+    engine = with_asks(32)
+    assert engine.encode_ahead(0) == 0
+    engine.apply((B, 0, 0), Placement(0, BUY, 100, 80, GTC), 2_000)
+    assert engine.encode_ahead(100) == 16
+
+
+@pytest.mark.parametrize("slices", [1, 2])
+@pytest.mark.parametrize("change", ["none", "command", "undo", "undo, then another level"])
+def test_levels_encoded_ahead_follow_commands_and_undos(change: str, slices: int) -> None:
+    engine = with_asks(60, levels=3)
+    engine.apply((A, 60, 0), Cancellation(0, 0, 0), 2_000)
+    assert engine.encode_ahead(100) == 59
+    if change.startswith("undo"):
+        engine.rewind(60)
+    if change in ("command", "undo, then another level"):
+        engine.apply((A, 61, 0), Cancellation(0, 1, 0), 2_000)
+    if slices == 2:
+        engine.encode_ahead(100)
+    expected = engine.carried()
+    carried, successor = engine.hand_over(MARKET)
+    assert carried == expected
+    successor.check()
+    assert successor.carried_keys() == MatchingEngine(MARKET, begin=carried).carried_keys()
+
+
+def test_corruption_after_encoding_ahead_spares_this_checkpoint_and_shows_in_the_next() -> None:
+    engine = with_asks(40)
+    expected = engine.carried()
+    engine.encode_ahead(40)
+    ENCODED["ticket"](engine)
+    carried, successor = engine.hand_over(MARKET)
+    assert carried == expected
+    successor.encode_ahead(40)
+    assert successor.hand_over(MARKET)[0] != expected
 
 
 def test_scrubbing_resumes_after_a_handover_where_it_stopped() -> None:

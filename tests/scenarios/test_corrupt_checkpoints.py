@@ -14,9 +14,8 @@ GENESIS = gb.Genesis("corrupt", [gb.Market("ONE")], checkpoint_every=100)
 FAR_FUTURE = datetime(2100, 1, 1, tzinfo=UTC)
 
 
-def corrupted_cluster(peers: int, corruption: Corruption) -> gb.sim.Cluster:
-    """Corrupt peer 0 and trade until the next checkpoint. The best queue is too long for scrubbing
-    to reach its end."""
+def cluster_with_asks(peers: int) -> gb.sim.Cluster:
+    """71 orders rest, and the best queue is too long for scrubbing to reach its end."""
     cluster = gb.sim.Cluster(GENESIS, peers=peers, witnesses=peers, seed=1)
     cluster.run_for(0.5)
     asks = [
@@ -25,6 +24,12 @@ def corrupted_cluster(peers: int, corruption: Corruption) -> gb.sim.Cluster:
     ]
     cluster.submit(0, asks)
     cluster.run_for(1.5)
+    return cluster
+
+
+def corrupted_cluster(peers: int, corruption: Corruption) -> gb.sim.Cluster:
+    """Corrupt peer 0 and trade until the next checkpoint."""
+    cluster = cluster_with_asks(peers)
     replica = cluster.peers[0].replica
     number = replica.checkpoints[-1].number
     corruption(replica.market("ONE").engine)
@@ -61,6 +66,29 @@ def test_lone_witness_heals_a_corrupt_structure_at_the_checkpoint(name: str) -> 
     assert replica.rebuilt_count == (name in DETECTED)
     assert replica.book_root() == sound.book_root()
     replica.market("ONE").engine.check()
+
+
+@pytest.mark.parametrize("is_encoded_first", [False, True])
+def test_encoding_ahead_heals_a_level_or_leaves_it_to_the_next_checkpoint(
+    is_encoded_first: bool,
+) -> None:
+    def run(corruption: Corruption) -> tuple[list[int], list[Checkpoint]]:
+        cluster = cluster_with_asks(1)
+        replica, rebuilds, checkpoints = cluster.peers[0].replica, [], []
+        # Into the last quarter of the 100 commands, to the checkpoint, and to the next.
+        for step, count in enumerate((10, 30, 110)):
+            if step == is_encoded_first:
+                corruption(replica.market("ONE").engine)
+            cluster.submit(0, [limit("buy", 100)] * count)
+            cluster.run_for(0.6)
+            rebuilds.append(replica.rebuilt_count)
+            checkpoints.append(replica.checkpoints[-1])
+        return rebuilds, checkpoints
+
+    rebuilds, checkpoints = run(DETECTED["volume"])
+    assert rebuilds == ([0, 0, 1] if is_encoded_first else [1, 1, 1])
+    assert checkpoints == run(lambda engine: None)[1]
+    assert len({checkpoint.number for checkpoint in checkpoints}) == 3
 
 
 @pytest.mark.long
