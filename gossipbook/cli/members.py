@@ -17,7 +17,7 @@ from gossipbook.replica.listing import Listing
 from gossipbook.replica.membership import MemberChange, decode_change, encode_change, new_key
 from gossipbook.services.fields import Fields, pick, stall_fields
 
-SEALED_WITHIN_S = 3.0  # usually a third of a second
+SEALED_WITHIN_S = 3.0  # usually a fraction of a second
 POLL_S = 0.02
 
 NOT_FINAL_YET = "approved; it counts once it is final: see `members`"

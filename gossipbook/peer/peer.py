@@ -275,6 +275,10 @@ class Peer(PeerView):
         nothing, in this order. Submits that arrive while another is being written share an entry.
         ``order`` and ``commands`` show the result: a cancel that comes too late is no error here.
 
+        Backpressure: while many of this peer's orders await finality and seals are advancing, the
+        call waits for a seal. It never does if it holds a cancel, if the peer is cut off, or if
+        finality is stalled.
+
         Before the peer has ``caught_up``, its books lack orders that others hold: an order that
         seems to match nothing may be filled a moment later, when they are here. So a program that
         reads prices or results calls ``wait_until_caught_up`` first.
@@ -342,7 +346,7 @@ class Peer(PeerView):
         self, order: Order | Sequence[Order], *, client_id: int | None = None
     ) -> OrderResult | list[OrderResult]:
         """Place an order, or a list of up to 256, and return its result once that is final: usually
-        after a third of a second.
+        after four or five message delays.
 
         An order that the book refuses is no error here: its ``state`` is "rejected". Lists and
         ``client_id`` work as in ``submit``.
@@ -448,7 +452,7 @@ class Peer(PeerView):
         ``ListMarket(market)``; or that the upgrade from 0.3 is activated now: ``Upgrade()``.
 
         Returns when the store holds the approval. The change takes effect when a quorum of the
-        witnesses has approved it, usually a third of a second after the last of them;
+        witnesses has approved it, a seal after the last of them;
         ``membership`` shows it, and a ``MembersChanged`` event reports it. The orders of a key that
         is removed or replaced are cancelled, and it never writes again. A listing shows in
         ``Peer.listings`` until ``genesis.markets`` has it, which ``NetworkContinued`` reports.
@@ -627,10 +631,10 @@ class Peer(PeerView):
         """Return once the command's effects are final: the order's status after the latest seal, or
         None if a cancel or replace named an order that never existed.
 
-        That usually takes a third of a second, but it waits while too few witnesses are linked:
-        bring a timeout. Raises NoFinality in a network without witnesses, OrderVoided if the order
-        does not count because its author forked its log or was removed, and PeerClosed. Cancelling
-        it changes nothing.
+        That usually takes four or five message delays, but it waits while too few witnesses are
+        linked: bring a timeout. Raises NoFinality in a network without witnesses, OrderVoided if
+        the order does not count because its author forked its log or was removed, and PeerClosed.
+        Cancelling it changes nothing.
         """
         self._require_witnesses()
         await self._wait_for_results([receipt])
@@ -646,6 +650,8 @@ class Peer(PeerView):
         due_s = self._replay_due_us(receipts) / 1e6
         if due_s > trio.current_time():
             await trio.sleep_until(due_s)
+        if self._driver.closed:  # nothing else would finish the replay
+            self.replica.settle(now_us=0, local_ms=self.running.local_ms, at_once=True)
 
     async def _wait_for_seal(self, receipt: Receipt) -> None:
         order_id = receipt.order_id

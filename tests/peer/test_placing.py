@@ -109,3 +109,14 @@ async def test_reading_a_final_result_undoes_no_tentative_orders() -> None:
         undone = alice.statistics().undone_commands
         assert await alice.wait_until_final(offer.receipt) == offer.order
         assert alice.statistics().undone_commands == undone
+
+
+async def test_result_is_right_if_the_peer_closes_during_a_paced_replay(monkeypatch) -> None:
+    monkeypatch.setattr(
+        "gossipbook.replica.market.MarketReplica.earliest_settle_us", lambda _: 10**8
+    )
+    async with linked_peers(3, genesis=ALL_MUST_SIGN) as (alice, *_):
+        receipt = await alice.submit(limit())
+        await trio.sleep(1)
+    status = await alice.wait_until_final(receipt)
+    assert status is not None and (status.state, status.final) == ("open", True)
