@@ -38,8 +38,9 @@ PREPARED_RECORDS = 4_096
 LARGE_BUFFERS = {"sendBufferSize": 1 << 20, "recvBufferSize": 1 << 20}
 PYSYNCOBJ: dict[str, dict[str, Any]] = {
     "PySyncObj": {},  # the library's defaults
-    # For throughput: the leader sends what has accumulated every 2 ms, not every 100 ms.
-    "PySyncObj, tuned": {"appendEntriesPeriod": 0.002, "autoTickPeriod": 0.001, **LARGE_BUFFERS},
+    # For throughput: the leader sends what has accumulated every 10 ms, not every 100 ms. The
+    # period also limits the time for sending, and a shorter one lowers the rate of a long run.
+    "PySyncObj, tuned": {"appendEntriesPeriod": 0.01, "autoTickPeriod": 0.001, **LARGE_BUFFERS},
     # For latency: the leader sends each command at once.
     "PySyncObj, prompt": {"appendEntriesUseBatch": False, **LARGE_BUFFERS},
 }
