@@ -43,7 +43,7 @@ def test_code_writes_the_formats_listed_for_its_version() -> None:
         max(LINK_VERSIONS),
         schema.SCHEMA_VERSION,
         tape.MAGIC.decode().split()[-1],
-        genesis._FILE_HEADS[-1].split()[-1],
+        genesis.file.FILE_HEADS[-1].split()[-1],
         identity._KEY_FILE_HEAD.split()[-1],
     ) == FORMATS.get(gb.__version__)
 

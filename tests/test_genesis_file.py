@@ -8,7 +8,7 @@ import pytest
 
 import gossipbook as gb
 from gossipbook.errors import UsageError
-from gossipbook.genesis import _checksum
+from gossipbook.genesis.file import checksum
 
 ALICE, BOB = (gb.Keypair.from_seed(bytes([number]) * 32).peer_id for number in (1, 2))
 MARKETS = [gb.Market("ONE"), gb.Market("TWO")]
@@ -123,7 +123,7 @@ def test_what_somebody_else_put_together_is_refused(path: Path) -> None:
         ([network_id, "genesis", "gA=="], "a genesis is [rules"),
     ]:
         lines = [head, about, *forged]
-        text = "\n".join([*lines, f"end {_checksum(lines)}"])
+        text = "\n".join([*lines, f"end {checksum(lines)}"])
         assert words in refusal_of(path, text)
 
 

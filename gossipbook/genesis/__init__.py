@@ -1,0 +1,50 @@
+"""What defines a network: its genesis, its markets and their units, and the file that holds it."""
+
+from gossipbook.genesis.amounts import MAX_DECIMALS, DecimalLike, Unit, plain
+from gossipbook.genesis.market import MAX_SYMBOL_LENGTH, SELF_TRADE_POLICIES, Market, Side
+from gossipbook.genesis.network import (
+    CHECKPOINT_EVERY,
+    MAX_EARLIER,
+    MAX_GENESIS_SIZE_BYTES,
+    MAX_MARKETS,
+    MAX_MEMBERS,
+    MAX_NAME_LENGTH,
+    MAX_REVISIONS,
+    MAX_WITNESSES,
+    QUORUMS,
+    RULES,
+    Continued,
+    Genesis,
+    Quorum,
+)
+from gossipbook.genesis.timestamps import EPOCH, MAX_START_MS, ms_at, time_at
+
+_Unit = Unit
+"""The name under which pickles of 0.1 and 0.3 refer to it."""
+
+__all__ = [
+    "CHECKPOINT_EVERY",
+    "EPOCH",
+    "MAX_DECIMALS",
+    "MAX_EARLIER",
+    "MAX_GENESIS_SIZE_BYTES",
+    "MAX_MARKETS",
+    "MAX_MEMBERS",
+    "MAX_NAME_LENGTH",
+    "MAX_REVISIONS",
+    "MAX_START_MS",
+    "MAX_SYMBOL_LENGTH",
+    "MAX_WITNESSES",
+    "QUORUMS",
+    "RULES",
+    "SELF_TRADE_POLICIES",
+    "Continued",
+    "DecimalLike",
+    "Genesis",
+    "Market",
+    "Quorum",
+    "Side",
+    "ms_at",
+    "plain",
+    "time_at",
+]

@@ -1,0 +1,103 @@
+"""The text of network files.
+
+A network file holds a genesis as text that can be mailed; a reader notices lost and changed lines.
+The names of members are for people, and the id does not depend on them::
+
+    gossipbook network 1
+    # demo: BTC-USD
+    id <64 hex digits>
+    member <64 hex digits> alice
+    # revision ETH-USD 0.01 0.001 allow      a market that the witnesses have listed since
+    genesis
+    hQFEZGVtb...
+    end <16 hex digits: a checksum over the lines before>
+"""
+
+from base64 import b64decode
+from contextlib import suppress
+from typing import Final
+
+from gossipbook.errors import (
+    UsageError,
+    but_what,
+)
+from gossipbook.genesis.market import Market
+from gossipbook.merkle import hash_bytes
+from gossipbook.text import decode_text
+
+FILE_HEADS: Final = "gossipbook network 1", "gossipbook network 2"
+"""Files of version 2 hold a network that continues another, which version 1 does not know."""
+FILE_LINE_WIDTH: Final = 72  # mail programs break lines from 78 characters on
+_MAX_FILE_BYTES: Final = 16 << 20  # the largest genesis takes 6 MB here, names for all 7 MB
+
+
+def read_lines(name: str) -> list[str]:
+    """The lines of a network file; white space around them may have changed on the way."""
+    try:
+        with open(name, "rb") as file:
+            data = file.read(_MAX_FILE_BYTES)
+    except FileNotFoundError:
+        raise UsageError(
+            f"there is no network file {name!r}; `gossipbook genesis MARKETS.toml` makes one, or "
+            "ask somebody of your network for theirs"
+        ) from None
+    except OSError as error:
+        raise UsageError(f"no network can be read from {name!r}: {error}") from None
+    lines = []
+    with suppress(UsageError):
+        lines = [line.strip() for line in decode_text(data).split("\n") if line.strip()]
+    if not lines or not lines[0].startswith("gossipbook network "):
+        toml = name if name.endswith(".toml") else "MARKETS.toml"
+        raise UsageError(
+            f"{name!r} is no network file{but_what(data)}; `gossipbook genesis {toml}` makes one"
+        )
+    if lines[0] not in FILE_HEADS:
+        raise UsageError(
+            f"{name!r} begins with {lines[0][:40]!r}, and this version reads "
+            f"{FILE_HEADS[0]!r} and {FILE_HEADS[1]!r}; "
+            "use the version of gossipbook that wrote it, or a newer one"
+        )
+    return lines
+
+
+def parse(lines: list[str]) -> tuple[bytes, dict[str, bytes], bytes]:
+    """Network id, named members and encoded genesis. Raises ValueError for damaged lines."""
+    *body, end = lines
+    if not end.startswith("end "):
+        raise ValueError("its end is missing")
+    if end != f"end {checksum(body)}":
+        raise ValueError("its checksum does not hold")
+    network_id = b""
+    members: dict[str, bytes] = {}
+    genesis_at = body.index("genesis")
+    for line in body[1:genesis_at]:
+        match line.split():
+            case ["#", *_]:
+                pass
+            case ["id", digits]:
+                network_id = bytes.fromhex(digits)
+            case ["member", key, member]:
+                members[member] = bytes.fromhex(key)
+            case _:
+                raise ValueError(f"nothing in it may read {line[:40]!r}")
+    return network_id, members, b64decode("".join(body[genesis_at + 1 :]), validate=True)
+
+
+def revision_line(market: Market) -> str:
+    """A comment, so that 0.3 reads the file, too."""
+    sizes = f"{market.tick_size:f} {market.lot_size:f}"
+    return f"# revision {market.symbol} {sizes} {market.self_trade}"
+
+
+def read_revisions(lines: list[str]) -> list[Market]:
+    """Raises InvalidGenesis."""
+    revisions = []
+    for line in lines[2:]:  # the second line begins with the network's name, which may be anything
+        match line.split():
+            case ["#", "revision", symbol, tick_size, lot_size, self_trade]:
+                revisions.append(Market(symbol, tick_size, lot_size, self_trade))
+    return revisions
+
+
+def checksum(lines: list[str]) -> str:
+    return hash_bytes(b"gossipbook/1 network file", "\n".join(lines).encode()).hex()[:16]
