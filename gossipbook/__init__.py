@@ -61,7 +61,7 @@ from gossipbook.errors import (
     WriteUndecided,
     WrongNetwork,
 )
-from gossipbook.genesis import Continued, Genesis, Market, Side
+from gossipbook.genesis import HALTED, Continued, Funds, Genesis, Market, Side
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import (
     CaughtUp,
@@ -128,6 +128,7 @@ else:
 
 
 __all__ = [
+    "HALTED",
     "Accepted",
     "Admit",
     "BadSignature",
@@ -155,6 +156,7 @@ __all__ = [
     "FinalityStalled",
     "ForkProof",
     "ForkProven",
+    "Funds",
     "Genesis",
     "GossipConfig",
     "GossipbookError",

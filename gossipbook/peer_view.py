@@ -20,7 +20,7 @@ from gossipbook.book.payload import Instruction, Placement
 from gossipbook.book.reports import CommandRecord
 from gossipbook.encoding import MAX_INTEGER
 from gossipbook.errors import ClientIdTooOld, HistoryForgotten, NoFinality, UsageError
-from gossipbook.genesis import Genesis
+from gossipbook.genesis import Funds, Genesis
 from gossipbook.gossip.interface import (
     Address,
     Finality,
@@ -386,7 +386,8 @@ class PeerView:
         not count or would change nothing."""
         self._require_witnesses()
         if isinstance(change, ListMarket):
-            data = approval_of(change.market, self._settled())
+            market = change.applied_to(self._settled().genesis)
+            data = approval_of(market, self.replica)
         elif isinstance(change, Upgrade):
             data = UPGRADE_APPROVAL
         else:
@@ -398,7 +399,7 @@ class PeerView:
             )
         if isinstance(change, ListMarket) and not force:
             waiting = self.running.own.waiting_approvals
-            require_room(change.market, self.replica, self.peer_id, waiting)
+            require_room(market, self.replica, self.peer_id, waiting)
         if isinstance(change, Upgrade) and self.replica.is_upgraded:
             raise UsageError(
                 f"{self.genesis.name!r} is upgraded already; there is nothing to approve"
@@ -409,7 +410,7 @@ class PeerView:
         new = new_key(change)
         if new is not None and is_closed(new):
             raise UsageError(f"the key {short(new)} has ended for good; name a new one")
-        if self.membership.is_made(change, is_closed):
+        if self.membership.is_made(change, is_closed, self.replica.has_estate):
             raise UsageError(
                 f"to {change} would change nothing; `membership` shows who writes and who decides"
             )
@@ -536,6 +537,18 @@ class PeerView:
         replica, author = self._settled(), self.peer_id if author is None else author
         listed = replica.market(market)
         return position_of(listed.revision.market, replica.traded(listed, author, final=final))
+
+    def available(
+        self, market: str, author: PeerId | None = None, *, final: bool = False
+    ) -> Funds | None:
+        """What an author, by default this peer, can still sell and spend in a market; None if the
+        market has no funds. Raises UnknownMarket.
+
+        That is its funds, plus what its trades brought, minus what they took and what its open
+        orders reserve. With ``final``, only final commands count.
+        """
+        author = self.peer_id if author is None else author
+        return self._settled().market(market).available(author, final=final)
 
     def position_since(self, market: str) -> datetime:
         """The time since which ``position`` counts: the network's beginning, or later if all peers

@@ -29,7 +29,7 @@ RELEASED = {
 """These lines never change."""
 
 UNRELEASED = {
-    "0.4.0": Formats(3, 4, 7, "3", "2", "1"),
+    "0.4.0": Formats(3, 4, 7, "3", "3", "1"),
 }
 """The version under development. Its line follows the code, and moves up at the release."""
 

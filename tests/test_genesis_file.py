@@ -103,7 +103,7 @@ def test_damage_is_told_with_the_file_and_the_remedy(path: Path, text: str) -> N
     for data, words in [
         (text.rpartition("end")[0], "is damaged: its end is missing; ask for it again"),
         (text.replace("alice", "alicf"), "is damaged: its checksum does not hold; ask for it"),
-        (text.replace("network 1", "network 3"), "use the version of gossipbook that wrote it"),
+        (text.replace("network 1", "network 4"), "use the version of gossipbook that wrote it"),
     ]:
         assert words in refusal_of(path, data)
 

@@ -4,17 +4,18 @@ An engine that begins with it goes on exactly as the one that it was taken from.
 orders ended is not in it: from then on nobody knows them any more.
 
     [sums, next ticket, bids, asks]     best price first, in queue order, 99 bytes an order
+
+In a market with funds, a fifth field has the ``holdings`` once there are any.
 """
 
-from collections.abc import Callable
 from struct import Struct
 from typing import NamedTuple
 
 from gossipbook.book.digest import TOTALS_BYTES, decode_totals, encode_totals
-from gossipbook.book.level import Key
+from gossipbook.book.holdings import Holdings, pack_holdings, unpack_holdings
 from gossipbook.book.order_book import Dump, DumpedOrder
 from gossipbook.book.order_types import RESTING_TYPES
-from gossipbook.book.outcomes import Totals
+from gossipbook.book.outcomes import NO_TOTALS, Totals
 from gossipbook.encoding import decode, encode
 from gossipbook.errors import EncodingError
 from gossipbook.identity import PeerId
@@ -31,30 +32,40 @@ class CarriedMarket(NamedTuple):
     next_ticket: int
     dump: Dump
     times: tuple[tuple[int, ...], tuple[int, ...]]
+    holdings: Holdings
+
+    def encode(self) -> bytes:
+        """Return the market as bytes: equal for equal markets."""
+        bids, asks = [
+            b"".join(map(_pack, *side)) for side in zip(self.dump, self.times, strict=True)
+        ]
+        return encode_sides(self.totals, self.next_ticket, bids, asks, self.holdings)
 
 
-def encode_market(
-    totals: Totals, next_ticket: int, dump: Dump, time_of: Callable[[Key], int]
+NOTHING_CARRIED = CarriedMarket(NO_TOTALS, 0, ((), ()), ((), ()), {})
+
+
+def encode_sides(
+    totals: Totals, next_ticket: int, bids: bytes, asks: bytes, holdings: Holdings
 ) -> bytes:
-    """The market as bytes: equal for equal markets, and about 99 a resting order."""
-    sides = [b"".join([_pack(order, time_of(order[0])) for order in orders]) for orders in dump]
-    return encode_sides(totals, next_ticket, *sides)
-
-
-def encode_sides(totals: Totals, next_ticket: int, bids: bytes, asks: bytes) -> bytes:
     """The market as bytes, given the records of its orders."""
-    return encode([encode_totals(totals), next_ticket, bids, asks])
+    packed = [pack_holdings(holdings)] if holdings else []
+    return encode([encode_totals(totals), next_ticket, bids, asks, *packed])
 
 
 def decode_market(data: bytes) -> CarriedMarket:
     """Raises EncodingError."""
-    match decode(data, max_size=len(data)):
+    fields, holdings = decode(data, max_size=len(data)), NOTHING_CARRIED.holdings
+    match fields:
+        case [*first, bytes(packed)] if len(first) == 4:
+            fields, holdings = first, unpack_holdings(packed)
+    match fields:
         case [bytes(totals), int(next_ticket), bytes(bids), bytes(asks)] if len(
             totals
         ) == TOTALS_BYTES and not (len(bids) % ORDER_RECORD.size or len(asks) % ORDER_RECORD.size):
             pass
         case _:
-            raise EncodingError("a market is [sums, next ticket, bids, asks]")
+            raise EncodingError("a market is [sums, next ticket, bids, asks(, holdings)]")
     halves = [
         [unpack_order(fields) for fields in ORDER_RECORD.iter_unpack(side)] for side in (bids, asks)
     ]
@@ -62,9 +73,8 @@ def decode_market(data: bytes) -> CarriedMarket:
         (tuple(order for order, _ in half), tuple(time_ms for _, time_ms in half))
         for half in halves
     ]
-    return CarriedMarket(
-        decode_totals(totals), next_ticket, (bid_orders, ask_orders), (bid_times, ask_times)
-    )
+    dump, times = (bid_orders, ask_orders), (bid_times, ask_times)
+    return CarriedMarket(decode_totals(totals), next_ticket, dump, times, holdings)
 
 
 def _pack(order: DumpedOrder, time_ms: int) -> bytes:

@@ -29,6 +29,8 @@ RejectionReason: TypeAlias = Literal[
     "unknown-order",
     "expired",
     "out-of-range",
+    "market-closed",
+    "insufficient-funds",
 ]
 CancellationReason: TypeAlias = Literal[
     "requested", "ioc-remainder", "market-remainder", "self-trade", "reduced-to-zero", "expired"
@@ -41,6 +43,8 @@ REASONS: dict[str, str] = {
     "already-cancelled": "the order was cancelled already",
     "unknown-order": "there is no such order",
     "out-of-range": "its price or quantity is too large for the market's finer units",
+    "market-closed": "the market is closed",
+    "insufficient-funds": "your available funds do not cover it",
     "requested": "",
     "ioc-remainder": "nobody else trades at that price now",
     "market-remainder": "the book offers no more",

@@ -17,11 +17,13 @@ from typing import Final, NamedTuple, TypeAlias, final
 
 from gossipbook.book.carried import (
     LOW_BITS,
+    NOTHING_CARRIED,
     ORDER_RECORD,
     decode_market,
     encode_sides,
     unpack_order,
 )
+from gossipbook.book.holdings import Holdings
 from gossipbook.book.level import Key, Level, RestingOrder
 from gossipbook.book.order_book import Half, OrderBook
 from gossipbook.book.order_types import RESTING_TYPES
@@ -85,6 +87,7 @@ class Handover(NamedTuple):
     states: States
     expiries: list[tuple[int, Key]]
     carried: CarriedOrders
+    holdings: Holdings = NOTHING_CARRIED.holdings
 
     @staticmethod
     def of(
@@ -111,11 +114,12 @@ class Handover(NamedTuple):
             return Handover.of(book, NO_TOTALS, 0)
         market = decode_market(data)
         book.load(market.dump, market.times)
-        return Handover.of(book, market.totals, market.next_ticket)
+        handover = Handover.of(book, market.totals, market.next_ticket)
+        return handover._replace(holdings=market.holdings)
 
     def encode(self) -> bytes:
         """Return the market's part of a checkpoint."""
-        return encode_sides(self.totals, self.next_ticket, *self.carried.sides)
+        return encode_sides(self.totals, self.next_ticket, *self.carried.sides, self.holdings)
 
 
 @final

@@ -13,6 +13,9 @@ so, an order does not trade with an order of the same author: the resting one, t
 both are cancelled. A cancel or replacement reaches only orders that its own author placed before.
 An order that ends at a time leaves before the first command whose time has reached it.
 
+Terms. Outside a market's hours, orders and replacements are rejected, and orders expire at the
+close. Next, an author's funds must cover them (`balances`). Cancels need neither.
+
 Undo. Every change to a resting order appends to a journal, two flat lists: the order, and what was
 done to it. `rewind` walks the journal backwards, to the last place in every queue. (One list of
 tuples would read better, but tuples that live long halve the speed: the garbage collector keeps
@@ -33,6 +36,7 @@ from typing import Any, final
 
 from gossipbook.book import outcomes
 from gossipbook.book.accounts import Sums
+from gossipbook.book.balances import Balances
 from gossipbook.book.digest import (
     LONGEST_FLAT_QUEUE,
     BookHasher,
@@ -54,10 +58,11 @@ from gossipbook.book.payload import (
     Instruction,
     Placement,
     Replacement,
+    ending_by,
 )
 from gossipbook.book.reports import Reports
 from gossipbook.encoding import MAX_INTEGER
-from gossipbook.genesis import Market
+from gossipbook.genesis import Funds, Market
 from gossipbook.identity import PeerId
 
 # What the journal says was done to an order. A partial fill of n lots is n + 1, so it is at least
@@ -98,6 +103,12 @@ class MatchingEngine(Reports):
         self._ends = handover.expiries
         heapify(self._ends)
         self._most_ends = 2 * len(self._ends) + _SPARE_ENDS
+        self._last_end_ms = max(self._ends)[0] if self._ends else 0  # no order ends later
+        self._has_terms = market.has_terms
+        self._opens_ms, self._closes_ms = market.opens_ms, market.closes_ms
+        self._balances = (
+            Balances(market, handover.holdings, self._book, history) if market.funds else None
+        )
         # The matching loop's own names for the history's lists, which are never replaced.
         self._record_keys = history.keys
         self._record_codes = history.codes
@@ -168,6 +179,18 @@ class MatchingEngine(Reports):
     def final_sums(self) -> dict[PeerId, Sums]:
         """The same of all authors who traded, as far as it stands for good."""
         return self.accounts.final_sums()
+
+    def available(self, author: PeerId, now_ms: int = 0) -> Funds | None:
+        """Return what an author can still sell and spend by now; None in a market without funds."""
+        if self._balances is None:
+            return None
+        over = self._resting_over(now_ms)
+        cash, lots = [self._balances.available_without(author, side, over) for side in (BUY, SELL)]
+        return self.market.funds_from_units(cash, lots)
+
+    def has_own_endowment(self, author: PeerId) -> bool:
+        """Return whether this key has funds by name that a replacement key would inherit."""
+        return self._balances is not None and self._balances.has_own_endowment(author)
 
     def order(self, key: Key, now_ms: int = 0, for_good_ms: int = 0) -> OrderStatus | None:
         """The order's status by now; None if no command placed it here. With orders that ended
@@ -255,6 +278,8 @@ class MatchingEngine(Reports):
 
     def next_end(self, after_ms: int) -> int | None:
         """The time at which the next order ends by itself, of those that end later than that."""
+        if after_ms >= self._last_end_ms:
+            return None  # a closed market keeps its expired orders, and is not searched for them
         ends, places, earliest = self._ends, [0], None
         while ends and self._ending(*ends[0]) is None:
             heappop(ends)  # an undo that brings the order back notes its end again
@@ -345,7 +370,13 @@ class MatchingEngine(Reports):
 
     def carried(self) -> bytes:
         """The market as it stands, by value: what another engine can `begin` with."""
-        return Handover.of(self._book, self.totals, self._next_ticket).encode()
+        return self._handover().encode()
+
+    def _handover(self, ahead: EncodedLevels | None = None) -> Handover:
+        handover = Handover.of(self._book, self.totals, self._next_ticket, ahead)
+        if self._balances is None:
+            return handover
+        return handover._replace(holdings=self._balances.holdings())
 
     def encode_ahead(self, order_count: int) -> int:
         """Do the work of `hand_over` for about so many orders. Returns for how many it did."""
@@ -361,16 +392,16 @@ class MatchingEngine(Reports):
         if self._encoded is not None:
             self._encoded.discard(self._journal_orders[start:])
 
-    def hand_over(self, market: Market) -> tuple[bytes, MatchingEngine]:
+    def hand_over(self) -> tuple[bytes, MatchingEngine]:
         """Return what `carried` would, and an engine that equals one begun with that but reuses
-        this book and its Merkle trees. `market` must have the same units. From now on only the
-        history of this engine can be read; `retire` frees the rest.
+        this book and its Merkle trees. From now on only the history of this engine can be read;
+        `retire` frees the rest.
 
         Raises an exception, and changes nothing, if the book is corrupt.
         """
         self._discard_encoded(self._encoded_at)
-        handover = Handover.of(self._book, self.totals, self._next_ticket, self._encoded)
-        carried, engine = handover.encode(), MatchingEngine(market, begin=handover)
+        handover = self._handover(self._encoded)
+        carried, engine = handover.encode(), MatchingEngine(self.market, begin=handover)
         engine._scrubbed = self._scrubbed
         # With more changes than orders it is cheaper to hash the book anew.
         if self._digested >= 0 and len(touched := self._touched_orders()) <= len(handover.states):
@@ -378,6 +409,7 @@ class MatchingEngine(Reports):
             engine._also_touched, engine._digested_ticket = touched, self._digested_ticket
             engine._digested = 0
         self._book, self._hasher, self._stale_ranks = OrderBook(), BookHasher(), (set(), set())
+        self._balances = None
         self._other_changes += 1  # a `Book` taken earlier must not ask for the digest any more
         return carried, engine
 
@@ -434,7 +466,9 @@ class MatchingEngine(Reports):
         history.times.append(time_ms)
         over = self._take_over(now_ms) if self._ends and self._ends[0][0] <= now_ms else ()
         kind = type(instruction)
-        if kind is Placement:
+        if self._has_terms and not isinstance(instruction, Cancellation):
+            outcome = self._apply_terms(key, instruction, time_ms, now_ms, over)
+        elif kind is Placement:
             outcome = self._place(key, instruction, time_ms, now_ms)  # type: ignore[arg-type]
         elif kind is Cancellation:
             outcome = self._cancel(key, instruction)  # type: ignore[arg-type]
@@ -446,6 +480,37 @@ class MatchingEngine(Reports):
             code = pack_code(outcomes.EXPIRED, order.level.side, order.price)
             self._record(order.key, code, order.remaining)
         history.outcomes.append(outcome)
+        if self._balances is not None:
+            self._balances.count(len(history.outcomes) - 1)
+
+    def _apply_terms(
+        self,
+        key: Key,
+        command: Placement | Replacement,
+        signed_ms: int,
+        now_ms: int,
+        over: Sequence[RestingOrder],
+    ) -> int:
+        """Place or replace an order, if the market's hours and the author's funds allow it."""
+        if now_ms < self._opens_ms or 0 < self._closes_ms <= now_ms:
+            return outcomes.MARKET_CLOSED
+        balances = self._balances
+        if self._closes_ms:
+            command = ending_by(command, self._closes_ms)
+        if type(command) is Placement:
+            if balances and not balances.covers_placement(key[0], command, over):
+                return outcomes.INSUFFICIENT_FUNDS
+            return self._place(key, command, signed_ms, now_ms)
+        if type(command) is not Replacement:
+            return outcomes.OUT_OF_RANGE
+        order = self._states.get((key[0], command.target_seq, command.target_index))
+        if (
+            balances
+            and type(order) is RestingOrder
+            and not balances.covers_replacement(order, command, over)
+        ):
+            return outcomes.INSUFFICIENT_FUNDS
+        return self._replace(key, command, now_ms)
 
     def _take_over(self, now_ms: int) -> list[RestingOrder]:
         """Take the orders out whose time is over. They are recorded behind what the command does,
@@ -469,6 +534,8 @@ class MatchingEngine(Reports):
         if not order.expires_ms:
             return
         heappush(self._ends, (order.expires_ms, order.key))
+        if order.expires_ms > self._last_end_ms:
+            self._last_end_ms = order.expires_ms
         if len(self._ends) > self._most_ends:
             self._ends = sorted({end for end in self._ends if self._ending(*end)})
             self._most_ends = 2 * len(self._ends) + _SPARE_ENDS
@@ -730,6 +797,9 @@ class MatchingEngine(Reports):
         for place in range(position, end):
             if history.outcomes[place] == outcomes.ACCEPTED:
                 states.pop(history.command_keys[place], None)
+        if self._balances is not None:
+            for place in range(position, end):
+                self._balances.count(place, -1)
         self.undone_count += end - position
         self.forget(position)
         history.truncate(position)

@@ -33,7 +33,7 @@ FIRST_REJECTION = 16
 REJECTION_REASONS: tuple[RejectionReason, ...] = get_args(RejectionReason)
 FOK_UNFILLABLE, POST_ONLY_WOULD_TRADE, TARGET_NOT_EARLIER = 16, 17, 18
 ALREADY_FILLED, ALREADY_CANCELLED, UNKNOWN_ORDER, TOO_LATE = 19, 20, 21, 22
-OUT_OF_RANGE = 23
+OUT_OF_RANGE, MARKET_CLOSED, INSUFFICIENT_FUNDS = 23, 24, 25
 
 # Kinds of records that are not trades: reasons of a cancellation, then replacements.
 REQUESTED = 1

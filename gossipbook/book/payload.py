@@ -31,7 +31,7 @@ from gossipbook.book.commands import (
     MarketOrder,
     ReplaceOrder,
 )
-from gossipbook.book.order_types import IOC, NUMBERS, ORDER_TYPES
+from gossipbook.book.order_types import IOC, NUMBERS, ORDER_TYPES, RESTING_TYPES
 from gossipbook.encoding import MAX_INTEGER, Encodable, encode
 from gossipbook.errors import EncodingError, InvalidCommand
 from gossipbook.genesis import Genesis, Market, ms_at, time_at
@@ -107,6 +107,15 @@ def dated(instructions: Iterable[Instruction], time_ms: int) -> tuple[Instructio
             for instruction in instructions
         ]
     )
+
+
+def ending_by(command: Placement | Replacement, closes_ms: int) -> Placement | Replacement:
+    """Return the command as it counts in a market that closes then: its order rests no longer."""
+    if isinstance(command, Replacement):
+        is_longer = command.expires_ms > closes_ms
+    else:
+        is_longer = command.order_type in RESTING_TYPES and not 0 < command.expires_ms <= closes_ms
+    return command._replace(expires_ms=closes_ms) if is_longer else command
 
 
 def in_finer_units(instruction: Instruction, market: int, ticks: int, lots: int) -> Instruction:

@@ -41,6 +41,7 @@ from gossipbook.book.payload import (
     Instruction,
     Placement,
     Replacement,
+    ending_by,
     expiry,
     user_command,
 )
@@ -69,10 +70,10 @@ class Reports:
         self.market = market
         self._history = history
         self._carried = carried
-        self._index = Index(history, carried)
+        self._index = Index(history, carried, market.closes_ms)
         self._tentative = TentativeRecords(history)
         self.accounts = Accounts(history)
-        self.is_timed = carried.has_expiries
+        self.is_timed = carried.has_expiries or bool(market.opens or market.closes)
         """Whether a command so far depends on when it counts as given. The engine sets it."""
 
     def events(self, position: int) -> tuple[Event, ...]:
@@ -95,7 +96,7 @@ class Reports:
             yield Carried(command_id, side, limit, resting, expires)
         elif outcome == ACCEPTED:
             assert isinstance(instruction, Placement)
-            side, expires = SIDES[instruction.side], expiry(instruction.expires_ms)
+            side, expires = SIDES[instruction.side], expiry(self._index.expiry_of(instruction))
             price = self._price(instruction.price)
             quantity = market.lots_to_quantity(instruction.quantity)
             yield Accepted(command_id, command_id, side, price, quantity, expires)
@@ -325,9 +326,10 @@ class Index:
     """The places of commands, trades and what else was done to an order. Reads on from where it
     stopped when a reader asks, and so costs nothing if none does."""
 
-    def __init__(self, history: History, carried: CarriedOrders) -> None:
+    def __init__(self, history: History, carried: CarriedOrders, closes_ms: int) -> None:
         self._history = history
         self._carried = carried
+        self._closes_ms = closes_ms
         self._covered = history.carried
         self._positions: dict[Key, int] = {}
         self._trades = array("Q")  # records
@@ -379,12 +381,19 @@ class Index:
         """The commands that say when an order ends: (position, order, when)."""
         history = self._history
         for position, instruction in enumerate(history.instructions[start:end], start):
-            if isinstance(instruction, Cancellation) or not instruction.expires_ms:
+            if isinstance(instruction, Cancellation) or not (
+                instruction.expires_ms or self._closes_ms
+            ):
                 continue
             key = history.command_keys[position]
             if isinstance(instruction, Replacement):
                 key = key[0], instruction.target_seq, instruction.target_index
-            yield position, key, instruction.expires_ms
+            if expires_ms := self.expiry_of(instruction):
+                yield position, key, expires_ms
+
+    def expiry_of(self, command: Placement | Replacement) -> int:
+        """Return the expiry that a command sets, given the market's close; 0 for none."""
+        return (ending_by(command, self._closes_ms) if self._closes_ms else command).expires_ms
 
     def forget(self, position: int) -> None:
         """The commands from a position on are about to go."""

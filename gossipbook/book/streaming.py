@@ -79,8 +79,11 @@ class StreamingMarket:
         return self._engine.carried()
 
     def revise(self, market: Market, begin: bytes) -> None:
-        """After `forget`: resume in other units, with what `carried` gave converted to them."""
+        """After `forget`: resume under other terms, with what `carried` gave adapted to them."""
         self._market, self._engine = market, MatchingEngine(market, begin=begin)
+
+    def has_own_endowment(self, author: PeerId) -> bool:
+        return self._engine.has_own_endowment(author)
 
     @property
     def market(self) -> Market:

@@ -1,7 +1,15 @@
 """What defines a network: its genesis, its markets and their units, and the file that holds it."""
 
 from gossipbook.genesis.amounts import MAX_DECIMALS, DecimalLike, Unit, plain
-from gossipbook.genesis.market import MAX_SYMBOL_LENGTH, SELF_TRADE_POLICIES, Market, Side
+from gossipbook.genesis.funds import Funds
+from gossipbook.genesis.market import (
+    HALTED,
+    MAX_SYMBOL_LENGTH,
+    SELF_TRADE_POLICIES,
+    TERMS,
+    Market,
+    Side,
+)
 from gossipbook.genesis.network import (
     CHECKPOINT_EVERY,
     MAX_EARLIER,
@@ -25,6 +33,7 @@ _Unit = Unit
 __all__ = [
     "CHECKPOINT_EVERY",
     "EPOCH",
+    "HALTED",
     "MAX_DECIMALS",
     "MAX_EARLIER",
     "MAX_GENESIS_SIZE_BYTES",
@@ -38,8 +47,10 @@ __all__ = [
     "QUORUMS",
     "RULES",
     "SELF_TRADE_POLICIES",
+    "TERMS",
     "Continued",
     "DecimalLike",
+    "Funds",
     "Genesis",
     "Market",
     "Quorum",

@@ -8,6 +8,8 @@ The names of members are for people, and the id does not depend on them::
     id <64 hex digits>
     member <64 hex digits> alice
     # revision ETH-USD 0.01 0.001 allow      a market that the witnesses have listed since
+    # hours 0 1893456000000                  its terms, if any: milliseconds, or 0 for none
+    # funds <64 hex digits, or *> 5 500      quantity and cash
     genesis
     hQFEZGVtb...
     end <16 hex digits: a checksum over the lines before>
@@ -15,18 +17,24 @@ The names of members are for people, and the id does not depend on them::
 
 from base64 import b64decode
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 from gossipbook.errors import (
+    InvalidGenesis,
     UsageError,
     but_what,
 )
+from gossipbook.genesis.funds import Funds
 from gossipbook.genesis.market import Market
+from gossipbook.genesis.timestamps import time_at
+from gossipbook.identity import PeerId
 from gossipbook.merkle import hash_bytes
 from gossipbook.text import decode_text
 
-FILE_HEADS: Final = "gossipbook network 1", "gossipbook network 2"
-"""Files of version 2 hold a network that continues another, which version 1 does not know."""
+FILE_HEADS: Final = "gossipbook network 1", "gossipbook network 2", "gossipbook network 3"
+"""Files of version 2 hold a network that continues another, and those of version 3 begin with a
+market that has funds or hours. A file has the lowest version that fits."""
 FILE_LINE_WIDTH: Final = 72  # mail programs break lines from 78 characters on
 _MAX_FILE_BYTES: Final = 16 << 20  # the largest genesis takes 6 MB here, names for all 7 MB
 
@@ -54,7 +62,7 @@ def read_lines(name: str) -> list[str]:
     if lines[0] not in FILE_HEADS:
         raise UsageError(
             f"{name!r} begins with {lines[0][:40]!r}, and this version reads "
-            f"{FILE_HEADS[0]!r} and {FILE_HEADS[1]!r}; "
+            f"{FILE_HEADS[0]!r} to {FILE_HEADS[-1]!r}; "
             "use the version of gossipbook that wrote it, or a newer one"
         )
     return lines
@@ -83,20 +91,37 @@ def parse(lines: list[str]) -> tuple[bytes, dict[str, bytes], bytes]:
     return network_id, members, b64decode("".join(body[genesis_at + 1 :]), validate=True)
 
 
-def revision_line(market: Market) -> str:
-    """A comment, so that 0.3 reads the file, too."""
+def revision_lines(market: Market) -> list[str]:
+    """Comments, so that 0.3 reads the file, too."""
     sizes = f"{market.tick_size:f} {market.lot_size:f}"
-    return f"# revision {market.symbol} {sizes} {market.self_trade}"
+    lines = [f"# revision {market.symbol} {sizes} {market.self_trade}"]
+    if market.opens or market.closes:
+        lines.append(f"# hours {market.opens_ms} {market.closes_ms}")
+    for key, (quantity, cash) in (market.funds or {}).items():
+        lines.append(f"# funds {key.hex() if key else '*'} {quantity:f} {cash:f}")
+    return lines
 
 
 def read_revisions(lines: list[str]) -> list[Market]:
     """Raises InvalidGenesis."""
-    revisions = []
+    revisions: list[tuple[Market, dict[PeerId | None, Funds]]] = []
     for line in lines[2:]:  # the second line begins with the network's name, which may be anything
-        match line.split():
-            case ["#", "revision", symbol, tick_size, lot_size, self_trade]:
-                revisions.append(Market(symbol, tick_size, lot_size, self_trade))
-    return revisions
+        try:
+            match line.split():
+                case ["#", "revision", symbol, tick_size, lot_size, self_trade]:
+                    revisions.append((Market(symbol, tick_size, lot_size, self_trade), {}))
+                case ["#", "hours", *times] if revisions and len(times) == 2:
+                    opens, closes = [time_at(int(ms)) if int(ms) else None for ms in times]
+                    market, funds = revisions[-1]
+                    revisions[-1] = replace(market, opens=opens, closes=closes), funds
+                case ["#", "funds", key, quantity, cash] if revisions:
+                    owner = None if key == "*" else PeerId(bytes.fromhex(key))
+                    revisions[-1][1][owner] = Funds(quantity, cash)
+        except InvalidGenesis:
+            raise
+        except (ValueError, OverflowError):
+            raise InvalidGenesis(f"the line {line[:40]!r} cannot be read") from None
+    return [replace(market, funds=funds) if funds else market for market, funds in revisions]
 
 
 def checksum(lines: list[str]) -> str:

@@ -1,36 +1,69 @@
-"""A market's definition, and the conversion of its prices and quantities to ticks and lots."""
+"""A market's definition: its terms, and the conversion of its prices and quantities to ticks and
+lots."""
 
 import re
-from dataclasses import dataclass, field
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
+from datetime import datetime
 from decimal import Decimal
+from struct import Struct
 from typing import Final, Literal, TypeAlias
 
 from gossipbook.encoding import Encodable
 from gossipbook.errors import (
     EncodingError,
+    InvalidCommand,
     InvalidGenesis,
     UsageError,
 )
 from gossipbook.genesis.amounts import DecimalLike, Unit, shorten, unit_of
+from gossipbook.genesis.funds import MAX_FUNDED_KEYS, Funds, FundsTable
+from gossipbook.genesis.timestamps import EPOCH, MAX_START_MS, ms_at, time_at
+from gossipbook.identity import PeerId, is_valid_peer_id
+from gossipbook.pickles import with_defaults_for_old_pickles
 
 SELF_TRADE_POLICIES: Final = ("allow", "cancel-resting", "cancel-incoming", "cancel-both")
 MAX_SYMBOL_LENGTH: Final = 32
 _SYMBOL: Final = re.compile(r"[!-~]{1,32}")
 
+TERMS: Final = ("funds", "opens", "closes")
+"""The optional terms of a market."""
+
 Side: TypeAlias = Literal["buy", "sell"]
 
+
+HALTED: Final = time_at(1)
+"""As `closes`, halts a market. Any past time does, but all witnesses must approve the same one."""
+
+_FUNDS_ROW: Final = Struct(">32sQQ")  # key, or zeros for all others; ticks x lots; lots
 _put = object.__setattr__
 
 
-@dataclass(frozen=True, slots=True, init=False)
+class _Omitted(str):
+    """A default argument, as distinct from the same value when it is given."""
+
+    __slots__ = ()
+
+
+_ONE: Final = _Omitted("1")
+_ALLOW: Final = _Omitted("allow")
+
+
+@with_defaults_for_old_pickles(funds=None, opens=None, closes=None, endowments={}, _omitted=())
+@dataclass(frozen=True, slots=True, init=False, repr=False)
 class Market:
-    """One market and its units. Raises InvalidGenesis.
+    """One market, its units and its terms. Raises InvalidGenesis.
 
     - `tick_size`: prices are multiples of it; 1 by default.
     - `lot_size`: quantities are multiples of it; 1 by default, so name one, such as "0.0001", if
       fractions of a coin are traded.
     - `self_trade`: what happens when an order meets one of the same author: "allow",
       "cancel-resting", "cancel-incoming" or "cancel-both".
+    - `funds`: what each member begins with, or a dict of `Funds` by key, in which None stands for
+      all others. Every peer rejects orders that they do not cover. By default there is no limit.
+      It is kept as a read-only mapping.
+    - `opens`, `closes`: datetimes with a time zone. Orders are rejected before the one and from the
+      other on, and resting orders expire at the close.
 
     Both sizes are given as Decimal, str or int and kept as plain Decimals: "0.010" and "0.01" are
     the same.
@@ -42,13 +75,23 @@ class Market:
     self_trade: str
     _tick: Unit = field(init=False, repr=False, compare=False)
     _lot: Unit = field(init=False, repr=False, compare=False)
+    funds: Mapping[PeerId | None, Funds] | None
+    opens: datetime | None
+    closes: datetime | None
+    endowments: Mapping[PeerId | None, tuple[int, int]] = field(init=False, compare=False)
+    """The funds in whole units: ticks x lots, and lots."""
+    _omitted: tuple[str, ...] = field(init=False, compare=False)
 
     def __init__(
         self,
         symbol: str,
-        tick_size: DecimalLike = "1",
-        lot_size: DecimalLike = "1",
-        self_trade: str = "allow",
+        tick_size: DecimalLike = _ONE,
+        lot_size: DecimalLike = _ONE,
+        self_trade: str = _ALLOW,
+        *,
+        funds: Funds | Mapping[PeerId | None, Funds] | Mapping[PeerId, Funds] | None = None,
+        opens: datetime | None = None,
+        closes: datetime | None = None,
     ) -> None:
         if type(symbol) is not str or not _SYMBOL.fullmatch(symbol):
             raise InvalidGenesis(
@@ -60,19 +103,106 @@ class Market:
                 f"self_trade={shorten(self_trade)} for {symbol} is unknown; "
                 f"use one of {', '.join(SELF_TRADE_POLICIES)}"
             )
-        tick = unit_of(tick_size, f"tick_size of {symbol}")
-        lot = unit_of(lot_size, f"lot_size of {symbol}")
+        given = {"tick_size": tick_size, "lot_size": lot_size, "self_trade": self_trade}
+        _put(self, "_omitted", tuple(name for name in given if type(given[name]) is _Omitted))
+        tick = unit_of("1" if tick_size is _ONE else tick_size, f"tick_size of {symbol}")
+        lot = unit_of("1" if lot_size is _ONE else lot_size, f"lot_size of {symbol}")
         _put(self, "symbol", symbol)
         _put(self, "tick_size", tick.decimal(1))
         _put(self, "lot_size", lot.decimal(1))
-        _put(self, "self_trade", self_trade)
+        _put(self, "self_trade", str(self_trade))
         _put(self, "_tick", tick)
         _put(self, "_lot", lot)
+        self._set_funds(funds)
+        self._set_hours(opens, closes)
+
+    def _set_funds(self, funds: object) -> None:
+        rows = {} if funds is None else _checked_rows(funds, self.symbol)
+        endowments = {key: self._in_units(of) for key, of in rows.items()}
+        exact = {key: self.funds_from_units(*units) for key, units in endowments.items()}
+        _put(self, "funds", FundsTable(exact) if exact else None)
+        _put(self, "endowments", {key: endowments[key] for key in self.funds or ()})
+
+    def _in_units(self, funds: Funds) -> tuple[int, int]:
+        if min(funds) < 0:
+            raise InvalidGenesis(
+                f"funds of {self.symbol}: {funds!r} is negative; give amounts of 0 or more"
+            )
+        cash, quantity, symbol = funds.cash, funds.quantity, self.symbol
+        try:
+            return (
+                self._cash_unit.whole_units(cash, "cash", "tick x lot", symbol) if cash else 0,
+                self._lot.whole_units(quantity, "quantity", "lot", symbol) if quantity else 0,
+            )
+        except InvalidCommand as error:
+            raise InvalidGenesis(f"funds: {error}") from None
+
+    def _set_hours(self, opens: object, closes: object) -> None:
+        _put(self, "opens", _checked_time(opens, f"opens of {self.symbol}"))
+        _put(self, "closes", _checked_time(closes, f"closes of {self.symbol}"))
+        if 0 < self.closes_ms <= self.opens_ms:
+            raise InvalidGenesis(
+                f"closes of {self.symbol}: {self.closes} is not after opens, {self.opens}; give a "
+                "later time"
+            )
+
+    def __repr__(self) -> str:
+        names = ["symbol", "tick_size", "lot_size", "self_trade"]
+        names += [name for name in TERMS if getattr(self, name) is not None]
+        return f"Market({', '.join(f'{name}={getattr(self, name)!r}' for name in names)})"
+
+    @property
+    def has_terms(self) -> bool:
+        """Whether it has funds or trading hours."""
+        return any(getattr(self, name) is not None for name in TERMS)
+
+    @property
+    def opens_ms(self) -> int:
+        """`opens` in milliseconds since 1970; 0 without one."""
+        return ms_at(self.opens or EPOCH)
+
+    @property
+    def closes_ms(self) -> int:
+        """`closes` in milliseconds since 1970; 0 without one."""
+        return ms_at(self.closes or EPOCH)
+
+    def is_open(self, time: datetime) -> bool:
+        """Return whether its hours let an order in at this time."""
+        return (self.opens or time) <= time and (self.closes is None or time < self.closes)
+
+    def without_terms(self) -> "Market":
+        """Return the same market without funds and hours."""
+        if not self.has_terms:
+            return self
+        return Market(self.symbol, self.tick_size, self.lot_size, self.self_trade)
+
+    def amending(self, present: "Market", *, clear: Collection[str] = ()) -> "Market":
+        """Return the market that results if witnesses list this one in place of `present`.
+
+        Omitted funds and hours are kept, unless `clear` names them, and so are the funds of keys
+        that are not named. If this market sets or clears terms, omitted sizes and an omitted policy
+        are kept, too. Raises InvalidGenesis if the result is no valid market.
+        """
+        kept = {name: None if name in clear else getattr(present, name) for name in TERMS}
+        closes = self.closes or kept["closes"]
+        is_halt = self.closes is not None and self.closes <= (kept["opens"] or EPOCH)
+        omitted = self._omitted if self.has_terms or clear else ()
+        return replace(
+            self,
+            funds={**(kept["funds"] or {}), **(self.funds or {})} or None,
+            opens=self.opens or (None if is_halt else kept["opens"]),
+            closes=closes,
+            **{name: getattr(present, name) for name in omitted},
+        )
 
     def fields(self) -> list[Encodable]:
         """The values to encode."""
         policy = SELF_TRADE_POLICIES.index(self.self_trade)
-        return [self.symbol.encode(), self._tick.text().encode(), self._lot.text().encode(), policy]
+        sizes = self._tick.text().encode(), self._lot.text().encode()
+        if not self.has_terms:
+            return [self.symbol.encode(), *sizes, policy]
+        rows = [_FUNDS_ROW.pack(key or b"", *units) for key, units in self.endowments.items()]
+        return [self.symbol.encode(), *sizes, policy, self.opens_ms, self.closes_ms, b"".join(rows)]
 
     @staticmethod
     def read(fields: object) -> "Market":
@@ -84,7 +214,20 @@ class Market:
             ):
                 sizes = tick.decode(), lot.decode()
                 return Market(symbol.decode(), *sizes, SELF_TRADE_POLICIES[policy])
-        raise EncodingError("a market is an array of symbol, tick, lot, self-trade policy (0 to 3)")
+            case [symbol, tick, lot, policy, int(opens_ms), int(closes_ms), bytes(rows)] if (
+                max(opens_ms, closes_ms) <= MAX_START_MS and len(rows) % _FUNDS_ROW.size == 0
+            ):
+                bare = Market.read([symbol, tick, lot, policy])
+                funds = {
+                    key if any(key) else None: bare.funds_from_units(cash, lots)
+                    for key, cash, lots in _FUNDS_ROW.iter_unpack(rows)
+                }
+                opens, closes = [time_at(ms) if ms else None for ms in (opens_ms, closes_ms)]
+                return replace(bare, funds=funds or None, opens=opens, closes=closes)
+        raise EncodingError(
+            "a market is an array of symbol, tick, lot, self-trade policy (0 to 3), and if it has "
+            "terms: opens, closes, funds"
+        )
 
     @staticmethod
     def read_strictly(fields: object) -> "Market":
@@ -95,7 +238,7 @@ class Market:
         except (UsageError, UnicodeDecodeError) as error:
             raise EncodingError(f"not a valid market: {error}") from None
         if market.fields() != fields:
-            raise EncodingError("a market has its sizes in their lowest form")
+            raise EncodingError("a market has its sizes in their lowest form, and its funds sorted")
         return market
 
     def price_to_ticks(self, price: DecimalLike) -> int:
@@ -128,3 +271,54 @@ class Market:
     def lots_to_quantity(self, lots: int) -> Decimal:
         """The quantity with as many decimals as the lot size has."""
         return self._lot.decimal(lots)
+
+    def funds_from_units(self, cash: int, lots: int) -> Funds:
+        """The funds with so many ticks x lots of cash, and so many lots."""
+        return Funds(self._lot.decimal(lots), self._cash_unit.decimal(cash))
+
+    @property
+    def _cash_unit(self) -> Unit:
+        """The value of one lot at a price of one tick."""
+        tick, lot = self._tick, self._lot
+        return Unit(tick.mantissa * lot.mantissa, tick.decimals + lot.decimals)
+
+
+def _checked_rows(funds: object, symbol: str) -> Mapping[PeerId | None, Funds]:
+    rows = {None: funds} if isinstance(funds, Funds) else funds
+    if not isinstance(rows, Mapping) or not rows:
+        raise InvalidGenesis(
+            f"funds of {symbol}: {shorten(funds)} is not allowed; give Funds(quantity=, cash=), a "
+            "dict of them by peer_id, or None for no limit"
+        )
+    if len(rows) > MAX_FUNDED_KEYS:
+        raise InvalidGenesis(
+            f"funds of {symbol}: {len(rows):,} rows, and at most {MAX_FUNDED_KEYS:,} fit; give the "
+            "most common funds to the key None"
+        )
+    for key, amounts in rows.items():
+        if key is not None and not is_valid_peer_id(key):
+            raise InvalidGenesis(
+                f"funds of {symbol}: {shorten(key)} is not a public key; give a member's peer_id, "
+                "or None for all others"
+            )
+        if not isinstance(amounts, Funds):
+            raise InvalidGenesis(
+                f"funds of {symbol}: {shorten(amounts)} is not allowed; give "
+                "Funds(quantity=, cash=)"
+            )
+    return rows
+
+
+def _checked_time(time: object, what: str) -> datetime | None:
+    """Return the time in UTC, rounded down to a millisecond."""
+    if time is None:
+        return None
+    if not isinstance(time, datetime) or time.utcoffset() is None:
+        shown = str(time) if isinstance(time, datetime) else shorten(time)
+        raise InvalidGenesis(
+            f"{what}: {shown} is not a datetime with a time zone; write one such as "
+            "datetime(2030, 1, 31, 9, 0, tzinfo=UTC)"
+        )
+    if not 0 < ms_at(time) <= MAX_START_MS:
+        raise InvalidGenesis(f"{what}: {time} is out of range; give a year from 1970 to 6400")
+    return time_at(ms_at(time))

@@ -30,7 +30,7 @@ from gossipbook.genesis.file import (
     parse,
     read_lines,
     read_revisions,
-    revision_line,
+    revision_lines,
 )
 from gossipbook.genesis.market import Market
 from gossipbook.genesis.timestamps import MAX_START_MS, ms_at, time_at
@@ -148,6 +148,9 @@ class Genesis:
         _put(self, "markets", _checked_markets(markets))
         keys = members.values() if isinstance(members, Mapping) else members
         _put(self, "members", _checked_members(keys))
+        for market in self.markets:
+            if (refusal := self.refusal_of(market)) is not None:
+                raise InvalidGenesis(refusal)
         _put(self, "names", _checked_names(members) if isinstance(members, Mapping) else {})
         _put(self, "start", _start_ms(start))
         _put(self, "witnesses", _checked_witnesses(witnesses, self.members))
@@ -166,7 +169,22 @@ class Genesis:
         positions = {market.symbol: position for position, market in enumerate(self.markets)}
         _put(self, "_positions", positions)
         _put(self, "_member_set", None if self.members is None else frozenset(self.members))
-        _put(self, "network_id", hash_bytes(b"gossipbook/1 network", self.encode()))
+        encoded = self.encode()
+        if len(encoded) > MAX_GENESIS_SIZE_BYTES:
+            raise InvalidGenesis(
+                f"the funds of all markets make the genesis {len(encoded):,} bytes long, and at "
+                f"most {MAX_GENESIS_SIZE_BYTES:,} fit; name fewer keys, or list some markets later"
+            )
+        _put(self, "network_id", hash_bytes(b"gossipbook/1 network", encoded))
+
+    def refusal_of(self, market: Market) -> str | None:
+        """Why this network cannot have a market with these funds; None if it can."""
+        if self.members is None and any(market.endowments.get(None, ())):
+            return (
+                f"funds of {market.symbol}: anybody can make keys for an open network, so funds "
+                "for all would limit nothing; list the members, or give funds by key"
+            )
+        return None
 
     @property
     def start_ms(self) -> int:
@@ -255,11 +273,12 @@ class Genesis:
 
         Raises UsageError if the file exists and `replace` is false, or if it cannot be written.
         """
-        head = FILE_HEADS[self.continues is not None]
+        has_terms = any(market.has_terms for market in self.origin.markets)
+        head = FILE_HEADS[2 if has_terms else self.continues is not None]
         lines = [head, f"# {self.name}: {_listing(tuple(self._positions))}"]
         lines.append(f"id {self.network_id.hex()}")
         lines += sorted(f"member {key.hex()} {name}" for key, name in self.names.items())
-        lines += map(revision_line, self.later_revisions)
+        lines += [line for market in self.later_revisions for line in revision_lines(market)]
         lines += ["genesis", *wrap(b64encode(self.encode()).decode(), FILE_LINE_WIDTH)]
         text = "\n".join([*lines, f"end {checksum(lines)}"]) + "\n"
         try:

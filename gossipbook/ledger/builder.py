@@ -41,4 +41,4 @@ class SegmentBuilder:
         trades = self._engine.trade_columns(records, offset=self._offset)
         times_ms = min(trades.times_ms), max(trades.times_ms)
         span = Span(first, first + len(records), trades.positions[-1] + 1, *times_ms)
-        return Segment(span, encode_rows(self._engine.market, first, trades))
+        return Segment(span, encode_rows(self._engine.market.without_terms(), first, trades))

@@ -10,16 +10,15 @@ from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 from gossipbook.replica.listing import Listing, decode_listing, encode_listing
-from gossipbook.replica.market_table import MAX_PENDING, overflow
+from gossipbook.replica.market_table import MAX_PENDING
 from gossipbook.replica.replica import Replica
+from gossipbook.replica.revising import why_unfit
 
 
 def approval_of(market: Market, replica: Replica) -> bytes:
     """Return the approval to sign. Raises UsageError if it could not take effect. The replica is
     settled."""
-    if not isinstance(market, Market):
-        raise UsageError(f"{market!r:.80} is no market; write ListMarket(Market(symbol))")
-    if (obstacle := replica.table.obstacle(market) or _overflow(market, replica)) is not None:
+    if (obstacle := replica.table.obstacle(market) or _why_unfit(market, replica)) is not None:
         raise UsageError(obstacle)
     return encode_listing(market, replica.genesis)
 
@@ -68,13 +67,18 @@ def why_pending(listing: Listing, replica: Replica) -> str:
     if not replica.is_upgraded:
         return "it waits for the witnesses to activate the upgrade from 0.3"
     retry = "it takes effect at the next checkpoint, or when a witness approves it again"
-    if (too_large := _overflow(market, replica)) is not None:
-        return f"{too_large}; then {retry}"
+    if (unfit := _why_unfit(market, replica)) is not None:
+        return f"{unfit}; then {retry}"
     return retry
 
 
-def _overflow(market: Market, replica: Replica) -> str | None:
+def _why_unfit(market: Market, replica: Replica) -> str | None:
     if not replica.genesis.lists(market.symbol):
         return None
     listed = replica.market(market.symbol)
-    return overflow(replica.carried(listed.index), listed.revision.market, market)
+    return why_unfit(
+        replica.carried(listed.index),
+        listed.revision.market,
+        market,
+        sealed_ms=replica.sealed.time_ms,
+    )

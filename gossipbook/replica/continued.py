@@ -32,8 +32,9 @@ from gossipbook.replica.listing import decode_listing, encode_listing
 from gossipbook.replica.membership import Membership
 from gossipbook.replica.next_seal import MIN_AGE_MS, NextSeal
 from gossipbook.replica.past import Late
+from gossipbook.replica.revising import revised
 from gossipbook.replica.trade_sums import TradeSums, first_digest
-from gossipbook.replica.units import Units, converted, units_between
+from gossipbook.replica.units import Units, units_between
 
 if TYPE_CHECKING:
     from gossipbook.replica.replica import Replica
@@ -171,7 +172,9 @@ def continued(
         proofs=(),
     )
     parts = [
-        b"" if place is None else converted(last.market_parts[place], units[place], market)
+        b""
+        if place is None
+        else revised(last.market_parts[place], old.markets[place], market, sealed_ms=state.time_ms)
         for market, place in zip(terms.markets, places, strict=True)
     ]
     past, sums = replica.past, replica.past.sums_at(last.number)

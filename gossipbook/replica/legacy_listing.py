@@ -35,9 +35,9 @@ class LegacyListings:
 
     def add(self, entries: Iterable[Entry], witnesses: Collection[PeerId]) -> None:
         """Count the approvals in the entries of a seal."""
-        for entry, listing in listings_in(entries):
+        for entry, listing in listings_in(entries, witnesses):
             author, authors = entry.author, self._approved_by.get(listing.market, [])
-            if not listing.is_legacy or author not in witnesses or author in authors:
+            if not listing.is_legacy or author in authors:
                 continue
             if sum(author in others for others in self._approved_by.values()) < MAX_APPROVALS:
                 self._approved_by[listing.market] = [*authors, author]

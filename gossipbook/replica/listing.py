@@ -7,28 +7,57 @@
 0.3 ignores the last two. ``market_table.py`` counts listings.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from gossipbook.book.payload import MAX_PAYLOAD_BYTES
 from gossipbook.encoding import decode, encode
-from gossipbook.errors import EncodingError
-from gossipbook.genesis import Genesis, Market
+from gossipbook.errors import EncodingError, UsageError
+from gossipbook.genesis import TERMS, Genesis, Market
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.log.seal import LEVEL
+from gossipbook.pickles import with_defaults_for_old_pickles
 
-MAX_LISTING_BYTES = 256
+MAX_LISTING_BYTES = MAX_PAYLOAD_BYTES
 
 UPGRADE_APPROVAL = encode([5, LEVEL])
 
 
-@dataclass(frozen=True, slots=True)
+@with_defaults_for_old_pickles(clear=())
+@dataclass(frozen=True, slots=True, repr=False)
 class ListMarket:
-    """List a new market, or revise one: a finer tick or lot size, or another self-trade policy."""
+    """List a new market, or revise one: a finer tick or lot size, another self-trade policy, other
+    funds or hours.
+
+    Amounts are totals. Funds and hours that ``market`` omits are kept, and so are the funds of
+    members that it does not name. ``clear`` names those to drop instead: "funds", "opens",
+    "closes".
+    """
 
     market: Market
+    clear: Collection[str] = field(default=(), kw_only=True)
+
+    def __post_init__(self) -> None:
+        names = [self.clear] if isinstance(self.clear, str) else list(self.clear)
+        if unknown := [name for name in names if name not in TERMS]:
+            raise UsageError(f"clear={unknown[0]!r:.40} is unknown; name any of {', '.join(TERMS)}")
+        object.__setattr__(self, "clear", tuple(name for name in TERMS if name in names))
+
+    def applied_to(self, genesis: Genesis) -> Market:
+        """Return the market as this listing would leave it in a network. Raises UsageError."""
+        market = self.market
+        if not isinstance(market, Market):
+            raise UsageError(f"{market!r:.80} is no market; write ListMarket(Market(symbol))")
+        if not genesis.lists(market.symbol):
+            return market
+        return market.amending(genesis.market(market.symbol), clear=self.clear)
+
+    def __repr__(self) -> str:
+        clear = f", clear={self.clear!r}" if self.clear else ""
+        return f"ListMarket(market={self.market!r}{clear})"
 
     def __str__(self) -> str:
         return f"list {self.market.symbol}"
@@ -69,16 +98,19 @@ def encode_listing(market: Market, genesis: Genesis) -> bytes:
 def decode_listing(data: bytes) -> SignedListing:
     """Decode the approval of a market. Raises EncodingError."""
     match decode(data, max_size=MAX_LISTING_BYTES):
-        case [3, fields]:
+        case [3, [_, _, _, _] as fields]:
             return SignedListing(Market.read_strictly(fields), None, is_legacy=True)
         case [4, fields, int(base)]:
             return SignedListing(Market.read_strictly(fields), base - 1 if base else None)
     raise EncodingError("the approval of a market is [4, market, base]")
 
 
-def listings_in(entries: Iterable[Entry]) -> Iterator[tuple[Entry, SignedListing]]:
-    """Yield the entries that approve a market, each with its approval."""
+def listings_in(
+    entries: Iterable[Entry], authors: Collection[PeerId] | None = None
+) -> Iterator[tuple[Entry, SignedListing]]:
+    """Yield the entries that approve a market, each with its approval. With ``authors``, those of
+    others are not even decoded: a table of funds takes a tenth of a second."""
     for entry in entries:
-        if entry.kind == KIND_APPROVAL:
+        if entry.kind == KIND_APPROVAL and (authors is None or entry.author in authors):
             with suppress(EncodingError):
                 yield entry, decode_listing(entry.payload)

@@ -28,6 +28,7 @@ from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.reports import CommandRecord
 from gossipbook.errors import HistoryForgotten
+from gossipbook.genesis import Funds
 from gossipbook.identity import PeerId
 from gossipbook.ledger.builder import SegmentBuilder
 from gossipbook.ledger.tree import Segment
@@ -36,9 +37,8 @@ from gossipbook.log.entry import MAX_SEQ, Entry, EntryId
 from gossipbook.log.merge import MergeOrder, merge_key
 from gossipbook.log.seal import Seal
 from gossipbook.replica.final_position import pack_position, unpack_position
-from gossipbook.replica.market_table import KeyedCommands, Revision
+from gossipbook.replica.market_table import KeyedCommands, MarketTable, Revision
 from gossipbook.replica.trade_sums import Forgotten
-from gossipbook.replica.units import Units, converted
 
 REPLAY_COST_US = 2
 """What undoing and replaying one command, or what it did to one order, is reckoned to cost; fixed,
@@ -363,20 +363,20 @@ class MarketReplica:
         """Return the final trades since the latest checkpoint, encoded for the ledger."""
         return self._builder.segments(self.final_position)
 
-    def turn_over(self, number: int, revision: Revision, *, watched: bool) -> Update | None:
-        """Begin anew at checkpoint ``number``, in the units of this revision: from now on only what
-        rests after the latest seal is known. What stands behind the seal is applied again, and may
-        come out otherwise: an author who cancels an order that has ended finds none. Everything
+    def turn_over(self, number: int, table: MarketTable, *, watched: bool) -> Update | None:
+        """Begin anew at checkpoint ``number``, under the table's latest terms: from now on only
+        what rests after the latest seal is known. What stands behind the seal is applied again, and
+        may come out otherwise: an author who cancels an order that has ended finds none. Everything
         must be settled."""
         old = self.engine
         before = _events(old, self.final_position) if watched else []
         old.rewind(self.final_position)
-        units = Units.between(old.market, revision.market)
-        if units.ticks == units.lots == 1:
-            self.begin, engine = old.hand_over(revision.market)
-        else:
-            self.begin = converted(old.carried(), units, revision.market)
+        revision = table.latest[self.index]
+        if table.changes(old.market):
+            self.begin = table.carry_over(old.carried(), old.market)
             engine = MatchingEngine(revision.market, begin=self.begin)
+        else:
+            self.begin, engine = old.hand_over()
         self.revision, self._unfreed = revision, old
         self._applied_before += old.applied_count
         self._undone_before += old.undone_count
@@ -518,6 +518,12 @@ class MarketReplica:
         """(bought, sold, spent, received) of an author since the latest checkpoint: lots, and ticks
         x lots; with ``final`` only what nobody can take back."""
         return self.engine.sums_of(author, final=final)
+
+    def available(self, author: PeerId, *, final: bool) -> Funds | None:
+        """What an author can still sell and spend; with ``final``, after the latest seal."""
+        if final and self.revision.market.funds:
+            return self.as_sealed(lambda engine: engine.available(author, self._for_good_ms))
+        return self.engine.available(author, self._now_ms)
 
     def final_sums(self) -> dict[PeerId, Sums]:
         """The same of all authors who traded since then, as far as nobody can take it back."""

@@ -7,7 +7,8 @@ converted to the units of the symbol's latest revision when it is read::
     index      0              1           2            0               in ``genesis.markets``
 
 A new symbol holds from the seal after the one that completes its quorum. A revision of an existing
-symbol converts the resting orders, and so takes effect at a checkpoint, which it forces.
+symbol converts the resting orders, and so takes effect at a checkpoint, which it forces. So does
+the replacement of a key, if a market has funds.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -23,8 +24,9 @@ from gossipbook.log.entry import KIND_COMMANDS, Entry
 from gossipbook.log.seal import Seal, UpgradeSeal
 from gossipbook.replica.extension import Approval, Extension
 from gossipbook.replica.listing import Listing, SignedListing, listings_in
-from gossipbook.replica.membership import Membership
-from gossipbook.replica.units import Units, converted
+from gossipbook.replica.membership import Membership, Replace
+from gossipbook.replica.revising import revised, why_unfit
+from gossipbook.replica.units import Units
 
 MAX_PENDING = 64
 """The approvals of one witness that may be pending; the oldest of more is dropped."""
@@ -72,6 +74,8 @@ class MarketTable:
         self.is_active = extension is not None
         """Whether an upgrade seal is final. Before that, approvals count but change nothing."""
         self.approvals = list(extension.approvals if extension else ())
+        self._sealed_ms = 0
+        self._replaced: Sequence[Replace] = ()  # by the latest seal
         self._set(genesis.with_revisions(extension.revisions if extension else ()))
 
     def _set(self, genesis: Genesis) -> None:
@@ -117,42 +121,67 @@ class MarketTable:
 
     # ---------------------------------------------------------------- seals and checkpoints
 
-    def advance(self, seal: Seal, covered: Iterable[Entry], membership: Membership) -> bool:
+    def advance(
+        self,
+        seal: Seal,
+        covered: Iterable[Entry],
+        membership: Membership,
+        replaced: Sequence[Replace] = (),
+    ) -> bool:
         """Count the approvals in a seal, and list the new symbols that have a quorum.
 
-        ``membership`` is that after the seal. Returns whether ``revise`` is due.
+        ``membership`` is that after the seal, which has ``replaced`` some keys. Returns whether
+        ``revise`` is due.
         """
         witnesses, is_upgrade = membership.witnesses, isinstance(seal, UpgradeSeal)
         self.is_active |= is_upgrade
+        self._sealed_ms, self._replaced = seal.time_ms, replaced
         signed = [
             (entry.author, listing)
-            for entry, listing in listings_in(covered)
-            if entry.author in witnesses and not listing.is_legacy
+            for entry, listing in listings_in(covered, witnesses)
+            if not listing.is_legacy
         ]
         self.approvals = [approval for approval in self.approvals if approval.witness in witnesses]
         if not (signed or is_upgrade):
-            return False
+            return self._passes_funds_on
         for witness, listing in signed:
             self._count(witness, listing)
         self._list_new_symbols(membership.quorum)
         for witness in dict.fromkeys(witness for witness, _ in signed):
             for approval in self.approvals_of(witness)[:-MAX_PENDING]:
                 self.approvals.remove(approval)
-        return any(self._is_ready(market, membership.quorum) for market in self._candidates())
+        is_ready = any(self._is_ready(market, membership.quorum) for market in self._candidates())
+        return is_ready or self._passes_funds_on
+
+    @property
+    def _passes_funds_on(self) -> bool:
+        return bool(self._replaced) and any(market.funds for market in self.genesis.markets)
 
     def revise(self, quorum: int, carried: Callable[[int], bytes]) -> bool:
-        """Make the approved revisions that the resting orders fit. Returns whether there were any:
-        then a checkpoint follows. ``carried(index)`` is a market as the latest seal left it."""
+        """Make the approved revisions that orders and holdings fit. Returns whether a checkpoint
+        must follow. ``carried(index)`` is a market as the latest seal left it."""
         before = self.genesis
         for market in self._candidates():
             if not self._is_ready(market, quorum):
                 continue
             if before.lists(market.symbol):
                 index = before.market_index(market.symbol)
-                if overflow(carried(index), before.markets[index], market) is not None:
+                if why_unfit(
+                    carried(index), before.markets[index], market, sealed_ms=self._sealed_ms
+                ):
                     continue
             self._append(market)
-        return self.genesis is not before
+        return self.genesis is not before or self._passes_funds_on
+
+    def changes(self, market: Market) -> bool:
+        """Return whether the checkpoint after the latest seal must ``carry_over`` this market."""
+        return market != self.genesis.market(market.symbol) or bool(market.funds and self._replaced)
+
+    def carry_over(self, carried: bytes, market: Market) -> bytes:
+        """Return the state of a market that had these terms, for the checkpoint after the latest
+        seal."""
+        latest = self.genesis.market(market.symbol)
+        return revised(carried, market, latest, sealed_ms=self._sealed_ms, replaced=self._replaced)
 
     def on_checkpoint(self) -> None:
         """Drop the approvals that a checkpoint cannot carry before the upgrade."""
@@ -211,6 +240,8 @@ class MarketTable:
         genesis, symbol = self.genesis, market.symbol
         if len(genesis.revisions) >= MAX_REVISIONS:
             return f"cannot list {symbol}: a network has at most {MAX_REVISIONS:,} market revisions"
+        if (refusal := genesis.refusal_of(market)) is not None:
+            return refusal
         if not genesis.lists(symbol):
             if len(genesis.markets) >= MAX_MARKETS:
                 return f"cannot list {symbol}: a network has 1 to {MAX_MARKETS} markets"
@@ -226,6 +257,11 @@ class MarketTable:
             return (
                 f"{symbol} has had self_trade={present.self_trade!r} since this was approved; "
                 "approve it again, with the policy that it shall have"
+            )
+        if base is not None and (term := _overtaken_term(base, market, present)):
+            return (
+                f"{symbol} has had other {term} since this was approved, and the approval would "
+                "undo that; approve it again"
             )
         return None
 
@@ -244,12 +280,16 @@ class MarketTable:
         return self.is_active and len(approvals) >= quorum and self._valid(approvals) >= quorum
 
 
-def overflow(carried: bytes, old: Market, new: Market) -> str | None:
-    """Return why a market cannot be converted to finer units; None if it can."""
-    try:
-        converted(carried, Units.between(old, new), new)
-    except UsageError as error:
-        return str(error)
+def _overtaken_term(base: Market, approved: Market, present: Market) -> str | None:
+    """Return a term that an approval has merely kept from its base, and that has changed since."""
+    if (
+        base.opens == approved.opens != present.opens
+        or base.closes == approved.closes != present.closes
+    ):
+        return "hours"
+    old, new, now = base.funds or {}, approved.funds or {}, present.funds or {}
+    if any(old.get(key) == new.get(key) != now.get(key) for key in {*old, *now}):
+        return "funds"
     return None
 
 

@@ -49,7 +49,8 @@ class Remove:
 class Replace:
     """Put the key ``new`` in the place of ``old``, which ends: the way back after a lost store.
 
-    Who forked its log has been ended by that: ``Admit`` its new key.
+    The new key inherits the old one's funds, also if that has forked its log. A witness that has
+    forked is none any more: ``Admit`` its new key as a witness afterwards.
     """
 
     old: PeerId
@@ -126,6 +127,19 @@ class Proposal(NamedTuple):
     missing: int
 
 
+class Transition(NamedTuple):
+    """What one seal does to the members."""
+
+    membership: "Membership"
+    removed: list[PeerId]
+    """The authors whose logs it closes, unless a fork has closed them."""
+    replaced: list[Replace]
+
+
+def _nobody(_: PeerId) -> bool:
+    return False
+
+
 @dataclass(frozen=True, slots=True)
 class Membership:
     """The members and witnesses after some seal. ``members`` is None if every peer may write.
@@ -165,17 +179,20 @@ class Membership:
         approvals: Iterable[tuple[PeerId, bytes]],
         *,
         is_closed: Callable[[PeerId], bool],
-    ) -> tuple["Membership", list[PeerId]]:
-        """The membership after a seal that covers these approvals and closed the logs of those who
-        forked; and the authors that are removed, whose logs it closes, too."""
+        has_estate: Callable[[PeerId], bool] = _nobody,
+    ) -> Transition:
+        """The effect of a seal that covers these approvals, and has closed the logs of those who
+        forked."""
         kept = dict.fromkeys(self.approvals)
         for witness, data in approvals:
-            if witness in self.witnesses and not self.is_made(decode_change(data), is_closed):
+            change = decode_change(data)
+            if witness in self.witnesses and not self.is_made(change, is_closed, has_estate):
                 kept[witness, data] = None
                 own = [approval for approval in kept if approval[0] == witness]
                 for approval in own[:-MAX_APPROVALS]:
                     del kept[approval]
         after, removed = self._without(filter(is_closed, self.witnesses)), []
+        replaced: list[Replace] = []
         for data in dict.fromkeys(data for _, data in kept):
             change = decode_change(data)
             if sum(same == data for _, same in kept) >= self._needed(change):
@@ -184,16 +201,32 @@ class Membership:
                 if new is None or not (new in removed or is_closed(new)):
                     removed += [key for key in after._ended_by(change) if key not in removed]
                     after = after.changed(change)
+                    replaced += [change] if isinstance(change, Replace) else []
+
+        def is_ended(key: PeerId) -> bool:
+            return key in removed or is_closed(key)
+
+        def keeps_estate(key: PeerId) -> bool:
+            return all(key != change.old for change in replaced) and has_estate(key)
+
         standing = [
             (witness, data)
             for witness, data in kept
             if witness in after.witnesses
-            and not after.is_made(decode_change(data), lambda key: key in removed or is_closed(key))
+            and not after.is_made(decode_change(data), is_ended, keeps_estate)
         ]
-        return replace(after, approvals=tuple(standing)), removed
+        return Transition(replace(after, approvals=tuple(standing)), removed, replaced)
 
-    def is_made(self, change: MemberChange, is_closed: Callable[[PeerId], bool]) -> bool:
-        """Whether a change would change nothing: an approval of it came late, or aims at nobody."""
+    def is_made(
+        self,
+        change: MemberChange,
+        is_closed: Callable[[PeerId], bool],
+        has_estate: Callable[[PeerId], bool] = _nobody,
+    ) -> bool:
+        """Whether a change would change nothing: an approval of it came late, or aims at nobody.
+        A key that has ended can still be replaced while it ``has_estate``: funds to pass on."""
+        if isinstance(change, Replace) and has_estate(change.old):
+            return False
         return self.changed(change) == self and all(
             is_closed(key) or (self.members is not None and key not in self.members)
             for key in self._ended_by(change)

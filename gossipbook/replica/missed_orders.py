@@ -46,6 +46,10 @@ class Gap(NamedTuple):
     """No order that expires later has expired in it."""
     has_unknown_cancels: int
     """1 if the owner's log was closed in it."""
+    has_funds: int = 0
+    """1 if the market had funds in it."""
+    has_hours: int = 0
+    """1 if the market may have been closed at some time in it."""
 
 
 class _Order(NamedTuple):
@@ -216,6 +220,10 @@ class MissedOrders:
         may_be_rejected = order.is_placed_in_gap and not order.filled
         if may_be_rejected and 0 < order.expires_ms <= self.gap.until_ms:
             yield "rejected", "expired"
+        if may_be_rejected and self.gap.has_funds:
+            yield "rejected", "insufficient-funds"
+        if may_be_rejected and self.gap.has_hours:
+            yield "rejected", "market-closed"
         if order.order_type == FOK:
             yield "rejected", "fok-unfillable"
             return
@@ -225,7 +233,8 @@ class MissedOrders:
             yield "cancelled", "requested"
         if order.order_type == POST_ONLY and may_be_rejected:
             yield "rejected", "post-only-would-trade"
-        if 0 < order.expires_ms <= self.gap.until_ms:
+        may_expire = 0 < order.expires_ms <= self.gap.until_ms
+        if may_expire or (self.gap.has_hours and order.order_type != IOC):
             yield "cancelled", "expired"
         if may_self_trade:
             yield "cancelled", "self-trade"
@@ -246,7 +255,7 @@ class MissedOrders:
             missed = MissedOrders(
                 owner,
                 Market.read_strictly(market),
-                Gap._make(map(int, gap.split())),
+                Gap(*map(int, gap.split())),
                 [_Order._make(map(int, order.split())) for order in orders],
                 [_Change._make(map(int, change.split())) for change in changes],
             )
@@ -257,6 +266,14 @@ class MissedOrders:
         ):
             raise EncodingError("a missed order has a side, a time or an amount out of range")
         return missed
+
+
+def terms_in_gap(revisions: Sequence[Market], *, from_ms: int, until_ms: int) -> tuple[int, int]:
+    """Return ``has_funds`` and ``has_hours`` of a gap in which a market had these revisions."""
+    has_hours = any(
+        from_ms < market.opens_ms or 0 < market.closes_ms <= until_ms for market in revisions
+    )
+    return int(any(market.funds for market in revisions)), int(has_hours)
 
 
 def _digits(numbers: Iterable[int]) -> bytes:

@@ -109,6 +109,8 @@ class PrunedOrders:
             return command.expires_ms == 0 or terms.expires_ms != 0
         if (command.price, command.quantity) != (terms.price, terms.quantity):
             return False
+        if terms.expires_ms and self._has_had_a_close(command):
+            return True  # which may have lowered any expiry
         # An entry dated before its predecessor counts as one logical tick after it, so only a
         # timestamp without logical ticks is certain to be the time of the signature.
         continues = self._replica.genesis.continues is not None
@@ -119,6 +121,11 @@ class PrunedOrders:
             signed_ms=order.signed_ms,
             first_signed_by_ms=None if is_exact else order.signed_ms,
         )
+
+    def _has_had_a_close(self, command: Placement) -> bool:
+        revisions = self._replica.genesis.revisions
+        symbol = revisions[command.market].symbol
+        return any(market.closes for market in revisions if market.symbol == symbol)
 
     def _matches_closed(
         self, command: Placement, order: OrderStatus, *, may_be_replaced: bool
@@ -136,7 +143,7 @@ class PrunedOrders:
         # An outcome that is not final may stem from a replacement after the checkpoint.
         if may_have_rested and (may_be_replaced or not order.final):
             return True
-        if order.reason == "expired" and command.expires_ms == 0:
+        if order.reason == "expired" and not (command.expires_ms or self._has_had_a_close(command)):
             return False
         return (price, market.lots_to_quantity(command.quantity)) == (order.price, order.quantity)
 

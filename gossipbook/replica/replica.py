@@ -60,7 +60,7 @@ from gossipbook.replica.extension import Extension
 from gossipbook.replica.ledger_state import LedgerState
 from gossipbook.replica.market import MarketReplica, ReplicaSettings, Update
 from gossipbook.replica.market_table import CommandsByMarket, MarketTable, Revision
-from gossipbook.replica.missed_orders import Gap, MissedOrders
+from gossipbook.replica.missed_orders import Gap, MissedOrders, terms_in_gap
 from gossipbook.replica.past import Late, Past, newest
 from gossipbook.replica.sealed import SealedHistory
 from gossipbook.replica.trade_sums import (
@@ -586,6 +586,10 @@ class Replica:
         log = self.logs.get(author)
         return log is not None and log.is_closed
 
+    def has_estate(self, author: PeerId) -> bool:
+        """Whether a key has funds by name that a replacement key would inherit."""
+        return any(market.engine.has_own_endowment(author) for market in self._markets)
+
     def forked_authors(self) -> list[PeerId]:
         """Those who are proven to have forked, and whose logs no seal has closed yet."""
         return list(self._forked) if self.has_witnesses else []
@@ -669,6 +673,7 @@ class Replica:
             seal,
             covered,
             closed=lambda author: author in proofs or self.is_closed(author),
+            has_estate=self.has_estate,
             command_counts=counts,
         )
         ended = {
@@ -821,9 +826,8 @@ class Replica:
         return self._guarded(market, lambda: market.as_sealed(MatchingEngine.carried))
 
     def _turn_over(self, market: MarketReplica, number: int) -> Update | None:
-        revision = self.table.latest[market.index]
         return self._guarded(
-            market, lambda: market.turn_over(number, revision, watched=self.watched)
+            market, lambda: market.turn_over(number, self.table, watched=self.watched)
         )
 
     def _guarded(self, market: MarketReplica, action: Callable[[], T]) -> T:
@@ -949,11 +953,14 @@ class Replica:
         entries = [
             entry for entry in log.between(log.sealed_length, length) if self.commands_in(entry)
         ]
-        missed = []
+        from_ms, missed = min([entry.time_ms for entry in entries], default=until_ms), []
         for before, after in zip(markets, self._markets, strict=False):
             own_lots = -1 if growth is None else sum(growth[after.index].get(owner, NOTHING)[:2])
             trades = before.final_trade_count, after.final_trade_count
-            gap = Gap(*trades, own_lots, until_ms, has_unknown_cancels)
+            revisions = self.genesis.revisions[before.revision.number :]
+            own = [market for market in revisions if market.symbol == after.symbol]
+            terms = terms_in_gap(own, from_ms=from_ms, until_ms=until_ms)
+            gap = Gap(*trades, own_lots, until_ms, has_unknown_cancels, *terms)
             missed.append(MissedOrders.of(owner, before, after, entries, gap))
         self.past.add_missed(missed)
 

@@ -1,7 +1,8 @@
 """The sealed part of history, and what follows from it.
 
-After so many commands there is a checkpoint, and also after each seal that changes the witnesses or
-revises a market. All this follows from what is sealed, so all peers make it after the same seal.
+After so many commands there is a checkpoint, and also after each seal that changes the witnesses,
+revises a market, or passes funds on to a replacement key. All this follows from what is sealed, so
+all peers make it after the same seal.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -74,16 +75,19 @@ class SealedHistory:
         covered: Sequence[Entry],
         *,
         closed: Callable[[PeerId], bool],
+        has_estate: Callable[[PeerId], bool],
         command_counts: Iterable[int],
     ) -> list[PeerId]:
         """This seal is the latest. It covers these entries, with so many commands. ``closed`` tells
         whose logs have ended by now. Returns the authors that it removes."""
         self.number, self.id, self.time_ms = seal.number, seal.id, seal.time_ms
         self.deciders = self.membership.witnesses
-        membership, removed = self.membership.after(approvals_in(covered), is_closed=closed)
+        membership, removed, replaced = self.membership.after(
+            approvals_in(covered), is_closed=closed, has_estate=has_estate
+        )
         if membership != self.membership:
             self._take_membership(membership)
-        self.checkpoint_is_due = self.table.advance(seal, covered, membership)
+        self.checkpoint_is_due = self.table.advance(seal, covered, membership, replaced)
         if self.stretch.add(command_counts) or membership.witnesses != self.deciders:
             self.require_checkpoint()
         if not self.table.is_active:

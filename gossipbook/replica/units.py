@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from gossipbook.book.carried import decode_market, encode_market
+from gossipbook.book.carried import CarriedMarket
 from gossipbook.book.commands import CommandId
 from gossipbook.book.order_book import DumpedOrder
 from gossipbook.encoding import MAX_INTEGER
@@ -48,26 +48,28 @@ def units_between(old: Genesis, new: Iterable[Market]) -> tuple[Units, ...]:
     return tuple(Units.between(market, markets[market.symbol]) for market in old.markets)
 
 
-def converted(carried: bytes, units: Units, market: Market) -> bytes:
-    """Return a market's part of a checkpoint in finer units. Raises UsageError on overflow."""
+def converted(state: CarriedMarket, units: Units, market: Market) -> CarriedMarket:
+    """Return a market's state in finer units. Raises UsageError on overflow."""
     ticks, lots = units
-    if not carried or ticks == lots == 1:
-        return carried
-    totals, next_ticket, dump, times = decode_market(carried)
-    totals = totals._replace(
-        lots=totals.lots * lots,
-        cancelled=totals.cancelled * lots,
-        notional=totals.notional * lots * ticks,
+    if ticks == lots == 1:
+        return state
+    totals = state.totals._replace(
+        lots=state.totals.lots * lots,
+        cancelled=state.totals.cancelled * lots,
+        notional=state.totals.notional * lots * ticks,
     )
-    if max(totals.lots, totals.cancelled) > MAX_TOTAL_LOTS or totals.notional > MAX_NOTIONAL:
-        raise UsageError(f"the totals of {market.symbol} would overflow; give larger sizes")
-    bids, asks = (tuple([_in_units(order, units, market) for order in orders]) for orders in dump)
-    time_of = {
-        order[0]: time_ms
-        for orders, signed in zip(dump, times, strict=True)
-        for order, time_ms in zip(orders, signed, strict=True)
+    holdings = {
+        author: holding._replace(cash=holding.cash * ticks * lots, lots=holding.lots * lots)
+        for author, holding in state.holdings.items()
     }
-    return encode_market(totals, next_ticket, (bids, asks), time_of.__getitem__)
+    amounts = [abs(amount) for _, *gained in holdings.values() for amount in gained]
+    if (
+        max(totals.lots, totals.cancelled) > MAX_TOTAL_LOTS
+        or max([totals.notional, *amounts]) > MAX_NOTIONAL
+    ):
+        raise UsageError(f"the totals of {market.symbol} would overflow; give larger sizes")
+    bids, asks = (tuple([_in_units(of, units, market) for of in orders]) for orders in state.dump)
+    return state._replace(totals=totals, dump=(bids, asks), holdings=holdings)
 
 
 def _in_units(order: DumpedOrder, units: Units, market: Market) -> DumpedOrder:

@@ -2,9 +2,10 @@
 
 from collections import deque
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TypeAlias, TypeVar
 
-from gossipbook.errors import NoFinality
+from gossipbook.errors import NoFinality, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.peer_view import PeerView
@@ -58,10 +59,13 @@ class Approvals:
 def _has_taken_effect(change: Change, peer: PeerView) -> bool:
     is_closed = peer.replica.is_closed
     match change:
-        case ListMarket(market):
-            return market in peer.genesis.markets
+        case ListMarket():
+            with suppress(UsageError):  # it does not fit what this peer knows so far
+                return change.applied_to(peer.genesis) in peer.genesis.markets
+            return False
         case Admit(key):
             return is_closed(key) or peer.membership.is_made(change, is_closed)
         case Remove(key) | Replace(key, _):
             # A peer that has not yet seen the key admitted finds nothing to end, either.
-            return is_closed(key) and peer.membership.is_made(change, is_closed)
+            has_estate = peer.replica.has_estate
+            return is_closed(key) and peer.membership.is_made(change, is_closed, has_estate)

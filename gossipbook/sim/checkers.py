@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from fractions import Fraction
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from gossipbook.book.commands import SIDES
@@ -32,7 +33,6 @@ from gossipbook.log.fork import ForkProof
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.market_table import MarketTable
 from gossipbook.replica.membership import approvals_in
-from gossipbook.replica.units import Units, converted
 
 if TYPE_CHECKING:
     from gossipbook.sim.cluster import Cluster
@@ -296,7 +296,11 @@ def replay(peer: PeerView) -> dict[str, MatchingEngine]:
         forked = {ForkProof.decode(proof, genesis.network_id).author for proof in seal.proofs}
         entries = [entry for _, entry in sorted(covered, key=lambda pair: pair[0])]
         approvals = approvals_in(entries)
-        membership, removed = membership.after(approvals, is_closed=(ended | forked).__contains__)
+        membership, removed, replaced = membership.after(
+            approvals,
+            is_closed=(ended | forked).__contains__,
+            has_estate=partial(_has_estate, engines),
+        )
         closed = (forked | set(removed)) - ended
         ended |= closed
         for index, engine in enumerate(engines):
@@ -305,7 +309,7 @@ def replay(peer: PeerView) -> dict[str, MatchingEngine]:
                 for place, (_, seq, at) in enumerate(keys):
                     key = author, MAX_SEQ - place // 256, place % 256
                     engine.apply(key, Cancellation(index, seq, at), seal.time_ms)
-        table.advance(seal, entries, membership)
+        table.advance(seal, entries, membership, replaced)
         engines += map(MatchingEngine, table.genesis.markets[len(engines) :])
         if seal.number in checkpoints:
             engines = _after_checkpoint(table, engines, membership.quorum)
@@ -313,6 +317,10 @@ def replay(peer: PeerView) -> dict[str, MatchingEngine]:
     tail = [pair for author in logs for pair in _dated(peer, author, sealed[author])]
     _apply(table, engines, [pair for pair in tail if pair[1].id not in waiting])
     return {engine.market.symbol: engine for engine in engines}
+
+
+def _has_estate(engines: list[MatchingEngine], author: PeerId) -> bool:
+    return any(engine.has_own_endowment(author) for engine in engines)
 
 
 def _after_checkpoint(
@@ -323,9 +331,7 @@ def _after_checkpoint(
     table.on_checkpoint()
     markets = table.genesis.markets
     revised = [
-        MatchingEngine(
-            market, begin=converted(old.carried(), Units.between(old.market, market), market)
-        )
+        MatchingEngine(market, begin=table.carry_over(old.carried(), old.market))
         for old, market in zip(engines, markets, strict=False)
     ]
     return [*revised, *map(MatchingEngine, markets[len(engines) :])]

@@ -17,7 +17,7 @@ replay``). It is read one frame at a time; a tape of any length fits::
     run      = consecutive entries of one author, as on the wire
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from itertools import groupby, islice
 from typing import BinaryIO, NamedTuple
@@ -40,7 +40,7 @@ from gossipbook.log.fork import ForkProof
 from gossipbook.log.merge import merge_key
 from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, Vote, pack_votes, unpack_votes
 from gossipbook.replica.checkpoint import CHUNK_BYTES, MAX_CHUNKS, Checkpoint
-from gossipbook.replica.membership import Membership, approvals_in
+from gossipbook.replica.membership import Membership, Replace, approvals_in
 
 MAGIC = b"gossipbook tape 3\n"
 MAGIC_BEFORE_UPGRADE = b"gossipbook tape 2\n"
@@ -109,6 +109,7 @@ class TapeSeal(NamedTuple):
     has_new_witnesses: bool
     membership: Membership
     """The members and witnesses after it."""
+    replaced: tuple[Replace, ...]
 
     def is_certified(self, network_id: bytes) -> bool:
         """Whether a quorum signed it."""
@@ -149,6 +150,9 @@ class TapeReader:
         expire."""
         self.is_sealed = True
         """Whether a seal covers the entry that was just read. Once False, it stays so."""
+        self.has_estate: Callable[[PeerId], bool] = lambda _: False
+        """Whether a key has funds to pass on. Whoever matches the entries sets it; it does not
+        affect who may write or decide."""
 
     def entries(self) -> Iterator[Entry]:
         """The entries in merge order, with their merge keys."""
@@ -211,12 +215,20 @@ class TapeReader:
         closed = [ForkProof.decode(proof, network_id).author for proof in final.seal.proofs]
         self._closed.update(closed)
         approvals = approvals_in(sorted(approved, key=merge_key))
-        self._membership, removed = before.after(approvals, is_closed=self._closed.__contains__)
+        self._membership, removed, replaced = before.after(
+            approvals, is_closed=self._closed.__contains__, has_estate=self.has_estate
+        )
         closed += [author for author in removed if author not in self._closed]
         self._closed.update(removed)
         changed = self._membership.witnesses != before.witnesses
         return TapeSeal(
-            *final, before.witnesses, before.quorum, tuple(closed), changed, self._membership
+            *final,
+            before.witnesses,
+            before.quorum,
+            tuple(closed),
+            changed,
+            self._membership,
+            tuple(replaced),
         )
 
     def _next(self) -> list[Entry] | FinalSeal | TapeEnd:

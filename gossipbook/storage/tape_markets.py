@@ -9,7 +9,6 @@ from gossipbook.book.streaming import PastOrders, StreamingMarket
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.replica.market_table import MarketTable
 from gossipbook.replica.sealed import Stretch
-from gossipbook.replica.units import Units, converted
 from gossipbook.storage.tape import TapeReader, TapeSeal
 
 
@@ -40,6 +39,7 @@ class TapeMarkets:
         self._stretch = self._new_stretch()
         self._length = 0  # of the entries that the next seal covers, as a stretch counts them
         self._approvals: list[Entry] = []
+        tape.has_estate = lambda key: any(market.has_own_endowment(key) for market in self.markets)
 
     def apply(self, entry: Entry) -> None:
         """Match the entry that the tape has just yielded."""
@@ -59,7 +59,7 @@ class TapeMarkets:
         table, quorum = self._table, sealed.membership.quorum
         for market in self.markets if sealed.closed else ():
             market.close(sealed.closed, sealed.seal.time_ms)
-        may_revise = table.advance(sealed.seal, self._approvals, sealed.membership)
+        may_revise = table.advance(sealed.seal, self._approvals, sealed.membership, sealed.replaced)
         is_over = self._stretch.add([self._length] if self._length else [])
         is_certain = is_over or sealed.has_new_witnesses
         self._length, self._approvals = 0, []
@@ -92,9 +92,8 @@ class TapeMarkets:
         self._open_listed()
         for market, latest in zip(self.markets, self._table.genesis.markets, strict=True):
             market.forget()
-            if latest != market.market:
-                units = Units.between(market.market, latest)
-                market.revise(latest, converted(market.carried(), units, latest))
+            if self._table.changes(market.market):
+                market.revise(latest, self._table.carry_over(market.carried(), market.market))
         self._table.on_checkpoint()
         self._stretch = self._new_stretch()
 

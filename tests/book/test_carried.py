@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from twins.flipped_bits import count_refused
 from twins.matching import NaiveMarket, random_commands
 
-from gossipbook.book.carried import CarriedMarket, decode_market, encode_market
+from gossipbook.book.carried import CarriedMarket, decode_market
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC, POST_ONLY
 from gossipbook.book.outcomes import Totals
@@ -81,15 +81,15 @@ def test_what_rests_and_the_sums_are_carried_and_nothing_else() -> None:
     asks = ((A, 0, 0), 100, 5, 3, 0, GTC, 0), ((A, 1, 0), 101, 4, 4, 1, POST_ONLY, 9_000)
     totals = Totals(commands=5, trades=1, rejections=0, lots=2, notional=200, cancelled=1)
     data = engine.carried()
-    assert decode_market(data) == CarriedMarket(totals, 3, ((), asks), ((), (1_000, 2_000)))
+    assert decode_market(data) == CarriedMarket(totals, 3, ((), asks), ((), (1_000, 2_000)), {})
 
 
 def test_an_order_that_was_filled_more_than_64_bits_can_count_is_carried() -> None:
     """Replacing it again and again adds to what it was filled."""
     order = (A, 7, 1), 100, (1 << 70) + 3, 3, 9, GTC, 0
     dump, totals = ((order,), ()), Totals(1, 2, 3, 1 << 100, 1 << 200, 1 << 100)
-    data = encode_market(totals, 10, dump, lambda key: 50)
-    assert decode_market(data) == CarriedMarket(totals, 10, dump, ((50,), ()))
+    market = CarriedMarket(totals, 10, dump, ((50,), ()), {})
+    assert decode_market(market.encode()) == market
 
 
 SUMS = bytes(88)

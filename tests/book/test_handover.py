@@ -7,7 +7,7 @@ from twins.corruptions import DETECTED, ENCODED, REPLACED
 from twins.matching import NaiveMarket, random_commands
 
 from gossipbook.book import digest
-from gossipbook.book.carried import decode_market, encode_market
+from gossipbook.book.carried import CarriedMarket, decode_market
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC
@@ -76,7 +76,7 @@ def test_reused_state_equals_the_state_rebuilt_from_the_bytes(
             reused.scrub(3)
         if random.below(80) == 0:
             old, expected = reused, rebuilt.carried()
-            carried, reused = old.hand_over(market)
+            carried, reused = old.hand_over()
             old.retire()
             twin.forget()
             assert carried == expected
@@ -105,11 +105,11 @@ def test_handover_encodes_orders_as_the_dump_does() -> None:
     engine.apply((B, 0, 0), Placement(0, BUY, 100, 7, GTC), 2_000)
     engine.apply((B, 1, 0), Placement(0, BUY, 90, 1, GTC), 3_000)
     engine._states[A, 2, 0].quantity += 1 << 70  # type: ignore[union-attr]
-    signed_ms = {(B, 1, 0): 3_000} | {(A, seq, 0): 1_000 + seq for seq in range(6)}
-    expected = encode_market(engine.totals, 7, engine._book.dump(), signed_ms.__getitem__)
-    carried, successor = engine.hand_over(MARKET)
+    times = (3_000,), (1_002, 1_004, 1_001, 1_003, 1_005)
+    expected = CarriedMarket(engine.totals, 7, engine._book.dump(), times, {}).encode()
+    carried, successor = engine.hand_over()
     assert carried == expected
-    assert decode_market(carried).times == ((3_000,), (1_002, 1_004, 1_001, 1_003, 1_005))
+    assert decode_market(carried).times == times
     status = successor.order((A, 4, 0))
     assert status is not None and (status.time, status.expires) == (time_at(1_004), time_at(9_000))
 
@@ -122,7 +122,7 @@ def test_digest_after_a_handover_hashes_only_what_changed(
     engine = with_asks(1_000, levels=levels)
     engine.digest()
     engine.apply((A, 1_000, 0), Cancellation(0, 7, 0), 3_000)
-    carried, successor = engine.hand_over(MARKET)
+    carried, successor = engine.hand_over()
     rebuilt = MatchingEngine(MARKET, begin=carried)
     for each in (successor, rebuilt):
         each.apply((B, 0, 0), Placement(0, SELL, 100, 1, GTC), 3_000)
@@ -162,7 +162,7 @@ def test_levels_encoded_ahead_follow_commands_and_undos(change: str, slices: int
     if slices == 2:
         engine.encode_ahead(100)
     expected = engine.carried()
-    carried, successor = engine.hand_over(MARKET)
+    carried, successor = engine.hand_over()
     assert carried == expected
     successor.check()
     assert successor.carried_keys() == MatchingEngine(MARKET, begin=carried).carried_keys()
@@ -173,17 +173,17 @@ def test_corruption_after_encoding_ahead_spares_this_checkpoint_and_shows_in_the
     expected = engine.carried()
     engine.encode_ahead(40)
     ENCODED["ticket"](engine)
-    carried, successor = engine.hand_over(MARKET)
+    carried, successor = engine.hand_over()
     assert carried == expected
     successor.encode_ahead(40)
-    assert successor.hand_over(MARKET)[0] != expected
+    assert successor.hand_over()[0] != expected
 
 
 def test_scrubbing_resumes_after_a_handover_where_it_stopped() -> None:
     engine = with_asks(4, levels=4)
     engine.scrub(3)  # from the worst price on
     engine.digest()
-    _, successor = engine.hand_over(MARKET)
+    _, successor = engine.hand_over()
     root = successor.digest().root
     successor._states[A, 0, 0].remaining -= 1  # type: ignore[union-attr]
     successor.scrub(1)
@@ -195,7 +195,7 @@ def test_handover_refuses_a_book_that_contradicts_itself(name: str) -> None:
     engine = with_asks()
     DETECTED[name](engine)
     with pytest.raises(AssertionError, match="corrupt book"):
-        engine.hand_over(MARKET)
+        engine.hand_over()
 
 
 @pytest.mark.parametrize("name", REPLACED)
@@ -204,7 +204,7 @@ def test_handover_replaces_corrupt_lookup_tables(name: str) -> None:
     REPLACED[name](engine)
     with pytest.raises(AssertionError):
         engine.check()
-    carried, successor = engine.hand_over(MARKET)
+    carried, successor = engine.hand_over()
     successor.check()
     assert carried == with_asks().carried()
 
@@ -214,7 +214,7 @@ def test_book_keeps_its_root_when_its_engine_retires(is_handed_over: bool) -> No
     engine = with_asks()
     book = engine.book()
     if is_handed_over:
-        _, successor = engine.hand_over(MARKET)
+        _, successor = engine.hand_over()
         successor.apply((B, 0, 0), Placement(0, BUY, 100, 7, GTC), 2_000)
         successor.digest()
     else:
@@ -223,7 +223,7 @@ def test_book_keeps_its_root_when_its_engine_retires(is_handed_over: bool) -> No
 
 
 def test_closed_keys_come_newest_first_with_carried_orders_last() -> None:
-    _, engine = with_asks().hand_over(MARKET)  # in the book: 0, 2, 4, then 1, 3, 5
+    _, engine = with_asks().hand_over()  # in the book: 0, 2, 4, then 1, 3, 5
     engine.apply((A, 6, 0), Placement(0, BUY, 100, 15, GTC), 2_000)  # fills 0, 2 and 4
     engine.apply((A, 7, 0), Cancellation(0, 1, 0), 2_000)
     engine.apply((A, 8, 0), Placement(0, BUY, 90, 1, GTC), 2_000)  # rests

@@ -3,7 +3,9 @@
 from gossipbook.book.outcomes import (
     ACCEPTED,
     FOK_UNFILLABLE,
+    INSUFFICIENT_FUNDS,
     IOC_REMAINDER,
+    MARKET_CLOSED,
     OUT_OF_RANGE,
     REJECTION_REASONS,
     REPLACED_TO,
@@ -48,6 +50,8 @@ def test_sums_count_trades_only_and_rejections_by_outcome():
 
 
 def test_each_rejection_has_its_own_reason():
-    assert len(set(REJECTION_REASONS)) == OUT_OF_RANGE - FOK_UNFILLABLE + 1
+    assert len(set(REJECTION_REASONS)) == INSUFFICIENT_FUNDS - FOK_UNFILLABLE + 1
+    assert REJECTION_REASONS[INSUFFICIENT_FUNDS - FOK_UNFILLABLE] == "insufficient-funds"
+    assert REJECTION_REASONS[MARKET_CLOSED - FOK_UNFILLABLE] == "market-closed"
     assert REJECTION_REASONS[OUT_OF_RANGE - FOK_UNFILLABLE] == "out-of-range"
     assert REJECTION_REASONS[TOO_LATE - FOK_UNFILLABLE] == "expired"

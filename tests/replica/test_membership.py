@@ -54,7 +54,7 @@ def sealed(
 ) -> tuple[Membership, list[PeerId]]:
     """What one seal makes of it, and whom that removes."""
     flat = [approval for several in approvals for approval in several]
-    return membership.after(flat, is_closed=closed.__contains__)
+    return membership.after(flat, is_closed=closed.__contains__)[:2]
 
 
 @pytest.mark.parametrize(

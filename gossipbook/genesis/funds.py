@@ -1,0 +1,76 @@
+"""What members may sell and spend in a market: ``Funds``, and the table of them by key."""
+
+from collections.abc import Iterator, Mapping
+from decimal import Decimal
+from functools import cached_property
+from typing import Final, NamedTuple, Self, final
+
+from gossipbook.errors import InvalidGenesis
+from gossipbook.genesis.amounts import DecimalLike, exact_ratio, plain, shorten
+from gossipbook.identity import PeerId
+
+MAX_FUNDED_KEYS: Final = 1_300
+"""So many rows fit the one entry in which a witness approves a market."""
+
+
+class _Amounts(NamedTuple):
+    quantity: Decimal
+    cash: Decimal
+
+
+class Funds(_Amounts):
+    """What a member may sell (`quantity`) and spend (`cash`) in one market.
+
+    Both are given as Decimal, str or int, and are 0 by default. Raises InvalidGenesis.
+    """
+
+    __slots__ = ()
+
+    def __new__(cls, quantity: DecimalLike = 0, cash: DecimalLike = 0) -> Self:
+        return super().__new__(cls, _decimal(quantity, "quantity"), _decimal(cash, "cash"))
+
+    def __repr__(self) -> str:
+        return f"Funds(quantity='{self.quantity:f}', cash='{self.cash:f}')"
+
+
+def _decimal(value: DecimalLike, name: str) -> Decimal:
+    if isinstance(value, Decimal) and value.is_finite():
+        return value
+    try:
+        exact_ratio(value)
+    except ValueError as error:
+        raise InvalidGenesis(f"funds: {name}={shorten(value)} {error}") from None
+    return Decimal(str(plain(value)))
+
+
+@final
+class FundsTable(Mapping[PeerId | None, Funds]):
+    """A market's funds by key, immutable and sorted. The key None stands for all other members."""
+
+    def __init__(self, rows: Mapping[PeerId | None, Funds]) -> None:
+        self._rows = dict(sorted(rows.items(), key=lambda row: row[0] or b""))
+
+    def __getitem__(self, key: PeerId | None) -> Funds:
+        return self._rows[key]
+
+    def __iter__(self) -> Iterator[PeerId | None]:
+        return iter(self._rows)
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def __eq__(self, other: object) -> bool:
+        return self._rows == (other._rows if isinstance(other, FundsTable) else other)
+
+    def __hash__(self) -> int:
+        return self._hash
+
+    @cached_property
+    def _hash(self) -> int:
+        return hash(tuple(self._rows.items()))
+
+    def __reduce__(self) -> tuple[type, tuple[object, ...]]:
+        return FundsTable, (self._rows,)  # without the hash, which differs between processes
+
+    def __repr__(self) -> str:
+        return repr(self._rows)

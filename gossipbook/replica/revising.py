@@ -1,0 +1,84 @@
+"""A market's state at a checkpoint, carried over to new terms and to replacement keys."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+
+from gossipbook.book.carried import NOTHING_CARRIED, CarriedMarket, decode_market
+from gossipbook.book.holdings import cost, endowment_of, inherited
+from gossipbook.book.order_book import DumpedOrder
+from gossipbook.book.payload import BUY, SELL
+from gossipbook.errors import UsageError
+from gossipbook.genesis import Market
+from gossipbook.identity import PeerId, short
+from gossipbook.log.seal import MAX_BACKDATING_MS
+from gossipbook.replica.membership import Replace
+from gossipbook.replica.units import Units, converted
+
+
+def revised(
+    carried: bytes, old: Market, new: Market, *, sealed_ms: int, replaced: Iterable[Replace] = ()
+) -> bytes:
+    """Return a market's part of a checkpoint under new terms, after a seal of this time that has
+    replaced these keys. Raises UsageError if an order or a member does not fit the terms."""
+    replaced = [*replaced] if new.funds else []
+    if (old == new or not carried) and not replaced:
+        return carried
+    state = decode_market(carried) if carried else NOTHING_CARRIED
+    state = converted(state, Units.between(old, new), new)
+    if new.closes_ms and new.closes_ms != old.closes_ms:
+        state = _ending_by(state, max(new.closes_ms, sealed_ms))
+    if not new.funds:
+        state = state._replace(holdings={})
+    elif new.funds != old.funds:
+        _require_covered(state, new, ended_ms=sealed_ms - MAX_BACKDATING_MS)
+    resting = {order[0][0] for orders in state.dump for order in orders}
+    for change in replaced:
+        holdings = inherited(state.holdings, new, old=change.old, new=change.new, resting=resting)
+        state = state._replace(holdings=holdings)
+    return state.encode()
+
+
+def why_unfit(carried: bytes, old: Market, new: Market, *, sealed_ms: int) -> str | None:
+    """Return why a market's state does not fit new terms; None if it does."""
+    try:
+        revised(carried, old, new, sealed_ms=sealed_ms)
+    except UsageError as error:
+        return str(error)
+    return None
+
+
+def _ending_by(state: CarriedMarket, end_ms: int) -> CarriedMarket:
+    """A close in the past ends orders at the seal, not earlier: expiries that are final stay."""
+
+    def shortened(order: DumpedOrder) -> DumpedOrder:
+        *terms, expires_ms = order
+        return (*terms, min(expires_ms or end_ms, end_ms))  # type: ignore[return-value]
+
+    bids, asks = [tuple(map(shortened, orders)) for orders in state.dump]
+    return state._replace(dump=(bids, asks))
+
+
+def _require_covered(state: CarriedMarket, market: Market, *, ended_ms: int) -> None:
+    """Raise UsageError if these funds would overdraw an author."""
+    needed = Counter[tuple[PeerId, int]]()
+    for author, side, amount in _commitments(state, ended_ms):
+        needed[author, side] += amount
+    for (author, side), amount in sorted(needed.items()):
+        if amount > endowment_of(author, market, state.holdings)[side]:
+            least = market.funds_from_units(amount, amount)
+            what = f"cash={least.cash:f}" if side == BUY else f"quantity={least.quantity:f}"
+            raise UsageError(
+                f"these funds for {market.symbol} would overdraw {short(author)}, whose trades and "
+                f"open orders need {what}; give at least that, or have its orders cancelled first"
+            )
+
+
+def _commitments(state: CarriedMarket, ended_ms: int) -> Iterator[tuple[PeerId, int, int]]:
+    """Yield what authors have given away, and what their orders reserve that can still trade."""
+    for author, holding in state.holdings.items():
+        yield author, BUY, -holding.cash
+        yield author, SELL, -holding.lots
+    for side, orders in enumerate(state.dump):
+        for (author, _, _), price, _, remaining, _, _, expires_ms in orders:
+            if not 0 < expires_ms <= ended_ms:
+                yield author, side, cost(side, price, remaining)
