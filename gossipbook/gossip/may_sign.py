@@ -38,7 +38,7 @@ from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.peering import NO_ROOM, KeyInUse, LinkedPart
 from gossipbook.gossip.relay import Relay
 from gossipbook.identity import PeerId, short
-from gossipbook.log.clock import Instant, NetworkClock, hlc_at, hlc_milliseconds
+from gossipbook.log.clock import MAX_CORRECTION_US, Instant, NetworkClock, hlc_at, hlc_milliseconds
 from gossipbook.log.frontier import Head, unpack_heads
 from gossipbook.replica.replica import Replica
 
@@ -136,6 +136,12 @@ class Permission:
             return ClockError(
                 f"this machine's clock has just jumped by {self._clock.jump_us / 1e6:+.1f} s; "
                 "submit again in two seconds, when other peers have told what time it is"
+            )
+        if lag_us := self._clock.uncorrected_lag_us:
+            return ClockError(
+                f"this machine's clock is {(MAX_CORRECTION_US + lag_us) / 1e6:.1f} s behind most "
+                f"peers' clocks, and at most {MAX_CORRECTION_US // 10**6} s are corrected; set it "
+                "(NTP) and submit again"
             )
         early_ms = self.early_ms(now)
         if early_ms <= 0:

@@ -218,6 +218,8 @@ class OwnLog:
         """Whether the time will let us sign before the first submit loses its patience."""
         if not self._queue:
             return True
+        if self._clock.uncorrected_lag_us and not self._clock.jump_us:
+            return False
         patience_us = min(queued.deadline_us for queued in self._queue.values()) - now.monotonic_us
         return patience_us > (0 if self._clock.jump_us else self.permission.early_ms(now) * 1_000)
 

@@ -141,6 +141,12 @@ class NetworkClock:
         """Whether this machine's clock is further off than the correction may reach."""
         return self.correction_us != self.skew_us
 
+    @property
+    def uncorrected_lag_us(self) -> int:
+        """How slow the local clock remains after its correction, if more than half of all clocks
+        agree on that; otherwise 0. Entries dated by it would jump the queue."""
+        return max(0, self._middle_us[0] - MAX_CORRECTION_US)
+
     def local_ms(self, wall_us: int) -> int:
         return (wall_us - self.jump_us + self.correction_us) // 1000
 

@@ -218,12 +218,30 @@ def test_a_clock_minutes_behind_holds_back_until_it_is_set() -> None:
     is_sealed = len(cluster.genesis.witnesses) > 0  # then it counts, whatever our clock says
     assert cluster.peers[1].replica.held_count == (0 if is_sealed else 20)
     assert bool(cluster.peers[1].commands("ONE")) == is_sealed
-    cluster.submit(1, limit())
+    with pytest.raises(gb.ClockError, match=r"300\.0 s behind most peers"):
+        cluster.submit(1, limit())
     cluster.set_clock_offset(1, 0)
     cluster.run_for(15)
+    cluster.submit(1, limit())
     cluster.run_until_converged(10)
     assert cluster.peers[1].replica.held_count == 0
     check_all(cluster)
+
+
+@pytest.mark.parametrize(
+    ("peers", "offset_s", "is_refused"), [(3, -61, True), (3, -59, False), (2, -61, False)]
+)
+def test_slow_clock_signs_nothing_once_most_clocks_put_it_beyond_the_correction(
+    peers: int, offset_s: int, is_refused: bool
+) -> None:
+    """Of two clocks, neither is a majority."""
+    cluster = cluster_of(peers)
+    cluster.set_clock_offset(1, offset_s)
+    cluster.run_for(15)
+    pending = cluster.submit_nowait(1, limit())
+    cluster.run_for(0.01)
+    assert pending.done and isinstance(pending.error, gb.ClockError) == is_refused
+    assert cluster.peers[1].can_submit != is_refused
 
 
 def test_entries_dated_ahead_are_held_back_until_their_time() -> None:
