@@ -6,11 +6,11 @@ Decimals and ids are strings, since they are exact. Times are in ISO 8601.
 from dataclasses import asdict
 from datetime import datetime
 from decimal import Decimal
-from typing import Any, TypeAlias
+from typing import Any, Literal, TypeAlias
 
 from gossipbook.book.commands import OrderId
 from gossipbook.book.events import OrderStatus, Trade
-from gossipbook.genesis import Market, Side
+from gossipbook.genesis import HALTED, Funds, Market, Side
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.peer import Peer
 from gossipbook.peer_view import LinkStatus, PeerView
@@ -69,7 +69,43 @@ def trade_fields(trade: Trade, own_id: PeerId) -> Fields:
 
 
 def market_fields(market: Market) -> Fields:
-    return {"market": market.symbol, **pick(market, "tick_size", "lot_size")}
+    """Return a market's symbol and sizes, and its terms if it has any."""
+    terms = terms_fields(market) if market.has_terms else {}
+    return {"market": market.symbol, **pick(market, "tick_size", "lot_size"), **terms}
+
+
+def terms_fields(market: Market) -> Fields:
+    """Return `funds`, `opens` and `closes`, each None if the market lacks it. The funds are a list
+    of rows, in which a `peer_id` of None stands for all others."""
+    rows = [
+        {"peer_id": None if key is None else key.hex(), **funds_fields(funds)}
+        for key, funds in (market.funds or {}).items()
+    ]
+    return {"funds": rows or None, **pick(market, "opens", "closes")}
+
+
+def funds_fields(funds: Funds) -> Fields:
+    return pick(funds, "quantity", "cash")
+
+
+def market_state(market: Market, time: datetime) -> Literal["pre-open", "open", "closed", "halted"]:
+    """Return the state that a market's hours give it at this time."""
+    if market.is_open(time):
+        return "open"
+    if market.closes == HALTED:
+        return "halted"
+    return "closed" if market.closes is not None and market.closes <= time else "pre-open"
+
+
+def available_fields(
+    peer: PeerView, symbol: str, author: PeerId | None = None, *, final: bool = False
+) -> Fields:
+    """Return what an author, by default this peer, can still sell and spend. `quantity` and `cash`
+    are None in a market without funds. Raises UnknownMarket."""
+    author = peer.peer_id if author is None else author
+    funds = peer.available(symbol, author, final=final)
+    amounts = {"quantity": None, "cash": None} if funds is None else funds_fields(funds)
+    return {"market": symbol, "peer_id": author.hex(), "name": peer.names.get(author), **amounts}
 
 
 def link_fields(peer: PeerView, link: LinkStatus) -> Fields:
