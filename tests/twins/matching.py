@@ -3,12 +3,17 @@
 It shares with the engine only the values that go in and come out (commands, events, order status)
 and the definition of the Merkle root by its own twin. `random_commands` makes streams that trade,
 cancel, replace and break every rule often.
+
+Funds are never updated: whenever they are needed, they are summed anew from the trades and the
+book, in exact fractions that do not depend on the market's units.
 """
 
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from decimal import Decimal
+from fractions import Fraction
 from struct import pack
+from typing import NamedTuple
 
 from blake3 import blake3
 from twins.merkle import naive_root
@@ -28,6 +33,7 @@ from gossipbook.genesis import EPOCH, Market
 from gossipbook.randomness import SeededRandom
 
 Key = tuple[bytes, int, int]
+ISSUER = b"pays out the endowment of a replaced key"
 
 
 @dataclass
@@ -40,6 +46,27 @@ class NaiveOrder:
     ticket: int
     post_only: bool
     expires_ms: int
+
+
+class Amounts(NamedTuple):
+    """Equal to the ``Funds`` with the same values."""
+
+    quantity: Fraction = Fraction(0)
+    cash: Fraction = Fraction(0)
+
+    def plus(self, quantity: Fraction | Decimal, cash: Fraction | Decimal) -> "Amounts":
+        return Amounts(self.quantity + Fraction(quantity), self.cash + Fraction(cash))
+
+    def minus(self, quantity: Fraction | Decimal, cash: Fraction | Decimal) -> "Amounts":
+        return self.plus(-Fraction(quantity), -Fraction(cash))
+
+
+class Transfer(NamedTuple):
+    """What a trade, or the replacement of a key, moved from one author to another."""
+
+    giver: bytes
+    receiver: bytes
+    amounts: Amounts
 
 
 class NaiveMarket:
@@ -56,6 +83,9 @@ class NaiveMarket:
         self.cancelled = 0
         self.tickets = 0
         self.counted_from = 0  # the first command of which the root tells the outcome
+        self.transfers: list[Transfer] = []  # since the market has had funds
+        self.retired: set[bytes] = set()  # keys that were replaced
+        self.draws_on: dict[bytes, bytes] = {}  # whose endowment a replacement key has
 
     def forget(self) -> None:
         """There is a checkpoint: nobody knows any more how orders ended."""
@@ -74,10 +104,12 @@ class NaiveMarket:
             self.resting.remove(order)
             self._cancelled(order, "expired")
         expired, self.now = self.now, []
-        if isinstance(instruction, Placement):
-            self._place(key, instruction)
-        elif isinstance(instruction, Cancellation):
+        if isinstance(instruction, Cancellation):
             self._cancel(key, instruction)
+        elif self._is_closed():
+            self._refuse(key, instruction, "market-closed")
+        elif isinstance(instruction, Placement):
+            self._place(key, instruction)
         else:
             self._replace(key, instruction)
         self.now += expired
@@ -87,17 +119,135 @@ class NaiveMarket:
     def _is_over(self, expires_ms: int) -> bool:
         return 0 < expires_ms <= self.now_ms
 
+    # Hours.
+
+    def _is_closed(self) -> bool:
+        now, opens, closes = _time(self.now_ms), self.market.opens, self.market.closes
+        return (opens is not None and now < opens) or (closes is not None and now >= closes)
+
+    def _until_close(self, expires_ms: int, not_before_ms: int = 0) -> int:
+        if self.market.closes is None:
+            return expires_ms
+        close_ms = max((self.market.closes - EPOCH) // timedelta(milliseconds=1), not_before_ms)
+        return min(expires_ms, close_ms) if expires_ms else close_ms
+
+    # Funds.
+
+    def available(self, author: bytes, at_ms: int = 0) -> Amounts | None:
+        """What is left beside the open orders that have not expired by ``at_ms``."""
+        return None if self.market.funds is None else self._left(author, self.market, at_ms)
+
+    def _left(self, author: bytes, terms: Market, at_ms: int) -> Amounts:
+        left = self._endowment(author, terms).plus(*self.gained(author))
+        for order in self.resting:
+            if order.key[0] == author and not 0 < order.expires_ms <= at_ms:
+                left = left.minus(*self._held_by(order))
+        return left
+
+    def balance(self, author: bytes) -> Amounts:
+        """What the author owns, whether or not open orders hold it."""
+        return self._endowment(author, self.market).plus(*self.gained(author))
+
+    def _endowment(self, author: bytes, terms: Market) -> Amounts:
+        funds = terms.funds
+        if author in self.retired:
+            return Amounts()
+        row = author if author in funds else self.draws_on.get(author)
+        return Amounts().plus(*funds.get(row, funds.get(None, (0, 0))))
+
+    def gained(self, author: bytes) -> Amounts:
+        gained = Amounts()
+        for giver, receiver, amounts in self.transfers:
+            if receiver == author:
+                gained = gained.plus(*amounts)
+            if giver == author:
+                gained = gained.minus(*amounts)
+        return gained
+
+    def _held_by(self, order: NaiveOrder) -> Amounts:
+        if order.side == "sell":
+            return Amounts(quantity=Fraction(self.size(order.remaining)))
+        if order.price > 0:
+            return Amounts(cash=self._value(order.price, order.remaining))
+        offers = [of for of in self._makers(order) if of.key[0] != order.key[0]]
+        wanted, cash = order.remaining, Fraction(0)
+        for offer in sorted(offers, key=self._priority):
+            lots = min(wanted, offer.remaining)
+            wanted, cash = wanted - lots, cash + self._value(offer.price, lots)
+        return Amounts(cash=cash)
+
+    def _value(self, ticks: int, lots: int) -> Fraction:
+        return ticks * Fraction(self.market.tick_size) * lots * Fraction(self.market.lot_size)
+
+    def _is_covered(self, order: NaiveOrder, instead_of: NaiveOrder | None = None) -> bool:
+        if self.market.funds is None:
+            return True
+        needed = self._held_by(order)
+        if instead_of is not None:
+            needed = needed.minus(*self._held_by(instead_of))
+        pairs = zip(needed, self.available(order.key[0]), strict=True)
+        return all(need <= 0 or need <= left for need, left in pairs)
+
+    # Changes between commands, each at a checkpoint.
+
+    def would_overdraw(self, market: Market, at_ms: int = 0) -> bool:
+        """Return whether anybody would have less than nothing with this market's funds."""
+        if market.funds is None:
+            return False
+        authors = {order.key[0] for order in self.resting}
+        authors |= {author for transfer in self.transfers for author in transfer[:2]}
+        return any(min(self._left(author, market, at_ms)) < 0 for author in authors - {ISSUER})
+
+    def change_terms(self, market: Market, seal_ms: int = 0) -> None:
+        """Take over the funds and hours of a market in the units of the resting orders."""
+        moves_close = market.closes != self.market.closes
+        self.market = market
+        if market.funds is None:
+            self.transfers, self.retired, self.draws_on = [], set(), {}
+        for order in self.resting if moves_close else ():
+            order.expires_ms = self._until_close(order.expires_ms, seal_ms)
+            self._open(order)
+
+    def inherit(self, old: bytes, new: bytes) -> None:
+        """``new`` replaces the key ``old``, whose orders have been cancelled."""
+        if self.market.funds is None:
+            return
+        is_fresh = not (
+            new in self.market.funds
+            or new in self.draws_on
+            or any(self.gained(new))
+            or any(order.key[0] == new for order in self.resting)
+        )
+        self.transfers.append(Transfer(old, new, self.gained(old)))
+        if is_fresh and old not in self.retired:
+            self.draws_on[new] = old if old in self.market.funds else self.draws_on.get(old, old)
+        else:
+            self.transfers.append(Transfer(ISSUER, new, self._endowment(old, self.market)))
+        self.retired.add(old)
+
     # Commands.
+
+    def _refuse(self, key: Key, command: Placement | Replacement, reason: str) -> None:
+        self._reject(reason)
+        if isinstance(command, Placement):
+            self.statuses[key] = OrderStatus(
+                self.id(key), "rejected", ["buy", "sell"][command.side], self.price(command.price),
+                self.size(command.quantity), self.size(0), self.size(0), reason, self.time,
+            )  # fmt: skip
 
     def _place(self, key: Key, placement: Placement) -> None:
         _, side_code, price, quantity, time_in_force, expires_ms = placement
         side = ["buy", "sell"][side_code]
+        if price > 0 and time_in_force in (0, 3):
+            expires_ms = self._until_close(expires_ms)
         order = NaiveOrder(key, side, price, quantity, quantity, -1, time_in_force == 3, expires_ms)
         self.statuses[key] = OrderStatus(
             self.id(key), "open", side, self.price(price), self.size(quantity),
             self.size(quantity), self.size(0), None, self.time,
         )  # fmt: skip
-        if self._is_over(expires_ms):
+        if not self._is_covered(order):
+            self._reject("insufficient-funds")
+        elif self._is_over(expires_ms):
             self._reject("expired")
         elif time_in_force == 2 and not self._could_fill(order):
             self._reject("fok-unfillable")
@@ -133,22 +283,26 @@ class NaiveMarket:
         order = self._target(key, replacement.target_seq, replacement.target_index)
         if order is None:
             return
-        if self._is_over(replacement.expires_ms):
-            self.resting.remove(order)
-            self._cancelled(order, "expired")
-            return
         price = order.price if replacement.price == 0 else replacement.price
         if replacement.quantity > 0:
             remaining = replacement.quantity
         else:
             remaining = order.remaining - replacement.reduce_by
+        moved = replace(order, price=price, remaining=remaining)
+        if not self._is_covered(moved, instead_of=order):
+            self._reject("insufficient-funds")
+            return
+        if self._is_over(replacement.expires_ms):
+            self.resting.remove(order)
+            self._cancelled(order, "expired")
+            return
         if remaining <= 0:
             self.resting.remove(order)
             self._cancelled(order, "reduced-to-zero")
             return
-        moved = replace(order, price=price, remaining=remaining)
         moved.quantity = order.quantity - order.remaining + remaining
-        moved.expires_ms = replacement.expires_ms or order.expires_ms
+        if replacement.expires_ms:
+            moved.expires_ms = self._until_close(replacement.expires_ms)
         if price != order.price and order.post_only and self._best_maker(moved) is not None:
             self._reject("post-only-would-trade")
             return
@@ -246,6 +400,10 @@ class NaiveMarket:
                 self.end(maker.expires_ms),
             )  # fmt: skip
             self.now.append(trade)
+            if self.market.funds is not None:
+                buyer, seller = (taker, maker) if taker.side == "buy" else (maker, taker)
+                moved = Amounts(Fraction(trade.quantity), -self._value(maker.price, lots))
+                self.transfers.append(Transfer(seller.key[0], buyer.key[0], moved))
             self.trades += 1
             self.lots += lots
             self.notional += lots * maker.price
@@ -344,7 +502,12 @@ class NaiveMarket:
 REJECTIONS = [
     "fok-unfillable", "post-only-would-trade", "target-not-earlier",
     "already-filled", "already-cancelled", "unknown-order", "expired",
+    "out-of-range", "market-closed", "insufficient-funds",
 ]  # fmt: skip
+
+
+def _time(ms: int) -> datetime:
+    return EPOCH + timedelta(milliseconds=ms)
 
 
 def _outcome_code(event: Event) -> int:

@@ -5,7 +5,6 @@ It reads the approvals from their bytes and computes with fractions. It shares n
 """
 
 from collections.abc import Collection, Iterable
-from dataclasses import replace
 from fractions import Fraction
 from typing import NamedTuple
 
@@ -56,7 +55,7 @@ class RevisedMarket(NaiveMarket):
         ticks, lots = factors(self.market, market)
         return all(max(of.price * ticks, of.remaining * lots) <= LARGEST for of in self.resting)
 
-    def revise(self, market: Market) -> None:
+    def revise(self, market: Market, seal_ms: int = 0) -> None:
         ticks, lots = factors(self.market, market)
         for order in self.resting:
             order.price *= ticks
@@ -65,7 +64,7 @@ class RevisedMarket(NaiveMarket):
         self.lots *= lots
         self.cancelled *= lots
         self.notional *= ticks * lots
-        self.market = market
+        self.change_terms(market, seal_ms)
 
     def converted(self, command: Instruction, signed_for: Market) -> Instruction:
         """Return a command in the present units."""
@@ -81,14 +80,8 @@ class RevisedMarket(NaiveMarket):
     def _place(self, key: Key, placement: Placement) -> None:
         if max(placement.price, placement.quantity) <= LARGEST:
             super()._place(key, placement)
-            return
-        self._reject("out-of-range")
-        side, nothing = ["buy", "sell"][placement.side], self.size(0)
-        status = OrderStatus(
-            self.id(key), "rejected", side, self.price(placement.price),
-            self.size(placement.quantity), nothing, nothing, None, self.time,
-        )  # fmt: skip
-        self.statuses[key] = replace(status, reason="out-of-range")
+        else:
+            self._refuse(key, placement, "out-of-range")
 
     def _replace(self, key: Key, replacement: Replacement) -> None:
         if max(replacement.price, replacement.quantity) <= LARGEST:
