@@ -112,6 +112,20 @@ the treasurer comes online
   bob owes alice 19\.10
   alice owes bob 16\.00
 """,
+    "classroom_auction.py": r"""
+(round [12]
+  sid oversells: sell 1000 at 7 in MUG: REJECTED, your available funds do not cover it
+  sid is late: sell 1 at 1 in MUG: REJECTED, the market is closed
+){2}ledger
+(  sam sells 1 to bea at 7
+  sam sells 1 to bea at 8
+  sid sells 1 to ben at 7
+){2}settlement
+  bea: mugs \+4 \(4 now\), cash -30 \(0 now\), profit 10
+  ben: mugs \+2 \(2 now\), cash -14 \(16 now\), profit 2
+  sam: mugs -4 \(0 now\), cash \+30 \(30 now\), profit 14
+  sid: mugs -2 \(2 now\), cash \+14 \(14 now\), profit 2
+""",
     "three_processes.py": r"""
 alice sees (\d+) trades, (\d+) orders, ([0-9a-f]{16})
 bob   sees \1 trades, \2 orders, \3
