@@ -54,7 +54,8 @@ class IdentityForked(GossipbookError):
 
 
 class ClockError(GossipbookError):
-    """A clock is or was ahead, or the network has not begun; nothing was signed."""
+    """A clock is or was ahead, ours is over 60 s behind most peers' clocks, or the network has not
+    begun; nothing was signed."""
 
 
 class NoFinality(UsageError):

@@ -24,6 +24,7 @@ PAGES = sorted(
 )
 PAGES_WITH_CODE = [
     "concepts.md",
+    "funds.md",
     "ledger.md",
     "markets.md",
     "notebooks_and_asyncio.md",
