@@ -6,8 +6,10 @@ import click
 
 import gossipbook as gb
 from gossipbook.cli.network import read_toml
+from gossipbook.cli.terms import describe_changes, describe_markets
 from gossipbook.replica.checkpoint import Vouched
 from gossipbook.storage.next_network import continue_network, last_word
+from gossipbook.storage.stored_peer import open_ledger
 
 STORE = click.Path(exists=True, dir_okay=False, readable=True)
 
@@ -44,7 +46,7 @@ def continue_with(
 
     Stop the peer of STORE first. TERMS is a TOML as for `gossipbook genesis`, with the markets,
     members and witnesses from now on, or a network file; without it they stay as they are. Orders,
-    their ids and positions go on.
+    their ids and positions go on. Funds and hours that TERMS omits are kept.
     """
     new, path = None, Path("next.network")
     if terms is not None and Path(terms).suffix == ".toml":
@@ -52,14 +54,33 @@ def continue_with(
     elif terms is not None:
         new = gb.Genesis.load(terms)
     path = path if output is None else Path(output)
+    changes = list[str]()
+    if new is not None:
+        new, changes = keep_omitted_terms(new, store)
     network = continue_network(store, path, new, words, accept_loss=accept_loss)
     end = network.continues
     assert end is not None, "what goes on from another network says so"
     click.echo(f"{network.name!r} goes on from seal {end.number}", err=True)
     click.echo(network.network_id.hex())
+    for text in (*changes, *[line.text for line in describe_markets(network)]):
+        click.echo(text, err=True)
     click.echo(
         f"Start the peer of {store} first, with --network {path}. Then give {path} to everybody: "
         "they start with it and the --store that they have.\n"
         f"Its first checkpoint is {Vouched.first(network).name(network.network_id)}",
         err=True,
     )
+
+
+def keep_omitted_terms(new: gb.Genesis, store: str) -> tuple[gb.Genesis, list[str]]:
+    """Return the network with the funds and hours in a store that it omits, as a listing keeps
+    them, and the changes that remain. Raises UsageError and StoreError."""
+    with open_ledger(store) as stored:
+        present = stored.peer.genesis
+    markets = [gb.ListMarket(market).applied_to(present) for market in new.markets]
+    changes = [
+        f"{market.symbol} changes {change}"
+        for market in markets
+        for change in describe_changes(present, market, new.names)
+    ]
+    return new.changed(markets=markets), changes

@@ -10,8 +10,11 @@ import trio
 
 import gossipbook as gb
 from gossipbook.cli.answers import Answer, Line, Names, Tone, table
+from gossipbook.cli.terms import changes_terms, describe_changes, with_names
+from gossipbook.encoding import encode
 from gossipbook.gossip.interface import LAST_RESORT, can_recover, is_merely_unlinked
 from gossipbook.identity import is_valid_peer_id
+from gossipbook.merkle import hash_bytes
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.listing import Listing
 from gossipbook.replica.membership import MemberChange, decode_change, encode_change, new_key
@@ -58,12 +61,15 @@ def tell_members(peer: PeerView) -> Answer:
         text = f"`{command}`: approved by {approving}; {missing} more needed"
         approved = [key.hex() for key in approved_by]
         changes.append({"command": command, "approved_by": approved, "missing": missing})
+        terms = list[str]()
         if isinstance(change, gb.ListMarket):
             reason = peer.why_pending(Listing(change.market, approved_by, missing))
-            changes[-1]["reason"] = reason
+            changes[-1]["reason"] = reason = with_names(reason, peer.names)
+            if terms := describe_changes(peer.genesis, change.market, peer.names):
+                changes[-1]["terms"] = terms
             if not missing or missing + len(approved_by) != membership.quorum:
                 text = f"`{command}`: approved by {approving}; pending: {reason}"
-        lines.append(Line(text))
+        lines += [Line(text), *[Line(f"  {term}") for term in terms]]
     needed = membership.quorum if witnesses else None
     fields: Fields = {"members": members, "everybody_writes": writers is None, "needed": needed}
     fields["stall"] = stall_fields(peer)
@@ -148,11 +154,19 @@ def as_command(change: Change, peer: PeerView) -> str:
             return f"remove {names.key(key)}"
         case gb.Replace(old, new):
             return f"replace-key {names.key(old)} {names.key(new)}"
+        case gb.ListMarket(market) if changes_terms(genesis, market):
+            return f"list {market.symbol} pending {listing_id(market)}"
         case gb.ListMarket(market):
             text = f"list {market.symbol} tick {market.tick_size:f} lot {market.lot_size:f}"
             present = genesis.market(market.symbol) if genesis.lists(market.symbol) else market
             is_default = market.self_trade == present.self_trade == "allow"
             return text if is_default else f"{text} self-trade {market.self_trade}"
+
+
+def listing_id(market: gb.Market) -> str:
+    """Return the id by which witnesses approve a pending market. Its terms would not do: a table
+    of funds may exceed a line, and the names of members differ between peers."""
+    return hash_bytes(b"gossipbook/1 listing id", encode(market.fields()))[:12].hex()
 
 
 def known_keys(peer: PeerView) -> list[gb.PeerId]:
@@ -179,6 +193,17 @@ def find_key(peer: PeerView, text: str) -> gb.PeerId:
         f"{text[:64]!r} names no key here; write a name that `members` shows, or the 64 hex digits "
         "that `gossipbook keygen FILE` printed"
     )
+
+
+def require_not_ended(peer: PeerView, key: gb.PeerId) -> None:
+    """Raise UsageError for a key that has ended: after a replacement, its name still means it."""
+    if peer.replica.is_closed(key):
+        name = peer.names.get(key)
+        rename = f", or pass the name on with `name NEW-KEY {name}`" if name else ""
+        raise gb.UsageError(
+            f"the key of {Names(peer).peer(key)} has ended; if it was replaced, write the new key, "
+            f"which `members` shows{rename}"
+        )
 
 
 async def approve(peer: gb.Peer, change: MemberChange, *, force: bool = False) -> Answer:

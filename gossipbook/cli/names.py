@@ -33,10 +33,15 @@ def load_names(peer: PeerView, store: str) -> None:
 def give_name(peer: PeerView, store: str, key: gb.PeerId, name: str) -> None:
     """Call a key by this name from now on, and after a restart if there is a store in a file.
 
+    A key that has ended gives up its name, and is then called as in "carol.ed4928c6".
+
     Raises UsageError for an invalid name, for another member's name, and if the file beside the
     store cannot be read or written.
     """
     named = check({name: key})
+    for old, known in peer.names.items():
+        if known.lower() == name.lower() and old != key and peer.replica.is_closed(old):
+            named |= check({f"{known[:23]}.{old.hex()[:8]}": old})
     require_free(peer, named)
     if store:
         write_names(store, read_names(store) | named)
@@ -70,7 +75,7 @@ def write_names(store: str, names: Mapping[gb.PeerId, str]) -> None:
 
 def require_free(peer: PeerView, names: Mapping[gb.PeerId, str]) -> None:
     """Raises UsageError if another member has one of these names."""
-    taken = {known.lower(): key for key, known in peer.names.items()}
+    taken = {known.lower(): key for key, known in peer.names.items() if key not in names}
     for key, name in names.items():
         if (other := taken.get(name.lower(), key)) != key:
             raise gb.UsageError(f"{name} is the name of {other.hex()}; choose another")

@@ -13,6 +13,8 @@ import click
 
 import gossipbook as gb
 from gossipbook.cli.answers import printable, say, table
+from gossipbook.cli.market_toml import MARKET_KEYS, make_market
+from gossipbook.cli.terms import describe_markets
 from gossipbook.genesis import time_at
 from gossipbook.text import decode_text
 
@@ -47,6 +49,8 @@ def genesis(
         path = Path(output) if output is not None else Path(markets).with_suffix(".network")
         click.echo(save(network, path, replace=replace), err=True)
         click.echo(network.network_id.hex())
+        for line in describe_markets(network):
+            click.echo(line.text, err=True)
         click.echo(
             f"Give {path} to everybody who takes part; then each of them runs\n"
             f"  gossipbook keygen me.key          (once, unless there is a key already)\n"
@@ -98,6 +102,9 @@ def show_network(network: gb.Genesis) -> None:
         for market in network.markets
     ]
     say(table(("market", "tick size", "lot size", "self-trade"), rows))
+    if terms := describe_markets(network):
+        click.echo()
+        say(terms)
     if network.members is not None:
         click.echo()
         members = [(network.names.get(peer_id, ""), peer_id.hex()) for peer_id in network.members]
@@ -132,6 +139,11 @@ def read_table(path: Path) -> dict[str, Any]:
 
 def make_genesis(table: dict[str, Any]) -> gb.Genesis:
     """The network that the tables of a TOML describe. Raises UsageError."""
+    if misplaced_terms := table.keys() & set(MARKET_KEYS.split()):
+        raise gb.UsageError(
+            f"{min(misplaced_terms)} belongs to a market; write it below that market's "
+            "[[markets]], without a [heading] of its own"
+        )
     check_keys("the file", table, "name markets", OPTIONS)
     markets, members, start = table["markets"], table.get("members"), table.get("start")
     if not isinstance(markets, list) or not all(isinstance(market, dict) for market in markets):
@@ -142,8 +154,11 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
                 f"{min(misplaced)} stands below a [[markets]], and belongs to that market there; "
                 "move it above the first [[markets]]"
             )
-        check_keys(f"market {number}", market, "symbol", "tick_size lot_size self_trade")
+        check_keys(f"market {number}", market, "symbol", MARKET_KEYS)
     if isinstance(members, dict):
+        for key in sorted(members.keys() & set(MARKET_KEYS.split())):
+            if not isinstance(members[key], str) or len(members[key]) != 64:
+                raise gb.UsageError(f"{key} stands below [members]; move it below its [[markets]]")
         options = members.keys() & {"name", *OPTIONS.split()}
         if misplaced := [option for option in options if len(str(members[option])) != 64]:
             raise gb.UsageError(
@@ -170,7 +185,7 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
             )
         witnesses = [named.get(name) or _key_of(str(name), named) for name in witnesses]
     given = {key: table[key] for key in ("quorum", "checkpoint_every") if key in table}
-    markets = [gb.Market(**market) for market in markets]
+    markets = [make_market(market, named) for market in markets]
     return gb.Genesis(table["name"], markets, members, start, witnesses=witnesses, **given)
 
 

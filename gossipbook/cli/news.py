@@ -14,6 +14,7 @@ import gossipbook as gb
 from gossipbook.cli.answers import Answer, Line, Names, Tone
 from gossipbook.cli.members import tell_changes, tell_witness
 from gossipbook.cli.missed_orders import MissedOrderWatch
+from gossipbook.cli.terms import describe_revisions, explain_rejection
 from gossipbook.services.fields import Fields
 
 BUFFER = 4_096
@@ -39,6 +40,7 @@ class News:
         self._lost = 0
         self._answered: dict[gb.CommandId, gb.OrderId] = {}
         self._membership = peer.membership
+        self._genesis = peer.genesis
         self._missed = MissedOrderWatch(peer)
         self.answering = trio.Lock()
         """Held while a command is carried out, since its answer decides what is news."""
@@ -176,11 +178,14 @@ class News:
                 isinstance(event, gb.Accepted) and event.command_id not in decided_anew
             ):
                 continue  # an order of another program, or an old one: only its trades are news
-            elif peer.order(order_id):
-                yield Notice("order", *names.tell_order(order_id))
+            elif order := peer.order(order_id):
+                line, fields = names.tell_order(order_id)
+                more, details = explain_rejection(peer, update.market, order.reason)
+                yield Notice("order", line._replace(text=line.text + more), fields | details)
             elif isinstance(event, gb.Rejected):
-                line = Line(f"a cancellation or replacement of yours was {event}", "bad")
-                yield Notice("rejected", line, {"command": str(event.command_id)})
+                more, details = explain_rejection(peer, update.market, event.reason)
+                line = Line(f"a cancellation or replacement of yours was {event}{more}", "bad")
+                yield Notice("rejected", line, {"command": str(event.command_id), **details})
         for event in update.events:
             self._answered.pop(event.command_id, None)
 
@@ -217,10 +222,17 @@ class News:
             case gb.FinalityResumed():
                 return notice("finality", "plain")
             case gb.NetworkContinued(genesis):
-                return notice("network", "plain", network_id=genesis.network_id.hex())
+                before, self._genesis = self._genesis, genesis
+                revised = describe_revisions(self._peer, before, genesis)
+                terms = [Notice("terms", line, fields) for line, fields in revised]
+                if terms and len(before.markets) == len(genesis.markets):
+                    return terms
+                return notice("network", "plain", network_id=genesis.network_id.hex()) + terms
             case gb.ForkProven(proof):
                 if proof.author == self._peer.peer_id:
                     text = event.tell_author(self._names.peer)
+                    if any(market.funds for market in self._peer.genesis.markets):
+                        text += ". It gets this key's funds if witnesses type `replace-key OLD NEW`"
                 return notice("fork", "loud", author=proof.author.hex(), seq=proof.seq)
             case gb.ClockSkew(offset_us, beyond_bound):
                 tone, offset_s = "loud" if beyond_bound else "plain", offset_us / 1e6

@@ -18,12 +18,13 @@ import gossipbook as gb
 from gossipbook.book.order_types import BY_NAME
 from gossipbook.cli.answers import Answer, Line, Names, Tone, table
 from gossipbook.cli.ledger_page import tell_ledger
-from gossipbook.cli.listings import approve_listing, find_symbol
-from gossipbook.cli.members import approve, find_key, known_keys, tell_members
+from gossipbook.cli.listings import ListOptions, approve_listing, find_symbol, read_listing
+from gossipbook.cli.members import approve, find_key, known_keys, require_not_ended, tell_members
 from gossipbook.cli.names import give_name
 from gossipbook.cli.news import News, Notice
 from gossipbook.cli.settlement import read_time
 from gossipbook.cli.status import tell_status
+from gossipbook.cli.terms import answer_funds, answer_terms, explain_rejection, parse_time, state_of
 from gossipbook.cli.upgrading import approve_upgrade
 from gossipbook.genesis import time_at
 from gossipbook.replica.checkpoint import Vouched
@@ -34,6 +35,7 @@ KEYWORDS = (
     *("in", "within", "price", "quantity", "reduce", "for", "id"),
     *("tick", "lot", "self-trade", "from", "member", "after", "before"),
 )
+LIST_KEYWORDS = ("cash", "opens", "closes", "clear", "pending")  # elsewhere, CASH is a symbol
 FLAGS = ("witness", "no-witness", "force")
 ALIASES = {"exit": "quit", "bye": "quit", "?": "help"}
 MOST_AT_ONCE = 256  # commands that one submit takes
@@ -145,6 +147,10 @@ def as_options(words: Sequence[str]) -> list[str]:
         f"--{word.lower()}" if word.lower() in KEYWORDS and following is not None else word
         for word, following in zip_longest(words, words[1:])
     ]
+    if words and words[0].lower() == "list":
+        for at in range(2, len(words) - 1):
+            if words[at].lower() in LIST_KEYWORDS and not options[at - 1].startswith("--"):
+                options[at] = f"--{words[at].lower()}"
     return options[:2] + [f"--{word}" if word in FLAGS else word for word in options[2:]]
 
 
@@ -407,16 +413,24 @@ async def submit(session: Session, command: gb.Command, client_id: int | None) -
     async with session.news.answering:
         receipt = await peer.submit(command, client_id=client_id)
         line, fields = names.tell_order(receipt.order_id)
+        outcome, details = peer.outcome(receipt.command_id), Fields()
         session.news.note_answered([receipt])
     latest = peer.trades(receipt.order_id.market, last=TRADES_SEARCHED)
     own = [trade for trade in latest if trade.command_id == receipt.command_id]
     trades = [names.tell_trade(trade) for trade in own]
     lines = [*(line for line, _ in trades), line]
+    if isinstance(outcome, gb.Rejected):
+        more, details = explain_rejection(peer, receipt.order_id.market, outcome.reason)
+        if isinstance(command, gb.ReplaceOrder):
+            lines.append(Line(f"the replacement was {outcome}{more}", "bad"))
+            details["rejected"] = outcome.reason
+        else:
+            lines[-1] = line._replace(text=line.text + more)
     if not peer.caught_up:
         text = "this may change: orders that others hold are not here yet (`wait caught-up`)"
         lines.append(Line(text, "bad"))
     told = [trade_fields for _, trade_fields in trades]
-    return Answer(lines, {"caught_up": peer.caught_up, "order": fields, "trades": told})
+    return Answer(lines, {"caught_up": peer.caught_up, "order": fields, "trades": told, **details})
 
 
 @prompt.command()
@@ -431,19 +445,49 @@ async def market(session: Session, market: str | None) -> Answer:
 async def markets(session: Session) -> Answer:
     """All markets: units, best prices, trades."""
     heads = ("", "market", ">tick", ">lot", ">best bid", ">best ask", ">trades", ">own open")
+    has_terms = any(market.has_terms for market in session.peer.genesis.markets)
     rows, fields = [], []
     for market in session.peer.genesis.markets:
         symbol = market.symbol
         bid, ask = session.best_prices(symbol)
-        row = market_fields(market) | {
+        row = market_fields(market.without_terms()) | {
             "best_bid": bid,
             "best_ask": ask,
             "trades": session.trade_count(symbol),
         }
         row["own_open"] = len(session.open_orders(symbol))
+        if has_terms:
+            row["state"] = state_of(session.peer, market)
         rows.append(("*" if symbol == session.market else "", *row.values()))
-        fields.append(row)
-    return Answer(table(heads, rows), {"markets": fields, "current": session.market})
+        fields.append(row | market_fields(market))
+    lines = table((*heads, "state") if has_terms else heads, rows)
+    return Answer(lines, {"markets": fields, "current": session.market})
+
+
+@prompt.command()
+@click.argument("market", required=False, callback=by(find_market), shell_complete=offer_markets)
+async def terms(session: Session, market: str | None) -> Answer:
+    """A market's hours and funds, and whether it is open."""
+    return answer_terms(session.peer, market or session.market)
+
+
+@prompt.command()
+@click.argument("who", metavar="[KEY|all]", required=False, shell_complete=offer_keys)
+@in_market
+async def funds(session: Session, who: str | None, market: str | None) -> Answer:
+    """What you can still sell and spend.
+
+    That is your funds, plus what trades brought, minus what they took and what open orders reserve.
+    `funds bob` shows a member's, and `funds all` everybody's.
+    """
+    peer = session.peer
+    if who is not None and who.lower() == "all":
+        named = {key for listed in peer.genesis.markets for key in listed.funds or () if key}
+        keys = peer.membership.members or {*known_keys(peer), *named}
+        return answer_funds(peer, [key for key in keys if not peer.replica.is_closed(key)], market)
+    key = peer.peer_id if who is None else find_key(peer, who)
+    require_not_ended(peer, key)
+    return answer_funds(peer, [key], market)
 
 
 @prompt.command()
@@ -541,6 +585,7 @@ async def trades(session: Session, count: int, market: str | None) -> Answer:
 
 
 by_key = by(lambda session, text: find_key(session.peer, text))
+by_zoned_time = by(lambda session, text: parse_time(text))
 by_time = by(lambda session, text: read_time(text))
 
 
@@ -656,7 +701,8 @@ async def remove(session: Session, key: gb.PeerId, force: bool) -> Answer:
 async def replace_key(session: Session, old: gb.PeerId, new: gb.PeerId, force: bool) -> Answer:
     """Approve that a member goes on with a new key.
 
-    For a key whose store was lost, or whose log has forked. The old one is ended as by `remove`.
+    For a key whose store was lost, or whose log has forked. The old one is ended as by `remove`,
+    and the new one inherits its funds. `name NEW carol` then passes the name on.
     """
     return await approve(session.peer, gb.Replace(old, new), force=force)
 
@@ -666,15 +712,59 @@ async def replace_key(session: Session, old: gb.PeerId, new: gb.PeerId, force: b
 @click.option("--tick", metavar="SIZE", help="All prices are multiples of it.")
 @click.option("--lot", metavar="SIZE", help="All amounts are multiples of it.")
 @click.option("--self-trade", "policy", metavar="POLICY", help="allow, or cancel-...")
-async def list_a_market(
-    session: Session, symbol: str, tick: str | None, lot: str | None, policy: str | None
-) -> Answer:
-    """Approve that a market is traded, too.
+@click.option("--quantity", metavar="AMOUNT", callback=by(read_number), help="Funds to sell.")
+@click.option("--cash", metavar="AMOUNT", callback=by(read_number), help="Funds to spend.")
+@click.option(
+    "--member", metavar="KEY", callback=by_key, shell_complete=offer_keys, help="Whose funds."
+)
+@click.option("--opens", metavar="TIME", callback=by_zoned_time, help="2030-01-31T09:00+01:00")
+@click.option(
+    "--closes", metavar="TIME", callback=by_zoned_time, help="Resting orders expire then."
+)
+@click.option("--clear", metavar="TERMS", help="Drop any of funds,opens,closes.")
+@click.option("--pending", metavar="ID", help="A listing that `members` shows.")
+async def list_a_market(session: Session, symbol: str, **options: Any) -> Answer:
+    """Approve that a market is traded, or has other terms.
 
-    Once enough witnesses have typed the same, it is traded, and no peer has to stop. An existing
-    market gets finer units, and keeps the terms that you leave out: `list BTC-USD tick 0.01`.
+    Once enough witnesses have typed the same, it takes effect, and no peer has to stop. An existing
+    market keeps whatever you leave out. Funds are totals, not additions.
+
+    \b
+    list BTC-USD tick 0.01          finer units
+    list R1 quantity 5 cash 500     funds of each member that has none by name
+    list R1 member bob cash 800     bob's funds; his quantity stays
+    list R1 closes 2030-01-31T09:45Z
+    list R1 clear funds             no limit any more
     """
-    return await approve_listing(session.peer, symbol, tick=tick, lot=lot, policy=policy)
+    listing = read_listing(session.peer, symbol, ListOptions(**options))
+    return await approve_listing(session.peer, listing)
+
+
+a_market = click.argument("market", callback=by(find_market), shell_complete=offer_markets)
+
+
+@prompt.command()
+@a_market
+async def halt(session: Session, market: str) -> Answer:
+    """Approve that a market is halted.
+
+    Once enough witnesses have typed the same, its resting orders expire and new ones are rejected.
+    The halt replaces its hours.
+    """
+    return await approve_listing(session.peer, gb.ListMarket(gb.Market(market, closes=gb.HALTED)))
+
+
+@prompt.command()
+@a_market
+async def reopen(session: Session, market: str) -> Answer:
+    """Approve that a halted or closed market opens, without hours.
+
+    `list SYMBOL closes TIME` reopens it until that time instead.
+    """
+    if state_of(session.peer, session.peer.genesis.market(market)) == "open":
+        raise gb.UsageError(f"{market} is open; `list {market} closes TIME` changes its hours")
+    listing = gb.ListMarket(gb.Market(market), clear=("opens", "closes"))
+    return await approve_listing(session.peer, listing)
 
 
 @prompt.command()

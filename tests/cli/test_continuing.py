@@ -75,3 +75,22 @@ def test_a_refused_call_changes_no_file(folder: Path, arguments: list[str], mess
     result = run(*arguments)
     assert result.exit_code == 2 and message in result.stderr
     assert {path.name for path in folder.iterdir()} == before
+
+
+def test_funds_and_hours_that_a_toml_omits_are_kept(folder: Path) -> None:
+    first, second = KEYS[0].peer_id, KEYS[1].peer_id
+    tea = gb.Market("TEA", funds={None: gb.Funds(5, 50), first: gb.Funds(1)}, closes=gb.HALTED)
+    file = LogFile(Path("funded.db"), CLUB.changed(markets=[tea], witnesses=[first]), first)
+    file.append(Write(votes_from=1))
+    file.close()
+    members = "\n".join(f'{name} = "{key.hex()}"' for name, key in MEMBERS.items())
+    market = '[[markets]]\nsymbol = "TEA"\nmember_funds.p1.cash = 7'
+    Path("terms.toml").write_text(f'name = "club"\n{market}\n[members]\n{members}')
+    made = run("continue", "funded.db", "terms.toml")
+    assert "TEA changes funds of p1: as others -> quantity 0, cash 7\nTEA is halted" in made.stderr
+    funds = {None: gb.Funds(5, 50), first: gb.Funds(1), second: gb.Funds(0, 7)}
+    assert gb.Genesis.load("terms.network").markets == (
+        gb.Market("TEA", funds=funds, closes=gb.HALTED),
+    )
+    again = run("continue", "funded.db", "terms.toml")
+    assert (again.exit_code, again.stdout) == (0, made.stdout)
