@@ -513,6 +513,30 @@ async def test_listing_is_pending_with_a_reason_until_a_quorum_approves(
 
 
 @asyncio_test
+async def test_approved_terms_limit_orders_and_available_funds_follow(jumping_clock: None) -> None:
+    async with aio.open_peer(WITNESSED, keypair(1)) as peer, peer.events() as events:
+
+        async def relist(**terms: Any) -> None:
+            await peer.approve(gb.ListMarket(gb.Market("TEA", **terms)))
+            while not isinstance(await anext(events), gb.NetworkContinued):
+                pass
+
+        other = keypair(2).peer_id
+        assert await peer.available("TEA") is None
+        await relist(funds={peer.peer_id: gb.Funds(5, 100), other: gb.Funds(cash=7)})
+        assert (await peer.place(tea("buy", "10.50", 2))).state == "open"
+        assert (await peer.place(tea("sell", "11", 6))).reason == "insufficient-funds"
+        assert await peer.available("TEA", final=True) == gb.Funds(5, 79)
+        assert await peer.available("TEA", other) == gb.Funds(0, 7)
+        with pytest.raises(gb.UsageError, match="would overdraw"):
+            await relist(funds={peer.peer_id: gb.Funds(5, 20)})
+
+        await relist(closes=gb.HALTED)
+        assert (await peer.place(tea("sell", "11", 1))).reason == "market-closed"
+        assert await peer.available("TEA") == gb.Funds(5, 100)
+
+
+@asyncio_test
 async def test_network_without_witnesses_has_no_ledger_and_no_upgrade() -> None:
     async with aio.open_peer(GENESIS, keypair(1)) as peer:
         assert await peer.upgrade() is None
