@@ -24,7 +24,7 @@ from starlette.types import ASGIApp
 from starlette.websockets import WebSocket
 
 import gossipbook as gb
-from gossipbook.services.fields import Fields, order_fields, trade_fields
+from gossipbook.services.fields import Fields, available_fields, order_fields, trade_fields
 from gossipbook.services.web.channels import Channels, Reader
 from gossipbook.services.web.errors import (
     answering_at_shutdown,
@@ -39,16 +39,18 @@ from gossipbook.services.web.requests import (
     as_client_id,
     as_order,
     as_replacement,
+    author_in,
     body_of,
     candle_in,
     check_names,
     count_in,
+    flag_in,
     market_in,
     read_object,
     read_query,
 )
 from gossipbook.services.web.streams import EventStream, send_over
-from gossipbook.services.web.subjects import MarketSubject, describe
+from gossipbook.services.web.subjects import MarketSubject, describe, describe_market
 from gossipbook.services.web.writes import FailedAfterSubmit, Writes
 
 PAGE = Path(__file__).parent / "page"
@@ -70,6 +72,8 @@ class Api:
         """The application, which may be opened by these host names."""
         routes = [
             Route("/api/peer", self.get_peer),
+            Route("/api/market", self.get_market),
+            Route("/api/available", self.get_available),
             Route("/api/book", self.get_book),
             Route("/api/trades", self.get_trades),
             Route("/api/candles", self.get_candles),
@@ -106,6 +110,18 @@ class Api:
         read_query(request)
         return JSONResponse(await self._ask(describe, self._peer))
 
+    async def get_market(self, request: Request) -> Response:
+        market = market_in(read_query(request, "market"))
+        return JSONResponse(await self._ask(describe_market, self._peer, market))
+
+    async def get_available(self, request: Request) -> Response:
+        query = read_query(request, "market", "author", "final")
+        return JSONResponse(await self._ask(self._find_available, query))
+
+    def _find_available(self, query: Mapping[str, str]) -> Fields:
+        market, author = market_in(query), author_in(query, self._peer.names)
+        return available_fields(self._peer, market, author, final=flag_in(query, "final"))
+
     async def get_book(self, request: Request) -> Response:
         query = read_query(request, "market", "levels")
         market, levels = market_in(query), count_in(query, "levels", 20)
@@ -116,10 +132,7 @@ class Api:
     async def get_trades(self, request: Request) -> Response:
         query = read_query(request, "market", "last", "final")
         market, last = market_in(query), count_in(query, "last", 100)
-        final = query.get("final", "false")
-        if final not in ("true", "false"):
-            raise gb.UsageError(f"final={final[:60]!r}; write true or false")
-        trades = await self._ask(self._peer.trades, market, last, final=final == "true")
+        trades = await self._ask(self._peer.trades, market, last, final=flag_in(query, "final"))
         return JSONResponse([trade_fields(trade, self._own_id) for trade in trades])
 
     async def get_candles(self, request: Request) -> Response:

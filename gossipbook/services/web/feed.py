@@ -1,4 +1,4 @@
-"""One market as numbered messages for readers: prices, trades, candles, and the peer's own orders.
+"""One market as numbered messages for readers: prices, trades, candles, own orders and funds.
 
 A ``MarketFeed`` notes the updates of a subscription, and tells what has changed whenever it is
 asked. It knows neither network nor clock, so it is the same in simulated time. A reader that
@@ -20,7 +20,7 @@ from gossipbook.peer_view import PeerView
 from gossipbook.replica.market import Update
 from gossipbook.replica.missed_orders import MissedOrders
 from gossipbook.replica.replica import Replica
-from gossipbook.services.fields import Fields, order_fields, trade_fields
+from gossipbook.services.fields import Fields, funds_fields, order_fields, trade_fields
 
 LEVELS = 200
 """Prices on each side. One that leaves them counts as empty, and is told again when it is back."""
@@ -52,6 +52,7 @@ class MarketFeed:
         self._final: list[str] = []
         self._touched: dict[OrderId, None] = {}
         self._not_final: dict[OrderId, None] = {}
+        self._available: Fields | None = None
         self._seal = 0
         self._units = peer.replica.market(market).revision.market
         self._missed: list[MissedOrders] = []
@@ -113,7 +114,11 @@ class MarketFeed:
         }
         self._bids, self._asks = bids, asks
         self._trades, self._busted, self._final, self._touched = {}, [], [], {}
-        told = {name: value for name, value in found.items() if value}
+        told: Fields = {name: value for name, value in found.items() if value}
+        # Read every time: a change of terms or a replaced key changes funds without any event.
+        funds = self._peer.available(self._market)
+        if (available := None if funds is None else funds_fields(funds)) != self._available:
+            told["available"] = self._available = available
         if not (told or self._has_gap):
             return None
         self.number += 1
@@ -138,6 +143,7 @@ class MarketFeed:
             "candles_of": self._candle,
             "candles": self.candles(CANDLES),
             "orders": self._orders(order.order_id for order in own),
+            "available": self._available,
         }
 
     def candles(self, last: int) -> list[Candle]:

@@ -3,6 +3,7 @@ misspelt."""
 
 import asyncio
 import json
+import re
 from collections.abc import Iterable, Mapping
 from datetime import timedelta
 from decimal import Decimal
@@ -13,6 +14,7 @@ from starlette.requests import HTTPConnection, Request
 
 from gossipbook.book.commands import LimitOrder, MarketOrder, OrderId, ReplaceOrder
 from gossipbook.errors import InvalidCommand, UsageError
+from gossipbook.identity import PeerId, is_valid_peer_id
 from gossipbook.services.fields import Fields
 
 CANDLES = ("1s", "5s", "15s", "1m", "5m", "15m", "1h", "4h", "1d")
@@ -43,6 +45,28 @@ def count_in(query: Mapping[str, str], name: str, default: int) -> int:
     if not (text.isascii() and text.isdigit() and len(text) < 10 and 0 < int(text) <= MOST_ROWS):
         raise UsageError(f"{name}={text[:60]!r}; give a number from 1 to {MOST_ROWS:,}")
     return int(text)
+
+
+def flag_in(query: Mapping[str, str], name: str) -> bool:
+    text = query.get(name, "false")
+    if text not in ("true", "false"):
+        raise UsageError(f"{name}={text[:60]!r}; write true or false")
+    return text == "true"
+
+
+def author_in(query: Mapping[str, str], names: Mapping[PeerId, str]) -> PeerId | None:
+    """Return the key that `author` gives by name or in hex; None if the parameter is absent."""
+    if (text := query.get("author")) is None:
+        return None
+    if re.fullmatch("[0-9a-fA-F]{64}", text) and is_valid_peer_id(key := bytes.fromhex(text)):
+        return PeerId(key)
+    named = [key for key, name in names.items() if name.lower() == text.lower()]
+    if len(named) != 1:
+        raise UsageError(
+            f"author={text[:70]!r} does not identify a key; give a member's name, or the 64 hex "
+            "digits of its peer_id"
+        )
+    return named[0]
 
 
 def candle_in(query: Mapping[str, str], name: str) -> str:

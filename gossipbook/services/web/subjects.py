@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from datetime import datetime
 from typing import TypeAlias
 
 import trio
 
-from gossipbook.gossip.interface import PeerUp, is_merely_unlinked
+from gossipbook.genesis import Market
+from gossipbook.gossip.interface import NetworkContinued, PeerUp, is_merely_unlinked
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.peer import Peer
 from gossipbook.services.fields import (
@@ -16,10 +18,12 @@ from gossipbook.services.fields import (
     exact,
     link_fields,
     market_fields,
+    market_state,
     peer_fields,
     pick,
     reachability_fields,
     stall_fields,
+    terms_fields,
 )
 from gossipbook.services.web.feed import MarketFeed
 
@@ -88,21 +92,32 @@ class PeerSubject(Subject):
         self._tell({"type": "peer", **describe(self._peer)}, True)
 
     async def _follow(self) -> None:
+        deadline = self._next_look()
         old_links, told = set(self._peer.peers()), describe(self._peer)
         self.tell_all()
         async with self._peer.events() as events:
             while True:
-                with trio.move_on_after(PEER_S):
+                with trio.move_on_at(deadline) as waiting:
                     async for event in events:
                         if isinstance(event, PeerUp) and event.peer_id in old_links:
                             old_links.remove(event.peer_id)  # it was there before the readers
                             continue
                         kind, text = type(event).__name__, event.tell(self._name_of)
                         self._tell({"type": "event", "event": kind, "text": text}, False)
+                        if isinstance(event, NetworkContinued):
+                            waiting.cancel()  # it may be a halt
                     return
+                deadline = self._next_look()  # first, or a close in between would be sent late
                 if (now := describe(self._peer)) != told:
                     self._tell({"type": "peer", **now}, False)
                     told = now
+
+    def _next_look(self) -> float:
+        """Return trio's time after the usual pause, or when a market opens or closes before it."""
+        now, markets = self._peer._driver.local_time(), self._peer.genesis.markets
+        hours = [time for market in markets for time in (market.opens, market.closes) if time]
+        ahead_s = [(time - now).total_seconds() for time in hours if time > now]
+        return trio.current_time() + min([PEER_S, *ahead_s])
 
     def _name_of(self, peer_id: PeerId) -> str:
         return self._peer.names.get(peer_id, short(peer_id))
@@ -110,12 +125,12 @@ class PeerSubject(Subject):
 
 def describe(peer: Peer) -> Fields:
     """The peer, its markets, its links, and whether it can sign and trades become final."""
-    finality = peer.finality
+    finality, now = peer.finality, peer._driver.local_time()
     unlinked = sum(map(is_merely_unlinked, peer.witnesses))
     votes = ("seal", "present", "needed", "witnesses", "stalled")
     return {
         **peer_fields(peer),
-        "markets": [market_fields(market) for market in peer.genesis.markets],
+        "markets": [_summary(market, now) for market in peer.genesis.markets],
         "entries": peer.entry_count,
         "root": peer.root.hex(),
         "caught_up": peer.caught_up,
@@ -128,6 +143,24 @@ def describe(peer: Peer) -> Fields:
             for link in peer.links()
         ],
     }
+
+
+def describe_market(peer: Peer, symbol: str) -> Fields:
+    """Return all terms of a market, and its state now. Raises UnknownMarket."""
+    market = peer.genesis.market(symbol)
+    fields = market_fields(market.without_terms()) | pick(market, "self_trade")
+    return fields | _status(market, peer._driver.local_time()) | terms_fields(market)
+
+
+def _summary(market: Market, now: datetime) -> Fields:
+    """Return a market without its table of funds, which is too large to send every second."""
+    fields = market_fields(market.without_terms())
+    return fields | _status(market, now) if market.has_terms else fields
+
+
+def _status(market: Market, now: datetime) -> Fields:
+    status = {"state": market_state(market, now), "has_funds": market.funds is not None}
+    return status | pick(market, "opens", "closes")
 
 
 LINK = (
