@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
+from datetime import UTC, datetime, timedelta
 from shutil import which
 from time import time
 from typing import TYPE_CHECKING
@@ -163,3 +164,52 @@ def test_open_page_follows_listings_finer_units_and_a_gap() -> None:
         portal.call(network.heal)
         expect(page.locator("#orders .state")).to_have_text("filled")
         expect(bids).to_have_count(0)
+
+
+@pytest.mark.long
+@pytest.mark.skipif(BROWSER is None, reason=f"needs a browser: {', '.join(BROWSERS)}")
+def test_page_shows_available_funds_and_follows_the_hours_by_the_peers_clock() -> None:
+    expect = playwright.expect
+    expect.set_options(timeout=PATIENCE_MS)
+    own, now, hour = keypair(1).peer_id, datetime.now(UTC), timedelta(hours=1)
+    market = gb.Market("TEA", funds=gb.Funds(5, 500), opens=now + hour, closes=now + 2 * hour)
+    genesis = gb.Genesis("class", [market, gb.Market("JAM")], [own], witnesses=[own])
+    ahead_s = 0
+    opening = gb.open_peer(genesis, keypair(1), clock=lambda: time() + ahead_s)
+    with (
+        start_blocking_portal("trio") as portal,
+        portal.wrap_async_context_manager(opening) as peer,
+        portal.wrap_async_context_manager(web.serve(peer, port=0)) as link,
+        pages([link]) as (page,),
+    ):
+        hours, send, funds = map(page.locator, ("#hours", "#send", "#available dd"))
+
+        def relist(*, clear: tuple[str, ...] = (), **terms: datetime) -> None:
+            portal.call(peer.approve, gb.ListMarket(gb.Market("TEA", **terms), clear=clear))
+
+        expect(hours).to_have_text(re.compile(r"^Opens at .+, until "))
+        expect(send).to_have_text("Not open yet")
+        expect(send).to_be_disabled()
+
+        ahead_s = 3_600
+        expect(hours).to_have_text(re.compile("^Open until "))
+        place(page, "buy", "2", "100")
+        expect(funds).to_have_text(["5", "300"])
+        expect(page.locator("[name=quantity]")).to_be_empty()
+        place(page, "sell", "6", "101")
+        expect(page.locator("#answer")).to_contain_text("rejected: it needs more funds")
+
+        relist(opens=now + 1.5 * hour)  # a break, in which the order rests
+        expect(send).to_have_text("Not open yet")
+        page.get_by_label("Cancel #1").click()
+        expect(funds).to_have_text(["5", "500"])
+
+        ahead_s = 7_200
+        expect(hours).to_have_text(re.compile("^Closed since "))
+        expect(send).to_have_text("Market closed")
+        relist(closes=gb.HALTED)
+        expect(hours).to_have_text("Halted")
+        relist(clear=("closes", "funds"))
+        expect(send).to_be_enabled()
+        expect(hours).to_be_hidden()
+        expect(page.locator("#available")).to_be_hidden()

@@ -19,6 +19,7 @@ export class MarketView {
     this.takenBack = new Map();
     this.candles = new Map();
     this.orders = new Map();
+    this.available = snapshot.available; // null in a market without funds
     this.#take(snapshot);
   }
 
@@ -26,6 +27,7 @@ export class MarketView {
   follow(change) {
     if (change.number !== this.number + 1) return false;
     this.number = change.number;
+    if ("available" in change) this.available = change.available;
     this.#take(change);
     return true;
   }

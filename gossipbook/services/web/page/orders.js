@@ -15,6 +15,8 @@ export const REASONS = {
   "self-trade": "it met an order of your own",
   "reduced-to-zero": "reduced to nothing",
   "out-of-range": "it is too large for the market's finer units",
+  "insufficient-funds": "it needs more funds than are available",
+  "market-closed": "the market was not open",
   expired: "its time was over",
 };
 

@@ -4,6 +4,7 @@ import { ask, token } from "./api.js";
 import { step, typed } from "./decimals.js";
 import { $, write } from "./elements.js";
 import { numberOf, REASONS, stateOf, whatOf } from "./orders.js";
+import { whyClosed } from "./terms.js";
 
 const HOW_TO_TRADE =
   "This page only shows the market. To trade, add #token=TOKEN to its address. When the peer " +
@@ -31,12 +32,13 @@ export function setUpTicket(state, redraw) {
   }
 }
 
-export function drawTicket({ peer, view, mayTrade }) {
+export function drawTicket({ peer, market, view, mayTrade }) {
   const { side, kind } = form.elements;
+  const closed = whyClosed(market);
   form.hidden = !mayTrade;
-  write($("#send"), side.value === "buy" ? "Buy" : "Sell");
+  write($("#send"), closed ?? (side.value === "buy" ? "Buy" : "Sell"));
   $("#send").className = side.value;
-  $("#send").disabled = !peer || !!peer.obstacle;
+  $("#send").disabled = !peer || !!peer.obstacle || !!closed;
   form.price.disabled = kind.value === "market";
   const { text, isBad } = current(peer, view, mayTrade);
   write($("#answer"), text);

@@ -1,0 +1,34 @@
+// A market's hours, and the funds that are available in it. The state comes from the peer, whose
+// clock is corrected by the network's; the browser's may be wrong.
+
+import { grouped } from "./decimals.js";
+import { $, moment, write } from "./elements.js";
+
+const CLOSED = { "pre-open": "Not open yet", closed: "Market closed", halted: "Market halted" };
+
+export function drawTerms({ market, view, mayTrade }) {
+  const hours = market ? hoursOf(market) : "";
+  $("#hours").hidden = !hours;
+  $("#hours").classList.toggle("closed", !!whyClosed(market));
+  write($("#hours"), hours);
+  $("#jump").hidden = !!whyClosed(market);
+
+  const available = view?.available;
+  $("#available").hidden = !(view ? available : market?.has_funds); // no jump while it loads
+  write($("#available h3"), mayTrade ? "Available" : "Available to this peer");
+  write($("#available-quantity"), available ? grouped(available.quantity) : "…");
+  write($("#available-cash"), available ? grouped(available.cash) : "…");
+}
+
+// Why the market rejects new orders now; undefined if it accepts them.
+export function whyClosed(market) {
+  return CLOSED[market?.state];
+}
+
+function hoursOf({ state, opens, closes }) {
+  const until = closes ? ` until ${moment(closes)}` : "";
+  if (state === "halted") return "Halted";
+  if (state === "closed") return `Closed since ${moment(closes)}`;
+  if (state === "pre-open") return `Opens at ${moment(opens)}${until && `,${until}`}`;
+  return opens || closes ? `Open${until}` : "";
+}
