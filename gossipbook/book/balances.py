@@ -9,9 +9,9 @@ The balances follow the records of each command, forwards and backwards. So the 
 its undo journal know nothing of funds, and a market without them pays nothing.
 """
 
-from collections import defaultdict
+from collections import Counter
 from collections.abc import Iterable, Iterator
-from typing import cast, final
+from typing import final
 
 from gossipbook.book.holdings import Holding, Holdings, cost, endowment_of
 from gossipbook.book.level import RestingOrder
@@ -20,6 +20,22 @@ from gossipbook.book.outcomes import ACCEPTED, REPLACED_TO, History, unpack_code
 from gossipbook.book.payload import BUY, SELL, Placement, Replacement
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
+
+
+class _Available(dict[PeerId, int]):
+    """What each author can still give on one side. Those that are missing have their endowment."""
+
+    def __init__(self, market: Market, holdings: Holdings, side: int) -> None:
+        self._market, self._holdings, self._side = market, holdings, side
+
+    def endowment(self, author: PeerId) -> int:
+        return endowment_of(author, self._market, self._holdings)[self._side]
+
+    __missing__ = endowment
+
+    def changes(self) -> Counter[PeerId]:
+        """Return what is available, minus the endowments."""
+        return Counter({author: left - self.endowment(author) for author, left in self.items()})
 
 
 @final
@@ -34,34 +50,27 @@ class Balances:
         self._book = book
         self._history = history
         self._begin = holdings
-        self._changes = defaultdict[PeerId, int](int), defaultdict[PeerId, int](int)
-        """By side and author: what is available, minus the endowment."""
+        self._available = _Available(market, holdings, BUY), _Available(market, holdings, SELL)
         for author, holding in holdings.items():
-            self._changes[BUY][author], self._changes[SELL][author] = holding.cash, holding.lots
+            self._available[BUY][author] += holding.cash
+            self._available[SELL][author] += holding.lots
         for author, side, amount in self._reserved():
-            self._changes[side][author] -= amount
+            self._available[side][author] -= amount
 
-    def available(self, author: PeerId, side: int) -> int:
-        """Return what an author can still give on this side."""
-        endowment = endowment_of(author, self._market, self._begin)
-        return endowment[side] + self._changes[side].get(author, 0)
-
-    def available_without(self, author: PeerId, side: int, gone: Iterable[RestingOrder]) -> int:
-        """As ``available``, with the reserves of these expired orders released."""
-        return self.available(author, side) + sum(
-            cost(side, order.price, order.remaining)
-            for order in gone
-            if order.key[0] == author and order.level.side == side
-        )
+    def available(self, author: PeerId, side: int, gone: Iterable[RestingOrder]) -> int:
+        """Return what an author can still give on this side, once these orders have expired."""
+        available = self._available[side][author]
+        for order in gone:
+            if order.key[0] == author and order.level.side == side:
+                available += cost(side, order.price, order.remaining)
+        return available
 
     def covers_placement(
         self, author: PeerId, placement: Placement, gone: Iterable[RestingOrder]
     ) -> bool:
         """Return whether the author can afford a new order. ``gone`` have just expired."""
         _, side, price, lots, _, _ = placement
-        available = (
-            self.available_without(author, side, gone) if gone else self.available(author, side)
-        )
+        available = self.available(author, side, gone)
         if side == BUY and not price:
             return self._covers_market_buy(author, lots, available)
         return cost(side, price, lots) <= available
@@ -87,23 +96,23 @@ class Balances:
             side, replacement.price or order.price, lots or order.remaining - replacement.reduce_by
         )
         increase = after - cost(side, order.price, order.remaining)
-        return increase <= 0 or increase <= self.available_without(order.key[0], side, gone)
+        return increase <= 0 or increase <= self.available(order.key[0], side, gone)
 
     def count(self, position: int, sign: int = 1) -> None:
         """Add what the command at this position did; with the sign -1, take it back."""
-        history, changes = self._history, self._changes
+        history, available = self._history, self._available
         author = history.command_keys[position][0]
         if history.outcomes[position] == ACCEPTED:
-            _, side, price, lots, _, _ = cast(Placement, history.instructions[position])
-            changes[side][author] -= sign * cost(side, price, lots)
-        cash, goods = changes
+            _, side, price, lots, _, _ = history.instructions[position]  # type: ignore[misc]
+            available[side][author] -= sign * cost(side, price, lots)
+        cash, goods = available
         limit = None
         for record in range(history.starts[position], history.end(position)):
             owner, code = history.keys[record][0], history.codes[record]
             lots = sign * history.lots[record]
             if code < 0:  # a reserve is released, or taken by a replacement
                 kind, side, price = unpack_code(code)
-                changes[side][owner] += cost(side, price, -lots if kind == REPLACED_TO else lots)
+                available[side][owner] += cost(side, price, -lots if kind == REPLACED_TO else lots)
                 continue
             if limit is None:
                 _, taker_side, limit = history.taker(position)
@@ -119,7 +128,7 @@ class Balances:
 
     def holdings(self) -> Holdings:
         """Return what trades have changed since the market got funds, for a checkpoint."""
-        cash, lots = gained = [changes.copy() for changes in self._changes]
+        cash, lots = gained = [side.changes() for side in self._available]
         for author, side, amount in self._reserved():
             gained[side][author] += amount
         holdings = {

@@ -185,7 +185,7 @@ class MatchingEngine(Reports):
         if self._balances is None:
             return None
         over = self._resting_over(now_ms)
-        cash, lots = [self._balances.available_without(author, side, over) for side in (BUY, SELL)]
+        cash, lots = [self._balances.available(author, side, over) for side in (BUY, SELL)]
         return self.market.funds_from_units(cash, lots)
 
     def has_own_endowment(self, author: PeerId) -> bool:

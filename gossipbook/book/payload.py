@@ -115,7 +115,8 @@ def ending_by(command: Placement | Replacement, closes_ms: int) -> Placement | R
         is_longer = command.expires_ms > closes_ms
     else:
         is_longer = command.order_type in RESTING_TYPES and not 0 < command.expires_ms <= closes_ms
-    return command._replace(expires_ms=closes_ms) if is_longer else command
+    # The expiry is the last field of both; `_replace` would take longer than matching the order.
+    return _new_tuple(type(command), (*command[:-1], closes_ms)) if is_longer else command
 
 
 def in_finer_units(instruction: Instruction, market: int, ticks: int, lots: int) -> Instruction:
