@@ -7,14 +7,19 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Callable, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
 from time import process_time
 from typing import Any
 
+import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._logs import MARKET, order_flow
 from bench.worlds._platform import require_fine_clock
 from bench.worlds._tape import play
 from gossipbook.book.matching import MatchingEngine
+
+TURN_COMMANDS = 2_000
 
 SETTINGS: dict[str, Any] = {
     "orders": 200_000,
@@ -40,7 +45,25 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
         "redone_per_s": _rate(back, lambda: _apply(engine, flow[-back:])),
     }
     engine.check()
-    return measures
+    return measures | _cost_of_terms(flow)
+
+
+def _cost_of_terms(flow: Sequence[Any]) -> Measures:
+    """Compare markets with terms to one without. They take turns, and make the same trades."""
+    if not hasattr(gb, "Funds"):  # an older package
+        return {"funds_times": None, "terms_times": None}
+    funded = replace(MARKET, funds=gb.Funds(quantity=10**9, cash=10**12))
+    closing = replace(funded, closes=datetime(2100, 1, 1, tzinfo=UTC))
+    engines = [MatchingEngine(market) for market in (MARKET, funded, closing)]
+    spent_s = [0.0] * len(engines)
+    for start in range(0, len(flow), TURN_COMMANDS):
+        commands = flow[start : start + TURN_COMMANDS]
+        for number, engine in enumerate(engines):
+            start_s = process_time()
+            _apply(engine, commands)
+            spent_s[number] += process_time() - start_s
+    assert len({engine.digest().root for engine in engines}) == 1, "the funds are not ample"
+    return {"funds_times": spent_s[1] / spent_s[0], "terms_times": spent_s[2] / spent_s[0]}
 
 
 def _apply(engine: MatchingEngine, flow: Sequence[Any]) -> None:

@@ -16,8 +16,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from dataclasses import replace
+from datetime import UTC, datetime
 from hashlib import sha256
 from itertools import islice
+from math import ceil
 from statistics import mean
 from time import process_time
 from typing import Any
@@ -25,6 +28,7 @@ from typing import Any
 import gossipbook as gb
 from bench.worlds import Lacks, Measures, tables
 from bench.worlds._events import own, planned
+from bench.worlds._logs import EPOCH_MS
 from bench.worlds._older import OlderCluster
 from bench.worlds._platform import resident_bytes
 from bench.worlds._watching import WATCHERS, Deliveries, Submit, Watcher
@@ -38,6 +42,7 @@ DEADLINE_S = 1_200.0
 POISSON_SUBMITS = 20
 RESTING_LEVELS = 1_000
 RESTING_BATCH = 250
+FILL_GAP_S = 0.1
 
 SETTINGS: dict[str, Any] = {
     "case": "",  # a name for tables
@@ -49,6 +54,7 @@ SETTINGS: dict[str, Any] = {
     "disk_ms": [0.5, 2.0],  # the least and the most that a write takes
     "markets": 1,  # orders flow in the first
     "resting": 0,  # orders in each market from the start, at prices that never trade
+    "closed": False,  # the markets have funds, and close once these orders rest
     "regions": 1,  # peers take turns in them
     "apart_ms": 0.0,  # additional latency between two regions
     "between": [{}],  # [{ regions = [0, 1], latency_ms = [100, 200], loss = 0.1 }]: other links
@@ -260,6 +266,7 @@ class Flow:
         self.found = {
             "orders": orders,
             "messages": counted.pop("messages"),
+            "seals": counted.pop("seals"),
             "peer_bytes_per_s": sent_bytes / (peers * passed_s),
             "order_bytes": sent_bytes / (peers * orders) if orders else None,
         }
@@ -297,6 +304,8 @@ class Flow:
                 total["duplicate_entries"] += found.duplicate_entries
         counters = self._cluster.counters
         total |= {"messages": counters.messages, "sent": counters.message_bytes}
+        alive = [peer for peer in self._cluster.peers if peer.alive]
+        total["seals"] = max([peer.replica.sealed.number for peer in alive], default=0)
         return total | {"restarts": sum(peer.incarnation for peer in self._cluster.peers)}
 
 
@@ -308,6 +317,9 @@ def make_world(
     members = [keypair.peer_id for keypair in keypairs] or None
     symbols = [SYMBOL, *(f"M{number}-USD" for number in range(1, settings["markets"]))]
     markets = [gb.Market(symbol, "0.01", "0.0001") for symbol in symbols]
+    if settings["closed"]:
+        batches = ceil(len(symbols) * settings["resting"] / RESTING_BATCH)
+        markets = closing(markets, settings["warm_s"] + (batches + 2) * FILL_GAP_S)
     genesis = gb.Genesis("bench convergence", markets, members)
     given = {name[7:]: value for name, value in settings.items() if name.startswith("gossip.")}
     options: dict[str, Any] = {"peers": settings["peers"], "seed": seed, "link": links(settings)}
@@ -328,7 +340,19 @@ def make_world(
     if settings["resting"]:
         fill_books(cluster, symbols, settings["resting"])
         cluster.run_for(settings["warm_s"])
+    if settings["closed"]:
+        totals = [cluster.peers[0].replica.market(symbol).engine.totals for symbol in symbols]
+        assert not any(total.rejections for total in totals), "a market has closed too early"
     return cluster, SeededRandom(seed).child("orders")
+
+
+def closing(markets: list[gb.Market], after_s: float) -> list[gb.Market]:
+    """Return the markets with ample funds, and a close at this simulated time."""
+    if not hasattr(gb, "Funds"):
+        raise Lacks("funds and trading hours")
+    closes = datetime.fromtimestamp(EPOCH_MS / 1_000 + after_s, UTC)
+    funds = gb.Funds(quantity=10**6, cash=10**9)
+    return [replace(market, funds=funds, closes=closes) for market in markets]
 
 
 def fill_books(cluster: Any, symbols: list[str], count: int) -> None:
@@ -340,7 +364,7 @@ def fill_books(cluster: Any, symbols: list[str], count: int) -> None:
     )
     while batch := list(islice(offers, RESTING_BATCH)):
         cluster.submit_nowait(0, batch)
-        cluster.run_for(0.1)
+        cluster.run_for(FILL_GAP_S)
 
 
 def member_keypairs(count: int, seed: int) -> list[gb.Keypair]:
