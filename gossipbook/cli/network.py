@@ -134,6 +134,11 @@ def read_table(path: Path) -> dict[str, Any]:
                 raise gb.UsageError(
                     f'line {number} has {min(wrong)}, a quote of a word processor; write " instead'
                 ) from None
+            if "\u00a0" in line.partition("#")[0].partition('"')[0]:
+                raise gb.UsageError(
+                    f"line {number} has a no-break space, as copied from a web page; type an "
+                    "ordinary space instead"
+                ) from None
         raise gb.UsageError(f"this is no TOML: {error}") from None
 
 

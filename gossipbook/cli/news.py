@@ -65,6 +65,7 @@ class News:
 
     async def watch(self) -> None:
         """Hand out news until the peer is closed."""
+        self._genesis = self._peer.genesis  # `ask` begins to watch long after the start
         updates = partial(self._peer.subscribe, history=False)
         async with trio.open_nursery() as until_closed:
             until_closed.start_soon(self._poll)

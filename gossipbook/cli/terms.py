@@ -166,7 +166,7 @@ def _in_words(
     default = _amounts(rows[None]) if None in rows else "nothing" if rows else "no limit"
     terms = [("opens", format_time(market.opens)), ("closes", format_time(market.closes))]
     for key in keys:
-        own = _amounts(rows[key]) if key in rows else "as others"
+        own = _amounts(rows[key]) if key in rows else "not set"
         terms.append((f"funds of {names.get(key, key.hex())}", own))
     return [*terms, ("funds of others" if keys else "funds of each", default)]
 

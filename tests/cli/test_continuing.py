@@ -87,7 +87,7 @@ def test_funds_and_hours_that_a_toml_omits_are_kept(folder: Path) -> None:
     market = '[[markets]]\nsymbol = "TEA"\nmember_funds.p1.cash = 7'
     Path("terms.toml").write_text(f'name = "club"\n{market}\n[members]\n{members}')
     made = run("continue", "funded.db", "terms.toml")
-    assert "TEA changes funds of p1: as others -> quantity 0, cash 7\nTEA is halted" in made.stderr
+    assert "TEA changes funds of p1: not set -> quantity 0, cash 7\nTEA is halted" in made.stderr
     funds = {None: gb.Funds(5, 50), first: gb.Funds(1), second: gb.Funds(0, 7)}
     assert gb.Genesis.load("terms.network").markets == (
         gb.Market("TEA", funds=funds, closes=gb.HALTED),

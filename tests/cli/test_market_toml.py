@@ -22,7 +22,7 @@ closes = "2130-01-31 09:45Z"
 
 def make(folder: Path, terms: str, members: str = NAMES) -> Result:
     path = folder / "class.toml"
-    path.write_text(f'name = "class"\n[[markets]]\nsymbol = "R1"\n{terms}\n{members}')
+    path.write_text(f'name = "class"\n[[markets]]\nsymbol = "R1"\n{terms}\n{members}', "utf-8")
     return CliRunner().invoke(gossipbook, ["genesis", str(path)])
 
 
@@ -61,6 +61,7 @@ def test_terms_in_the_example_work_once_uncommented(tmp_path: Path) -> None:
             "funds of R1: cash=1.5 is a float, which is not exact; write it",
         ),
         ("funds = { cash = true }", "funds of R1: cash=True is a bool"),
+        ("funds =\u00a0{ cash = 1 }", "line 4 has a no-break space"),
         ("funds = 500", "funds of R1: 500 is not a table of amounts; write funds = {"),
         ("funds = {}", "funds of R1: {} is not a table of amounts"),
         ("funds = { money = 5 }", "funds of R1: money is unknown; write quantity, cash or both"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -118,6 +118,27 @@ async def test_lower_funds_name_the_member_that_they_would_overdraw() -> None:
 
 
 @virtual_time
+async def test_idle_peer_shows_that_a_market_has_closed() -> None:
+    async with desk(ALICE, CLASS) as alice:
+        await alice.do("buy 1 1")
+        closes = alice.peer.orders()[0].time + timedelta(minutes=1)
+        await alice.do(f"list R1 closes {closes.isoformat()}")
+        await trio.sleep(55)
+        assert (await alice.do("terms")).fields["state"] == "open"
+        await trio.sleep(6)
+        assert (await alice.do("terms")).fields["state"] == "closed"
+        assert "the market is closed since 20" in (await alice.says("buy 1 1"))[0]
+
+
+@virtual_time
+async def test_funds_of_all_in_an_open_network_include_keys_that_never_traded() -> None:
+    market = gb.Market("R1", funds={BOB.peer_id: gb.Funds(2, 100)})
+    async with desk(ALICE, gb.Genesis("open", [market])) as alice:
+        rows = (await alice.do("funds all")).fields["available"]
+        assert {row["peer_id"]: row["cash"] for row in rows}[BOB.peer_id.hex()] == "100"
+
+
+@virtual_time
 async def test_symbol_that_is_a_keyword_of_list_still_works() -> None:
     async with desk(ALICE, CLASS) as alice:
         assert (await alice.do("buy 1 1 in CASH for 10m")).fields["order"]["market"] == "CASH"
@@ -168,8 +189,8 @@ async def test_printed_command_approves_terms_from_python() -> None:
         members = await bob.do("members")
         assert sorted(line.text for line in members.lines[-5:]) == [
             "  closes: not set -> 2130-01-31T10:00:00Z",
-            "  funds of bob: quantity 2, cash 100 -> as others",
-            "  funds of carol: as others -> quantity 1, cash 0.5",
+            "  funds of bob: quantity 2, cash 100 -> not set",
+            "  funds of carol: not set -> quantity 1, cash 0.5",
             "  funds of others: quantity 5, cash 500 -> nothing",
             "  tick: 1 -> 0.5",
         ]

@@ -94,6 +94,17 @@ bob    members
 bob    news
 bob    list THREE tick 0.5 lot 2
 """
+TERMS = """\
+alice  list TWO quantity 5 cash 500 opens 2000-01-31T09:00Z closes 2130-01-31T09:00Z
+alice  terms TWO
+alice  funds
+alice  sell 6 50 in TWO
+alice  halt TWO
+alice  sell 1 50 in TWO
+alice  markets
+alice  reopen TWO
+alice  news
+"""
 WITNESS_OFFLINE = """\
 alice  upgrade
 alice  buy 1 40
@@ -114,6 +125,7 @@ def printed() -> dict[str, Keys]:
         continued = gb.continue_network(store, "next.network")
         answers += run(_talk, continued, AFTER_CONTINUATION, store)
         answers += run(_talk, TWO_WITNESSES, APPROVALS, Path("approvals.db"))
+        answers += run(_talk, GENESIS, TERMS, Path("terms.db"))
         answers += run(_talk_alone)
         found |= trio.run(_ask)
     news = [piece for answer in answers for piece in answer.pop("news", ())] + run(_rare_news)
