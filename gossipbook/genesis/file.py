@@ -36,14 +36,14 @@ FILE_HEADS: Final = "gossipbook network 1", "gossipbook network 2", "gossipbook 
 """Files of version 2 hold a network that continues another, and those of version 3 begin with a
 market that has funds or hours. A file has the lowest version that fits."""
 FILE_LINE_WIDTH: Final = 72  # mail programs break lines from 78 characters on
-_MAX_FILE_BYTES: Final = 16 << 20  # the largest genesis takes 6 MB here, names for all 7 MB
+MAX_FILE_BYTES: Final = 16 << 20  # the largest genesis takes 6 MB here, names for all 7 MB
 
 
 def read_lines(name: str) -> list[str]:
     """The lines of a network file; white space around them may have changed on the way."""
     try:
         with open(name, "rb") as file:
-            data = file.read(_MAX_FILE_BYTES)
+            data = file.read(MAX_FILE_BYTES)
     except FileNotFoundError:
         raise UsageError(
             f"there is no network file {name!r}; `gossipbook genesis MARKETS.toml` makes one, or "

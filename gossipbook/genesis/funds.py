@@ -1,6 +1,6 @@
 """What members may sell and spend in a market: ``Funds``, and the table of them by key."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
 from functools import cached_property
 from typing import Final, NamedTuple, Self, final
@@ -28,6 +28,10 @@ class Funds(_Amounts):
 
     def __new__(cls, quantity: DecimalLike = 0, cash: DecimalLike = 0) -> Self:
         return super().__new__(cls, _decimal(quantity, "quantity"), _decimal(cash, "cash"))
+
+    @classmethod
+    def _make(cls, iterable: Iterable[DecimalLike]) -> Self:  # type: ignore[override]
+        return cls(*iterable)  # so that `_replace` converts and checks, too
 
     def __repr__(self) -> str:
         return f"Funds(quantity='{self.quantity:f}', cash='{self.cash:f}')"

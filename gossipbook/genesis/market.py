@@ -110,7 +110,7 @@ class Market:
         _put(self, "symbol", symbol)
         _put(self, "tick_size", tick.decimal(1))
         _put(self, "lot_size", lot.decimal(1))
-        _put(self, "self_trade", str(self_trade))
+        _put(self, "self_trade", SELF_TRADE_POLICIES[SELF_TRADE_POLICIES.index(self_trade)])
         _put(self, "_tick", tick)
         _put(self, "_lot", lot)
         self._set_funds(funds)
@@ -124,10 +124,11 @@ class Market:
         _put(self, "endowments", {key: endowments[key] for key in self.funds or ()})
 
     def _in_units(self, funds: Funds) -> tuple[int, int]:
-        if min(funds) < 0:
-            raise InvalidGenesis(
-                f"funds of {self.symbol}: {funds!r} is negative; give amounts of 0 or more"
-            )
+        for name, amount in funds._asdict().items():
+            if amount < 0:
+                raise InvalidGenesis(
+                    f"funds of {self.symbol}: {name}={shorten(amount)} is negative; give 0 or more"
+                )
         cash, quantity, symbol = funds.cash, funds.quantity, self.symbol
         try:
             return (
@@ -135,7 +136,9 @@ class Market:
                 self._lot.whole_units(quantity, "quantity", "lot", symbol) if quantity else 0,
             )
         except InvalidCommand as error:
-            raise InvalidGenesis(f"funds: {error}") from None
+            is_default = {"tick_size", "lot_size"} & {*self._omitted} and "multiple" in str(error)
+            hint = ", or give tick_size and lot_size (1 by default)" if is_default else ""
+            raise InvalidGenesis(f"funds: {error}{hint}") from None
 
     def _set_hours(self, opens: object, closes: object) -> None:
         _put(self, "opens", _checked_time(opens, f"opens of {self.symbol}"))
@@ -146,6 +149,10 @@ class Market:
                 "later time"
             )
 
+    def __hash__(self) -> int:
+        terms = (self.funds, self.opens, self.closes) if self.has_terms else ()
+        return hash((self.symbol, self.tick_size, self.lot_size, self.self_trade, *terms))
+
     def __repr__(self) -> str:
         names = ["symbol", "tick_size", "lot_size", "self_trade"]
         names += [name for name in TERMS if getattr(self, name) is not None]
@@ -154,7 +161,7 @@ class Market:
     @property
     def has_terms(self) -> bool:
         """Whether it has funds or trading hours."""
-        return any(getattr(self, name) is not None for name in TERMS)
+        return bool(self.funds or self.opens or self.closes)
 
     @property
     def opens_ms(self) -> int:
@@ -297,9 +304,10 @@ def _checked_rows(funds: object, symbol: str) -> Mapping[PeerId | None, Funds]:
         )
     for key, amounts in rows.items():
         if key is not None and not is_valid_peer_id(key):
+            shown = key.hex() if type(key) is bytes else key
             raise InvalidGenesis(
-                f"funds of {symbol}: {shorten(key)} is not a public key; give a member's peer_id, "
-                "or None for all others"
+                f"funds of {symbol}: {shorten(shown)} is not a public key; give a member's "
+                "peer_id, or None for all others"
             )
         if not isinstance(amounts, Funds):
             raise InvalidGenesis(

@@ -26,6 +26,7 @@ from gossipbook.genesis.amounts import shorten
 from gossipbook.genesis.file import (
     FILE_HEADS,
     FILE_LINE_WIDTH,
+    MAX_FILE_BYTES,
     checksum,
     parse,
     read_lines,
@@ -281,6 +282,12 @@ class Genesis:
         lines += [line for market in self.later_revisions for line in revision_lines(market)]
         lines += ["genesis", *wrap(b64encode(self.encode()).decode(), FILE_LINE_WIDTH)]
         text = "\n".join([*lines, f"end {checksum(lines)}"]) + "\n"
+        if (size_bytes := len(text.encode())) > MAX_FILE_BYTES:
+            raise UsageError(
+                f"the revisions of the markets make the network file {size_bytes:,} bytes long, "
+                f"and at most {MAX_FILE_BYTES:,} are read; save `genesis.origin`, or pass on an "
+                "earlier file: peers learn the revisions from each other"
+            )
         try:
             if replace:
                 beside = Path(f"{os.fspath(path)}.new")
@@ -316,7 +323,7 @@ class Genesis:
         try:
             genesis = Genesis.decode(encoded).with_revisions(read_revisions(lines))
             if members:  # those that were admitted later have no names
-                genesis = genesis.named_like(Genesis(genesis.name, genesis.markets, members))
+                genesis = genesis.named_like(Genesis(genesis.name, genesis.origin.markets, members))
         except (EncodingError, UsageError) as error:
             raise UsageError(f"the network in {name!r} is refused: {error}") from None
         if genesis.network_id != network_id or set(members.values()) - set(genesis.members or ()):

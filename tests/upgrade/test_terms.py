@@ -1,0 +1,33 @@
+"""What the code of 0.3 makes of funds and hours, and this version of its markets."""
+
+from pathlib import Path
+from types import ModuleType
+
+import pytest
+
+import gossipbook as gb
+
+ALICE = gb.Keypair.from_seed(b"\1" * 32).peer_id
+FUNDED = gb.Market("X", funds=gb.Funds(5, 500), closes=gb.HALTED)
+
+
+def test_release_asks_for_a_newer_version_if_the_genesis_has_terms(
+    old: ModuleType, tmp_path: Path
+) -> None:
+    gb.Genesis("club", [FUNDED], [ALICE]).save(tmp_path / "file")
+    with pytest.raises(old.UsageError, match=r"'gossipbook network 3'.* or a newer one"):
+        old.Genesis.load(tmp_path / "file")
+
+
+def test_release_reads_a_file_whose_terms_were_listed_later(
+    old: ModuleType, tmp_path: Path
+) -> None:
+    genesis = gb.Genesis("club", [gb.Market("X")], [ALICE])
+    genesis.with_revisions([FUNDED]).save(tmp_path / "file")
+    assert old.Genesis.load(tmp_path / "file").network_id == genesis.network_id
+
+
+def test_market_without_terms_has_the_releases_bytes_repr_and_hash(old: ModuleType) -> None:
+    for arguments in (["X"], ["X", "0.010", 5, "cancel-both"]):
+        then, now = old.Market(*arguments), gb.Market(*arguments)
+        assert (then.fields(), repr(then), hash(then)) == (now.fields(), repr(now), hash(now))
