@@ -89,6 +89,8 @@ def unpack_holdings(data: bytes) -> Holdings:
     }
     if len(holdings) * _ROW.size != len(data) or [*holdings] != sorted(holdings):
         raise EncodingError("holdings are sorted by author, each once")
+    if any(holding == Holding(author) for author, holding in holdings.items()):
+        raise EncodingError("holdings leave out authors for whom nothing has changed")
     return holdings
 
 

@@ -1,0 +1,63 @@
+"""Holdings: what a replacement key inherits, and the bytes that a checkpoint carries."""
+
+import pytest
+
+from gossipbook.book.holdings import (
+    Holding,
+    endowment_of,
+    inherited,
+    pack_holdings,
+    unpack_holdings,
+)
+from gossipbook.errors import EncodingError
+from gossipbook.genesis import Funds, Market
+from gossipbook.identity import Keypair
+
+OLD, NEW, NEWER = sorted(Keypair.from_seed(bytes([number]) * 32).peer_id for number in (1, 2, 3))
+ROWS = {OLD: Funds(quantity=5, cash=50), None: Funds(quantity=1, cash=10)}
+MARKET = Market("X", funds=ROWS)
+TRADED = {OLD: Holding(OLD, cash=-30, lots=3)}
+
+
+def test_fresh_key_takes_over_gains_and_endowment_through_two_replacements() -> None:
+    once = inherited(TRADED, MARKET, old=OLD, new=NEW, resting=())
+    twice = inherited(once, MARKET, old=NEW, new=NEWER, resting=())
+    assert twice == {OLD: Holding(None), NEW: Holding(None), NEWER: Holding(OLD, -30, 3)}
+    assert [endowment_of(key, MARKET, twice) for key in twice] == [(0, 0), (0, 0), (50, 5)]
+
+
+def test_later_row_for_the_new_key_replaces_the_inherited_endowment() -> None:
+    holdings = inherited(TRADED, MARKET, old=OLD, new=NEW, resting=())
+    assert endowment_of(NEW, Market("X", funds=ROWS | {NEW: Funds(cash=70)}), holdings) == (70, 0)
+
+
+def test_key_with_funds_of_its_own_receives_the_balance() -> None:
+    named = Market("X", funds=ROWS | {NEW: Funds(cash=70)})
+    expected = {OLD: Holding(None), NEW: Holding(NEW, 20, 8)}
+    assert inherited(TRADED, named, old=OLD, new=NEW, resting=()) == expected
+    assert inherited(TRADED, MARKET, old=OLD, new=NEW, resting=[NEW]) == expected
+    both_traded = TRADED | {NEW: Holding(NEW, 4, -1)}
+    assert inherited(both_traded, MARKET, old=OLD, new=NEW, resting=())[NEW] == (NEW, 24, 7)
+
+
+def test_key_passes_its_funds_on_only_once() -> None:
+    once = inherited(TRADED, MARKET, old=OLD, new=NEW, resting=())
+    assert inherited(once, MARKET, old=OLD, new=NEWER, resting=()) == once
+
+
+def test_extreme_amounts_round_trip() -> None:
+    holdings = {OLD: Holding(None), NEW: Holding(OLD, -(1 << 255), (1 << 255) - 1)}
+    assert unpack_holdings(pack_holdings(holdings)) == holdings
+
+
+FIRST, SECOND = pack_holdings(TRADED), pack_holdings({NEW: Holding(NEW, 30, -3)})
+
+
+@pytest.mark.parametrize(
+    "data",
+    [b"", FIRST[:-1], SECOND + FIRST, FIRST + FIRST, pack_holdings({OLD: Holding(OLD)})],
+    ids=["empty", "short", "unsorted", "twice", "unchanged"],
+)
+def test_holdings_have_one_encoding(data: bytes) -> None:
+    with pytest.raises(EncodingError, match="holdings"):
+        unpack_holdings(data)
