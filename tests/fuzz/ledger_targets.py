@@ -14,9 +14,13 @@ from itertools import pairwise
 from twins.message_examples import LEDGER_BLOCK, SEALED, UPGRADED, WITNESSES
 from twins.store_files import folder_in_memory
 
-from gossipbook.encoding import MAX_INTEGER, encode
+from gossipbook.book.carried import decode_market
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.order_types import GTC
+from gossipbook.book.payload import BUY, SELL, Placement
+from gossipbook.encoding import MAX_INTEGER, decode, encode
 from gossipbook.errors import EncodingError, HistoryForgotten, RemoteError, UsageError
-from gossipbook.genesis import Genesis
+from gossipbook.genesis import Funds, Genesis, Market, time_at
 from gossipbook.ledger.query import Query, Reading
 from gossipbook.ledger.rows import MAX_ROWS, Rows, encode_rows
 from gossipbook.ledger.tree import Roots, block_id, decode_block, pack_references
@@ -30,6 +34,23 @@ from gossipbook.storage.ledger_salvage import PAGE_BYTES, salvage_blocks
 OWNER = WITNESSES[0].author
 EXTENDED = UPGRADED.checkpoints[-1]
 ROWS = decode_block(LEDGER_BLOCK.data)[1]
+FUNDED = Market(
+    "AAA",
+    funds={OWNER: Funds(quantity=5), None: Funds(cash=500)},
+    opens=time_at(1_000),
+    closes=time_at(1 << 41),
+)
+
+
+def _traded() -> bytes:
+    engine = MatchingEngine(FUNDED)
+    engine.apply((OWNER, 0, 0), Placement(0, SELL, 100, 5, GTC), 1_000)
+    engine.apply((WITNESSES[1].author, 0, 0), Placement(0, BUY, 100, 2, GTC), 1_000)
+    return engine.carried()
+
+
+TRADED = _traded()
+"""The part of a checkpoint for ``FUNDED``, with a resting order and holdings."""
 
 
 def rows(data: bytes) -> None:
@@ -116,6 +137,18 @@ def _use(found: Checkpoint) -> bool:
     again = Replica(SEALED, checkpoint=stored, owner=OWNER).to_store(stored)
     assert again.beside == stored.beside, "what is kept cannot be read again"
     return True
+
+
+def holdings(data: bytes) -> None:
+    """Holdings in a market's part of a checkpoint: one encoding, which an engine carries on."""
+    part = encode([*decode(TRADED, max_size=len(TRADED))[:4], data])
+    try:
+        found = decode_market(part)
+    except EncodingError:
+        return
+    engine = MatchingEngine(FUNDED, begin=part)
+    assert found.encode() == part == engine.carried(), "what is accepted is not what is written"
+    assert all(engine.available(author) is not None for author in found.holdings)
 
 
 def missed(data: bytes) -> None:

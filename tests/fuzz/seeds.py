@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from fuzz.ledger_targets import EXTENDED, OWNER, ROWS
+from fuzz.ledger_targets import EXTENDED, FUNDED, OWNER, ROWS, TRADED
 from fuzz.pool import pool_of
 from fuzz.script import MEMBERS_ONLY, STRANGERS
 from fuzz.stories import scripts
@@ -34,6 +34,8 @@ from twins.message_examples import (
 from twins.scenario import trade
 
 import gossipbook as gb
+from gossipbook.book.carried import decode_market
+from gossipbook.book.holdings import inherited, pack_holdings
 from gossipbook.book.payload import Cancellation, Placement, Replacement, encode_payload
 from gossipbook.book.trade_columns import TradeColumns
 from gossipbook.encoding import encode
@@ -85,6 +87,8 @@ REVISIONS = (
     b"revision BBB 0.01 5 allow",
     b"revision AAA 0.001 0.5 cancel-both\nrevision AAA 0.0001 0.5 cancel-both",
     b"a comment\nrevision BBB 1e2 1 cancel-resting\nrevision CCC 1 1 allow",
+    b"revision BBB 0.5 1 allow\nhours 1767225600000 1767229200000\nfunds * 5 500.5",
+    b"revision AAA 1 1 allow\nfunds %b 5 0\nhours 0 1" % OWNER.hex().encode(),
 )
 
 
@@ -136,6 +140,7 @@ def _geneses() -> Iterator[bytes]:
     yield genesis.encode()
     end = gb.Continued((bytes(32), bytes(32)), 8, 7, bytes(32), bytes(32), 3, bytes(32))
     yield genesis.changed(continues=end).encode()
+    yield gb.Genesis("terms", [FUNDED, gb.Market("X", closes=gb.HALTED)], [OWNER]).encode()
 
 
 def _listings() -> Iterator[bytes]:
@@ -143,6 +148,15 @@ def _listings() -> Iterator[bytes]:
         for policy in ("allow", "cancel-both"):
             market = gb.Market("SOL" if policy == "allow" else "AAA", size, size, policy)
             yield from (encode_listing(market, GENESIS), encode([3, market.fields()]))
+    for changes in ({}, {"tick_size": "0.5"}, {"funds": None}, {"opens": None, "closes": None}):
+        yield encode_listing(replace(FUNDED, **changes), GENESIS)
+
+
+def _holdings() -> Iterator[bytes]:
+    traded = decode_market(TRADED).holdings
+    yield pack_holdings(traded)
+    for new in (WITNESSES[1].author, Keypair.from_seed(b"\x09" * 32).peer_id):
+        yield pack_holdings(inherited(traded, FUNDED, old=OWNER, new=new, resting=()))
 
 
 def _words() -> Iterator[bytes]:
@@ -286,6 +300,7 @@ _SEEDS: dict[str, Callable[[], Iterable[bytes]]] = {
     "extension": _extensions,
     "checkpoint": _checkpoints,
     "beside": _besides,
+    "holdings": _holdings,
     "missed": _missed,
     "revisions": lambda: REVISIONS,
     "salvage": _salvaged,

@@ -21,7 +21,8 @@ from fuzz.draws import Draws
 from twins.authors import GENESIS
 
 from gossipbook.book.commands import LimitOrder
-from gossipbook.book.payload import decode_calls, encode_payload
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.payload import Placement, decode_calls, encode_payload
 from gossipbook.encoding import decode, encode
 from gossipbook.errors import (
     BadSignature,
@@ -49,6 +50,7 @@ from gossipbook.log.fork import ForkProof, fork_seq
 from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, pack_votes, unpack_votes
 from gossipbook.replica.last_word import LastWord
 from gossipbook.replica.listing import decode_listing
+from gossipbook.replica.revising import revised
 from gossipbook.services.web.requests import as_order, read_object
 from gossipbook.storage.tape import TapeReader, TapeSeal, write_tape
 from gossipbook.transport.address import MAX_ADDRESS_BYTES, believed, parse
@@ -153,7 +155,7 @@ def genesis(data: bytes) -> None:
 
 
 def listing(data: bytes) -> None:
-    """Approvals of a market: one market, one approval."""
+    """Approvals of a market: one market, one approval, and a market that an engine can take."""
     try:
         market, base, is_legacy = decode_listing(data)
     except EncodingError:
@@ -162,6 +164,14 @@ def listing(data: bytes) -> None:
         [3, market.fields()] if is_legacy else [4, market.fields(), 0 if base is None else base + 1]
     )
     assert encode(fields) == data, "what is accepted is not what would be written"
+    try:
+        begin = revised(ledger_targets.TRADED, ledger_targets.FUNDED, market, sealed_ms=9_000)
+    except UsageError:
+        begin = b""  # it does not fit, and is tried as a new symbol
+    engine = MatchingEngine(market, begin=begin)
+    engine.apply((ledger_targets.OWNER, 1, 0), Placement(0, 0, 1, 1, 0), 9_000)
+    assert engine.events(engine.position - 1) and engine.carried()
+    assert min(engine.available(ledger_targets.OWNER) or [0]) >= 0, "a listing overdraws a member"
 
 
 def word(data: bytes) -> None:
@@ -375,7 +385,7 @@ class Target(NamedTuple):
 
 TARGETS: dict[str, Target] = {
     "encoding": Target(encoding, 2_100, 100),
-    "message": Target(message, 2_100, 190),
+    "message": Target(message, 2_100, 180),
     "run": Target(run, 1_024, 60),
     "seal": Target(seal, 1_024, 20),
     "proof": Target(proof, 640, 60),
@@ -394,6 +404,7 @@ TARGETS: dict[str, Target] = {
     "extension": Target(ledger_targets.extension, 1_024, 20),
     "checkpoint": Target(ledger_targets.checkpoint, 2_048, 20),
     "beside": Target(ledger_targets.beside, 1_024, 20),
+    "holdings": Target(ledger_targets.holdings, 512, 10),
     "missed": Target(ledger_targets.missed, 512, 20),
     "revisions": Target(ledger_targets.revisions, 256, 10),
     "salvage": Target(ledger_targets.salvage, 512, 10),

@@ -145,6 +145,7 @@ JSON = st.one_of(
     st.floats(),
     st.text(max_size=4),
 )
+TERM_WORDS = st.sampled_from(("0", "1", "3", "-1", "0.5", "1e400", "9" * 20, "NaN"))
 STRUCTURED: dict[str, st.SearchStrategy[bytes]] = {
     "framing": st.builds(
         lambda head, frames, rest: head + framed(frames) + rest,
@@ -159,14 +160,19 @@ STRUCTURED: dict[str, st.SearchStrategy[bytes]] = {
     ),
     "tape": damaged("tape"),
     "salvage": damaged("salvage"),
+    "holdings": st.lists(st.binary(min_size=128, max_size=128), max_size=3).map(
+        lambda rows: b"".join(sorted(rows))
+    ),
     "revisions": st.lists(
         st.builds(
             "revision {} {} {} {}".format,
             st.sampled_from(("AAA", "BBB", "aaa", "?")),
             *[st.sampled_from(("1", "0.01", "3", "1e400", "0", "NaN"))] * 2,
             st.sampled_from(("allow", "cancel-both", "never")),
-        ),
-        max_size=3,
+        )
+        | st.builds("hours {} {}".format, TERM_WORDS, TERM_WORDS)
+        | st.builds("funds {} {} {}".format, st.sampled_from(("*", "00")), TERM_WORDS, TERM_WORDS),
+        max_size=4,
     ).map(lambda lines: "\n".join(lines).encode()),
     "row": st.binary(min_size=20, max_size=120),
     "word": st.binary(min_size=170, max_size=174).map(b64encode),

@@ -51,7 +51,7 @@ NETWORK = BLOCKS["network-id"]
 
 
 def test_every_block_of_the_page_is_read() -> None:
-    assert len(BLOCKS) == PAGE.count("```hex ") == 101
+    assert len(BLOCKS) == PAGE.count("```hex ") == 103
 
 
 def test_keys_are_those_of_the_seeds() -> None:
