@@ -10,6 +10,7 @@ from time import time
 from typing import Any
 
 import httpx
+import pytest
 import trio
 from twins.co_op import pass_checkpoints, tea
 from twins.trio_peers import at_address, keypair, linked_peers, until
@@ -17,6 +18,7 @@ from twins.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.clocks import VIRTUAL_EPOCH_S
+from gossipbook.genesis import time_at
 from gossipbook.services import web
 from gossipbook.services.web.feed import MarketFeed
 from gossipbook.services.web.subjects import PeerSubject, describe
@@ -232,11 +234,36 @@ def test_funds_are_sent_when_terms_add_raise_halt_and_clear_them() -> None:
 def test_inherited_funds_are_sent_after_a_key_replacement() -> None:
     cluster = classroom()
     cluster.peers[1].place(tea("buy", "50", 1))
-    cluster.peers[2].place(tea("buy", "100", 1))
     reader = FundsReader(cluster, 1)
     cluster.crash(2)
     cluster.approve(0, gb.Replace(CAROL, BOB))
     assert reader.sent_after(1) == amounts(10, 950)
+
+
+def test_closed_market_is_read_again_only_after_a_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = classroom()
+    bob, reads = cluster.peers[1], []
+    bob.place(tea("buy", "100", 1))
+    cluster.approve(0, gb.ListMarket(gb.Market("TEA", closes=gb.HALTED)))
+    cluster.run_for(5)
+    reader, available = FundsReader(cluster, 1), bob.available
+    monkeypatch.setattr(bob, "available", lambda market: reads.append(market) or available(market))
+    assert (reader.sent_after(1), reads) == ("unchanged", [])
+    cluster.approve(0, gb.ListMarket(gb.Market("TEA", funds=gb.Funds(6, 500))))
+    assert reader.sent_after(1) == amounts(6, 500)
+
+
+def test_trade_from_before_the_close_changes_the_funds_of_a_closed_market() -> None:
+    cluster = classroom()
+    closes = time_at(cluster.peers[0].running.local_ms) + timedelta(seconds=2)
+    cluster.approve(0, gb.ListMarket(gb.Market("TEA", closes=closes)))
+    cluster.peers[1].place(tea("buy", "100", 1))
+    reader = FundsReader(cluster, 1)
+    cluster.partition([1])
+    cluster.submit(2, tea("sell", "100", 1))
+    assert reader.sent_after(3) == amounts(5, 500)
+    cluster.heal()
+    assert reader.sent_after(5) == amounts(6, 400)
 
 
 def test_snapshot_after_a_gap_has_the_funds_that_missed_trades_left() -> None:

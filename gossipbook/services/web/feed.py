@@ -13,6 +13,7 @@ from datetime import datetime
 
 from gossipbook.book.commands import OrderId
 from gossipbook.book.events import Event, Trade
+from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_book import PriceLevel
 from gossipbook.genesis import time_at
 from gossipbook.market_data.windows import Candle, Candles
@@ -53,6 +54,7 @@ class MarketFeed:
         self._touched: dict[OrderId, None] = {}
         self._not_final: dict[OrderId, None] = {}
         self._available: Fields | None = None
+        self._idle_engine: MatchingEngine | None = None
         self._seal = 0
         self._units = peer.replica.market(market).revision.market
         self._missed: list[MissedOrders] = []
@@ -77,6 +79,7 @@ class MarketFeed:
 
         It may have come in before the feed was made, so it counts only if it is news.
         """
+        self._idle_engine = None
         if update.forgotten is not None:
             for event in (*update.undone, *update.events):
                 self._touch(event)
@@ -101,7 +104,7 @@ class MarketFeed:
 
     def changes(self) -> Fields | None:
         """Return the next message for readers: a change, a snapshot after a gap, or None."""
-        bids, asks = map(prices, self._peer.depth(self._market, LEVELS))
+        bids, asks, available = self._read_book_and_funds()
         self._touch_silent_changes()
         found = {
             "bids": differences(self._bids, bids),
@@ -115,9 +118,7 @@ class MarketFeed:
         self._bids, self._asks = bids, asks
         self._trades, self._busted, self._final, self._touched = {}, [], [], {}
         told: Fields = {name: value for name, value in found.items() if value}
-        # Read every time: a change of terms or a replaced key changes funds without any event.
-        funds = self._peer.available(self._market)
-        if (available := None if funds is None else funds_fields(funds)) != self._available:
+        if available != self._available:
             told["available"] = self._available = available
         if not (told or self._has_gap):
             return None
@@ -148,6 +149,21 @@ class MarketFeed:
 
     def candles(self, last: int) -> list[Candle]:
         return self._candles.rows[-last:]
+
+    def _read_book_and_funds(self) -> tuple[Prices, Prices, Fields | None]:
+        """Return the bids, the asks and our available funds.
+
+        A closed market keeps its expired orders, and each read has to skip them all. So it is read
+        again only after an update, or after a checkpoint, which brings a new engine.
+        """
+        peer, market = self._peer, self._market
+        if self._idle_engine is peer.replica.market(market).engine:
+            return self._bids, self._asks, self._available
+        bids, asks = map(prices, peer.depth(market, LEVELS))
+        funds, engine = peer.available(market), peer.replica.market(market).engine
+        is_closed = 0 < engine.market.closes_ms <= peer.running.local_ms
+        self._idle_engine = engine if is_closed and not (bids or asks) else None
+        return bids, asks, None if funds is None else funds_fields(funds)
 
     def _changed_candles(self) -> list[Candle]:
         changed = self._candles.changes() or []
