@@ -4,6 +4,9 @@ The peer knows its orders as they rested, the commands that it had signed since,
 orders are gone at the checkpoint. The ledger adds their trades. So the traded quantity is exact,
 and the rest follows by elimination: an order that is gone without being filled was cancelled, for
 one of the reasons that are possible for it. If several are, the reason stays None.
+
+The ledger does not show whether funds or hours made the market reject a replacement. If that leaves
+open whether an order was filled, the order gets no status.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -163,21 +166,23 @@ class MissedOrders:
         return is_read or self._found_lots == self.gap.own_lots
 
     def statuses(self) -> list[OrderStatus]:
-        """Return the final status of each order, once ``is_complete``."""
+        """Return the final status of each order whose state is certain, once ``is_complete``."""
         changes: dict[Position, list[_Change]] = {}
         for change in self.changes:
             changes.setdefault((change.target_seq, change.target_index), []).append(change)
         has_commands = bool(self.changes) or any(order.is_placed_in_gap for order in self.orders)
         may_self_trade = self.market.self_trade != "allow" and has_commands
-        return [
+        statuses = [
             self._status(order, changes.get(order[:2], ()), may_self_trade=may_self_trade)
             for order in self.orders
         ]
+        return [status for status in statuses if status is not None]
 
     def _status(
         self, order: _Order, changes: Sequence[_Change], *, may_self_trade: bool
-    ) -> OrderStatus:
+    ) -> OrderStatus | None:
         possible: set[Outcome] = set()
+        original, greatest = order, order.quantity
         steps: list[_Change | _Fill] = [*changes, *self._fills.get(order[:2], ())]
         for step in sorted(steps, key=lambda step: step[:3]):  # stable: a command, then its fills
             if isinstance(step, _Fill):
@@ -194,9 +199,15 @@ class MissedOrders:
                         quantity=order.filled + remaining,
                         expires_ms=step.expires_ms or order.expires_ms,
                     )
+            if isinstance(step, _Change):
+                greatest = max(greatest, order.filled + step.quantity)
         if order.order_type in (IOC, FOK):
             possible.clear()  # it never rested, so no later command has reached it
         possible.update(self._other_outcomes(order, may_self_trade=may_self_trade))
+        if order.order_type not in (IOC, FOK) and any(map(self._may_be_rejected, changes)):
+            possible.update(_ends_by_any(original, changes, until_ms=self.gap.until_ms))
+            if possible and _least_quantity(original, changes) <= order.filled < greatest:
+                return None
         state, reason = next(iter(possible)) if len(possible) == 1 else _UNEXPLAINED
         # A replacement's place among the fills is inferred from times, and may be wrong.
         if order.filled >= order.quantity or (changes and order.filled and not possible):
@@ -214,6 +225,11 @@ class MissedOrders:
             time_at(order.time_ms),
             final=True,
         )
+
+    def _may_be_rejected(self, change: _Change) -> bool:
+        """Return whether the market's terms may have kept a change from taking effect."""
+        may_need_funds = self.gap.has_funds and (change.price or change.quantity)
+        return bool(may_need_funds or (self.gap.has_hours and any(change[5:])))
 
     def _other_outcomes(self, order: _Order, *, may_self_trade: bool) -> Iterator[Outcome]:
         """Yield the ways in which the order may have closed unfilled, besides by a known change."""
@@ -266,6 +282,22 @@ class MissedOrders:
         ):
             raise EncodingError("a missed order has a side, a time or an amount out of range")
         return missed
+
+
+def _ends_by_any(order: _Order, changes: Sequence[_Change], *, until_ms: int) -> Iterator[Outcome]:
+    """Yield the ways in which an order may have closed if only some replacements took effect."""
+    if any(change.reduce_by for change in changes):
+        yield "cancelled", "reduced-to-zero"
+    expiries_ms = [order.expires_ms, *[change.expires_ms for change in changes]]
+    if any(0 < expires_ms <= until_ms for expires_ms in expiries_ms):
+        yield "cancelled", "expired"
+
+
+def _least_quantity(order: _Order, changes: Sequence[_Change]) -> int:
+    """Return a lower bound of the lots that fill an order, whichever replacements took effect."""
+    resized = [order.filled + change.quantity for change in changes if change.quantity]
+    reduced = min([order.quantity, *resized]) - sum(change.reduce_by for change in changes)
+    return max(order.filled + 1, reduced)
 
 
 def terms_in_gap(revisions: Sequence[Market], *, from_ms: int, until_ms: int) -> tuple[int, int]:

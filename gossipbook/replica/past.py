@@ -250,14 +250,15 @@ class Past:
         return self._close_missed()
 
     def _close_missed(self) -> bool:
-        orders = [order for gap in self.missed if gap.is_complete for order in gap.statuses()]
-        if orders:
-            self.missed = [gap for gap in self.missed if not gap.is_complete]
+        complete = [gap for gap in self.missed if gap.is_complete]
+        if complete:
+            orders = [order for gap in complete for order in gap.statuses()]
+            self.missed = [gap for gap in self.missed if gap not in complete]
             self._at = {
                 at: known._replace(closed=_retained(known.closed, orders, is_recovered=True))
                 for at, known in self._at.items()
             }
-        return bool(orders)
+        return bool(complete)
 
     # ---------------------------------------------------------------- in the next network
 
