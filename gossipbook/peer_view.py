@@ -545,7 +545,8 @@ class PeerView:
         market has no funds. Raises UnknownMarket.
 
         That is its funds, plus what its trades brought, minus what they took and what its open
-        orders reserve. With ``final``, only final commands count.
+        orders reserve. With ``final``, only final commands count. Membership is not checked: funds
+        for all others show for any key that has not been replaced.
         """
         author = self.peer_id if author is None else author
         return self._settled().market(market).available(author, final=final)

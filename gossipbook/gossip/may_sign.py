@@ -251,7 +251,10 @@ class Permission:
 
     def _ended_error(self) -> IdentityForked | NotAMember:
         peer_id, way_back = short(self._own_id), "start a peer with a new one"
-        if self._replica.members_may_change:
+        genesis = self._replica.genesis
+        if genesis.witnesses and any(market.funds for market in genesis.markets):
+            way_back += ", to which the witnesses can pass its funds on (Replace)"
+        elif self._replica.members_may_change:
             way_back += ", which the witnesses can admit (Admit)"
         if not self.is_forked:
             return NotAMember(f"the witnesses have removed the key {peer_id}; {way_back}")

@@ -448,8 +448,9 @@ class Peer(PeerView):
         self, change: MemberChange | ListMarket | Upgrade, *, force: bool = False
     ) -> None:
         """Approve that a member or witness is admitted, removed or replaced: ``Admit(key)``,
-        ``Remove(key)``, ``Replace(old, new)``; that a market is listed or gets finer units:
-        ``ListMarket(market)``; or that the upgrade from 0.3 is activated now: ``Upgrade()``.
+        ``Remove(key)``, ``Replace(old, new)``; that a market is listed or gets other units, funds
+        or hours: ``ListMarket(market)``; or that the upgrade from 0.3 is activated now:
+        ``Upgrade()``.
 
         Returns when the store holds the approval. The change takes effect when a quorum of the
         witnesses has approved it, a seal after the last of them;
@@ -458,9 +459,10 @@ class Peer(PeerView):
         ``Peer.listings`` until ``genesis.markets`` has it, which ``NetworkContinued`` reports.
 
         Raises NoFinality in a network without witnesses, and UsageError if our approval would not
-        count, or if too few witnesses would be linked afterwards to decide anything; ``force=True``
-        approves the change in spite of that. A witness may have 64 listings pending; with ``force``
-        one more withdraws the oldest. Raises and is cancelled as ``submit``.
+        count, if new funds would overdraw a member, or if too few witnesses would be linked
+        afterwards to decide anything; ``force=True`` overrides the last. A witness may have 64
+        listings pending; with ``force`` one more withdraws the oldest. Raises and is cancelled as
+        ``submit``.
         """
         await self._driver.submit((), self._approval(change, force=force))
 

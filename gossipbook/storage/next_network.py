@@ -59,7 +59,8 @@ def continue_network(
     - ``store``: the file of a peer that is stopped. It becomes that peer's store in the next
       network, and what it held is kept beside it.
     - ``terms``: markets, members and witnesses; without it they stay as they are. Each old market
-      must be there, with a tick and a lot size that divide the old ones.
+      must be there, with a tick and a lot size that divide the old ones. Funds and hours that
+      it omits are dropped.
     - ``words``: the ``last_word`` of other witnesses.
     - ``accept_loss``: go on with fewer words than needed. The latest final trades may be lost.
 
