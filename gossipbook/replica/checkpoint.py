@@ -13,7 +13,7 @@ checkpoint 0, to the latest one: each is signed by the witnesses that the one be
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from struct import Struct
 from typing import Any, Final, NamedTuple
@@ -284,6 +284,13 @@ class Checkpoint:
     def extension(self) -> Extension | None:
         """None before the upgrade seal. Raises EncodingError."""
         return Extension.decode(self.parts[-1]) if self._is_extended else None
+
+    def extended(self, extension: Extension) -> "Checkpoint":
+        """Return it with this last part, which need not be decoded again: that would take a tenth
+        of a second for each revision with a large table of funds."""
+        checkpoint = replace(self, parts=(*self.parts, extension.encode()))
+        vars(checkpoint)["extension"] = extension
+        return checkpoint
 
     @property
     def _is_extended(self) -> bool:

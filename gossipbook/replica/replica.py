@@ -757,9 +757,10 @@ class Replica:
         self._forget_calls()
         state = self.sealed.state(before, logs, self._calls.values(), proofs)
         parts = [state.encode(), *[market.begin for market in self._markets]]
+        checkpoint = Checkpoint(number, witnesses, tuple(parts), self.sealed.deciders)
         if self.is_upgraded:
-            parts.append(self._extension(segments))
-        self.checkpoints.append(Checkpoint(number, witnesses, tuple(parts), self.sealed.deciders))
+            checkpoint = checkpoint.extended(self._extension(segments))
+        self.checkpoints.append(checkpoint)
         self._stretch_lengths[number] = self.sealed.stretch.length
         self._history_begin = self.history_begin(self.checkpoints)
         for market in self._markets:
@@ -768,7 +769,7 @@ class Replica:
         self.cuts.forget()
         return [update for update in updates if update is not None] + self.late_sums()
 
-    def _extension(self, segments: Sequence[Sequence[Segment]]) -> bytes:
+    def _extension(self, segments: Sequence[Sequence[Segment]]) -> Extension:
         """Return the extension of the checkpoint that is being made, and keep its new blocks."""
         number, ledger = self.sealed.number, LedgerState(self.checkpoints[-1], self.genesis)
         ledgers, blocks = ledger.appended(segments, sealed_ms=self.sealed.time_ms)
@@ -776,7 +777,7 @@ class Replica:
         sums = self.past.sums_at(number)
         assert sums is not None
         revisions, approvals = self.genesis.later_revisions, tuple(self.table.approvals)
-        return Extension(revisions, approvals, sums.encode(), ledger.origin, ledgers).encode()
+        return Extension(revisions, approvals, sums.encode(), ledger.origin, ledgers)
 
     def history_begin(self, checkpoints: Sequence[Checkpoint]) -> Checkpoint:
         """Return the latest of these consecutive checkpoints that enough history follows."""
