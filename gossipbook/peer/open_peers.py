@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import replace
 from typing import Any
 
 import trio
@@ -16,6 +15,7 @@ from gossipbook.identity import Keypair
 from gossipbook.log.verification import Verifier
 from gossipbook.merkle import hash_bytes
 from gossipbook.peer.peer import POLL_S, Peer, open_peer
+from gossipbook.replica.stand_ins import joined_by
 from gossipbook.transport.link_model import Links
 from gossipbook.transport.memory import MemoryNetwork
 
@@ -49,7 +49,7 @@ async def open_peers(
     Tests do not have the secret keys of a real network's members, so the peers stand in for them:
     they become the members, and the first of them the witnesses, as many as there were.
     ``peers[0].genesis`` is the network that results. With ``keypairs`` the members stay as they
-    are.
+    are. Funds by key pass to the peers, too; ``gossipbook.sim.peer_key`` names a peer's key.
 
     Under trio's MockClock no real time passes. Raises UsageError, NotConverged if the peers do not
     find each other within a minute, and what ``open_peer`` raises.
@@ -94,21 +94,6 @@ def check_peer_counts(genesis: Genesis, count: int, witnesses: int, *, function:
         raise UsageError(f"{function}({genesis!r}, ...): the first argument is a Genesis")
     if type(witnesses) is not int or not 0 <= witnesses <= count:
         raise UsageError(f"witnesses={witnesses!r} of {count} peers; give 0 to {count}")
-
-
-def joined_by(
-    genesis: Genesis, keys: Sequence[Keypair], witnesses: int, *, stand_in: bool
-) -> Genesis:
-    """The network with these peers as its witnesses and, if they stand in for them, its members."""
-    ids = tuple([keypair.peer_id for keypair in keys])
-    members, chosen = genesis.members, genesis.witnesses
-    if stand_in:
-        members, chosen = members and ids, ids[: len(chosen)]
-    if witnesses:
-        chosen = ids[:witnesses]
-    if (members, chosen) == (genesis.members, genesis.witnesses):
-        return genesis  # keep the object, for it has the members' names
-    return replace(genesis, members=members, witnesses=chosen).named_like(genesis)
 
 
 async def find_each_other(

@@ -10,7 +10,8 @@
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from functools import lru_cache
+from typing import Any, NamedTuple
 
 from gossipbook.book.payload import MAX_PAYLOAD_BYTES
 from gossipbook.encoding import decode, encode
@@ -56,8 +57,15 @@ class ListMarket:
         return market.amending(genesis.market(market.symbol), clear=self.clear)
 
     def __repr__(self) -> str:
-        clear = f", clear={self.clear!r}" if self.clear else ""
-        return f"ListMarket(market={self.market!r}{clear})"
+        return f"ListMarket({self._arguments()})"
+
+    def _arguments(self) -> str:
+        """Return its arguments as Python. Sizes that a change of terms omits stay omitted."""
+        market = self.market
+        if not isinstance(market, Market) or not (market.has_terms or self.clear):
+            return f"market={market!r}"
+        given = ", ".join(f"{name}={value!r}" for name, value in given_arguments(market).items())
+        return f"market=Market({given})" + (f", clear={self.clear!r}" if self.clear else "")
 
     def __str__(self) -> str:
         return f"list {self.market.symbol}"
@@ -89,12 +97,20 @@ class SignedListing(NamedTuple):
     is_legacy: bool = False
 
 
+def given_arguments(market: Market) -> dict[str, Any]:
+    """Return the arguments that make this market again, without those that were omitted."""
+    names = "symbol", "tick_size", "lot_size", "self_trade", *TERMS
+    values = {name: getattr(market, name) for name in names if name not in market._omitted}
+    return {name: value for name, value in values.items() if value is not None}
+
+
 def encode_listing(market: Market, genesis: Genesis) -> bytes:
     """Return the approval of a market, by a witness who knows these revisions."""
     base = genesis.revision_of(market.symbol) + 1 if genesis.lists(market.symbol) else 0
     return encode([4, market.fields(), base])
 
 
+@lru_cache(maxsize=4)  # all witnesses sign the same bytes, and a table of funds is slow to read
 def decode_listing(data: bytes) -> SignedListing:
     """Decode the approval of a market. Raises EncodingError."""
     match decode(data, max_size=MAX_LISTING_BYTES):

@@ -4,6 +4,7 @@
 crashes and cheats, all from one seed, with nothing that sleeps.
 """
 
+from gossipbook.replica.stand_ins import peer_key
 from gossipbook.sim import adversaries, checkers
 from gossipbook.sim.arrivals import Arrival
 from gossipbook.sim.cluster import Cluster, ClusterReport, PeerReport
@@ -21,4 +22,5 @@ __all__ = [
     "SimulatedPeer",
     "adversaries",
     "checkers",
+    "peer_key",
 ]

@@ -1,16 +1,18 @@
 """The operators of a test network, who approve each proposed change at every witness."""
 
 from collections import deque
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import TypeAlias, TypeVar
 
-from gossipbook.errors import NoFinality, UsageError
+from gossipbook.errors import GossipbookError, NoFinality, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.protocol import GossipProtocol
+from gossipbook.identity import Keypair
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.membership import Admit, MemberChange, Remove, Replace
+from gossipbook.replica.stand_ins import for_peers
 
 Change: TypeAlias = MemberChange | ListMarket
 View = TypeVar("View", bound=PeerView)
@@ -25,35 +27,75 @@ class Approvals:
     def __init__(self) -> None:
         self.pending: deque[Change] = deque()
         self._approved_by: list[GossipProtocol] = []  # a restarted witness approves again
+        self._revision_count = 0  # the most market revisions that any peer has had
+        self._refusal: str | None = None
 
-    def propose(self, change: Change, genesis: Genesis) -> None:
-        """Queue a change. Raises NoFinality if the network has no witnesses to approve it."""
+    def propose(self, change: Change, genesis: Genesis, keys: Sequence[Keypair]) -> None:
+        """Queue a change for the peers with these keys. Raises NoFinality if the network has no
+        witnesses to approve it."""
         if not genesis.witnesses:
             raise NoFinality(
                 f"cannot {change}: {genesis.name!r} has no witnesses; make some of the peers "
                 "witnesses, with witnesses=N"
             )
+        if isinstance(change, ListMarket):
+            change = for_peers(change, [key.peer_id for key in keys])
         self.pending.append(change)
 
     def due(self, running: Sequence[View]) -> list[tuple[View, Change]]:
         """Return the witnesses that have yet to approve the first pending change, and can now."""
-        while self.pending and any(_has_taken_effect(self.pending[0], peer) for peer in running):
+        self._count_revisions(running)
+        while self.pending and any(
+            _has_taken_effect(self.pending[0], peer) for peer in self._informed(running)
+        ):
             self.pending.popleft()
             self._approved_by.clear()
+            self._refusal = None
         if not self.pending:
             return []
         return [
             (peer, self.pending[0])
-            for peer in running
+            for peer in self._informed(running)
             if peer.peer_id in peer.membership.witnesses
             and peer.can_submit
             and peer.running not in self._approved_by
         ]
 
-    def record(self, witness: PeerView, change: Change) -> None:
-        """Record that this witness has stored its approval."""
-        if self.pending and self.pending[0] == change:
-            self._approved_by.append(witness.running)
+    @contextmanager
+    def approving(self, witness: PeerView, change: Change) -> Iterator[None]:
+        """Record the result of an attempt to approve. One that fails is due again."""
+        try:
+            yield
+        except GossipbookError as error:
+            self._refusal = str(error)
+        else:
+            if self.pending and self.pending[0] == change:
+                self._approved_by.append(witness.running)
+
+    def describe(self) -> list[str]:
+        """Return a line for each pending change, for ``NotConverged``."""
+        lines = [f"  the witnesses have yet to {change}" for change in self.pending]
+        if lines and self._refusal:
+            lines[0] += f"; the last refusal: {self._refusal}"
+        return lines
+
+    def on_continuation(self) -> None:
+        """The next network counts its market revisions anew."""
+        self._revision_count = 0
+
+    def _count_revisions(self, running: Sequence[PeerView]) -> None:
+        count = max([len(peer.genesis.revisions) for peer in running], default=0)
+        if count > self._revision_count and self.pending:
+            self._revision_count = count
+            if isinstance(self.pending[0], ListMarket):
+                self._approved_by.clear()  # approvals of the terms before may no longer count
+
+    def _informed(self, running: Sequence[View]) -> Sequence[View]:
+        """Return the peers that can judge the first pending change. A listing amends the present
+        terms: a peer that has missed a halt would take the market for reopened already."""
+        if not isinstance(self.pending[0], ListMarket):
+            return running
+        return [peer for peer in running if len(peer.genesis.revisions) >= self._revision_count]
 
 
 def _has_taken_effect(change: Change, peer: PeerView) -> bool:

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from fractions import Fraction
 from functools import partial
+from itertools import product
 from typing import TYPE_CHECKING, Any
 
 from gossipbook.book.commands import SIDES
@@ -51,6 +52,7 @@ def check_all(cluster: Cluster) -> None:
     check_bounds(cluster)
     check_rebuilds(cluster)
     check_ledger(cluster)
+    check_funds(cluster)
 
 
 def check_equal(cluster: Cluster) -> None:
@@ -215,8 +217,25 @@ def check_replay(cluster: Cluster) -> None:
             _same_end(where + "trades", peer.trades(symbol), trades, is_whole=is_whole)
             _same(where + "orders", peer.book(market.symbol).orders, engine.book().orders)
             _same(where + "root", peer.book(market.symbol).root, engine.digest().root)
+            live = peer.replica.market(symbol).engine  # the root does not cover funds
+            for author in peer.replica.logs if market.funds else ():
+                funds = live.available(author), engine.available(author)
+                _same(where + f"the funds of {short(author)}", *funds)
         right = book_root([engines[market.symbol].digest() for market in cluster.genesis.markets])
         _same(f"peer {peer.index}: root", root, right)
+
+
+def check_funds(cluster: Cluster) -> None:
+    """Nobody is overdrawn: in each market with funds, every author's funds cover its trades and
+    open orders, in the final and in the tentative state. Holds after every step, too."""
+    for peer in cluster.correct_peers:
+        funded = [market.symbol for market in peer.genesis.markets if market.funds]
+        finals = (False, True) if cluster.genesis.witnesses else (False,)
+        for symbol, final, author in product(funded, finals, peer.replica.logs):
+            available = peer.available(symbol, author, final=final)
+            assert available is not None and min(available) >= 0, (
+                f"peer {peer.index}, {symbol}: {short(author)} is overdrawn, and has {available}"
+            )
 
 
 def check_ledger(cluster: Cluster) -> None:

@@ -15,8 +15,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from heapq import heappop, heappush
 from struct import Struct
 from typing import Any
@@ -41,6 +40,7 @@ from gossipbook.replica.last_word import SAID, LastWord
 from gossipbook.replica.listing import ListMarket, Upgrade
 from gossipbook.replica.market import ReplicaSettings, Update
 from gossipbook.replica.membership import MemberChange, Replace
+from gossipbook.replica.stand_ins import joined_by
 from gossipbook.sim import approvals
 from gossipbook.sim.adversaries import Equivocator
 from gossipbook.sim.arrivals import Arrival, Arrivals
@@ -149,7 +149,7 @@ class Cluster:
       check take.
     - ``watched``: whether peers report net changes (``peer.updates``) and count busted trades.
     - ``keypairs``: the keys of the first peers, for a genesis that lists its members. The others
-      get keys from the seed.
+      get keys from the seed. Without any, the peers stand in for the members, as in ``open_peers``.
     - ``witnesses``: the number of peers, from the first, that are witnesses; 0 leaves it to the
       genesis.
     - ``track_arrivals``: whether ``arrivals`` and ``copies`` report how orders travelled.
@@ -178,9 +178,12 @@ class Cluster:
             raise UsageError(f"peers={peers!r}; a cluster starts with at least one peer")
         self.seed = seed
         self._keypairs = tuple(keypairs)
-        if witnesses:
-            keys = [self._keypair(index).peer_id for index in range(witnesses)]
-            genesis = replace(genesis, witnesses=tuple(keys))
+        if witnesses or genesis.members or any(market.funds for market in genesis.markets):
+            keys = [self._keypair(index) for index in range(max(peers, witnesses))]
+            is_foreign = bool(genesis.members) and not any(
+                genesis.is_member(key.peer_id) for key in keys
+            )
+            genesis = joined_by(genesis, keys, witnesses, stand_in=is_foreign and not keypairs)
         self.genesis = genesis = genesis.origin
         """The network, with the latest markets that any peer has; after ``continue_network``, the
         new one."""
@@ -291,15 +294,14 @@ class Cluster:
     def propose(self, change: MemberChange | ListMarket) -> None:
         """Have every witness approve a change as soon as it can, after those proposed earlier.
         Raises NoFinality in a network without witnesses."""
-        self._approvals.propose(change, self.genesis)
+        self._approvals.propose(change, self.genesis, [peer.keypair for peer in self.peers])
         if len(self._approvals.pending) == 1:
             self.call_at(0, self._approve_proposed)
 
     def _approve_proposed(self) -> None:
         for witness, change in self._approvals.due([peer for peer in self.peers if peer.alive]):
-            with suppress(GossipbookError):  # it is tried again
+            with self._approvals.approving(witness, change):
                 self.approve(witness.index, change, force=True)
-                self._approvals.record(witness, change)
         if self._approvals.pending:
             self.call_at(approvals.POLL_S, self._approve_proposed)
 
@@ -322,9 +324,8 @@ class Cluster:
                 differences = explain_differences(
                     self.correct_peers, self.genesis.markets, self._partition, now_s=self.now
                 )
-                raise NotConverged(
-                    f"not converged after {deadline} simulated seconds:\n{differences}"
-                )
+                lines = [f"not converged after {deadline} simulated seconds:", differences]
+                raise NotConverged("\n".join([*lines, *self._approvals.describe()]))
             self._run_until(min(self.now_us + CONVERGENCE_CHECK_US, deadline_us))
         return self.report(since_us=started_us)
 
@@ -532,7 +533,7 @@ class Cluster:
             "",
             "import gossipbook as gb",
             "from gossipbook import CancelOrder, LimitOrder, MarketOrder, OrderId, ReplaceOrder",
-            "from gossipbook import GossipConfig, Market, ReplicaSettings",
+            "from gossipbook import Funds, GossipConfig, Market, ReplicaSettings",
             "from gossipbook.sim import Link",
             "",
             f"genesis = gb.Genesis.decode(bytes.fromhex({genesis.encode().hex()!r}))",
@@ -1013,6 +1014,7 @@ class Cluster:
         """Give the peer a new disk with the first write of the next network."""
         if following.genesis.follows(self.genesis.network_id):
             self.genesis = following.genesis
+            self._approvals.on_continuation()
         peer.begin(following.genesis, following.write, following.blocks)
 
     def _stop(self, peer: SimulatedPeer, *, orderly: bool) -> None:

@@ -214,16 +214,20 @@ class KeyLoss(Fault):
         cluster.restart_with_new_key(self.peer)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False)
 class MarketListing(Fault):
-    """The witnesses list a market, or give an existing one finer units."""
+    """The witnesses list a market, or change its units, funds or hours, as ``ListMarket``."""
 
     words = ("the witnesses list a market", "")
     lasts = False
     market: Market
+    clear: str | tuple[str, ...] = ()
+
+    def __repr__(self) -> str:
+        return f"MarketListing({ListMarket(self.market, clear=self.clear)._arguments()})"
 
     def begin(self, cluster: Cluster) -> None:
-        cluster.propose(ListMarket(self.market))
+        cluster.propose(ListMarket(self.market, clear=self.clear))
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ time. ``open_cluster`` opens peers that a hand-written test can crash and restar
 The steps and faults are the simulator's. This package needs Hypothesis (extra ``testing``).
 """
 
+from gossipbook.replica.stand_ins import peer_key
 from gossipbook.sim.faults import (
     Absence,
     Admission,
@@ -64,6 +65,7 @@ __all__ = [
     "SubmitNowait",
     "Undialable",
     "open_cluster",
+    "peer_key",
     "run_programs",
     "schedules",
 ]

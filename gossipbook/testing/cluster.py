@@ -11,7 +11,7 @@ from collections.abc import (
     Iterator,
     Mapping,
 )
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager
 from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -20,18 +20,19 @@ from typing import Any, Literal, TypeAlias
 import trio
 
 from gossipbook.clocks import default_clock
-from gossipbook.errors import GossipbookError, NotConverged, UsageError
+from gossipbook.errors import NotConverged, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Address
 from gossipbook.identity import Keypair, short
 from gossipbook.log.verification import Verifier
-from gossipbook.peer.open_peers import check_peer_counts, find_each_other, joined_by
+from gossipbook.peer.open_peers import check_peer_counts, find_each_other
 from gossipbook.peer.peer import Peer, open_peer
 from gossipbook.peer_view import hold_equal_books
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.membership import Admit, MemberChange, Remove, Replace
+from gossipbook.replica.stand_ins import joined_by
 from gossipbook.sim import approvals
 from gossipbook.sim.cluster import checked_dialable, delay_range_us
 from gossipbook.storage.interface import Store
@@ -230,7 +231,7 @@ class LiveCluster:
     def propose(self, change: MemberChange | ListMarket) -> None:
         """Have every witness approve a change as soon as it can, after those proposed earlier.
         Raises NoFinality in a network without witnesses."""
-        self._approvals.propose(change, self.genesis)
+        self._approvals.propose(change, self.genesis, [host.keypair for host in self._hosts])
         self.timeline.add(f"the witnesses are asked to {change}")
         if len(self._approvals.pending) == 1:
             self._nursery.start_soon(self._approve_proposed)
@@ -323,7 +324,7 @@ class LiveCluster:
             return
         lines = [f"the peers have not {goal} after {deadline} s:"]
         lines += [f"  peer {host.index}: {_state_of(host.peer)}" for host in self._member_hosts]
-        lines += [f"  the witnesses have yet to {change}" for change in self._approvals.pending]
+        lines += self._approvals.describe()
         raise NotConverged("\n".join(lines))
 
     def _has_recovered(self) -> bool:
@@ -396,9 +397,8 @@ class LiveCluster:
     async def _approve_proposed(self) -> None:
         while True:
             for witness, change in self._approvals.due([host.peer for host in self._running_hosts]):
-                with suppress(GossipbookError):  # it is tried again
+                with self._approvals.approving(witness, change):
                     await witness.approve(change, force=True)
-                    self._approvals.record(witness, change)
             if not self._approvals.pending:
                 return
             await trio.sleep(approvals.POLL_S)

@@ -111,8 +111,8 @@ class Player:
             case Admission(_, witness):
                 fault._check_index(len(cluster.peers))
                 await cluster.join(witness=witness)
-            case MarketListing(market):
-                cluster.propose(ListMarket(market))
+            case MarketListing(market, clear):
+                cluster.propose(ListMarket(market, clear=clear))
             case _:
                 raise UsageError(
                     f"{fault!r} cannot be injected into real peers; draw the schedule with "

@@ -33,7 +33,7 @@ IMPORTS = """\
 import datetime
 from decimal import Decimal
 
-from gossipbook import LimitOrder, Link, Market, MarketOrder
+from gossipbook import Funds, LimitOrder, Link, Market, MarketOrder
 from gossipbook.testing import *
 """
 

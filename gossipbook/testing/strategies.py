@@ -369,7 +369,7 @@ class _Builder:
         elif len(revisions) > _MAX_REVISIONS:
             return None
         else:
-            old = revisions[-1]
+            old = revisions[-1].without_terms()  # so that the terms of that time are kept
             try:
                 market = replace(old, tick_size=old.tick_size / ticks, lot_size=old.lot_size / lots)
             except UsageError:  # the sizes are as fine as they can be

@@ -10,7 +10,7 @@ from twins.scenario import limit
 
 import gossipbook as gb
 from gossipbook.replica import past
-from gossipbook.sim import Cluster
+from gossipbook.sim import Cluster, peer_key
 
 WITNESS, MEMBER = 0, 1
 FILLER = [gb.MarketOrder("TWO", "buy", quantity=1)] * 64
@@ -191,3 +191,54 @@ def test_newer_closed_orders_do_not_evict_a_recovered_one(monkeypatch):
         member.place(FILLER)
     assert member.order(order_id).filled == 3
     assert len(member.replica.past.closed(member.replica.checkpoints[-1].number)) == 8 + 1
+
+
+# ---------------------------------------------------------------- funds and hours
+
+
+def funded_cluster():
+    market = gb.Market("ONE", funds={peer_key(index): gb.Funds(5, 500) for index in range(2)})
+    genesis = gb.Genesis("club", [market, gb.Market("TWO")], checkpoint_every=64)
+    cluster = Cluster(genesis, peers=2, witnesses=1)
+    cluster.run_for(1)
+    return cluster
+
+
+def test_order_that_funds_rejected_in_the_gap_gets_no_wrong_reason():
+    cluster = funded_cluster()
+    ioc = gb.LimitOrder("ONE", "sell", price=100, quantity=6, time_in_force="ioc")
+    (receipt,) = leave_after_signing(cluster, [ioc])
+    assert cluster.peers[WITNESS].order(receipt.order_id).reason == "insufficient-funds"
+    prune(cluster)
+    seen = come_back(cluster).order(receipt.order_id)
+    assert (seen.state, seen.reason, seen.filled) == ("cancelled", None, 0)
+
+
+@pytest.mark.parametrize(
+    ("change", "sold", "is_halted", "true_state", "seen_state"),
+    [
+        ({"quantity": 9}, 2, False, "filled", "filled"),
+        ({"quantity": 9}, 2, True, "filled", None),
+        ({"quantity": 9}, 1, True, "cancelled", "cancelled"),
+        ({"quantity": 1, "price": 900}, 1, True, "cancelled", None),
+    ],
+)
+def test_order_whose_replacement_funds_rejected_in_the_gap_gets_no_wrong_state(
+    change, sold, is_halted, true_state, seen_state
+):
+    cluster = funded_cluster()
+    witness = cluster.peers[WITNESS]
+    bid = gb.LimitOrder("ONE", "buy", price=100, quantity=2)
+    order_id = cluster.peers[MEMBER].place(bid).order.order_id
+    leave_after_signing(cluster, [gb.ReplaceOrder(order_id, **change)])
+    witness.place(gb.LimitOrder("ONE", "sell", price=100, quantity=sold))
+    if is_halted:
+        cluster.approve(WITNESS, gb.ListMarket(gb.Market("ONE", closes=gb.HALTED)))
+        cluster.run_for(3)
+        witness.place(limit("buy", 1))  # which takes the expired order off the book
+    assert witness.order(order_id).state == true_state
+    prune(cluster)
+    member = come_back(cluster)
+    seen = member.order(order_id)
+    assert (seen and seen.state) == seen_state
+    assert not member.replica.past.missed

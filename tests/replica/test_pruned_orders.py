@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 import gossipbook as gb
+from gossipbook.genesis import time_at
 from gossipbook.sim import Cluster
 
 GENESIS = gb.Genesis("pruned", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=4)
@@ -158,3 +159,20 @@ def test_relative_expiry_can_be_repeated_after_its_entry_was_signed_again(
         prune(cluster)
     assert not is_refused(cluster, order(expires=HOUR))
     assert is_refused(cluster, order(expires=HOUR / 2))
+
+
+@pytest.mark.parametrize("expires", [None, 2 * HOUR])
+@pytest.mark.parametrize("is_halted", [False, True])
+def test_order_whose_expiry_a_close_has_lowered_can_be_repeated(
+    cluster: Cluster, expires: timedelta | None, is_halted: bool
+) -> None:
+    cluster.submit(BOT, order(expires=expires), 7)
+    cluster.run_for(1)
+    closes = gb.HALTED if is_halted else time_at(cluster.peers[BOT].running.local_ms) + HOUR
+    cluster.propose(gb.ListMarket(gb.Market("ONE", closes=closes)))
+    cluster.propose(gb.ListMarket(gb.Market("ONE"), clear="closes"))
+    cluster.run_for(4)
+    cluster.submit(WITNESS, order(price=1))  # which takes an expired order off the book
+    prune(cluster)
+    assert not is_refused(cluster, order(expires=expires))
+    assert is_refused(cluster, order(expires=expires, price=11))

@@ -1,0 +1,94 @@
+"""Test networks give the funds of a genesis, and of proposed listings, to their own peers."""
+
+import pytest
+from twins.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook import testing
+from gossipbook.sim import Cluster, peer_key
+from gossipbook.testing import Begin, End, KeyLoss, MarketListing, RunFor
+
+REAL = sorted(gb.Keypair.from_seed(bytes([number]) * 32).peer_id for number in range(3))
+ONE, TWO, THREE = gb.Funds(1), gb.Funds(2), gb.Funds(3)
+
+
+def genesis_with(funds, members=REAL):
+    return gb.Genesis("club", [gb.Market("X", "0.5", funds=funds)], members, witnesses=REAL[2:])
+
+
+NETWORKS = {
+    "for all": (genesis_with(ONE), [ONE, ONE, ONE]),
+    "by peer": (genesis_with({peer_key(1): TWO, None: ONE}), [ONE, TWO, ONE]),
+    "by member": (genesis_with(dict(zip(REAL, (ONE, TWO, THREE), strict=True))), [THREE, ONE, TWO]),
+    "open": (genesis_with({peer_key(2): THREE}, None), [gb.Funds(), gb.Funds(), THREE]),
+}
+
+
+@pytest.mark.parametrize("name", NETWORKS)
+def test_simulated_peers_get_the_funds(name):
+    genesis, expected = NETWORKS[name]
+    cluster = Cluster(genesis, peers=3, witnesses=1)
+    assert [peer.available("X") for peer in cluster.peers] == expected
+    cluster.run_for(1)
+    offer = gb.LimitOrder("X", "sell", price=1, quantity=expected[2].quantity)
+    assert cluster.peers[2].place(offer).state == "open"
+
+
+@virtual_time
+@pytest.mark.parametrize("name", NETWORKS)
+async def test_real_peers_get_the_funds(name):
+    genesis, expected = NETWORKS[name]
+    async with gb.open_peers(genesis, 3) as peers:
+        assert [peer.available("X") for peer in peers] == expected
+
+
+def test_peer_key_refuses_anything_but_an_index():
+    with pytest.raises(gb.UsageError, match="index of a peer"):
+        peer_key(-1)
+
+
+def test_printed_schedule_names_a_peer_by_its_key_of_that_time_and_keeps_omitted_sizes():
+    steps = Begin(KeyLoss(2)), End(0), RunFor(2000)
+    steps += (
+        Begin(MarketListing(gb.Market("X", funds={peer_key(2): THREE}, closes=gb.HALTED))),
+        Begin(MarketListing(gb.Market("X"), clear="closes")),
+    )
+    schedule = testing.Schedule(3, gb.Link(), (0.001, 0.001), (0.0, 0.0), steps)
+    names = {}
+    exec(f"{testing.runner.IMPORTS}\nschedule = {schedule!r}", names)
+
+    def check(peers):
+        assert [peer.available("X") for peer in peers] == [ONE, ONE, THREE]
+        assert [of.closes for of in peers[0].genesis.revisions] == [None, gb.HALTED, None]
+
+    testing.run_programs(names["schedule"], genesis_with(ONE), {}, check=check, grace=0)
+
+
+def test_transcript_with_changes_of_terms_runs_again():
+    cluster = Cluster(genesis_with({peer_key(1): TWO}), peers=2)
+    cluster.run_for(1)
+    cluster.propose(gb.ListMarket(gb.Market("X", funds={peer_key(0): ONE}, closes=gb.HALTED)))
+    cluster.run_until_converged()
+    names = {}
+    exec(cluster.transcript(), names)
+    again = names["cluster"]
+    assert again.genesis.revisions == cluster.genesis.revisions
+    assert [peer.available("X") for peer in again.peers] == [ONE, TWO]
+
+
+def test_proposed_reopening_waits_for_the_halt_although_a_peer_has_missed_that():
+    cluster = Cluster(genesis_with(ONE), peers=3)
+    cluster.run_for(1)
+    cluster.partition({2})
+    cluster.propose(gb.ListMarket(gb.Market("X", closes=gb.HALTED)))
+    cluster.propose(gb.ListMarket(gb.Market("X"), clear="closes"))
+    cluster.run_for(2)
+    assert [of.closes for of in cluster.genesis.revisions] == [None, gb.HALTED, None]
+
+
+def test_proposal_that_would_overdraw_a_member_is_named_by_not_converged():
+    cluster = Cluster(genesis_with(TWO), peers=1)
+    cluster.peers[0].place(gb.LimitOrder("X", "sell", price=1, quantity=2))
+    cluster.propose(gb.ListMarket(gb.Market("X", funds=ONE)))
+    with pytest.raises(gb.NotConverged, match=r"yet to list X; .* would overdraw"):
+        cluster.run_until_converged(1)
