@@ -9,6 +9,7 @@ from __future__ import annotations
 from itertools import product
 from math import inf
 
+from blackbox.funds_checks import FundsChecker
 from blackbox.history import Attempt, History, Intent, require
 from blackbox.ledger_checks import LedgerChecker
 from blackbox.readers import book_rows
@@ -25,10 +26,11 @@ class Checker:
         self._history = history
         self._tap = tap
         self._peers = peers
-        self.reference = Reference(tap, peers[0])
+        self.reference = Reference(tap, peers[0], {sample.seal for sample in history.samples})
 
     async def check_all(self, listings: list[gb.Market]) -> None:
         self._check_markets(listings)
+        FundsChecker(self._history, self._peers, self.reference).check_all()
         self._check_end_state()
         self._check_forks()
         for intent in self._history.intents:
@@ -59,6 +61,8 @@ class Checker:
 
     def _check_markets(self, listings: list[gb.Market]) -> None:
         proposed = (*self.reference.genesis.markets, *listings)
+        if any(market.has_terms for market in proposed):  # some of their changes change nothing
+            proposed = self.reference.revisions
         for revisions in (self.reference.revisions, *[of.genesis.revisions for of in self._peers]):
             require(revisions == proposed, "each listing takes effect once", f"{revisions}")
         for sample in self._history.samples:

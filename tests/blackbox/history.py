@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import trio
 
@@ -102,6 +102,14 @@ class Poll:
     fills: list[gb.Fill]
 
 
+class Account(NamedTuple):
+    """What a key owns in a market with funds."""
+
+    available: gb.Funds
+    reserved: gb.Funds
+    """By its orders in the book that have not expired."""
+
+
 @dataclass
 class Sample:
     """The final state that a peer showed at one moment."""
@@ -115,6 +123,7 @@ class Sample:
     caught_up: bool
     known_orders: set[gb.OrderId]
     """The own orders that ``orders`` listed, open or closed."""
+    accounts: dict[str, dict[gb.PeerId, Account]]
 
 
 @dataclass
@@ -122,6 +131,8 @@ class History:
     faults_s: list[float]
     """The times at which faults begin, roughly, in seconds after the programs started."""
     trading_ends_s: float
+    keys: list[gb.PeerId] = field(default_factory=list)
+    """Every key with which a peer has started."""
     started_s: float | None = None
     intents: list[Intent] = field(default_factory=list)
     cancels: list[CancelAll] = field(default_factory=list)

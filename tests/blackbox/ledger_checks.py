@@ -12,7 +12,7 @@ from blackbox.reference import Reference
 from blackbox.tap import Tap
 
 import gossipbook as gb
-from gossipbook.book.payload import Placement
+from gossipbook.book.payload import Placement, Replacement
 
 BACKFILL_S = 60.0
 """The time in which a converged peer must know the outcomes of its orders."""
@@ -92,22 +92,37 @@ class LedgerChecker:
             for command in self._reference.commands[peer.peer_id]
             if isinstance(command.instruction, Placement)
         ]
+        doubtful = self._replaced_under_terms(peer.peer_id)
         order_ids = [
             command.command_id
             for command in orders[-REMEMBERED_ORDERS:]
             if self._tap.wiped_s(peer.peer_id, after_s=self._tap.signed_s[command.entry.id]) == inf
         ]
         with trio.move_on_after(BACKFILL_S):
-            while not all(map(peer.order, order_ids)):
+            while not all(peer.order(order_id) or order_id in doubtful for order_id in order_ids):
                 await trio.sleep(1)
         rule = "a member knows the outcome of each order"
         for order_id in order_ids:
             order = peer.order(order_id)
+            if order is None and order_id in doubtful:
+                continue
             require(order is not None, rule, f"{peer!r} does not know {order_id}")
             if order.state == "open":
                 require(order == self._reference.orders[order_id], rule, f"{order!r}")
             else:
                 self._history.outcomes.add(order)
+
+    def _replaced_under_terms(self, author: gb.PeerId) -> set[gb.OrderId]:
+        """Return the orders of which the ledger may not show whether they were filled: they have
+        traded, and have a replacement that funds or hours may have rejected."""
+        reference = self._reference
+        symbols = {market.symbol for market in reference.revisions if market.has_terms}
+        targets = {
+            command_id._replace(seq=command.target_seq, index=command.target_index)
+            for command_id, command, *_ in reference.commands[author]
+            if isinstance(command, Replacement) and command_id.market in symbols
+        }
+        return {of for of in targets if of in reference.orders and reference.orders[of].filled}
 
     def _check_outcomes(self) -> None:
         for order in self._history.outcomes:

@@ -8,9 +8,10 @@ from collections.abc import Sequence
 from contextlib import AsyncExitStack, suppress
 
 import trio
-from blackbox.history import Delivery, History, Page, Poll, Sample, require
+from blackbox.history import Account, Delivery, History, Page, Poll, Sample, require
 
 import gossipbook as gb
+from gossipbook.genesis import time_at
 from gossipbook.market_data import Positions
 
 SAMPLE_EVERY_S = 0.7
@@ -215,6 +216,11 @@ class Recorder:
             {market: peer.position(market, final=True) for market in self._markets},
             peer.caught_up,
             {order.order_id for order in orders},
+            {
+                market.symbol: accounts(peer, market.symbol, self._history.keys, final=True)
+                for market in peer.genesis.markets
+                if market.funds
+            },
         )
         self._history.samples.append(sample)
         self._history.note_outcomes(orders)
@@ -230,6 +236,25 @@ class Recorder:
         except gb.HistoryForgotten as error:
             self._history.prunings.append(str(error))
         self._cursors[market] = until
+
+
+def accounts(
+    peer: gb.Peer, market: str, keys: Sequence[gb.PeerId], *, final: bool
+) -> dict[gb.PeerId, Account]:
+    """Return what the peer shows as available, and what the orders in its book reserve."""
+    now = time_at(peer.replica.sealed.not_before_ms if final else peer.running.local_ms)
+    orders = [
+        of for of in peer.book(market, final=final).orders if not of.expires or now < of.expires
+    ]
+    shown = {}
+    for key in keys:
+        own = [order for order in orders if order.order_id.author == key]
+        reserved = gb.Funds(
+            sum(order.quantity for order in own if order.side == "sell"),
+            sum(order.quantity * order.price for order in own if order.side == "buy"),
+        )
+        shown[key] = Account(peer.available(market, key, final=final), reserved)
+    return shown
 
 
 def book_rows(book: gb.Book) -> list[tuple]:

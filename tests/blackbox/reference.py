@@ -8,10 +8,12 @@ table.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from collections.abc import Collection
 from datetime import datetime
 from typing import NamedTuple
 
 from blackbox.tap import Tap
+from twins.matching import Amounts
 from twins.replay import naive_replay
 from twins.revisions import RevisedMarket
 
@@ -43,10 +45,15 @@ class AfterSeal(NamedTuple):
     markets: tuple[gb.Market, ...]
     command_counts: Counter[str]
     books: dict[str, list[tuple]]
+    time_ms: int
+    predecessors: dict[gb.PeerId, gb.PeerId]
+    """The key that each replacement key has replaced."""
+    available: dict[str, dict[gb.PeerId, Amounts]]
+    """By market with funds; only after the seals that were sampled."""
 
 
 class Reference:
-    def __init__(self, tap: Tap, peer: gb.Peer) -> None:
+    def __init__(self, tap: Tap, peer: gb.Peer, sampled: Collection[int] = ()) -> None:
         self.genesis = genesis = peer.genesis.origin
         entries = _entries_up_to(tap, [head.head_id for head in peer.replica.frontier.heads()])
         self.forked = {proof.author: proof.seq for proof in peer.proofs()}
@@ -54,15 +61,19 @@ class Reference:
         self.ended |= set(self.forked)
         self.seals: list[AfterSeal] = []
         """The state after each seal, by its number."""
-        self._note_seal({}, [RevisedMarket(market) for market in genesis.markets])
+        seals = _seals_up_to(tap, peer.replica.sealed.id)
+        self._times_ms = [0, *[seal.time_ms for seal in seals]]
+        self._keys, self._sampled = tap.owners, sampled
+        self._note_seal({}, [RevisedMarket(market) for market in genesis.markets], {})
         self.markets = naive_replay(
             genesis,
             entries,
             until_ms=END_OF_TIME_MS,
-            seals=_seals_up_to(tap, peer.replica.sealed.id),
+            seals=seals,
             forks=self.forked,
             after_seal=self._note_seal,
         )
+        self.predecessors = self.seals[-1].predecessors
         self.revisions = tuple(self.markets.listings.revisions)
         self.commands: dict[gb.PeerId, list[Logged]] = defaultdict(list)
         for entry in sorted(entries, key=lambda entry: entry.seq):
@@ -81,11 +92,20 @@ class Reference:
         )
         """Whether the run is too short for any history to be pruned."""
 
-    def _note_seal(self, log_lengths, markets: list[RevisedMarket]) -> None:
+    def _note_seal(self, log_lengths, markets: list[RevisedMarket], heirs) -> None:
         counts = Counter({naive.market.symbol: len(naive.events) for naive in markets})
         books = {naive.market.symbol: naive.orders() for naive in markets}
         listed = tuple(naive.market for naive in markets)
-        self.seals.append(AfterSeal(dict(log_lengths), listed, counts, books))
+        time_ms = self._times_ms[len(self.seals)]
+        available = {
+            naive.market.symbol: {key: naive.available(key, time_ms - 2_000) for key in self._keys}
+            for naive in markets
+            if naive.market.funds and len(self.seals) in self._sampled
+        }
+        predecessors = {new: old for old, new in heirs.items()}
+        self.seals.append(
+            AfterSeal(dict(log_lengths), listed, counts, books, time_ms, predecessors, available)
+        )
 
     def seal_covering(self, entry: Entry) -> int:
         """Return the number of the seal that made this entry final."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -21,6 +22,7 @@ from blackbox.history import History
 from blackbox.readers import Recorder, ledger_reader, subscribers
 from blackbox.reference import Reference
 from blackbox.tap import Tap
+from blackbox.terms import lower_funds, with_changes, with_terms
 from blackbox.trader import Trader
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
@@ -70,16 +72,19 @@ class Case(NamedTuple):
     store: str = "memory"
     has_tight_window: bool = False
     """Whether backpressure sets in with the first unsealed entry."""
+    markets: tuple[gb.Market, ...] = MARKETS
+    lowerings_s: tuple[float, ...] = ()
+    """The times at which the witnesses try to lower all funds."""
 
     @property
     def genesis(self) -> gb.Genesis:
-        return _genesis(self.checkpoint_every, is_open=self.is_open)
+        return _genesis(self.checkpoint_every, self.markets, is_open=self.is_open)
 
 
-def _genesis(checkpoint_every: int, *, is_open: bool) -> gb.Genesis:
+def _genesis(checkpoint_every: int, markets: tuple[gb.Market, ...], *, is_open: bool) -> gb.Genesis:
     members = None if is_open else [SOMEBODY]
     return gb.Genesis(
-        "black box", MARKETS, members, witnesses=[], checkpoint_every=checkpoint_every
+        "black box", markets, members, witnesses=[], checkpoint_every=checkpoint_every
     )
 
 
@@ -101,7 +106,7 @@ def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False) -> Case:
     kinds = draw(st.just(faults) | few)
     if "listing" in faults and draw(st.booleans()):
         kinds = ["listing", *draw(few)]
-    genesis = _genesis(16_384, is_open=False)
+    genesis = _genesis(16_384, MARKETS, is_open=False)
     schedule = draw(
         testing.schedules(
             genesis,
@@ -122,13 +127,33 @@ def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False) -> Case:
     )
 
 
-def check_cases(strategy: st.SearchStrategy[Case], *, draws: int, draw_seed: int) -> Counter[str]:
+@st.composite
+def cases_with_funds(draw) -> Case:
+    """Draw a case in which both markets have tight funds and often hours, and the witnesses change
+    these. Half of them concentrate on partitions and on lost keys."""
+    case = draw(cases() | cases(("partition", "membership", "absence", "lost_store", "listing")))
+    schedule = case.schedule
+    markets = tuple(
+        draw(with_terms(market, peers=schedule.peers, is_open=case.is_open)) for market in MARKETS
+    )
+    if not schedule.witnesses:
+        return case._replace(markets=markets)
+    return case._replace(
+        schedule=replace(schedule, steps=draw(with_changes(schedule.steps, markets))),
+        markets=markets,
+        lowerings_s=tuple(sorted(draw(st.sets(st.sampled_from((0.1, 1, 3, 6, 10)), max_size=2)))),
+    )
+
+
+def check_cases(
+    strategy: st.SearchStrategy[Case], *, draws: int, draw_seed: int, shrinks: bool = True
+) -> Counter[str]:
     """Check the cases of so many draws, each schedule once. Returns the sums of their counts."""
     counts: Counter[str] = Counter()
     passed: set[testing.Schedule] = set()
 
     @seed(draw_seed)
-    @settings(SETTINGS, max_examples=draws, phases=[Phase.generate, Phase.shrink])
+    @settings(SETTINGS, max_examples=draws, phases=[Phase.generate, Phase.shrink][: 1 + shrinks])
     @given(case=strategy)
     def check(case: Case) -> None:
         if case.schedule not in passed:  # Hypothesis often varies only the seed
@@ -160,7 +185,7 @@ def check_case(case: Case) -> Counter[str]:
     schedule = case.schedule
     history = _empty_history(schedule)
     indices = range(max(1, schedule.peers - 1))
-    programs = {index: partial(_program, history, index) for index in indices}
+    programs = {index: partial(_program, case, history, index) for index in indices}
     counts = Counter(type(fault).__name__ for fault in schedule.faults)
     counts["wipes"] = sum(getattr(fault, "store", "") == "lost" for fault in schedule.faults)
 
@@ -178,6 +203,7 @@ def check_case(case: Case) -> Counter[str]:
         paths = (Path(folder, f"{number}.db") for number in count())
         is_on_disk = case.store == "sqlite"
         tap = Tap(lambda: gb.SqliteStore(next(paths)) if is_on_disk else gb.MemoryStore())
+        history.keys = tap.owners
         config = gb.GossipConfig(backlog_bytes=0) if case.has_tight_window else gb.GossipConfig()
         testing.run_programs(
             schedule,
@@ -205,7 +231,7 @@ def _empty_history(schedule: testing.Schedule) -> History:
     return History(faults_s, trading_ends_s=time_s + TRADING_AFTER_STEPS_S)
 
 
-async def _program(history: History, index: int, peer: gb.Peer) -> None:
+async def _program(case: Case, history: History, index: int, peer: gb.Peer) -> None:
     history.running[peer.peer_id] = peer
     subscribes = index != 1
     async with trio.open_nursery() as nursery:
@@ -213,6 +239,7 @@ async def _program(history: History, index: int, peer: gb.Peer) -> None:
         if subscribes and peer.genesis.witnesses:
             nursery.start_soon(subscribers, peer, history, index)
             nursery.start_soon(ledger_reader, peer, history)
+        nursery.start_soon(lower_funds, peer, history, case.lowerings_s)
         await Trader(peer, history).run()
 
 
@@ -234,7 +261,16 @@ def _counts(history: History, reference: Reference) -> dict[str, int]:
             (order.state, order.reason) == ("cancelled", None) for order in history.outcomes
         ),
         "new symbols": len(reference.markets) - len(MARKETS),
-        "finer units": len(reference.revisions) - len(reference.markets),
+        **_revision_counts(reference.revisions),
+        **Counter(
+            event.reason
+            for naive in reference.markets.values()
+            for events in naive.events
+            for event in events
+            if isinstance(event, gb.Rejected)
+            and event.reason in ("insufficient-funds", "market-closed")
+        ),
+        "replaced keys": len(reference.predecessors),
         "orders in later revisions": sum(
             isinstance(command.instruction, Placement)
             and command.instruction.market >= len(MARKETS)
@@ -244,3 +280,16 @@ def _counts(history: History, reference: Reference) -> dict[str, int]:
         "forks": len(reference.forked),
         "ended keys": len(reference.ended),
     }
+
+
+def _revision_counts(revisions: tuple[gb.Market, ...]) -> Counter[str]:
+    counts: Counter[str] = Counter()
+    latest: dict[str, gb.Market] = {}
+    for new in revisions:
+        old, latest[new.symbol] = latest.get(new.symbol, new), new
+        counts["finer units"] += new.without_terms() != old.without_terms()
+        counts["changes of hours"] += (new.opens, new.closes) != (old.opens, old.closes)
+        if new.funds != old.funds:
+            is_lower = any(new.funds[key] < row for key, row in old.funds.items())
+            counts["lowered funds" if is_lower else "raised funds"] += 1
+    return counts

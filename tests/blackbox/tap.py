@@ -20,6 +20,7 @@ class Tap:
         self.entries: dict[bytes, Entry] = {}
         self.seals: dict[bytes, Seal] = {}
         self.signed_s: dict[bytes, float] = {}
+        self.owners: list[gb.PeerId] = []
         self._new_store = new_store
         self._stores: list[_TappedStore] = []
 
@@ -52,6 +53,8 @@ class _TappedStore:
     @asynccontextmanager
     async def open(self, genesis: gb.Genesis, peer_id: gb.PeerId):
         self.owner, self.opened_s = peer_id, min(self.opened_s, trio.current_time())
+        if peer_id not in self._tap.owners:
+            self._tap.owners.append(peer_id)
         async with self._store.open(genesis, peer_id) as opened:
             write = opened.write
 

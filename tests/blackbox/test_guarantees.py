@@ -1,7 +1,7 @@
 """Real peers keep their guarantees under generated faults, as seen through the public API."""
 
 import pytest
-from blackbox.run import case_of, cases, check_case, check_cases
+from blackbox.run import case_of, cases, cases_with_funds, check_case, check_cases
 
 import gossipbook as gb
 from gossipbook.testing import Absence, Begin, Crash, End, MarketListing, Partition, RunFor
@@ -58,3 +58,10 @@ def test_member_that_was_absent_during_listings_recovers_its_trades_after_a_cras
     absence = Begin(Absence(0)), LIST_JAM, FINER_TEA, FINER_JAM, RunFor(3000), End(0)
     counts = check_case(case_of(RunFor(3000), *absence, RunFor(700), Begin(Crash(0)), End(4)))
     assert counts["trades in gaps"]
+
+
+@pytest.mark.long
+def test_guarantees_hold_with_funds_and_hours():
+    counts = check_cases(cases_with_funds(), draws=12, draw_seed=7)
+    effects = "trades", "insufficient-funds", "market-closed", "changes of hours"
+    assert all(counts[effect] for effect in effects), counts

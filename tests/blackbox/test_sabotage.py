@@ -7,9 +7,12 @@ from dataclasses import replace
 import pytest
 import trio
 from blackbox.history import Violation
-from blackbox.run import case_of, check_case, search
+from blackbox.run import MARKETS, case_of, check_case, search
+from blackbox.terms import at
 
 import gossipbook as gb
+from gossipbook.book.balances import Balances
+from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import decode_payload
 from gossipbook.gossip.block_exchange import BlockExchange
 from gossipbook.gossip.catching_up import CatchingUp
@@ -21,13 +24,24 @@ from gossipbook.ledger.tree import decode_block
 from gossipbook.market_data import Position
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.subscriptions import Subscription
-from gossipbook.replica import market
+from gossipbook.replica import revising
 from gossipbook.replica.market_table import MarketTable
 from gossipbook.replica.missed_orders import MissedOrders
 from gossipbook.replica.own_calls import OwnCalls
 from gossipbook.replica.past import Past
 from gossipbook.replica.replica import Replica
-from gossipbook.testing import Absence, Begin, Crash, End, Join, Leave, MarketListing, RunFor
+from gossipbook.testing import (
+    Absence,
+    Begin,
+    Crash,
+    End,
+    Join,
+    KeyLoss,
+    Leave,
+    MarketListing,
+    Partition,
+    RunFor,
+)
 
 
 def acknowledge_another_place(patch):
@@ -144,7 +158,7 @@ def test_checker_finds_a_broken_guarantee(monkeypatch, sabotage, kind, rule):
 
 
 def leave_resting_orders_in_the_old_units(patch):
-    patch(market, "converted", lambda carried, *_: carried)
+    patch(revising, "converted", lambda carried, *_: carried)
 
 
 def list_finer_units_twice(patch):
@@ -348,6 +362,65 @@ def test_checker_finds_a_broken_guarantee_of_listings_or_the_ledger(
     with pytest.raises(Violation, match=re.escape(rule)):
         for seed in range(20):
             check_case(case._replace(seed=seed))
+
+
+# ------------------------------------------------------------------ funds and hours
+
+
+def accept_uncovered_orders(patch):
+    patch(Balances, "covers_placement", lambda *_: True)
+
+
+def lose_holdings_at_checkpoints(patch):
+    patch(Balances, "holdings", lambda self: dict(self._begin))
+
+
+def endow_the_old_key_and_the_new(patch):
+    patch(revising, "inherited", lambda holdings, *_, **__: holdings)
+
+
+def ignore_the_hours(patch):
+    init = MatchingEngine.__init__
+
+    def sabotaged(self, *arguments, **options):
+        init(self, *arguments, **options)
+        self._opens_ms = self._closes_ms = 0
+
+    patch(MatchingEngine, "__init__", sabotaged)
+
+
+FUNDED = tuple(replace(market, funds=gb.Funds(3, 300), opens=at(2)) for market in MARKETS)
+TERMS = case_of(
+    *(RunFor(3000), Begin(Partition((1,))), RunFor(1000), End(0), Begin(KeyLoss(1)), End(1)),
+    *(RunFor(1000), Begin(MarketListing(gb.Market("TEA", closes=gb.HALTED))), RunFor(500)),
+    peers=3,
+    witnesses=1,
+    markets=FUNDED,
+)
+
+SABOTAGES_OF_TERMS = [
+    (accept_uncovered_orders, "nobody is overdrawn"),
+    (lose_holdings_at_checkpoints, "available equals the replay"),
+    (endow_the_old_key_and_the_new, "cash and quantity are conserved"),
+    (ignore_the_hours, "nothing trades outside the hours"),
+]
+
+
+def test_guarantees_hold_across_a_partition_a_lost_key_and_a_halt():
+    counts = check_case(TERMS)
+    assert counts["replaced keys"] and counts["insufficient-funds"] and counts["market-closed"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("sabotage", "rule"), SABOTAGES_OF_TERMS, ids=[row[0].__name__ for row in SABOTAGES_OF_TERMS]
+)
+def test_checker_finds_a_broken_guarantee_of_funds_or_hours(monkeypatch, sabotage, rule):
+    sabotage(monkeypatch.setattr)
+
+    with pytest.raises(Violation, match=re.escape(rule)):
+        for seed in range(20):
+            check_case(TERMS._replace(seed=seed))
 
 
 @pytest.mark.long

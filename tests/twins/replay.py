@@ -5,7 +5,8 @@ say what comes first. Effective timestamps, order and commands are computed here
 and witnesses signed; the markets are the slow twins.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
+from itertools import product
 
 import cbor2
 from twins.revisions import NaiveListings, RevisedMarket
@@ -74,12 +75,15 @@ def naive_replay(
     until_ms: int,
     seals: Iterable[Seal] = (),
     forks: Mapping[bytes, int] = {},
-    after_seal: Callable[[Mapping[bytes, int], list[RevisedMarket]], None] = lambda *_: None,
+    after_seal: Callable[
+        [Mapping[bytes, int], list[RevisedMarket], Mapping[bytes, bytes]], None
+    ] = lambda *_: None,
 ) -> Replay:
     """The markets after all that is sealed, and after what else is dated up to ``until_ms`` and
     answers nothing that is missing; what an author said beyond its fork is not missed.
 
-    ``after_seal`` is called with the sealed length of each log, and the markets."""
+    ``after_seal`` is called with the sealed length of each log, the markets, and the key that
+    has replaced each old one."""
     listings = NaiveListings(genesis.origin.markets)
     logs = naive_logs(entries)
     read = dict.fromkeys(logs, 0)
@@ -101,17 +105,21 @@ def naive_replay(
                 )
         _apply(listings, covered, not_before_ms=seal.time_ms - 2_000)
         steps_left -= 1 + sum(max(1, len(_commands(entry, listings))) for _, entry in covered)
-        witnesses = members.witnesses
-        closed = (cheats | members.after_seal(covered, ended | cheats)) - ended
+        witnesses, heir_count = members.witnesses, len(members.heirs)
+        closed = (cheats | members.after_seal(covered, ended | cheats, listings.estates())) - ended
         ended |= closed
         for author in sorted(closed):
             _cancel_all(listings, author, seal.time_ms)
-        is_due = steps_left <= 0 or members.witnesses != witnesses
+        replaced = list(members.heirs.items())[heir_count:]
+        has_funds = any(market.market.funds for market in listings.markets.values())
+        is_due = steps_left <= 0 or members.witnesses != witnesses or bool(replaced and has_funds)
         if _change_markets(listings, seal, covered, members, is_checkpoint_due=is_due) or is_due:
+            for (old, new), market in product(replaced, listings.markets.values()):
+                market.inherit(old, new)
             listings.on_checkpoint()
             resting = sum(len(market.resting) for market in listings.markets.values())
             steps_left = max(genesis.checkpoint_every, resting)
-        after_seal(read, list(listings.markets.values()))
+        after_seal(read, list(listings.markets.values()), members.heirs)
     for market in listings.markets.values():
         market.final_count = market.trades
     _apply(listings, _unsealed(logs, read, ended, until_ms=until_ms, forks=forks))
@@ -132,9 +140,9 @@ def _change_markets(
     listings.is_upgraded |= is_upgrade
     has_approvals = listings.count([entry for _, entry in _in_order(covered)], members.witnesses)
     if has_approvals or is_upgrade:
-        listings.make_changes(members.quorum, only_new=True)
+        listings.make_changes(members.quorum, seal.time_ms, only_new=True)
     may_revise = has_approvals or is_upgrade or is_checkpoint_due
-    return may_revise and listings.make_changes(members.quorum, only_new=False)
+    return may_revise and listings.make_changes(members.quorum, seal.time_ms, only_new=False)
 
 
 def _unsealed(
@@ -171,14 +179,19 @@ class NaiveMembers:
         self.witnesses = set(genesis.witnesses)
         self.is_majority = genesis.quorum == "majority"
         self.approvals: dict[bytes, set[bytes]] = {}  # by change
+        self.is_open = genesis.members is None
+        self.heirs: dict[bytes, bytes] = {}  # by the key that each has replaced
 
     @property
     def quorum(self) -> int:
         count = len(self.witnesses)
         return count // 2 + 1 if self.is_majority else count - (count - 1) // 3
 
-    def after_seal(self, covered: list[Dated], closed: set[bytes]) -> set[bytes]:
-        """What a seal changes that covers these entries; the keys that it removes."""
+    def after_seal(
+        self, covered: list[Dated], closed: set[bytes], estates: Collection[bytes] = ()
+    ) -> set[bytes]:
+        """What a seal changes that covers these entries; the keys that it removes. ``estates``
+        have funds by name, and so can be replaced in an open network after they have ended."""
         decide, removed = set(self.witnesses), set()
         count, quorum = len(decide), self.quorum
         for _, entry in _in_order(covered):
@@ -200,6 +213,8 @@ class NaiveMembers:
                 self.witnesses = self.witnesses - {key} or self.witnesses
             elif what == 2 and key in self.witnesses:
                 self.witnesses = self.witnesses - {key} | {new}
+            if what == 2 and (key not in closed or key in estates or not self.is_open):
+                self.heirs.setdefault(key, new)
             removed |= {key} if what else set()
         return removed
 

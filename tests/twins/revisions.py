@@ -5,7 +5,10 @@ It reads the approvals from their bytes and computes with fractions. It shares n
 """
 
 from collections.abc import Collection, Iterable
+from datetime import timedelta
+from decimal import Decimal
 from fractions import Fraction
+from struct import iter_unpack
 from typing import NamedTuple
 
 import cbor2
@@ -13,7 +16,7 @@ from twins.matching import Key, NaiveMarket
 
 from gossipbook.book.events import OrderStatus, Trade
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
-from gossipbook.genesis import Market
+from gossipbook.genesis import EPOCH, Funds, Market
 from gossipbook.log.entry import Entry
 
 LARGEST = (1 << 63) - 1
@@ -90,6 +93,37 @@ class RevisedMarket(NaiveMarket):
             self._reject("out-of-range")
 
 
+def _read_market(symbol, tick, lot, policy, opens_ms=0, closes_ms=0, rows=b"") -> Market:
+    """As docs/WIRE.md describes a market."""
+    tick, lot = Decimal(tick.decode()), Decimal(lot.decode())
+    funds = {
+        key if any(key) else None: Funds(lots * lot, cash * tick * lot)
+        for key, cash, lots in iter_unpack(">32sQQ", rows)
+    }
+    opens, closes = [
+        EPOCH + timedelta(milliseconds=ms) if ms else None for ms in (opens_ms, closes_ms)
+    ]
+    return Market(
+        symbol.decode(),
+        tick,
+        lot,
+        POLICIES[policy],
+        funds=funds or None,
+        opens=opens,
+        closes=closes,
+    )
+
+
+def _changeable(market: Market) -> dict[object, object]:
+    """Return what an approval may have merely kept from its base, with a row of funds by key."""
+    return {
+        "policy": market.self_trade,
+        "opens": market.opens,
+        "closes": market.closes,
+        **(market.funds or {}),
+    }
+
+
 class _Approval(NamedTuple):
     witness: bytes
     market: Market
@@ -112,10 +146,8 @@ class NaiveListings:
         for entry in entries:
             if entry.kind == 1 and entry.author in witnesses:
                 match cbor2.loads(entry.payload):
-                    case [4, [symbol, tick, lot, policy], base]:
-                        sizes = tick.decode(), lot.decode()
-                        market = Market(symbol.decode(), *sizes, POLICIES[policy])
-                        self._count(entry.author, market, base)
+                    case [4, fields, base]:
+                        self._count(entry.author, _read_market(*fields), base)
                         found = True
         return found
 
@@ -142,10 +174,19 @@ class NaiveListings:
         present = self._present(market)
         if present is None:
             return True
-        undoes_policy = base and base.self_trade == market.self_trade != present.self_trade
-        return market != present and factors(present, market) is not None and not undoes_policy
+        old, new, now = map(_changeable, (base or present, market, present))
+        undoes = any(old.get(term) == new.get(term) != now.get(term) for term in {*old, *now})
+        return market != present and factors(present, market) is not None and not undoes
 
-    def make_changes(self, quorum: int, *, only_new: bool) -> bool:
+    def estates(self) -> set[bytes]:
+        """Return the keys with funds by name, given or inherited, that have not been passed on."""
+        return {
+            key
+            for naive in self.markets.values()
+            for key in {*(naive.market.funds or ()), *naive.draws_on} - naive.retired
+        }
+
+    def make_changes(self, quorum: int, seal_ms: int, *, only_new: bool) -> bool:
         """Make the changes that have a quorum, oldest first. Return whether there were any."""
         count = len(self.revisions)
         for market in self.pending() if self.is_upgraded else ():
@@ -153,8 +194,10 @@ class NaiveListings:
             listed = self.markets.get(market.symbol)
             if len(valid) < quorum or (listed and (only_new or not listed.fits(market))):
                 continue
+            if listed and listed.would_overdraw(market, seal_ms - 2_000):
+                continue
             if listed:
-                listed.revise(market)
+                listed.revise(market, seal_ms)
             else:
                 self.markets[market.symbol] = RevisedMarket(market)
             self.revisions.append(market)
