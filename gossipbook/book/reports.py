@@ -180,7 +180,10 @@ class Reports:
     def trade_columns(self, records: Sequence[int], *, offset: int) -> TradeColumns:
         """Return the trades with these records. `offset` is added to their positions."""
         expires_ms = self._index.expires_ms if self.is_timed else None
-        return trade_columns(self._history, records, offset=offset, expires_ms=expires_ms)
+        has_close = self.market.closes is not None
+        return trade_columns(
+            self._history, records, offset=offset, expires_ms=expires_ms, has_close=has_close
+        )
 
     def fills(
         self, author: PeerId, start: int = 0, end: int | None = None, last: int | None = None

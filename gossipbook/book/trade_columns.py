@@ -49,11 +49,13 @@ def trade_columns(
     *,
     offset: int,
     expires_ms: Callable[[Key, int], int] | None,
+    has_close: bool,
 ) -> TradeColumns:
     """Return the trades with these records, of which there is at least one.
 
     ``offset`` is added to positions. ``expires_ms`` gives an order's expiry after the command at a
-    position; it is None if no order has one.
+    position; it is None if no order has one. ``has_close``: whether the market's close may have
+    lowered the expiries that were signed.
     """
     positions = _positions(history.starts, records)
     of_commands, of_records = _picker(positions), _picker(records)
@@ -64,7 +66,7 @@ def trade_columns(
     placements = of_commands(history.instructions)
     taker_expiries: Sequence[int]
     seq_xors = index_xors = taker_expiries = maker_expiries = zeros
-    if {*map(type, placements)} == {Placement}:
+    if {*map(type, placements)} == {Placement} and not has_close:
         _, sides, limits, _, _, ends = zip(*placements, strict=True)
         taker_expiries = ends  # an order that trades when it is placed has not been replaced
     else:

@@ -211,3 +211,13 @@ def test_order_that_a_self_trade_policy_cancels_releases_its_reserve(
     desk.sell(A, 2, at=25)
     desk.buy(A, 1, at=30)
     assert desk.left(A) == [left]
+
+
+def test_ledger_columns_have_the_expiries_that_the_close_has_lowered() -> None:
+    desk = Desk(WITH_HOURS)
+    desk.sell(A, 2, at=10)
+    desk.buy(B, 1, at=10)
+    desk.buy(B, 1, at=10, kind=IOC)
+    columns = desk.engine.trade_columns(desk.engine.trade_records(0, 3), offset=0)
+    assert [*columns.taker_expiries_ms] == [9_000, 0]
+    assert [*columns.maker_expiries_ms] == [9_000, 9_000]
