@@ -23,7 +23,7 @@ from gossipbook.identity import PeerId
 
 
 class _Available(dict[PeerId, int]):
-    """What each author can still give on one side. Those that are missing have their endowment."""
+    """The available amounts on one side, by author. A missing author has its endowment."""
 
     def __init__(self, market: Market, holdings: Holdings, side: int) -> None:
         self._market, self._holdings, self._side = market, holdings, side

@@ -1,4 +1,4 @@
-"""What defines a network: its genesis, its markets and their units, and the file that holds it."""
+"""A network's definition: its genesis, its markets and their units, and the network file."""
 
 from gossipbook.genesis.amounts import MAX_DECIMALS, DecimalLike, Unit, plain
 from gossipbook.genesis.funds import Funds

@@ -1,4 +1,4 @@
-"""What members may sell and spend in a market: ``Funds``, and the table of them by key."""
+"""The limits on selling and spending in a market: ``Funds``, and the table of them by key."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
@@ -19,7 +19,7 @@ class _Amounts(NamedTuple):
 
 
 class Funds(_Amounts):
-    """What a member may sell (`quantity`) and spend (`cash`) in one market.
+    """The `quantity` that a member may sell and the `cash` that it may spend, in one market.
 
     Both are given as Decimal, str or int, and are 0 by default. Raises InvalidGenesis.
     """
@@ -31,7 +31,7 @@ class Funds(_Amounts):
 
     @classmethod
     def _make(cls, iterable: Iterable[DecimalLike]) -> Self:  # type: ignore[override]
-        return cls(*iterable)  # so that `_replace` converts and checks, too
+        return cls(*iterable)  # so that a changed copy is converted and checked, too
 
     def __repr__(self) -> str:
         return f"Funds(quantity='{self.quantity:f}', cash='{self.cash:f}')"
