@@ -475,7 +475,7 @@ async def terms(session: Session, market: str | None) -> Answer:
 @click.argument("who", metavar="[KEY|all]", required=False, shell_complete=offer_keys)
 @in_market
 async def funds(session: Session, who: str | None, market: str | None) -> Answer:
-    """What you can still sell and spend.
+    """Available funds: what you can still sell and spend.
 
     That is your funds, plus what trades brought, minus what they took and what open orders reserve.
     `funds bob` shows a member's, and `funds all` everybody's.

@@ -76,7 +76,7 @@ def test_terms_in_the_example_work_once_uncommented(tmp_path: Path) -> None:
         ("member_funds.cash = 5", "for all members"),
         (
             "member_funds.bob.cash = -5",
-            "member_funds.bob of R1: Funds(quantity='0', cash='-5') is neg",
+            "member_funds.bob of R1: cash=-5 is negative; give 0 or more",
         ),
         (
             'member_funds.bob.quantity = "1.5"',
