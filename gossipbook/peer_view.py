@@ -541,15 +541,20 @@ class PeerView:
     def available(
         self, market: str, author: PeerId | None = None, *, final: bool = False
     ) -> Funds | None:
-        """What an author, by default this peer, can still sell and spend in a market; None if the
-        market has no funds. Raises UnknownMarket.
+        """Return what an author, by default this peer, can still sell and spend in a market; None
+        if the market has no funds. Raises UnknownMarket.
 
         That is its funds, plus what its trades brought, minus what they took and what its open
-        orders reserve. With ``final``, only final commands count. Membership is not checked: funds
-        for all others show for any key that has not been replaced.
+        orders reserve. With ``final``, only final commands count. A key that has never been a
+        member has nothing, and a removed one shows what it left.
         """
         author = self.peer_id if author is None else author
-        return self._settled().market(market).available(author, final=final)
+        replica = self._settled()
+        listed, members = replica.market(market), self.membership.members
+        funds = listed.available(author, final=final)
+        if funds is None or members is None or author in members or replica.is_closed(author):
+            return funds
+        return listed.revision.market.funds_from_units(0, 0)
 
     def position_since(self, market: str) -> datetime:
         """The time since which ``position`` counts: the network's beginning, or later if all peers

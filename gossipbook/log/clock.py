@@ -143,8 +143,8 @@ class NetworkClock:
 
     @property
     def uncorrected_lag_us(self) -> int:
-        """How slow the local clock remains after its correction, if more than half of all clocks
-        agree on that; otherwise 0. Entries dated by it would jump the queue."""
+        """The lag that the local clock keeps after its correction, if more than half of all clocks
+        agree on it; otherwise 0. Entries dated by it would jump the queue."""
         return max(0, self._middle_us[0] - MAX_CORRECTION_US)
 
     def local_ms(self, wall_us: int) -> int:

@@ -520,7 +520,7 @@ class MarketReplica:
         return self.engine.sums_of(author, final=final)
 
     def available(self, author: PeerId, *, final: bool) -> Funds | None:
-        """What an author can still sell and spend; with ``final``, after the latest seal."""
+        """Return what an author can still sell and spend; with ``final``, as of the latest seal."""
         if final and self.revision.market.funds:
             return self.as_sealed(lambda engine: engine.available(author, self._for_good_ms))
         return self.engine.available(author, self._now_ms)

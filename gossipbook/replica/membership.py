@@ -128,7 +128,7 @@ class Proposal(NamedTuple):
 
 
 class Transition(NamedTuple):
-    """What one seal does to the members."""
+    """The effect of one seal on the members."""
 
     membership: "Membership"
     removed: list[PeerId]

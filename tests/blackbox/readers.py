@@ -246,8 +246,10 @@ def accounts(
     orders = [
         of for of in peer.book(market, final=final).orders if not of.expires or now < of.expires
     ]
-    shown = {}
+    members, shown = peer.membership.members, {}
     for key in keys:
+        if members is not None and key not in members and not peer.replica.is_closed(key):
+            continue  # it has yet to be admitted
         own = [order for order in orders if order.order_id.author == key]
         reserved = gb.Funds(
             sum(order.quantity for order in own if order.side == "sell"),

@@ -81,6 +81,15 @@ def test_final_funds_leave_out_tentative_orders():
     assert cluster.peers[BUYER].available("X", final=True) == (7, 300)
 
 
+def test_funds_for_all_are_for_those_who_are_or_were_members():
+    cluster, _ = traded()
+    assert available(cluster, HEIR) == (0, 0)
+    approve(cluster, gb.Admit(IDS[HEIR]))
+    cluster.crash(SELLER)
+    approve(cluster, gb.Remove(IDS[SELLER]))
+    assert (available(cluster, HEIR), available(cluster, SELLER)) == ((5, 500), (3, 700))
+
+
 def test_market_without_funds_has_none_available():
     assert network(gb.Market("X")).peers[0].available("X") is None
 

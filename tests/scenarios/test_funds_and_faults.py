@@ -8,6 +8,7 @@ from twins.ledger_checks import check_against_replay
 from twins.readers import FinalOrders, Readers, ends_in
 from twins.replay import replay_of
 from twins.scenario import events_of
+from twins.web_readers import WebReaders
 
 import gossipbook as gb
 from gossipbook.book.payload import SELL
@@ -80,6 +81,7 @@ def test_readers_get_each_final_event_once_across_halt_close_and_reopening(pause
     cluster = network()
     cluster.on_step(readers := Readers(cluster, seed=1))
     cluster.on_step(FinalOrders(seed=1))
+    cluster.on_step(WebReaders(cluster, seed=1))
     cluster.run_for(1)
     halted = trade(cluster)
     relist(cluster, closes=gb.HALTED)

@@ -14,7 +14,7 @@ from typing import Any
 from twins.readers import AtEachPeer
 
 from gossipbook.book.events import Trade
-from gossipbook.genesis import EPOCH
+from gossipbook.genesis import EPOCH, Funds
 from gossipbook.services.web.feed import CLOSED_ORDERS, LEVELS, NEWEST_TRADES, MarketFeed
 from gossipbook.sim import Cluster
 from gossipbook.sim.simulated_peer import SimulatedPeer
@@ -31,6 +31,7 @@ class WebReader:
         self.trades: dict[str, Any] = {}
         self.candles: dict[int, Any] = {}
         self.orders: dict[str, Any] = {}
+        self.available: dict[str, str] | None = None
 
     def read(self, text: str) -> None:
         message = json.loads(text)
@@ -53,6 +54,7 @@ class WebReader:
         self.candles.update({candle[0]: candle for candle in message.get("candles", [])})
         self.candles = {ms: candle for ms, candle in self.candles.items() if candle[5]}
         self.orders.update({order["id"]: order for order in message.get("orders", [])})
+        self.available = message.get("available", self.available)
 
 
 class WebReaders(AtEachPeer):
@@ -107,6 +109,8 @@ def compare(
         for side in peer.depth(market, LEVELS)
     )
     assert reader.sides == {"bids": bids, "asks": asks}, f"prices in {market}"
+    funds = reader.available and Funds(**reader.available)
+    assert funds == peer.available(market), f"available funds in {market}"
     trades = peer.trades(market)
     known = {trade.id: (trade.price, trade.quantity, trade.final) for trade in trades}
     told = {
