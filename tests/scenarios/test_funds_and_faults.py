@@ -180,7 +180,7 @@ def test_stall_across_the_close_takes_tentative_trades_back_and_frees_the_funds(
 
 def corrupt_balance(cluster, index, lots):
     engine = cluster.peers[index].replica.market("X").engine
-    engine._balances._changes[SELL][cluster.peers[SELLER].peer_id] += lots
+    engine._balances._available[SELL][cluster.peers[SELLER].peer_id] += lots
 
 
 def test_checker_finds_an_overdrawn_member():
