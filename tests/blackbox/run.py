@@ -130,9 +130,19 @@ def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False) -> Case:
 @st.composite
 def cases_with_funds(draw) -> Case:
     """Draw a case in which both markets have tight funds and often hours, and the witnesses change
-    these. Half of them concentrate on partitions and on lost keys."""
+    these. Half of them concentrate on partitions and absences, and many end with a lost key."""
     case = draw(cases() | cases(("partition", "membership", "absence", "lost_store", "listing")))
     schedule = case.schedule
+    members = range(schedule.witnesses, schedule.peers)
+    if schedule.witnesses and members and draw(st.booleans()):
+        loss = testing.Begin(testing.KeyLoss(draw(st.sampled_from(members))))
+        steps = (
+            testing.RunFor(2_000),
+            loss,
+            testing.End(len(schedule.faults)),
+            testing.RunFor(2_000),
+        )
+        schedule = replace(schedule, steps=(*schedule.steps, *steps))
     markets = tuple(
         draw(with_terms(market, peers=schedule.peers, is_open=case.is_open)) for market in MARKETS
     )
