@@ -165,5 +165,5 @@ def is_listed_elsewhere(module: object, name: str, listed: set[str]) -> bool:
     return any(
         getattr(module, name) is getattr(importlib.import_module(home), name, None)
         and f"{home}.{name}" in listed
-        for home in ("gossipbook", "gossipbook.sim.strategies")
+        for home in ("gossipbook", "gossipbook.sim", "gossipbook.sim.strategies")
     )
