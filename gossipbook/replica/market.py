@@ -170,6 +170,8 @@ class MarketReplica:
     def _start(self, engine: MatchingEngine) -> None:
         """Go on with an engine that has read nothing since the latest checkpoint."""
         self.engine = engine
+        self.awaits_ends = engine.is_timed
+        """Whether time alone can still end an order, or make such an end final."""
         self._offset = engine.totals.commands - engine.position
         """What to add to its positions, to count from the beginning of the market."""
         self._told_final = engine.final_position = engine.first_position
@@ -276,6 +278,7 @@ class MarketReplica:
             next_end_ms = engine.next_end(self._now_ms)
             self._next_end_ms = NEVER if next_end_ms is None else next_end_ms
         final = self._take_final(watched=watched)
+        self.awaits_ends = engine.is_timed and not self._is_closed_for_good
         if not watched:
             return None
         undone, events = net_change(
@@ -286,6 +289,16 @@ class MarketReplica:
             return None
         place = self._offset + position
         return Update(self.symbol, place, undone, events, tuple(final), self.told_position)
+
+    @property
+    def _is_closed_for_good(self) -> bool:
+        """Whether the close, all commands and the expiry of every order are final."""
+        return (
+            0 < self.revision.market.closes_ms <= self._for_good_ms
+            and self.is_all_final
+            and self._next_end_ms == NEVER
+            and len(self._ended) == self._told_ends
+        )
 
     def _take_final(self, *, watched: bool) -> list[Event]:
         """Take the events that became final since this was asked last."""

@@ -342,13 +342,13 @@ class Replica:
         updates = [
             market.end_orders(local_ms=local_ms, for_good_ms=for_good_ms, watched=self.watched)
             for market in self._markets
-            if market.engine.is_timed
+            if market.awaits_ends
         ]
         return [update for update in updates if update is not None]
 
     def next_end_ms(self, after_ms: int) -> int | None:
         """The time at which the next order ends by itself, of those that end later than that."""
-        timed = [market.engine for market in self._markets if market.engine.is_timed]
+        timed = [market.engine for market in self._markets if market.awaits_ends]
         ends = [engine.next_end(after_ms) for engine in timed]
         return min([end_ms for end_ms in ends if end_ms is not None], default=None)
 
