@@ -45,6 +45,8 @@ class OwnCalls:
         commands = [*map(self._replica.table.convert, commands)]
         if placed := self.commands_of(call):
             return self._matches_entry(call, commands, placed)
+        if call.seq >= self._replica.logs[self._author].first:
+            return True  # the entry came back before the seal that lists its market's revision
         if self._pruned is None:
             self._pruned = PrunedOrders(self._replica, self._author)
         return self._pruned.could_come_from(call, commands)

@@ -8,7 +8,10 @@ from typing import Any
 import pytest
 
 import gossipbook as gb
+from gossipbook.book.payload import to_instructions
 from gossipbook.genesis import time_at
+from gossipbook.replica.market_table import MarketTable
+from gossipbook.replica.own_calls import OwnCalls
 from gossipbook.sim import Cluster
 
 GENESIS = gb.Genesis("pruned", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=4)
@@ -176,3 +179,17 @@ def test_order_whose_expiry_a_close_has_lowered_can_be_repeated(
     prune(cluster)
     assert not is_refused(cluster, order(expires=expires))
     assert is_refused(cluster, order(expires=expires, price=11))
+
+
+def test_retry_is_accepted_while_its_recovered_entry_names_an_unknown_revision(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a lost store, own entries may come back before the seal of a listing."""
+    list_finer_units(cluster)
+    cluster.submit(BOT, order(), 7)
+    bot = cluster.peers[BOT]
+    calls = OwnCalls(bot.replica, bot.peer_id)
+    call = calls.find(7)
+    monkeypatch.setattr(bot.replica, "commands_in", MarketTable(GENESIS, None).commands_in)
+    assert call is not None and not calls.commands_of(call)
+    assert calls.is_same(call, to_instructions(order(), GENESIS, bot.peer_id))
