@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from datetime import timedelta
 
 from blackbox.history import Account, History, require
-from blackbox.readers import accounts
+from blackbox.readers import accounts, present_ms
 from blackbox.reference import Reference
 
 import gossipbook as gb
@@ -39,7 +39,7 @@ class FundsChecker:
             for symbol, naive in reference.markets.items():
                 if naive.market.funds:
                     self._check_positions(peer, naive.market)
-                    shown, now_ms = accounts(peer, symbol, keys, final=False), peer.running.local_ms
+                    shown, now_ms = accounts(peer, symbol, keys, final=False), present_ms(peer)
                     _check_accounts(naive.market, shown, reference.predecessors, "at the end")
                     expected = {key: naive.available(key, now_ms) for key in keys}
                     _compare(naive.market, shown, expected, f"at the end, at {peer!r}")

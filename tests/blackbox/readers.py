@@ -242,7 +242,7 @@ def accounts(
     peer: gb.Peer, market: str, keys: Sequence[gb.PeerId], *, final: bool
 ) -> dict[gb.PeerId, Account]:
     """Return what the peer shows as available, and what the orders in its book reserve."""
-    now = time_at(peer.replica.sealed.not_before_ms if final else peer.running.local_ms)
+    now = time_at(peer.replica.sealed.not_before_ms if final else present_ms(peer))
     orders = [
         of for of in peer.book(market, final=final).orders if not of.expires or now < of.expires
     ]
@@ -257,6 +257,11 @@ def accounts(
         )
         shown[key] = Account(peer.available(market, key, final=final), reserved)
     return shown
+
+
+def present_ms(peer: gb.Peer) -> int:
+    """Return the time by which orders have expired. Seals may be ahead of the clock."""
+    return max(peer.running.local_ms, peer.replica.sealed.not_before_ms)
 
 
 def book_rows(book: gb.Book) -> list[tuple]:
