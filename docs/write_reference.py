@@ -93,15 +93,19 @@ class Lists:
                     yield from items_of(part, path)
             else:  # `market_data.columns` is a function in a module of that name
                 thing = thing[thing.name] if thing.is_module else thing
-                yield from items_of(thing, path, inherited=":inherited-members:" in rest)
+                yield from items_of(thing, path, options=rest)
 
 
-def items_of(thing: griffe.Object, path: str, *, inherited: bool = False) -> Iterator[str]:
-    """The thing, and below it what a class has."""
+def items_of(thing: griffe.Object, path: str, *, options: str = "") -> Iterator[str]:
+    """The thing, and below it what a class has. ``options`` are those of its directive."""
     if not thing.is_class:
         yield item(code_of(thing), text_of(thing))
         return
-    parts = public(thing.members)
+    inherited = ":inherited-members:" in options
+    excluded = (
+        options.partition(":exclude-members:")[2].partition("\n")[0].replace(",", " ").split()
+    )
+    parts = [part for part in public(thing.members) if part.name not in excluded]
     is_record = "dataclass" in thing.labels or "NamedTuple" in map(str, thing.bases)
     fields = [part for part in parts if is_record and is_field(part)]
     if any(text_of(field) for field in fields) or path in MADE_BY_THE_LIBRARY:
