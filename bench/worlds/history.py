@@ -178,8 +178,7 @@ async def place(
     entry all later ones are matched again."""
     head, before = peer.replica.head, gb.PeerId(bytes.fromhex(ids[turn - 1]))
     random = SeededRandom(seed + head(peer.peer_id).length).child(peer.peer_id.hex())
-    own = peer.replica.market(SYMBOL).engine.resting
-    coming = commands(lambda: own(peer.peer_id), random, resting)
+    coming = commands(partial(_resting_orders, peer), random, resting)
     slack = max(1, TURN // batch) - 1
     while count > 0:
         while head(before).length < head(peer.peer_id).length + (turn > 0) - slack:
@@ -187,6 +186,11 @@ async def place(
         await peer.submit([next(coming) for _ in range(min(batch, count))])
         count -= batch
     return {}
+
+
+def _resting_orders(peer: gb.Peer) -> list[Any]:
+    """Ask the present engine: each checkpoint retires the one before."""
+    return peer.replica.market(SYMBOL).engine.resting(peer.peer_id)
 
 
 async def since_checkpoint(peer: gb.Peer) -> Answer:
