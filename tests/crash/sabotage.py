@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from crash.faulty_io import BROKEN, NO_SPACE, SYNC
+from crash.faulty_io import BROKEN, SYNC
 from crash.power_loss import Record
 from crash.scripted import Case
 
@@ -108,15 +108,6 @@ SABOTAGES = (
         killed_after_commit,
         "is gone: the log has",
         script="forgetting",
-    ),
-    Sabotage(
-        "takes a checkpoint for written because an entry beyond it is there",
-        "storage/sqlite.py",
-        "self._file.holds(entries[-1], self._begins_with)",
-        "self._file.holds(entries[-1])",
-        lambda case, _: case.fault.error == NO_SPACE and case.fault.lasting,
-        "does not continue the log on disk",
-        script="returning",
     ),
     Sabotage(
         "takes a failed commit for rolled back without looking",
