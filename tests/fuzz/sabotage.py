@@ -302,7 +302,7 @@ DECODERS: dict[str, tuple[str, bytes, Break, str]] = {
     "members in any order": (
         "genesis",
         _members_in_wrong_order(),
-        replaced(genesis, "_checked_members", lambda given, _="": given and tuple(given)),
+        replaced(genesis.network, "_checked_members", lambda given, _="": given and tuple(given)),
         "one network has two names",
     ),
     "a tape in any order": (
