@@ -13,8 +13,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
+import threading
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine
+from concurrent.futures import Future
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
@@ -44,7 +47,8 @@ try:
     anyio.from_thread.BlockingPortal.call_async  # noqa: B018  # older releases lack it
 except (ImportError, AttributeError):
     raise ImportError(
-        "gossipbook.aio needs anyio 4.16 or newer; run: pip install 'gossipbook[asyncio]'"
+        "gossipbook.aio needs anyio 4.16 or newer; in a checkout of gossipbook, run: "
+        "pip install '.[asyncio]'"
     ) from None
 
 P = ParamSpec("P")
@@ -52,9 +56,22 @@ T = TypeVar("T")
 TrioMethod: TypeAlias = Callable[Concatenate[on_trio.Peer, P], T]
 Awaited: TypeAlias = Callable[Concatenate["Peer", P], Coroutine[Any, Any, T]]
 
-TRIO = anyio.from_thread.BlockingPortalProvider("trio", {})  # its thread runs while in use
-
 log = logging.getLogger("gossipbook.peer")
+
+
+class _TrioThread(anyio.from_thread.BlockingPortalProvider):
+    """Runs trio's thread while it is in use.
+
+    Once the interpreter is finalizing, that thread is frozen, and a wait for it would never end.
+    Finalizers still run then, so everything that they can reach checks ``sys.is_finalizing``.
+    """
+
+    def __exit__(self, *error: Any) -> None:
+        if not sys.is_finalizing():
+            super().__exit__(*error)
+
+
+TRIO = _TrioThread("trio", {})
 
 
 def _arguments_of(original: Callable[P, Any]) -> Callable[[Callable[..., T]], Callable[P, T]]:
@@ -87,9 +104,9 @@ async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
             "gossipbook.aio needs asyncio; under trio, write `async with gossipbook.open_peer(...)`"
         ) from None
     opening = on_trio.open_peer(*arguments, **options)
-    async with _inside(TRIO) as portal:
+    async with _Inside(TRIO) as portal:
         supervisor = _Supervisor(portal, opening)
-        async with _inside(supervisor) as peer:
+        async with _Inside(supervisor) as peer:
             yield Peer(peer, portal, supervisor)
 
 
@@ -180,21 +197,45 @@ class _Supervisor:
         return self.failure.with_traceback(self._traceback)
 
 
-@asynccontextmanager
-async def _inside(context: AbstractContextManager[T]) -> AsyncIterator[T]:
-    """Enter and leave a context that blocks, while the loop goes on."""
-    stack = ExitStack()  # knows whether a cancelled task has entered
-    try:
-        yield await _in_worker(stack.enter_context, context)
-    except BaseException as error:
-        await _in_worker(stack.__exit__, type(error), error, error.__traceback__)
-        raise
-    await _in_worker(stack.close)
+class _Inside(Generic[T]):
+    """Enters and leaves a context that blocks, while the loop keeps running.
+
+    Not a generator: a loop that shuts down closes all its generators at once, so it would stop
+    trio's thread while the peer is still closing.
+    """
+
+    def __init__(self, context: AbstractContextManager[T]) -> None:
+        self._context = context
+        self._stack = ExitStack()  # knows whether a cancelled task has entered
+
+    async def __aenter__(self) -> T:
+        try:
+            return await _in_worker(self._stack.enter_context, self._context)
+        except BaseException as error:
+            await self.__aexit__(type(error), error, error.__traceback__)
+            raise
+
+    async def __aexit__(self, *error: Any) -> None:
+        if not sys.is_finalizing():
+            await _in_worker(self._stack.__exit__, *error)
 
 
 async def _in_worker(function: Callable[..., T], *arguments: Any) -> T:
-    """Call a function in a worker thread, and wait for its end even if this is cancelled."""
-    calling = asyncio.get_running_loop().run_in_executor(None, function, *arguments)
+    """Call a function in a daemon thread, and wait for its end even if this is cancelled.
+
+    The loop's executor belongs to the host program: it may be full or shut down, and the exit waits
+    for its threads.
+    """
+    result: Future[T] = Future()
+
+    def work() -> None:
+        try:
+            result.set_result(function(*arguments))
+        except BaseException as error:
+            result.set_exception(error)
+
+    calling = asyncio.wrap_future(result, loop=asyncio.get_running_loop())
+    threading.Thread(target=work, name="gossipbook aio", daemon=True).start()
     cancelled: asyncio.CancelledError | None = None
     with anyio.CancelScope(shield=True):  # a scope of anyio would cancel again and again
         while not calling.done():
@@ -346,6 +387,8 @@ class Peer:
 
     async def _call_unsupervised(self, function: Callable[[on_trio.Peer], Any]) -> Any:
         """Call ``function(peer)`` in trio's thread, even if the peer has failed."""
+        if sys.is_finalizing():
+            raise PeerClosed("the interpreter is exiting; use the peer before the program ends")
         with TRIO as portal:  # blocks only if no peer is open, for a moment
             return await portal.call_async(function, self._peer)
 
@@ -382,11 +425,12 @@ class Subscription(Generic[T]):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self._peer._call_unsupervised(self._feed.end)
+        if not sys.is_finalizing():
+            await self._peer._call_unsupervised(self._feed.end)
 
     def __del__(self) -> None:
-        with suppress(RuntimeError):  # trio has ended, and the subscription with it
-            self._peer._portal.start_task_soon(self._feed.end)
+        if not sys.is_finalizing():
+            self._feed.end_soon()
 
     def __aiter__(self) -> Subscription[T]:
         return self
@@ -410,9 +454,11 @@ class _Feed(Generic[T]):
         self._subscribing, self._stack = subscribing, AsyncExitStack()
         self._items: TrioSubscription[T] | None = None
         self._is_over = False
+        self._trio_token: trio.lowlevel.TrioToken | None = None
 
     async def begin(self, _: object = None) -> TrioSubscription[T]:
         if self._items is None:
+            self._trio_token = trio.lowlevel.current_trio_token()
             self._items = await self._stack.enter_async_context(self._subscribing)
             if self._is_over:  # its reader was cancelled twice, and has not waited
                 await self._stack.aclose()
@@ -429,6 +475,22 @@ class _Feed(Generic[T]):
     async def end(self, _: object = None) -> None:
         self._is_over = True
         await self._stack.aclose()
+
+    def end_soon(self) -> None:
+        """Schedule ``end`` without waiting. A finalizer may call this in any thread."""
+
+        async def end_quietly() -> None:
+            with suppress(Exception):  # nobody is left to receive it, and it would crash trio
+                await self.end()
+
+        def spawn() -> None:
+            with suppress(RuntimeError):  # trio is ending, and the subscription with it
+                trio.lowlevel.spawn_system_task(end_quietly)
+
+        self._is_over = True
+        if self._trio_token is not None:
+            with suppress(trio.RunFinishedError):
+                self._trio_token.run_sync_soon(spawn)
 
 
 class _FedInAsyncio:

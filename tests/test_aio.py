@@ -775,8 +775,8 @@ def test_under_trio_the_front_names_the_function_for_trio() -> None:
 def test_without_anyio_the_error_names_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "gossipbook.aio")
     monkeypatch.delattr(BlockingPortal, "call_async")  # as in older releases
-    with pytest.raises(ImportError, match=r"pip install 'gossipbook\[asyncio\]'"):
+    with pytest.raises(ImportError, match=r"pip install '\.\[asyncio\]'"):
         import_module("gossipbook.aio")
     monkeypatch.setitem(sys.modules, "anyio.from_thread", None)
-    with pytest.raises(ImportError, match=r"pip install 'gossipbook\[asyncio\]'"):
+    with pytest.raises(ImportError, match=r"pip install '\.\[asyncio\]'"):
         import_module("gossipbook.aio")
