@@ -39,20 +39,20 @@ from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
 from operator import attrgetter
-from socketserver import ThreadingTCPServer
+from socketserver import BaseServer, ThreadingTCPServer
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 import trio
 
-from gossipbook.descriptors import close_on_fork
 from gossipbook.genesis import Market
 from gossipbook.gossip.interface import WitnessStatus
 from gossipbook.histogram import Distribution
 from gossipbook.peer.peer import Peer
 from gossipbook.peer_view import LinkStatus, PeerStatistics, Reachability
 from gossipbook.services.health import problems, warnings
-from gossipbook.services.ports import not_available
+from gossipbook.services.ports import bound_address, listen
+from gossipbook.transport.address import HostPort
 
 try:
     from prometheus_client import (
@@ -71,8 +71,8 @@ try:
     from prometheus_client.registry import Collector
 except ImportError:
     raise ImportError(
-        "gossipbook.services.metrics needs prometheus-client; run: "
-        "pip install 'gossipbook[metrics]'"
+        "gossipbook.services.metrics needs prometheus-client; in a checkout of gossipbook, run: "
+        "pip install '.[metrics]'"
     ) from None
 
 PATIENCE_S = 2.0
@@ -92,50 +92,46 @@ async def serve(peer: Peer, host: str, port: int) -> AsyncIterator[str]:
     """Serve the peer's metrics at http://host:port/metrics and its health at /health, until the end
     of the block.
 
-    Gives the address, "HOST:PORT"; port 0 picks a free port. Raises UsageError if the address is
-    not available.
+    Gives the address, "HOST:PORT", once it accepts connections. Port 0 picks a free port, and the
+    host "::" means all IPv4 and IPv6 addresses. Raises UsageError if the address is not available.
     """
     token, registry = trio.lowlevel.current_trio_token(), CollectorRegistry()
     registry.register(PeerCollector(peer, token))
     for of_the_process in (ProcessCollector, PlatformCollector, GCCollector):
         of_the_process(registry=registry)
     ask_health = partial(_ask, token, partial(_health, peer))
+    listeners = await trio.to_thread.run_sync(
+        partial(listen, "metrics", HostPort(host, port), backlog=MOST_CONNECTIONS)
+    )
+    servers = [Server(listener, registry, ask_health) for listener in listeners]
+    for server in servers:
+        threading.Thread(target=server.serve_forever, name="metrics", daemon=True).start()
     try:
-        server = await trio.to_thread.run_sync(Server, host, port, registry, ask_health)
-    except (OSError, OverflowError) as error:
-        raise not_available("metrics", error, host, port) from None
-    close_on_fork(server.socket)
-    threading.Thread(target=server.serve_forever, name="metrics", daemon=True).start()
-    named = f"[{host}]" if ":" in host else host
-    try:
-        yield f"{named}:{server.server_address[1]}"
+        yield str(bound_address(host, listeners))
     finally:
         with trio.CancelScope(shield=True):
-            await trio.to_thread.run_sync(server.shutdown)
-            server.server_close()
+            for server in servers:
+                await trio.to_thread.run_sync(server.shutdown)
+                server.server_close()
 
 
 class Server(ThreadingTCPServer):
     """Answers each connection in a thread of its own, and bounds their number and length."""
 
-    allow_reuse_address = True
     daemon_threads = True
-    request_queue_size = MOST_CONNECTIONS
 
     def __init__(
         self,
-        host: str,
-        port: int,
+        listener: socket.socket,
         registry: CollectorRegistry,
         ask_health: Callable[[], Mapping[str, object] | None],
     ) -> None:
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-        self.address_family, _, _, _, where = found[0]
+        BaseServer.__init__(self, listener.getsockname(), Handler)  # makes no socket of its own
+        self.socket = listener
         self.registry = registry
         self.ask_health = ask_health
         self._since_s: dict[Any, float] = {}  # by connection, oldest first
         self._changing = threading.Lock()
-        super().__init__((str(where[0]), port), Handler)
 
     def process_request(self, request: Any, client_address: Any) -> None:
         with self._changing:
@@ -184,7 +180,9 @@ class Handler(MetricsHandler):
         if self._is_about_health():
             self._begin_health()
         else:
-            self.send_error(HTTPStatus.METHOD_NOT_ALLOWED)
+            self.send_response(HTTPStatus.METHOD_NOT_ALLOWED)
+            self.send_header("Allow", "GET")
+            self.end_headers()
 
     def _is_about_health(self) -> bool:
         return urlsplit(self.path).path.rstrip("/") == "/health"

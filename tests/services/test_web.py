@@ -36,7 +36,7 @@ from wsproto.events import Request as Upgrade
 import gossipbook as gb
 from gossipbook.cli.prompt import Session
 from gossipbook.services import web
-from gossipbook.services.web import channels, server
+from gossipbook.services.web import channels, connections, server
 
 WEB_EXAMPLES = Path(__file__).parents[2] / "examples" / "web"
 WITNESSED = gb.Genesis("web", GENESIS.markets)
@@ -530,8 +530,8 @@ async def test_the_peer_trades_on_and_the_server_comes_back_if_it_fails(
 async def test_more_connections_than_allowed_do_not_lock_others_out(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(server, "MOST_CONNECTIONS", 8)
-    monkeypatch.setattr(server, "REQUEST_S", 0.2)
+    monkeypatch.setattr(connections, "MOST_CONNECTIONS", 8)
+    monkeypatch.setattr(connections, "REQUEST_S", 0.2)
     async with served_peer() as site:
         idle = [site.connect() for _ in range(12)]
         await trio.sleep(0.5)

@@ -1,20 +1,23 @@
 """A peer for browsers, and for programs in every language: a page, an API, a stream.
 
-``serve`` runs them beside a peer. docs/web.md describes the routes.
+``serve`` runs them beside a peer. docs/web.md describes the routes, docs/serving.md who may use
+them.
 
 The server has a thread of its own, with asyncio in it, so that whatever becomes of it, the peer
 trades on::
 
     server's thread                              peer's thread (trio)
-    server.py     uvicorn: connections
-    guard.py      keeps other sites' pages out
+    server.py     the thread, and its restart
+    connections.py  HTTP and WebSocket, by uvicorn
+    guard.py      hosts, origins, private reads
+    tokens.py     how a request presents the token
     api.py        the routes ----------ask----> Peer
     requests.py   what clients write
     writes.py     submits it, and reports the result
     errors.py     error responses
     streams.py    to one reader
     channels.py   to all readers <-----tell---- subjects.py, feed.py: what has changed
-    page/         the page itself
+    static.py     the files in page/
 
 Needs the extra ``web`` (starlette, uvicorn, wsproto).
 """
@@ -23,9 +26,11 @@ from importlib.util import find_spec
 
 if missing := [name for name in ("starlette", "uvicorn", "wsproto") if find_spec(name) is None]:
     raise ImportError(
-        f"gossipbook.services.web needs {missing[0]}; run: pip install 'gossipbook[web]'"
+        f"gossipbook.services.web needs {missing[0]}; in a checkout of gossipbook, run: "
+        "pip install '.[web]'"
     )
 
-from gossipbook.services.web.server import load_token, serve
+from gossipbook.services.web.server import serve
+from gossipbook.services.web.tokens import load_token
 
 __all__ = ["load_token", "serve"]

@@ -32,12 +32,19 @@ log = logging.getLogger("gossipbook.web")
 
 
 class Reader:
-    """One client's messages that wait to be sent."""
+    """One client's messages that wait to be sent. The peer's state precedes all others."""
 
     def __init__(self) -> None:
         self._queue: asyncio.Queue[str | None] = asyncio.Queue(MOST_BEHIND)
         self.is_lost = asyncio.Event()
         """Set if it was too far behind."""
+        self._first: str | None = None
+        self._has_begun = asyncio.Event()
+
+    def begin(self, text: str) -> None:
+        """Set the first message. Those of markets may have come earlier, from other tasks."""
+        self._first = text
+        self._has_begun.set()
 
     def give(self, text: str) -> None:
         if self._queue.full():
@@ -47,6 +54,7 @@ class Reader:
 
     def end(self) -> None:
         """End the iteration after what waits."""
+        self._has_begun.set()
         if self._queue.full():
             self.is_lost.set()
         else:
@@ -54,6 +62,10 @@ class Reader:
 
     async def messages(self) -> AsyncIterator[list[str]]:
         """All that waits, whenever there is something."""
+        await self._has_begun.wait()
+        if self._first is None:
+            return
+        yield [self._first]
         while True:
             ready = [await self._queue.get()]
             while not self._queue.empty():
@@ -85,7 +97,10 @@ class Channel:
         if readers:
             text = json.dumps(message, separators=(",", ":"))
             for reader in readers:
-                reader.give(text)
+                if is_whole and isinstance(self.subject, PeerSubject):
+                    reader.begin(text)
+                else:
+                    reader.give(text)
         if is_whole:
             self.has_begun.set()
             self._readers |= self._newcomers

@@ -1,21 +1,29 @@
-"""Keeps pages of other web sites out: they can neither read the peer nor write with its key.
+"""Access control in front of the routes: host names, origins (CORS), and the token for reads.
 
-A browser shows a page's script only answers from its own origin, and adds that origin to what the
-script sends elsewhere. So a request with another origin is refused. A site may point a name of its
-own at this machine, and then has the same origin: so the host has to be an address, which no site
-can change, or a name that the user gave. Writing also needs the token, which no other page knows.
+A browser adds a page's origin to the requests that it sends elsewhere, so a request with a foreign
+origin is refused unless the user has allowed it. A site can also point a name of its own at this
+machine (DNS rebinding), and then has the same origin. So the host must be an address, which no site
+can change, or a name that the user has allowed. The routes check the token for writes themselves.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from email.utils import formatdate
 from urllib.parse import urlsplit
 
 from starlette.datastructures import Headers, MutableHeaders
+from starlette.requests import HTTPConnection
+from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
-from starlette.websockets import WebSocketClose
 
+from gossipbook.errors import UsageError
 from gossipbook.services.web.errors import tell_error
+from gossipbook.services.web.static import page_files
+from gossipbook.services.web.tokens import CHALLENGE, STREAM_PATH, has_token
 from gossipbook.transport.address import number_in
 
 HEADERS = {
@@ -26,52 +34,137 @@ HEADERS = {
     "referrer-policy": "no-referrer",
     "x-content-type-options": "nosniff",
 }
+DEFAULT_PORTS = {"http": 80, "https": 443}
+PREFLIGHT_CACHE_S = 600
+
+
+@dataclass(frozen=True, slots=True)
+class Access:
+    """Who may use the server, besides its own page under an address or "localhost"."""
+
+    hosts: frozenset[str]
+    origins: frozenset[str]
+    private: bool
+    """Whether reads need the token."""
+
+    @classmethod
+    def of(
+        cls, *, hosts: Iterable[str] = (), origins: Iterable[str] = (), private: bool = False
+    ) -> Access:
+        """Normalize what the user wrote. Raises UsageError for an invalid name or origin."""
+        hosts = [hosts] if isinstance(hosts, str) else hosts
+        origins = [origins] if isinstance(origins, str) else origins
+        return cls(
+            frozenset(map(parse_host, hosts)), frozenset(map(parse_origin, origins)), private
+        )
+
+    def allows_host(self, header: str) -> bool:
+        name = header if header.endswith("]") else header.rpartition(":")[0] or header
+        name = name.strip("[]").lower()
+        return name == "localhost" or name in self.hosts or number_in(name) is not None
 
 
 class Guard:
-    """Wraps the application. ``names`` are the host names under which it may be opened, besides
-    addresses and "localhost"."""
+    """ASGI middleware that enforces an ``Access``, and adds the headers that all responses have."""
 
-    def __init__(self, app: ASGIApp, names: Iterable[str]) -> None:
+    def __init__(self, app: ASGIApp, access: Access, token: str = "") -> None:
         self._app = app
-        self._names = {"localhost", *(name.lower() for name in names)}
+        self._access = access
+        self._token = token
+        self._public_paths = frozenset(page_files())
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] not in ("http", "websocket"):
-            return await self._app(scope, receive, send)
-        headers = Headers(scope=scope)
-        host, origin = headers.get("host", ""), headers.get("origin")
-        if (name := name_in(host)) not in self._names and number_in(name) is None:
-            why = f"this is not {host[:200]!r}; open it by its address, or as localhost"
-            return await refuse(why, scope, receive, send)
-        if origin is not None and host_in(origin) != host.lower():
-            return await refuse("a page of another site may not do this", scope, receive, send)
+        request = HTTPConnection(scope)
+        origin = request.headers.get("origin", "")
 
-        async def send_guarded(message: Message) -> None:
-            if message["type"] == "http.response.start":
-                added = MutableHeaders(scope=message)
-                added.update(HEADERS)
-                added.setdefault("cache-control", "no-store")
+        async def send_with_headers(message: Message) -> None:
+            if message["type"] in ("http.response.start", "websocket.http.response.start"):
+                headers = MutableHeaders(scope=message)
+                headers.update(HEADERS | {"date": formatdate(usegmt=True)})
+                headers.setdefault("cache-control", "no-store")
+                if origin in self._access.origins:
+                    headers["access-control-allow-origin"] = origin
+                    headers.add_vary_header("Origin")
             await send(message)
 
-        return await self._app(scope, receive, send_guarded)
+        app = self._intercept(request) or self._app
+        await app(_without_query_token(scope), receive, send_with_headers)
+
+    def _intercept(self, request: HTTPConnection) -> Response | None:
+        """Return a refusal or the response to a preflight; None if the routes may respond."""
+        access, headers = self._access, request.headers
+        host, origin = headers.get("host", ""), headers.get("origin")
+        if not access.allows_host(host):
+            why = (
+                f"the host {host[:200]!r} is not allowed; use the peer's address or localhost, or "
+                "allow the name with --web-host"
+            )
+            return tell_error("Refused", why, 403)
+        if origin in access.origins:
+            if request.scope.get("method") == "OPTIONS":
+                return _preflight(headers)  # browsers send it without the token
+        elif origin is not None and not _is_same_origin(origin, host):
+            why = (
+                f"the origin {origin[:200]!r} differs from the host {host[:200]!r}; allow it with "
+                "--web-origin, or let your proxy pass on the Host header"
+            )
+            return tell_error("Refused", why, 403)
+        needs_token = access.private and request.scope["path"] not in self._public_paths
+        if needs_token and not has_token(request, self._token):
+            why = "this peer is private; send its token as `Authorization: Bearer TOKEN`"
+            refusal = tell_error("Unauthorized", why, 401)
+            refusal.headers.update(CHALLENGE)
+            return refusal
+        return None
 
 
-def name_in(host: str) -> str:
-    """The host of a Host header, without port and brackets."""
-    name = host if host.endswith("]") else host.rpartition(":")[0] or host
-    return name.strip("[]").lower()
-
-
-def host_in(origin: str) -> str:
-    try:
-        return urlsplit(origin).netloc.lower()
-    except ValueError:
-        return ""
-
-
-async def refuse(why: str, scope: Scope, receive: Receive, send: Send) -> None:
-    answer = (
-        WebSocketClose(1008) if scope["type"] == "websocket" else tell_error("Refused", why, 403)
+def parse_host(text: str) -> str:
+    """Return a host name as browsers send it. Raises UsageError."""
+    if (address := number_in(text.strip("[]"))) is not None:
+        return str(address)
+    with suppress(UnicodeError):
+        if re.fullmatch(r"[a-z0-9_][a-z0-9_.-]*", name := text.encode("idna").decode().lower()):
+            return name
+    raise UsageError(
+        f"invalid host name {text[:200]!r}; give one name without scheme, port or wildcard, such "
+        "as 'market.example.org'"
     )
-    await answer(scope, receive, send)
+
+
+def parse_origin(text: str) -> str:
+    """Return an origin as browsers send it. Raises UsageError."""
+    with suppress(ValueError, UsageError):
+        if re.fullmatch(r"[a-zA-Z][a-zA-Z0-9+.-]*://[^/?#@\s]+/?", text):
+            url = urlsplit(text)
+            name = parse_host(url.hostname or "")
+            port = "" if url.port in (None, DEFAULT_PORTS.get(url.scheme)) else f":{url.port}"
+            return f"{url.scheme}://{f'[{name}]' if ':' in name else name}{port}"
+    raise UsageError(
+        f"invalid origin {text[:200]!r}; give scheme, host and port without path or wildcard, such "
+        "as 'http://localhost:5173'"
+    )
+
+
+def _is_same_origin(origin: str, host: str) -> bool:
+    """The scheme is not compared, since a proxy may have terminated TLS. It may also have added
+    the default port to the Host header."""
+    scheme, _, authority = origin.lower().partition("://")
+    return host.lower() in (authority, f"{authority}:{DEFAULT_PORTS.get(scheme)}")
+
+
+def _preflight(asked: Headers) -> Response:
+    headers = {
+        "access-control-allow-methods": "GET, HEAD, POST, PATCH, DELETE",
+        "access-control-allow-headers": asked.get("access-control-request-headers", ""),
+        "access-control-allow-private-network": "true",
+        "access-control-max-age": str(PREFLIGHT_CACHE_S),
+    }
+    return Response(status_code=204, headers=headers)
+
+
+def _without_query_token(scope: Scope) -> Scope:
+    """Hide the token from the stream's route, which refuses parameters that it does not know."""
+    if scope["path"] != STREAM_PATH:
+        return scope
+    kept = [part for part in scope["query_string"].split(b"&") if not part.startswith(b"token=")]
+    return {**scope, "query_string": b"&".join(kept)}

@@ -18,6 +18,8 @@ from gossipbook.services.web.channels import Reader
 HEARTBEAT_S = 15.0
 RETRY_MS = 500
 """A browser that lost the stream asks again after so long."""
+SUBPROTOCOL = "gossipbook"
+"""A browser that offers its token as a subprotocol needs another one for the server to select."""
 
 
 class EventStream:
@@ -48,7 +50,10 @@ class EventStream:
                 pass
 
         async with self._following as reader:
-            headers = [(b"content-type", f"{self.media_type}; charset=utf-8".encode())]
+            headers = [
+                (b"content-type", f"{self.media_type}; charset=utf-8".encode()),
+                (b"x-accel-buffering", b"no"),  # nginx would hold messages back
+            ]
             await send({"type": "http.response.start", "status": 200, "headers": headers})
             await send_text(f"retry: {RETRY_MS}\n\n")
             await until_one_ends(
@@ -67,7 +72,7 @@ async def send_over(socket: WebSocket, reader: Reader) -> None:
         while (await socket.receive())["type"] != "websocket.disconnect":
             pass  # what a reader says changes nothing
 
-    await socket.accept()
+    await socket.accept(SUBPROTOCOL if SUBPROTOCOL in socket.scope["subprotocols"] else None)
     await until_one_ends(send(), hear(), reader.is_lost.wait())
 
 

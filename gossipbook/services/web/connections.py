@@ -1,0 +1,163 @@
+"""Runs uvicorn's HTTP and WebSocket protocols on our sockets, with limits on each connection.
+
+The host program may run a uvicorn of its own, whose loggers are global. So nothing here configures
+them or writes to them, which rules out ``uvicorn.Server``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+from collections.abc import Sized
+from contextlib import suppress
+from typing import Any
+
+from starlette.types import ASGIApp
+from uvicorn import Config
+from uvicorn.protocols.http.h11_impl import H11Protocol
+from uvicorn.protocols.websockets.wsproto_impl import WSProtocol
+from uvicorn.server import ServerState
+
+MOST_CONNECTIONS = 256
+REQUEST_S = 10.0
+"""A connection is closed if the headers of its next request are not complete within this time."""
+UNREAD_S = 30.0
+"""The same for a client that reads nothing, if the system can measure it."""
+UNREAD_BYTES = 65_536
+"""The system's buffer for a client that does not read. By default it would grow to megabytes."""
+GRACE_S = 1.0
+"""The time that requests get to finish when the server stops."""
+POLL_S = 0.01
+
+SILENT = logging.Logger("gossipbook.web.uvicorn", logging.CRITICAL)
+"""Outside the tree of loggers. uvicorn would log clients' mistakes, and URLs with the token."""
+
+
+class Server:
+    """Serves an application until ``stop``."""
+
+    def __init__(self, app: ASGIApp) -> None:
+        self._config = _Config(
+            app,
+            http=Connection,
+            ws=SocketConnection,
+            ws_max_size=65_536,
+            lifespan="off",
+            interface="asgi3",
+            proxy_headers=False,
+            h11_max_incomplete_event_size=16_384,
+        )
+        self._config.load()
+        self._config.loaded_app = app  # without the tracing that a low log level adds
+        self._state = ServerState()
+        self._stopping = asyncio.Event()
+
+    def stop(self) -> None:
+        self._stopping.set()
+
+    async def serve(self, listeners: list[socket.socket]) -> None:
+        """Accept connections at the listeners, and close them at the end."""
+        loop, acceptors = asyncio.get_running_loop(), []
+        try:
+            for listener in listeners:
+                acceptor = loop.create_server(
+                    self._connect, sock=listener, backlog=MOST_CONNECTIONS
+                )
+                acceptors.append(await acceptor)
+            await self._stopping.wait()
+        finally:
+            for resource in (*acceptors, *listeners):
+                resource.close()
+            await self._drain()
+
+    def _connect(self) -> Connection:
+        return Connection(self._config, self._state, {})
+
+    async def _drain(self) -> None:
+        """Let requests and streams finish, cancel those that do not, and close all connections."""
+        connections, tasks = self._state.connections, self._state.tasks
+        await asyncio.sleep(POLL_S)  # for connections that were accepted just now
+        for connection in list(connections):
+            if isinstance(connection, Connection) and not connection.transport.is_closing():
+                connection.shutdown()
+        await _until_empty(tasks)
+        for task in tasks:
+            task.cancel()
+        await _until_empty(tasks)  # a cancelled write still responds
+        for connection in list(connections):
+            connection.transport.close()
+        await _until_empty(connections)
+        for connection in list(connections):
+            connection.transport.abort()
+
+
+async def _until_empty(items: Sized) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(GRACE_S):
+            while len(items):
+                await asyncio.sleep(POLL_S)
+
+
+class _Config(Config):
+    def configure_logging(self) -> None:
+        """Leave logging to the host program."""
+
+
+class Connection(H11Protocol):
+    """An HTTP connection. It is closed if there are too many, or if no complete request comes."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self.logger, self.access_log = SILENT, False
+        self._request_timer: asyncio.TimerHandle | None = None
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        super().connection_made(transport)
+        with suppress(OSError):  # the client has left already
+            _tune(transport.get_extra_info("socket"))
+        if len(self.connections) > MOST_CONNECTIONS:
+            transport.abort()
+        self._expect_request()
+
+    def on_response_complete(self) -> None:
+        self._expect_request()  # uvicorn's keep-alive timer stops at the next byte
+        super().on_response_complete()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._cancel_timer()
+        super().connection_lost(error)
+
+    def _expect_request(self) -> None:
+        self._cancel_timer()
+        unsent_bytes = self.transport.get_write_buffer_size()
+        self._request_timer = self.loop.call_later(REQUEST_S, self._close_if_idle, unsent_bytes)
+
+    def _cancel_timer(self) -> None:
+        if self._request_timer is not None:
+            self._request_timer.cancel()
+
+    def _close_if_idle(self, unsent_bytes: int) -> None:
+        is_websocket = self not in self.connections
+        if is_websocket or (self.cycle is not None and not self.cycle.response_complete):
+            return
+        if self.transport.get_write_buffer_size() < unsent_bytes:
+            self._expect_request()  # the client is still reading the last response
+        else:
+            self.transport.abort()
+
+
+class SocketConnection(WSProtocol):
+    """A connection after its upgrade to WebSocket."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self.logger = SILENT
+
+
+def _tune(connection: socket.socket) -> None:
+    # Headers and body are two writes: Nagle's algorithm would hold the body for a delayed ACK.
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UNREAD_BYTES)
+    if hasattr(socket, "TCP_USER_TIMEOUT"):
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(UNREAD_S * 1000))

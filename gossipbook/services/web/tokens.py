@@ -1,0 +1,58 @@
+"""The bearer token: its file, and the ways in which a request can present it.
+
+Browsers cannot set headers on a stream. So a WebSocket may offer the token as a subprotocol, and an
+``EventSource`` may put it into the query.
+"""
+
+import os
+import re
+from hmac import compare_digest
+from secrets import token_urlsafe
+from urllib.parse import unquote
+
+from starlette.requests import HTTPConnection
+
+from gossipbook.errors import UsageError
+from gossipbook.text import lines_of
+
+CHALLENGE = {"www-authenticate": 'Bearer realm="gossipbook"'}
+"""The headers of a response with status 401."""
+STREAM_PATH = "/api/stream"
+SUBPROTOCOL_PREFIX = "token."
+
+
+def new_token() -> str:
+    return token_urlsafe(16)
+
+
+def load_token(path: str | os.PathLike[str]) -> str:
+    """The token in this file, which only its owner can read; a new one if there is none.
+
+    So links and scripts keep working after a restart. Delete the file to revoke them.
+    """
+    try:
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        with open(descriptor, "w") as file:
+            file.write(new_token() + "\n")
+    except FileExistsError:
+        pass
+    except OSError as error:
+        raise UsageError(f"{os.fspath(path)} cannot be written: {error.strerror}") from None
+    token = lines_of(path)[0].strip()
+    if not token:
+        raise UsageError(f"{os.fspath(path)} is empty; delete it, and the peer makes a new token")
+    return token
+
+
+def has_token(request: HTTPConnection, token: str) -> bool:
+    """Return whether the request presents the token. Only the stream takes it outside a header."""
+    authorization = request.headers.get("authorization", "")
+    presented = [re.sub("(?i)^bearer ", "", authorization).strip()]
+    if request.scope["path"] == STREAM_PATH:
+        presented += request.query_params.getlist("token")[:1]
+        presented += [
+            unquote(offer.removeprefix(SUBPROTOCOL_PREFIX))
+            for offer in request.scope.get("subprotocols", ())
+            if offer.startswith(SUBPROTOCOL_PREFIX)
+        ]
+    return any(compare_digest(text.encode(), token.encode()) for text in presented)
