@@ -97,6 +97,21 @@ log = logging.getLogger("gossipbook.peer")
 @click.option("--bot-seed", type=int, help="Makes the orders of --bot the same in every run.")
 @click.option("--metrics", metavar="HOST:PORT", help="Serve Prometheus metrics there.")
 @click.option("--web", metavar="HOST:PORT", help="Serve a page of the market there, and its API.")
+@click.option(
+    "--web-host",
+    "web_hosts",
+    multiple=True,
+    metavar="NAME",
+    help="Also accept requests for this public or container name. Repeatable.",
+)
+@click.option(
+    "--web-origin",
+    "web_origins",
+    multiple=True,
+    metavar="URL",
+    help="Let a front end at this origin use the API. Repeatable.",
+)
+@click.option("--web-private", is_flag=True, help="Reads need the token, too.")
 @click.option("--log-level", type=LEVEL, help="info; at a terminal's prompt: warning.")
 @click.option(
     "--log-format", type=click.Choice(["text", "json"]), default="text", show_default=True
@@ -124,6 +139,9 @@ def peer(
     bot_seed: int | None,
     metrics: str | None,
     web: str | None,
+    web_hosts: tuple[str, ...],
+    web_origins: tuple[str, ...],
+    web_private: bool,
     log_level: str | None,
     log_format: str,
     log_file: str | None,
@@ -135,6 +153,8 @@ def peer(
     """
     if bot is None and (rate is not None or bot_seed is not None):
         raise click.UsageError("--rate and --bot-seed are for --bot random")
+    if web is None and (web_hosts or web_origins or web_private):
+        raise click.UsageError("--web-host, --web-origin and --web-private need --web HOST:PORT")
     if more_to_join and not join:
         raise click.UsageError(f"{more_to_join[0]!r} is no option; are these peers to --join?")
     stays = serve or bot is not None
@@ -172,7 +192,15 @@ def peer(
         if metrics is not None:
             services.append(metrics_at(metrics))
         if web is not None:
-            services.append(page_at(web, store, with_token=at_terminal))
+            page = page_at(
+                web,
+                store,
+                with_token=at_terminal,
+                allowed_hosts=web_hosts,
+                allowed_origins=web_origins,
+                private=web_private,
+            )
+            services.append(page)
         if lan:
             from gossipbook.services.lan import announce_and_find
 
