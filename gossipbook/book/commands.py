@@ -18,6 +18,7 @@ from typing import NamedTuple, TypeAlias
 from gossipbook.book.order_types import NUMBERS, ORDER_TYPES, TimeInForce
 from gossipbook.errors import InvalidCommand
 from gossipbook.genesis import EPOCH, DecimalLike, Side, plain
+from gossipbook.genesis.notation import digits, plain_repr
 from gossipbook.identity import PeerId
 
 Expiry: TypeAlias = datetime | timedelta
@@ -41,7 +42,7 @@ class _Command:
             if name in ("market", "side", "order_id"):
                 words.append(repr(value))
             elif value not in (None, False, "gtc"):
-                words.append(f"{name}={(f'{value:f}' if isinstance(value, Decimal) else value)!r}")
+                words.append(f"{name}={(digits(value) if isinstance(value, Decimal) else value)!r}")
         return f"{type(self).__name__}({', '.join(words)})"
 
 
@@ -160,8 +161,8 @@ class ReplaceOrder(_Command):
             )
         if quantity is not None and reduce_by is not None:
             raise InvalidCommand(
-                f"quantity={quantity!r} and reduce_by={reduce_by!r} both say the size; "
-                "give one of them"
+                f"quantity={plain_repr(quantity)} and reduce_by={plain_repr(reduce_by)} both say "
+                "the size; give one of them"
             )
         for name, number in (("price", price), ("quantity", quantity), ("reduce_by", reduce_by)):
             put(self, name, None if number is None else _checked_number(name, number))
@@ -226,7 +227,7 @@ def _checked_number(name: str, value: object) -> Decimal:
     value = plain(value)
     if isinstance(value, bool) or not isinstance(value, Decimal | str | int):
         raise InvalidCommand(
-            f"{name} is {value!r} ({type(value).__name__}); "
+            f"{name} is {plain_repr(value)} ({type(value).__name__}); "
             f'write it as a string, an int or a Decimal, for example {name}="12.50"'
         )
     if isinstance(value, str) and ("_" in value or not value.isascii() or value.split() != [value]):
@@ -238,7 +239,7 @@ def _checked_number(name: str, value: object) -> Decimal:
     if not number.is_finite():
         raise InvalidCommand(f"{name} is {value!r}; write a finite decimal number")
     if number.is_signed() or not number:
-        raise InvalidCommand(f"{name} is {value}; it must be greater than zero")
+        raise InvalidCommand(f"{name} is {digits(number)}; it must be greater than zero")
     return number
 
 

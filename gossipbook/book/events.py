@@ -16,6 +16,7 @@ from typing import Any, Literal, NamedTuple, TypeAlias
 
 from gossipbook.book.commands import CommandId, OrderId
 from gossipbook.genesis import Side
+from gossipbook.genesis.notation import record_repr
 from gossipbook.merkle import hash_bytes
 
 Identity: TypeAlias = tuple[CommandId, str, OrderId | None]
@@ -61,6 +62,9 @@ class _Event:
 
     __slots__ = ()
 
+    def __repr__(self) -> str:
+        return record_repr(self)
+
     @property
     def identity(self: Any) -> Identity:
         """(command, kind, order concerned): occurs at most once in a market's history."""
@@ -68,7 +72,7 @@ class _Event:
         return self.command_id, type(self).__name__.lower(), order_id
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False)
 class Accepted(_Event):
     """A new order was taken; `price` is None for a market order, `expires` for one that does not
     end by itself."""
@@ -81,7 +85,7 @@ class Accepted(_Event):
     expires: datetime | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False)
 class Carried(_Event):
     """``quantity`` of an order rested where the history begins that this peer keeps (a checkpoint).
     So the book follows from the events although older ones are forgotten."""
@@ -98,7 +102,7 @@ class Carried(_Event):
         return self.order_id
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False)
 class Rejected(_Event):
     """The state of the book did not allow the command; nothing changed."""
 
@@ -121,8 +125,11 @@ class Fill(NamedTuple):
     time: datetime
     expires: datetime | None = None
 
+    def __repr__(self) -> str:
+        return record_repr(self)
 
-@dataclass(frozen=True, slots=True)
+
+@dataclass(frozen=True, slots=True, repr=False)
 class Trade(_Event):
     """`quantity` changed hands at the maker's price because of `command_id`.
 
@@ -172,7 +179,7 @@ class Trade(_Event):
         )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False)
 class Cancelled(_Event):
     """`quantity` of an order was taken off, for ever; `price` is None for a market order.
 
@@ -189,7 +196,7 @@ class Cancelled(_Event):
     expires: datetime | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False)
 class Replaced(_Event):
     """An order now has this price and remaining quantity (before it trades, if it then does).
 
@@ -214,7 +221,7 @@ class Replaced(_Event):
 Event: TypeAlias = Accepted | Carried | Rejected | Trade | Cancelled | Replaced
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False)
 class OrderStatus:
     """One order as the book has it now. `str()` says it in words: "buy 100 at 50.00 in BTC-USD: 60
     resting, 40 filled".
@@ -262,6 +269,9 @@ class OrderStatus:
         price = "market" if self.price is None else f"{self.price:f}"
         market = self.order_id.market
         return f"{self.side} {self.quantity:f} at {price} in {market}: {self.outcome}"
+
+    def __repr__(self) -> str:
+        return record_repr(self)
 
 
 def net_change(

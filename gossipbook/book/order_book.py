@@ -23,6 +23,7 @@ from gossipbook.book.commands import SIDES, CommandId, OrderId
 from gossipbook.book.level import Key, Level, RestingOrder
 from gossipbook.book.payload import BUY, SELL, expiry
 from gossipbook.genesis import Market, Side
+from gossipbook.genesis.notation import record_repr
 
 DumpedOrder: TypeAlias = tuple[Key, int, int, int, int, int, int]
 """A resting order without its links: (key, price, quantity, remaining, ticket, order_type,
@@ -74,6 +75,9 @@ class PriceLevel(NamedTuple):
     price: Decimal
     quantity: Decimal
     orders: int
+
+    def __repr__(self) -> str:
+        return record_repr(self)
 
 
 def _price_level(market: Market, price: int, lots: int, orders: int) -> PriceLevel:
@@ -175,7 +179,7 @@ def _check_level(level: Level, where: str) -> None:
     assert level.volume == volume, f"{where}: volume {level.volume}, orders sum to {volume}"
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False)
 class BookOrder:
     """One resting order; `quantity` is what remains of it.
 
@@ -188,6 +192,9 @@ class BookOrder:
     price: Decimal
     quantity: Decimal
     expires: datetime | None = None
+
+    def __repr__(self) -> str:
+        return record_repr(self)
 
 
 SHOWN_LEVELS = 10

@@ -15,6 +15,7 @@ from gossipbook.errors import (
     InvalidCommand,
     InvalidGenesis,
 )
+from gossipbook.genesis.notation import digits, plain_repr
 
 MAX_DECIMALS: Final = 18
 
@@ -67,7 +68,7 @@ class Unit(NamedTuple):
             last_bits = 4 * bit * denominator * scale
             if count > 0 and (missing * 1_000_000 <= one or missing * below <= last_bits):
                 return self.decimal(count)
-        return str(value)
+        return digits(value)
 
     def _divide(self, value: DecimalLike, what: str, unit: str, symbol: str) -> tuple[int, int]:
         """The whole units in a positive value, and whether anything is left."""
@@ -133,7 +134,7 @@ def exact_ratio(value: object) -> tuple[int, int]:
             raise ValueError("has an exponent out of range; write it without one")
         return _ratio(Decimal(value))
     if isinstance(value, float):
-        raise ValueError(f'is a float, which is not exact; write it in quotes: "{value!r}"')
+        raise ValueError(f'is a float, which is not exact; write it in quotes: "{digits(value)}"')
     raise ValueError(f"is a {type(value).__name__}; write a Decimal, str or int")
 
 
@@ -176,5 +177,5 @@ def shorten(value: object) -> str:
     """The value for a message, however large it is."""
     if type(value) is int and value.bit_length() > 256:
         return f"of {value.bit_length()} bits"
-    text = str(value) if isinstance(value, Decimal) else repr(value)
+    text = digits(value) if isinstance(value, Decimal) else plain_repr(value)
     return text if len(text) <= 80 else f"{text[:60]}..."

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple, Self, final
 
 from gossipbook.errors import InvalidGenesis
 from gossipbook.genesis.amounts import DecimalLike, exact_ratio, plain, shorten
+from gossipbook.genesis.notation import digits
 from gossipbook.identity import PeerId
 
 MAX_FUNDED_KEYS: Final = 1_300
@@ -34,7 +35,7 @@ class Funds(_Amounts):
         return cls(*iterable)  # so that a changed copy is converted and checked, too
 
     def __repr__(self) -> str:
-        return f"Funds(quantity='{self.quantity:f}', cash='{self.cash:f}')"
+        return f"Funds(quantity='{digits(self.quantity)}', cash='{digits(self.cash)}')"
 
 
 def _decimal(value: DecimalLike, name: str) -> Decimal:

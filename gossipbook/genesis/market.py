@@ -18,6 +18,7 @@ from gossipbook.errors import (
 )
 from gossipbook.genesis.amounts import DecimalLike, Unit, shorten, unit_of
 from gossipbook.genesis.funds import MAX_FUNDED_KEYS, Funds, FundsTable
+from gossipbook.genesis.notation import plain_repr
 from gossipbook.genesis.timestamps import EPOCH, MAX_START_MS, ms_at, time_at
 from gossipbook.identity import PeerId, is_valid_peer_id
 from gossipbook.pickles import with_defaults_for_old_pickles
@@ -156,7 +157,8 @@ class Market:
     def __repr__(self) -> str:
         names = ["symbol", "tick_size", "lot_size", "self_trade"]
         names += [name for name in TERMS if getattr(self, name) is not None]
-        return f"Market({', '.join(f'{name}={getattr(self, name)!r}' for name in names)})"
+        arguments = [f"{name}={plain_repr(getattr(self, name))}" for name in names]
+        return f"Market({', '.join(arguments)})"
 
     @property
     def has_terms(self) -> bool:

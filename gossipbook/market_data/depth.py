@@ -9,6 +9,7 @@ from typing import NamedTuple, TypeAlias
 
 from gossipbook.book.events import Accepted, Cancelled, Carried, Event, Replaced, Trade
 from gossipbook.genesis import Side
+from gossipbook.genesis.notation import record_repr
 from gossipbook.market_data.aggregate import Aggregate
 from gossipbook.market_data.exact import ZERO, add, subtract
 
@@ -24,6 +25,9 @@ class DepthChange(NamedTuple):
     number: int
     bids: dict[Decimal, Decimal]
     asks: dict[Decimal, Decimal]
+
+    def __repr__(self) -> str:
+        return record_repr(self)
 
 
 Place: TypeAlias = tuple[Side, Decimal]

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from gossipbook.book.events import Event, Trade
 from gossipbook.errors import PositionUnknown
 from gossipbook.genesis import Market
+from gossipbook.genesis.notation import record_repr
 from gossipbook.identity import PeerId
 from gossipbook.market_data.aggregate import Aggregate
 from gossipbook.market_data.exact import ZERO, add, average, multiply, subtract
@@ -25,6 +26,9 @@ class Position(NamedTuple):
     sold: Decimal = ZERO
     spent: Decimal = ZERO
     received: Decimal = ZERO
+
+    def __repr__(self) -> str:
+        return record_repr(self)
 
     @property
     def quantity(self) -> Decimal:

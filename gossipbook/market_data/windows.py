@@ -10,13 +10,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any, Generic, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from gossipbook.book.events import Event, Trade
 from gossipbook.errors import UsageError
 from gossipbook.genesis import EPOCH, ms_at
+from gossipbook.genesis.notation import record_repr
 from gossipbook.market_data.aggregate import Aggregate
 from gossipbook.market_data.exact import ZERO, add, exact_sums
 from gossipbook.replica.trade_sums import Forgotten
@@ -31,6 +32,23 @@ COPY_EVERY = 1_024
 Length: TypeAlias = timedelta | str | float
 
 _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days", "w": "weeks"}
+_MONTHS = {f"{count}M": count for count in (1, 2, 3, 4, 6, 12)}
+"""Only those that divide a year: "5M" and "15M" are more likely meant as minutes."""
+
+
+def _window_function(length: object) -> Callable[[datetime], datetime]:
+    """Return the function from a time to the beginning of its window. Raises UsageError."""
+    if isinstance(length, str) and length.endswith("M"):
+        if length not in _MONTHS:
+            raise UsageError(
+                f"invalid window length {length!r}: M means calendar months, so use one of "
+                f"{', '.join(_MONTHS)}; for minutes, write {length.lower()!r}"
+            )
+        return partial(_begin_of_months, _MONTHS[length])
+    duration = _duration(length)
+    if duration <= timedelta(0):
+        raise UsageError(f"a window of {duration} holds nothing; give a longer one")
+    return partial(_begin_of_window, EPOCH if duration % _WEEK else _FIRST_MONDAY, duration)
 
 
 def _duration(length: object) -> timedelta:
@@ -44,7 +62,7 @@ def _duration(length: object) -> timedelta:
     if isinstance(length, timedelta):
         return length
     raise UsageError(
-        f"{length!r} is no length of a window; give a timedelta, seconds, or 30s, 1m, 4h, 1d or 1w"
+        f"invalid window length {length!r}: give a timedelta, seconds, or 30s, 1m, 4h, 1d, 1w or 1M"
     )
 
 
@@ -73,9 +91,9 @@ class Windows(Aggregate[dict[datetime, S]], Generic[S]):
 
     ``length`` is the duration of a window: a timedelta, seconds, or "30s", "1m", "4h", "1d", "1w".
     Windows are counted from the beginning of 1970 in UTC; weeks, and several of them, from the
-    first Monday of 1970, so that they begin on Mondays. For
-    months and the like, ``length`` is a function that returns the beginning of the window that
-    contains a time.
+    first Monday of 1970, so that they begin on Mondays. A capital M means calendar months in UTC:
+    "1M", "2M", "3M", "4M", "6M" or "12M". For any other windows, ``length`` is a function that
+    returns the beginning of the window that contains a time.
 
     ``summary`` makes an empty summary: any class with a method ``add(trade)``, which runs with 100
     decimal digits or more, so that sums are exact. A change is a dict of the windows that are
@@ -88,14 +106,7 @@ class Windows(Aggregate[dict[datetime, S]], Generic[S]):
     def __init__(
         self, length: Length | Callable[[datetime], datetime], summary: Callable[[], S]
     ) -> None:
-        if not callable(length):
-            length = _duration(length)
-            if length <= timedelta(0):
-                raise UsageError(f"a window of {length} holds nothing; give a longer one")
-            first = EPOCH if length % _WEEK else _FIRST_MONDAY
-            self._begin: Callable[[datetime], datetime] = partial(_begin_of_window, first, length)
-        else:
-            self._begin = length
+        self._begin = length if callable(length) else _window_function(length)
         self._new_summary = summary
         self._windows: dict[datetime, _Window[S]] = {}
         self._changed: set[datetime] = set()
@@ -180,6 +191,11 @@ def _begin_of_window(first: datetime, length: timedelta, time: datetime) -> date
     return time - (time - first) % length
 
 
+def _begin_of_months(count: int, time: datetime) -> datetime:
+    time = time.astimezone(UTC)
+    return datetime(time.year, time.month - (time.month - 1) % count, 1, tzinfo=UTC)
+
+
 def _place(trade: Trade) -> tuple[object, ...]:
     """The sort key of a trade: one command trades at its best price first."""
     worse = trade.price if trade.taker_side == "buy" else trade.price.copy_negate()
@@ -199,6 +215,9 @@ class Candle(NamedTuple):
     low: float | None
     close: float | None
     volume: float
+
+    def __repr__(self) -> str:
+        return record_repr(self)
 
 
 class _Prices:

@@ -17,6 +17,7 @@ from gossipbook.book.payload import MAX_PAYLOAD_BYTES
 from gossipbook.encoding import decode, encode
 from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import TERMS, Genesis, Market
+from gossipbook.genesis.notation import plain_repr
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.log.seal import LEVEL
@@ -64,7 +65,8 @@ class ListMarket:
         market = self.market
         if not isinstance(market, Market) or not (market.has_terms or self.clear):
             return f"market={market!r}"
-        given = ", ".join(f"{name}={value!r}" for name, value in given_arguments(market).items())
+        arguments = given_arguments(market).items()
+        given = ", ".join(f"{name}={plain_repr(value)}" for name, value in arguments)
         return f"market=Market({given})" + (f", clear={self.clear!r}" if self.clear else "")
 
     def __str__(self) -> str:

@@ -1,0 +1,34 @@
+"""Formats amounts in plain digits. Python prints small ones as 1.95E-10, which traders misread."""
+
+from dataclasses import fields
+from decimal import Decimal
+from typing import Any, Final
+
+_MAX_ZEROS: Final = 64  # no valid amount has more, and 1E+999999999 would fill the memory
+
+
+def digits(number: Decimal | float) -> str:
+    """Return the number without an exponent, unless it is far out of any market's range."""
+    exact = number if isinstance(number, Decimal) else Decimal(str(number))
+    return (
+        f"{exact:f}" if exact.is_finite() and abs(exact.adjusted()) <= _MAX_ZEROS else str(number)
+    )
+
+
+def plain_repr(value: object) -> str:
+    """Return `repr(value)`, with a number or the numbers of a dict in plain digits."""
+    if isinstance(value, Decimal):
+        return f"Decimal('{digits(value)}')"
+    if isinstance(value, float):
+        return digits(value)
+    if isinstance(value, dict):
+        items = [f"{plain_repr(key)}: {plain_repr(item)}" for key, item in value.items()]
+        return f"{{{', '.join(items)}}}"
+    return repr(value)
+
+
+def record_repr(record: Any) -> str:
+    """Return the usual repr of a dataclass or NamedTuple, with its amounts in plain digits."""
+    names = getattr(record, "_fields", None) or [field.name for field in fields(record)]
+    arguments = [f"{name}={plain_repr(getattr(record, name))}" for name in names]
+    return f"{type(record).__name__}({', '.join(arguments)})"
