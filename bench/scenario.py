@@ -118,9 +118,10 @@ def import_world(name: str) -> Any:
 
 
 def _read(path: Path, document: dict[str, Any], *, small: bool) -> Scenario:
+    _check_shapes(document)
     smaller = document.pop("small", {})
     if small:
-        document = _merged(document, smaller)
+        document = _check_shapes(_merged(document, smaller))
     about, world = document.pop("about", ""), document.pop("world", "simulated")
     seeds, show = document.pop("seeds", 3), document.pop("show", {})
     cases, sweep = document.pop("cases", [{}]), flat(document.pop("sweep", {}))
@@ -136,6 +137,19 @@ def _read(path: Path, document: dict[str, Any], *, small: bool) -> Scenario:
     )
     asked = Scenario(path.stem, about, world, defaults(world) | given, cases, show=show, own=own)
     return asked.with_seeds(seeds).with_values(sweep.items())
+
+
+def _check_shapes(document: dict[str, Any]) -> dict[str, Any]:
+    """Return the document. Raises ScenarioError if a key that is not a setting has a wrong type."""
+    for name, value in document.items():
+        if name in ("about", "world", "python") and not isinstance(value, str):
+            raise ScenarioError(f"{name} = {value!r}; give text in quotes")
+        if name in ("small", "show", "sweep") and not isinstance(value, dict):
+            raise ScenarioError(f"{name} = {value!r}; give a table")
+    cases = document.get("cases", [])
+    if not isinstance(cases, list) or not all(isinstance(case, dict) for case in cases):
+        raise ScenarioError(f"cases = {cases!r}; give a list of tables")
+    return document
 
 
 def flat(tables: Mapping[str, Any]) -> Settings:

@@ -16,10 +16,13 @@ from gossipbook.cli.answers import printable, say, table
 from gossipbook.cli.market_toml import MARKET_KEYS, make_market
 from gossipbook.cli.terms import describe_markets
 from gossipbook.genesis import time_at
+from gossipbook.genesis.amounts import shorten
 from gossipbook.text import decode_text
 
 EXAMPLE = Path(__file__).with_name("example.toml")
 OPTIONS = "start members witnesses quorum checkpoint_every"
+MAX_NESTING = 32
+TOO_DEEP = f"lists or tables are nested more than {MAX_NESTING} deep; remove the extra levels"
 
 
 @click.command()
@@ -127,7 +130,9 @@ def read_table(path: Path) -> dict[str, Any]:
     """The tables of a TOML. Raises ValueError if it is none."""
     text = decode_text(path.read_bytes())
     try:
-        return tomllib.loads(text)
+        tables = tomllib.loads(text)
+    except RecursionError:
+        raise gb.UsageError(TOO_DEEP) from None
     except tomllib.TOMLDecodeError as error:
         for number, line in enumerate(text.split("\n"), 1):
             if wrong := set(line.partition("#")[0]) & set("\u201c\u201d\u201e\u2018\u2019"):
@@ -140,6 +145,17 @@ def read_table(path: Path) -> dict[str, Any]:
                     "ordinary space instead"
                 ) from None
         raise gb.UsageError(f"this is no TOML: {error}") from None
+    _check_nesting(tables, MAX_NESTING)
+    return tables
+
+
+def _check_nesting(value: object, levels: int) -> None:
+    """Raise UsageError for a value so deep that showing it in a message could exhaust the stack."""
+    if isinstance(value, dict | list):
+        if levels == 0:
+            raise gb.UsageError(TOO_DEEP)
+        for item in value.values() if isinstance(value, dict) else value:
+            _check_nesting(item, levels - 1)
 
 
 def make_genesis(table: dict[str, Any]) -> gb.Genesis:
@@ -174,7 +190,9 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
     elif isinstance(members, list):
         members = [peer_id(digits) for digits in members]
     elif members is not None:
-        raise gb.UsageError(f'members is {members!r}; write [members] and below it alice = "ID"')
+        raise gb.UsageError(
+            f'members is {shorten(members)}; write [members] and below it alice = "ID"'
+        )
     if isinstance(start, str):
         raise gb.UsageError(f'start = "{start}" is text; write the time without the quotes')
     if start is not None and not (isinstance(start, datetime) and start.tzinfo):
@@ -184,11 +202,12 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
     named = members if isinstance(members, dict) else {}
     witnesses = table.get("witnesses")
     if witnesses is not None:
-        if not isinstance(witnesses, list):
+        if not isinstance(witnesses, list) or not all(type(name) is str for name in witnesses):
             raise gb.UsageError(
-                f'witnesses = {witnesses!r} is no list of names; write witnesses = ["alice", "bob"]'
+                f"witnesses = {shorten(witnesses)} is not a list of names; write "
+                'witnesses = ["alice", "bob"]'
             )
-        witnesses = [named.get(name) or _key_of(str(name), named) for name in witnesses]
+        witnesses = [named.get(name) or _key_of(name, named) for name in witnesses]
     given = {key: table[key] for key in ("quorum", "checkpoint_every") if key in table}
     markets = [make_market(market, named) for market in markets]
     return gb.Genesis(table["name"], markets, members, start, witnesses=witnesses, **given)
