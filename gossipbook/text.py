@@ -2,9 +2,13 @@
 
 import csv
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+from collections.abc import Sequence
 from os import PathLike
+from typing import Any
 
 from gossipbook.errors import UsageError
+
+SEPARATORS = ",;\t|"
 
 
 def decode_text(data: bytes) -> str:
@@ -30,12 +34,43 @@ def lines_of(path: str | PathLike[str]) -> list[str]:
         raise UsageError(f"{path}: {error}") from None
 
 
+def is_comment(line: str) -> bool:
+    return line.lstrip().startswith("#")
+
+
 def separator_of(line: str) -> str:
     """The sign between the cells of a table."""
-    return max(",;\t|", key=line.count)
+    return max(SEPARATORS, key=line.count)
+
+
+def record_at(lines: Sequence[str], start: int, separator: str) -> tuple[list[str], int]:
+    """Return the cells of the CSV record that begins at this index, and the index after it.
+
+    A quoted cell may span lines. There are no cells if all are empty. Raises UsageError for a quote
+    that is not closed, which would otherwise swallow the records below it.
+    """
+    dialect: dict[str, Any] = {"delimiter": separator, "skipinitialspace": True}
+    try:
+        reader = csv.reader([lines[start], ""], **dialect)
+        cells = next(reader)
+        if reader.line_num > 1:
+            rest = (f"{lines[index]}\n" for index in range(start, len(lines)))
+            reader = csv.reader(rest, **dialect, strict=True)
+            cells = next(reader)
+    except csv.Error as error:
+        if '"' not in lines[start]:
+            raise UsageError(f"{error}, in {lines[start][:60]!r}") from None
+        raise UsageError(
+            f"a quote in {lines[start][:100]!r} is not closed at the end of its cell ({error}); "
+            'close it, and write "" for a quote inside a cell'
+        ) from None
+    cells = [cell.strip() for cell in cells]
+    return cells if any(cells) else [], start + reader.line_num
 
 
 def cells_of(line: str, separator: str) -> list[str]:
-    """The cells of a row; none if all of them are empty."""
-    cells = [cell.strip() for cell in next(csv.reader([line], delimiter=separator), [])]
-    return cells if any(cells) else []
+    """Return the cells of one line; none if all are empty, or if it is not a whole record."""
+    try:
+        return record_at([line], 0, separator)[0]
+    except UsageError:
+        return []

@@ -15,7 +15,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType, ValidationError, convert
 from gossipbook.book.order_types import OrderTypeName
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Side
-from gossipbook.text import lines_of
+from gossipbook.genesis.amounts import Unit
+from gossipbook.text import is_comment, lines_of
 
 MAX_INTEGER = (1 << 63) - 1
 
@@ -96,6 +97,16 @@ Command: TypeAlias = Limit | Market | Cancel | Amend
 Step: TypeAlias = Command | Check | Expect
 
 
+class Legend(NamedTuple):
+    """Translates the numbers of a case back into the terms of the table that it was made from."""
+
+    symbol: str | None
+    ids: list[str]
+    """The table's id of each order, by its number in the case."""
+    tick: Unit
+    lot: Unit
+
+
 class Case(NamedTuple):
     """A case, and its steps in order; each with its place in the file, as "file:line"."""
 
@@ -105,6 +116,9 @@ class Case(NamedTuple):
     steps: list[tuple[str, Step]]
     doubt: str = ""
     """A reason in the file why it may come out otherwise; for people."""
+    warns_of_rejections: bool = False
+    """True for formats that cannot state which rejections they expect."""
+    legend: Legend | None = None
 
     @property
     def is_complete(self) -> bool:
@@ -118,7 +132,7 @@ def read_cases(path: str | Path, lines: Sequence[str] | None = None) -> list[Cas
     cases: list[Case] = []
     for number, text in enumerate(lines_of(path) if lines is None else lines, 1):
         where = f"{path}:{number}"
-        if not text.strip():
+        if not text.strip() or is_comment(text):
             continue
         try:
             line = convert(json.loads(text, object_pairs_hook=_without_repetition), Heading | Step)

@@ -6,13 +6,26 @@ The one that came in is made up: an ioc order of that size at that price, whose 
 the line, negated. In the end the trades must be those that the file tells of.
 """
 
+import re
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 
-import click
-
-from gossipbook.cli.cases import Amend, Cancel, Case, Expect, Limit, Step, Trade
+from gossipbook.cli.cases import MAX_INTEGER, Amend, Cancel, Case, Expect, Limit, Step, Trade
+from gossipbook.cli.table_columns import NAMES
+from gossipbook.cli.table_rows import (
+    Column,
+    Row,
+    Warnings,
+    columns_named,
+    rows_from,
+    top_lines,
+    warn,
+    warn_of_ignored,
+    warn_of_title,
+)
+from gossipbook.cli.table_words import is_side
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Side
 from gossipbook.text import cells_of, separator_of
@@ -20,9 +33,67 @@ from gossipbook.text import cells_of, separator_of
 UNPLACED = "messages about orders that the file does not place"
 SUBMISSION, PARTIAL_CANCELLATION, DELETION, EXECUTION, *_, HALT = range(1, 8)
 
+FIELDS = {
+    "type": ("type", "event type", "event", "message type", "msg type"),
+    "order id": ("order id", *NAMES["id"]),
+    "size": NAMES["quantity"],
+    "price": NAMES["price"],
+    "direction": ("direction", "side", "trade direction", "dir"),
+}
+"""The fields after the time, in LOBSTER's order, and their names in a header."""
 
-def read_messages(path: str, lines: Sequence[str]) -> Case:
-    """The file as one case. Raises UsageError, naming the first line that is no message.
+_STANDARD_COLUMNS = [Column(place, name) for place, name in enumerate(FIELDS, 1)]
+_INTEGER = re.compile(r"[+-]?\d{1,19}")
+
+
+class Layout(NamedTuple):
+    start: int
+    """The index of the first message."""
+    separator: str
+    columns: list[Column]
+    """One for each of `FIELDS`."""
+    header: int | None = None
+    """The index of the line that names the columns."""
+
+
+def find_layout(lines: Sequence[str]) -> Layout | None:
+    """Return where the messages are; None if the file is not LOBSTER.
+
+    A header may have the names of a table of orders, so the first row decides: a message has
+    numbers for its type and direction.
+    """
+    above = None
+    for start in top_lines(lines):
+        separator = separator_of(lines[start])
+        cells = cells_of(lines[start], separator)
+        if any(map(is_side, cells)):
+            return None
+        if sum(bool(_INTEGER.fullmatch(cell)) for cell in cells) >= len(FIELDS) - 1:
+            if above is None:
+                return Layout(start, separator, _STANDARD_COLUMNS)
+            return _layout_below(lines, above, start, separator)
+        if cells:
+            above = start
+    return None
+
+
+def _layout_below(lines: Sequence[str], above: int, start: int, separator: str) -> Layout | None:
+    """Return the layout of messages below a header or a title; None if they are not messages."""
+    heads = cells_of(lines[above], separator)
+    named = {field: columns_named(heads, names) for field, names in FIELDS.items()}
+    if all(named.values()):
+        layout = Layout(start, separator, [columns[0] for columns in named.values()], above)
+    elif named["price"]:
+        return None
+    else:
+        layout = Layout(start, separator, _STANDARD_COLUMNS)
+    first = Row("", start + 1, cells_of(lines[start], separator))
+    kind, *_, direction = [column.text(first) for column in layout.columns]
+    return layout if kind.isdigit() and _INTEGER.fullmatch(direction) else None
+
+
+def read_messages(path: str, lines: Sequence[str], layout: Layout) -> Case:
+    """Return the file as one case. Raises UsageError, naming line, column and value.
 
     Messages that say nothing about an order placed in the file are left out, and counted on stderr.
     """
@@ -30,20 +101,15 @@ def read_messages(path: str, lines: Sequence[str]) -> Case:
     trades: list[Trade] = []
     placed: set[int] = set()
     left_out: Counter[str] = Counter()
-    where = str(path)
-    separator = separator_of("".join(lines[:10]))
-    for number, text in enumerate(lines, 1):
-        if not (cells := cells_of(text, separator)):
-            continue
-        where = f"{path}:{number}"
-        try:
-            kind, order, size, price, direction = map(int, cells[1:6])
-            if not SUBMISSION <= kind <= HALT or (kind <= EXECUTION and min(size, price) < 1):
-                raise ValueError
-            side, other = _SIDES[direction]
-        except (ValueError, KeyError):
-            fields = "time, type (1 to 7), order id, size, price, direction (1 or -1)"
-            raise UsageError(f"{where}: a line of LOBSTER is {fields}, not {text[:100]}") from None
+    where, warnings = str(path), Warnings(path)
+    warn_of_title(lines, layout.start if layout.header is None else layout.header, warnings)
+    if layout.header is not None:
+        columns = map(Column._make, enumerate(cells_of(lines[layout.header], layout.separator)))
+        warn_of_ignored(path, [column for column in columns if column not in layout.columns])
+    for row in rows_from(path, lines, layout.start, layout.separator, warnings):
+        where, number = row.where, row.line
+        kind, order, size, price, direction = _read_message(row, layout.columns)
+        side, other = _SIDES[direction]
         if kind == SUBMISSION:
             placed.add(order)
         if kind > EXECUTION:
@@ -59,13 +125,38 @@ def read_messages(path: str, lines: Sequence[str]) -> Case:
         else:
             steps.append((where, Limit(-number, other, price, size, "ioc")))
             trades.append((-number, order, price, size))
+    warnings.print()
     for what, count in left_out.items():
-        click.echo(f"{path}: {count:,} {what}: left out", err=True)
+        warn(f"{path}: {count:,} {what}: left out")
     steps.append((where, Expect(trades=trades)))
     doubt = ""
     if count := left_out[UNPLACED]:
         doubt = f"the file was cut: {count:,} {UNPLACED} may have traded with others here"
-    return Case(str(path), Path(path).name, "both", steps, doubt)
+    return Case(str(path), Path(path).name, "both", steps, doubt, warns_of_rejections=True)
+
+
+def _read_message(row: Row, columns: Sequence[Column]) -> list[int]:
+    """Return the values of `FIELDS`. Raises UsageError."""
+
+    def error(column: Column, problem: str) -> UsageError:
+        fields = "time, type (1 to 7), order id, size, price, direction (1 or -1)"
+        line = ",".join(row.cells)[:100]
+        return column.error(row, f"{problem}; a line of LOBSTER is {fields}, not {line!r}")
+
+    values = []
+    for column in columns:
+        if not _INTEGER.fullmatch(text := column.text(row)):
+            raise error(column, "is not a whole number")
+        values.append(int(text))
+    kind, _, size, price, direction = values
+    if not SUBMISSION <= kind <= HALT:
+        raise error(columns[0], "is not a type of message")
+    for column, amount in zip(columns[2:4], (size, price), strict=True):
+        if kind <= EXECUTION and not 1 <= amount <= MAX_INTEGER:
+            raise error(column, "is not between 1 and 2^63-1")
+    if direction not in _SIDES:
+        raise error(columns[-1], "is not a direction")
+    return values
 
 
 _SIDES: dict[int, tuple[Side, Side]] = {1: ("buy", "sell"), -1: ("sell", "buy")}

@@ -18,16 +18,18 @@ from msgspec.structs import asdict
 
 import gossipbook as gb
 from gossipbook.book.digest import book_root
+from gossipbook.book.events import REASONS
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import BY_NAME
 from gossipbook.book.payload import to_instructions
 from gossipbook.cli import cases
 from gossipbook.cli.answers import printable, say, table
-from gossipbook.cli.lobster import read_messages
-from gossipbook.cli.order_table import is_order_table, read_orders
+from gossipbook.cli.lobster import find_layout, read_messages
+from gossipbook.cli.order_table import read_orders, table_report
 from gossipbook.cli.stores import is_tape_file, replay_tape
+from gossipbook.cli.table_rows import Warnings
 from gossipbook.cli.terminal import progress
-from gossipbook.text import lines_of
+from gossipbook.text import is_comment, lines_of
 
 SYMBOL = "CASE"  # tick and lot are 1 and self-trade is allowed, as the files have it
 GENESIS = gb.Genesis("gossipbook replay", markets=[gb.Market(SYMBOL)])
@@ -36,6 +38,7 @@ LOSSY = gb.Link(latency=(0.005, 0.05), loss=0.1, duplication=0.02, reordering=0.
 PAUSE_S = 0.001  # the unit of timestamps: a shorter one could not tell two commands apart
 CONVERGENCE_DEADLINE_S = 300.0
 LONGEST_DIFF_LINES = 40
+ID_IN_USE = "an order with this id is still open"
 
 
 @click.command()
@@ -71,8 +74,9 @@ def replay(
     ioc order of that size at that price, which must trade with the one named. Left out are hidden
     executions, crosses, halts, and messages about orders that the file does not place.
 
-    A table of orders (CSV) has a header with side, price and quantity, and may have an id. Its
-    trades are told with --json.
+    A table of orders (CSV) has a header with side, price and quantity, and may have id, symbol,
+    action, order type, time in force and status. Each symbol gets its own book. Ignored columns and
+    rows that are left out or rejected are reported on stderr. --json prints trades and books.
 
     A mismatch exits with 1 and shows both versions on stderr; a malformed file exits with 2.
     Cases that hold only if every replacement loses its place are skipped and named.
@@ -134,14 +138,16 @@ def replay_cases(paths: tuple[str, ...], *, peers: int | None, seed: int, as_jso
 
 
 def _read(path: str) -> list[cases.Case]:
-    """The cases in a file: its first line says what it is."""
+    """The cases in a file: its content says what it is."""
     lines = lines_of(path)
-    first = next((line for line in lines if line.strip()), None)
+    first = next((line for line in lines if line.strip() and not is_comment(line)), None)
     if first is None:
-        raise gb.UsageError(f"{path} is empty")
+        raise gb.UsageError(f"{path} is empty, or has only comments")
     if first.lstrip().startswith("{"):
         return cases.read_cases(path, lines)
-    return [read_orders(path, lines) if is_order_table(first) else read_messages(path, lines)]
+    if layout := find_layout(lines):
+        return [read_messages(path, lines, layout)]
+    return read_orders(path, lines)
 
 
 def _is_comparable(case: cases.Case) -> bool:
@@ -189,6 +195,10 @@ def run_case(
     fields = "trades", "reject_seqs", "bids", "asks"
     report = {"case": case.name, **{field: engine.now(field) for field in fields}}
     report["root"] = engine.root.hex()
+    if case.warns_of_rejections:
+        rejections = _warn_of_rejections(case, engine)
+        if case.legend is not None:
+            report["table"] = table_report(case.legend, report, rejections)
     if cluster is not None:
         differences += [f"  {case.where}: {problem}" for problem in _spread(engine, cluster)]
         report["peers"] = [
@@ -196,6 +206,19 @@ def run_case(
             for peer in cluster.peers
         ]
     return report, differences
+
+
+def _warn_of_rejections(case: cases.Case, engine: "CaseEngine") -> list[tuple[int, int, str]]:
+    """Report the rejected rows on stderr, and return the line, order number and reason of each."""
+    commands = [(where, step) for where, step in case.steps if isinstance(step, cases.Command)]
+    warnings, rejections = Warnings(case.where), []
+    for position, reason in zip(engine.reject_seqs, engine.reject_reasons, strict=True):
+        where, command = commands[position]
+        line = int(where.rpartition(":")[2])
+        warnings.add(line, f"rejected: {reason}")
+        rejections.append((line, command.id, reason))
+    warnings.print()
+    return rejections
 
 
 def _difference(what: str, expected: Any, got: Any) -> list[str]:
@@ -228,6 +251,7 @@ class CaseEngine:
         self.trades: list[Any] = []
         self.new_trades: list[Any] = []
         self.reject_seqs: list[int] = []
+        self.reject_reasons: list[str] = []
         self._authors = authors
         self._lengths = [0] * len(authors)  # of their logs
         self._orders: dict[int, gb.OrderId] = {}  # id in the file -> the last order that bore it
@@ -242,7 +266,7 @@ class CaseEngine:
         seq = self._lengths[index]
         commands = self._commands(line, author)
         if not commands:
-            self.reject_seqs.append(self.fed)
+            self._reject(ID_IN_USE)
             return
         self.entries.append((index, commands))
         self._lengths[index] += 1
@@ -253,11 +277,15 @@ class CaseEngine:
             self.engine.apply((author, seq, place), instruction)
             for event in self.engine.events(self.engine.position - 1):
                 if isinstance(event, gb.Rejected):
-                    self.reject_seqs.append(self.fed)
+                    self._reject(REASONS[event.reason])
                 elif isinstance(event, gb.Trade):
                     ids = self._ids[event.taker], self._ids[event.maker]
                     self.new_trades.append((*ids, event.price, event.quantity))
         self.trades += self.new_trades
+
+    def _reject(self, reason: str) -> None:
+        self.reject_seqs.append(self.fed)
+        self.reject_reasons.append(reason)
 
     def _commands(self, line: cases.Command, author: gb.PeerId) -> list[gb.Command]:
         """The entry that the author signs; empty if the id of a new order is still resting."""

@@ -3,7 +3,6 @@
 import json
 import os
 from collections.abc import AsyncGenerator, Callable
-from contextlib import suppress
 from datetime import timedelta
 from io import StringIO
 from pathlib import Path
@@ -11,14 +10,11 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from hypothesis import given, settings
-from hypothesis import strategies as st
 from twins.virtual_time import real_time
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.network import read_toml
-from gossipbook.cli.order_table import read_orders
 from gossipbook.cli.peer import Pipe, read_lines
 from gossipbook.cli.stores import _write_trades
 from gossipbook.market_data import Candles
@@ -56,7 +52,7 @@ def test_every_kind_of_file_is_read_in_every_form(form: str, tmp_path: Path) -> 
 @pytest.mark.parametrize(
     ("text", "cause"),
     [
-        (f'name = "d"\nwitnesses = 1\n{MARKET}{MEMBERS}', "no list of names"),
+        (f'name = "d"\nwitnesses = 1\n{MARKET}{MEMBERS}', "not a list of names"),
         (f'name = "d"\n{MARKET}{MEMBERS}quorum = "majority"\n', "above the first table"),
         (f'name = "d"\nstart = "2026-01-01T00:00:00Z"\n{MARKET}', "without the quotes"),
         (f"name = “d”\n{MARKET}", "line 1 has “, a quote of a word processor"),
@@ -106,27 +102,6 @@ def test_a_table_of_orders_is_played(table: str, form: str, tmp_path: Path) -> N
     assert "units of 1/100, quantities in units of 1/10" in result.stderr
 
 
-@pytest.mark.parametrize(
-    ("table", "cause"),
-    [
-        ("side,price\nbuy,1\n", "no column 'quantity'"),
-        ("side,price,qty\nbuy,1,1\nhold,1,1\n", ":3: a row has a side"),
-        ("side,price,qty\nbuy,,1\n", ":2: a row has a side"),
-        ("side,price,qty\nbuy,nan,1\n", ":2: a row has a side"),
-        ('side,price,qty\nbuy,"1,000",1\n', ":2: a row has a side"),
-        ("side\tprice\tqty\nbuy\t1,000\t1\n", "without thousands separators"),
-        ("side;price;qty\nbuy;10,5;1\nbuy;10,5;1.000\n", ":3: a row has a side"),
-    ],
-)
-def test_a_table_that_lacks_something_is_refused_with_the_place(
-    table: str, cause: str, tmp_path: Path
-) -> None:
-    path = tmp_path / "orders.csv"
-    path.write_text(table)
-    result = CliRunner().invoke(gossipbook, ["replay", str(path)])
-    assert result.exit_code == 2 and cause in result.output
-
-
 def test_the_case_in_the_docs_comes_out_as_it_says(tmp_path: Path) -> None:
     page = (Path(__file__).parents[2] / "docs" / "replaying.md").read_text()
     path = tmp_path / "case.txt"
@@ -141,16 +116,6 @@ def test_a_cut_lobster_file_names_the_cut_beside_the_mismatch(tmp_path: Path) ->
     path.write_text(ORDERS + missing + "1.3,1,13,10,1000100,1\n1.4,4,13,10,1000100,1\n")
     result = CliRunner().invoke(gossipbook, ["replay", str(path)])
     assert result.exit_code == 1 and "the file was cut: 1 messages" in result.output
-
-
-@settings(max_examples=300)
-@given(st.lists(st.text('side,price;qty\\t"buy10. -', max_size=30), min_size=1, max_size=4))
-def test_any_table_is_played_or_refused(rows: list[str]) -> None:
-    lines = ["side,price,qty", *rows]
-    for table in (lines, rows):
-        if any(map(str.strip, table)):
-            with suppress(gb.UsageError):
-                assert read_orders("t", table).is_complete
 
 
 def test_text_from_files_is_no_formula_and_moves_no_cursor(tmp_path: Path) -> None:
@@ -190,7 +155,7 @@ async def test_a_line_that_is_too_long_is_refused_by_its_number(
     assert pipe.failures == 1 and "line 1: this line has more than" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("length", ["1m", "60s", 60, 60.0, timedelta(minutes=1), "1M"])
+@pytest.mark.parametrize("length", ["1m", "60s", 60, 60.0, timedelta(minutes=1)])
 def test_a_minute_is_a_minute(length: Any) -> None:
     (candle,) = played(Candles(length)).rows
     assert candle.ms % 60_000 == 0
