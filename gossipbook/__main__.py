@@ -18,8 +18,8 @@ def main() -> None:
         if missing not in _NEEDED:
             raise
         print(
-            f"gossipbook: the command line needs {missing}, which is not installed; run: "
-            "pip install 'gossipbook[cli]'",
+            f"gossipbook: the command line needs {missing}, which is not installed; in a checkout "
+            "of gossipbook, run: pip install '.[cli]'",
             file=sys.stderr,
         )
         sys.exit(2)

@@ -46,7 +46,7 @@ def _failure(error: BaseException) -> dict[str, str]:
     while isinstance(cause, BaseExceptionGroup):  # of a nursery
         cause = cause.exceptions[0]
     if isinstance(cause, ModuleNotFoundError) and cause.name and "." not in cause.name:
-        remedy = "install the dependencies of gossipbook[dev,bench] there"
+        remedy = "install it there, in a checkout: pip install -e '.[dev,bench]'"
         return {"error": f"{sys.executable} cannot import {cause.name}; {remedy}"}
     if isinstance(cause, Lacks | ImportError):  # an older package may not have what worlds import
         return {"lacks": str(cause)}

@@ -21,8 +21,8 @@ try:
     from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 except ImportError as error:
     raise ImportError(
-        "gossipbook.sim.strategies needs Hypothesis, which is not installed; run: "
-        "pip install 'gossipbook[testing]'"
+        "gossipbook.sim.strategies needs Hypothesis, which is not installed; in a checkout of "
+        "gossipbook, run: pip install '.[testing]'"
     ) from error
 
 from gossipbook.book.commands import (

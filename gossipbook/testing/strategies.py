@@ -21,7 +21,8 @@ try:
     from hypothesis import strategies as st
 except ImportError as error:
     raise ImportError(
-        "gossipbook.testing needs Hypothesis; run: pip install 'gossipbook[testing]'"
+        "gossipbook.testing needs Hypothesis; in a checkout of gossipbook, run: "
+        "pip install '.[testing]'"
     ) from error
 
 from gossipbook.errors import UsageError

@@ -45,4 +45,4 @@ def test_a_missing_library_is_named_with_the_remedy(monkeypatch, capsys, missing
     assert caught.value.code == 2
     said = capsys.readouterr().err
     assert f"needs {missing}" in said
-    assert "pip install 'gossipbook[cli]'" in said
+    assert "pip install '.[cli]'" in said
