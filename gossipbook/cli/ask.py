@@ -21,6 +21,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
+from hashlib import sha256
 
 import click
 import trio
@@ -39,6 +40,8 @@ PATIENCE_S = 10.0  # with a client that does not ask, or does not take its answe
 LIFE_S = 1.0
 SILENCE_S = 15.0  # of a peer that hangs
 LONGEST_ADDRESS_BYTES = 103  # on macOS; 107 on Linux
+LONGEST_NAME_BYTES = 87  # what Linux leaves after "/proc/self/fd/12345/"
+HAS_PROC_FD = sys.platform.startswith("linux")
 
 log = logging.getLogger("gossipbook.ask")
 
@@ -94,12 +97,7 @@ def exchange(store: str, line: str) -> Fields:
     except TimeoutError:
         text = f"the peer of {store} hangs: it has said nothing for {SILENCE_S:g} s"
     except (FileNotFoundError, ConnectionRefusedError):
-        text = f"there is no store {store}; name the file that the peer has as --store"
-        if os.path.exists(store):
-            text = (
-                f"no peer answers for {store}; start one with `gossipbook peer --serve ...`. If it "
-                "has just been started, try again; if it is older than an update, restart it"
-            )
+        text = why_no_listener(path, store)
     except PermissionError:
         text = f"only the user who runs the peer of {store} may ask it; use `sudo -u USER`"
     except (OSError, json.JSONDecodeError):
@@ -113,6 +111,23 @@ def exchange(store: str, line: str) -> Fields:
                 f"{MOST_CLIENTS} ask at once; try again"
             )
     raise gb.UsageError(text)
+
+
+def why_no_listener(path: str, store: str) -> str:
+    """Return the cause and the remedy for a socket that is missing or refuses connections."""
+    if not os.path.exists(store):
+        return f"there is no store {store}; name the file that the peer has as --store"
+    if is_too_long(path) and not HAS_PROC_FD:
+        return (
+            f"the path {path} is too long for a Unix socket, which takes {LONGEST_ADDRESS_BYTES} "
+            "bytes; stop the peer, and move the store and the files beside it to a shorter path"
+        )
+    if os.path.isfile(path) or os.path.isdir(path):
+        return f"{path} is not a socket; move it away, and restart the peer"
+    return (
+        f"no peer answers for {store}; start one with `gossipbook peer --serve ...`. If it has "
+        "just been started, try again; if it is older than an update, restart it"
+    )
 
 
 def is_listening(store: str) -> bool:
@@ -301,14 +316,27 @@ async def send(stream: trio.SocketStream, reply: Fields) -> None:
 
 
 def socket_of(store: str) -> str:
-    """The socket beside the store; the same for every path that leads to the store."""
-    return f"{os.path.realpath(store)}.socket"
+    """The socket beside the store; the same for every path that leads to the store.
+
+    A name that cannot fit into a socket's address is cut, and kept unique by its hash.
+    """
+    folder, name = os.path.split(os.path.realpath(store))
+    path = os.path.join(folder, f"{name}.socket")
+    if is_too_long(path) and len(os.fsencode(f"{name}.socket")) > LONGEST_NAME_BYTES:
+        digest = sha256(os.fsencode(name)).hexdigest()
+        return os.path.join(folder, f"{name[:15]}-{digest[:16]}.socket")
+    return path
+
+
+def is_too_long(path: str) -> bool:
+    """Return whether a path exceeds the size of a socket's address."""
+    return len(os.fsencode(path)) > LONGEST_ADDRESS_BYTES
 
 
 @contextmanager
 def address_of(path: str) -> Iterator[str]:
     """A path that is short enough for a socket's address. It is valid during the block."""
-    if len(os.fsencode(path)) <= LONGEST_ADDRESS_BYTES or not sys.platform.startswith("linux"):
+    if not (is_too_long(path) and HAS_PROC_FD):
         yield path
         return
     folder = os.open(os.path.dirname(path), os.O_PATH)

@@ -228,6 +228,37 @@ async def test_a_path_longer_than_a_sockets_address_will_do(tmp_path: Path) -> N
         assert (await call(tmp_path / "link.db", "health")).exit_code == 0, "by any way to it"
 
 
+@pytest.mark.skipif(not ask.HAS_PROC_FD, reason="the temporary folder may be too deep elsewhere")
+@pytest.mark.parametrize("stem", ["a" * 76, "a" * 200, "\N{TEACUP WITHOUT HANDLE}" * 50])
+@real_time
+async def test_stores_with_long_similar_names_reach_their_own_peers(
+    tmp_path: Path, stem: str
+) -> None:
+    first, second = tmp_path / f"{stem}1.db", tmp_path / f"{stem}2.db"
+    async with asked(first) as one, asked(second) as other:
+        assert (await call(first, "buy 1 50")).exit_code == 0
+        assert (one.entry_count, other.entry_count) == (1, 0)
+    assert list(tmp_path.glob("*.socket")) == []
+
+
+@real_time
+async def test_without_proc_a_deep_folder_is_named_as_the_cause(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ask, "HAS_PROC_FD", False)
+    store = tmp_path / ("long" * 30) / "me.db"
+    store.parent.mkdir()
+    async with asked(store):
+        assert "is too long for a Unix socket" in (await call(store, "health")).stderr
+
+
+@real_time
+async def test_file_in_place_of_the_socket_is_named_as_the_cause(store: Path) -> None:
+    Path(f"{store}.socket").touch()
+    async with asked(store):
+        assert "me.db.socket is not a socket" in (await call(store, "health")).stderr
+
+
 # ------------------------------------------------------------------ slow and dead clients
 
 
