@@ -18,6 +18,7 @@ from gossipbook.cli.live_market import LiveMarket, refuse_options_of_a_story
 from gossipbook.cli.page_file import check_page, is_given, refuse_useless_options, save_page
 from gossipbook.cli.processes import Processes, ProcessFailed
 from gossipbook.cli.screen import Screen, print_sentence
+from gossipbook.cli.start_failure import report_start_failure
 from gossipbook.cli.story import Story, World
 from gossipbook.cli.story_recorder import Recorder
 from gossipbook.cli.terminal import progress_bar
@@ -46,6 +47,7 @@ PAGE_S = 32  # the length of its story, so that each fault has some seconds to s
 LEAST_PEERS = 3
 MOST_PEERS = len(NAMES) - 1  # one more joins
 MOST_PROCESSES = 12  # each takes some 50 MB of memory
+ENDING_SIGNALS = {signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)}  # Windows: no SIGHUP
 WITNESSES = 7  # two may be away; each votes with all others, so many would talk of little else
 
 
@@ -184,6 +186,12 @@ def simulate(
     f"has {LIVE_PEERS} peers if --peers is left out.",
 )
 @click.option(
+    "--web-port",
+    type=click.IntRange(0, 65_534),
+    metavar="PORT",
+    help="With --web: serve the two pages at PORT and PORT + 1, instead of at free ports.",
+)
+@click.option(
     "--processes",
     type=click.IntRange(LEAST_PEERS, MOST_PROCESSES),
     help="Instead of --peers: so many processes, with TLS between them and stores on disk.",
@@ -212,6 +220,7 @@ def demo(
     page: Path | None,
     opens: bool,
     web: bool,
+    web_port: int | None,
     **link: Any,
 ) -> None:
     """Watch peers trade in real time: some cut off, a late joiner, a crash, a key used twice.
@@ -225,7 +234,9 @@ def demo(
     --web, you trade with the peers yourself.
     """
     if web:
-        trade_live(peers, markets, seed, opens=opens, **link)
+        trade_live(peers, markets, seed, opens=opens, port=web_port or 0, **link)
+    if web_port is not None:
+        raise click.UsageError("--web-port is for the pages of a live market; add --web")
     refuse_useless_options(page, opens, peers)
     if processes is not None:
         refuse_options_of_one_process()
@@ -262,7 +273,14 @@ def demo(
 
 
 def trade_live(
-    peers: int, markets: int, seed: int, *, opens: bool, latency: tuple[float, float], **link: float
+    peers: int,
+    markets: int,
+    seed: int,
+    *,
+    opens: bool,
+    port: int,
+    latency: tuple[float, float],
+    **link: float,
 ) -> NoReturn:
     """Run a live market until a signal ends it."""
     peers = peers if is_given("peers") else LIVE_PEERS
@@ -275,8 +293,10 @@ def trade_live(
         seed=seed,
         tell=partial(print_sentence, to_stderr=False),
         opens=opens or sys.stdout.isatty(),
+        port=port,
     )
-    number = market.run()
+    with report_start_failure():
+        number = market.run()
     end_as_told(*[number] * (number != signal.SIGINT))
 
 
@@ -402,14 +422,15 @@ def keep_pace(cluster: gb.sim.Cluster, watch: Callable[[], None]) -> None:
 
 
 def end_signals_in_good_order() -> None:
-    for number in {signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)}:
+    for number in ENDING_SIGNALS:
         if signal.getsignal(number) == signal.SIG_DFL:  # nohup, for one, shuts SIGHUP off
             signal.signal(number, leave_in_good_order)
 
 
 def leave_in_good_order(number: int, _: object) -> None:
     """Handle a signal that ends the program: clean up first, as after Ctrl-C."""
-    signal.signal(number, signal.SIG_DFL)
+    for ending in ENDING_SIGNALS:  # a repeat must not cut the cleanup short
+        signal.signal(ending, signal.SIG_IGN)
     raise KeyboardInterrupt(number)
 
 

@@ -57,10 +57,12 @@ class LiveMarket:
     tell: Callable[[float, str], None]
     opens: bool
     """Whether to show the pages in the browser, if there is one."""
+    port: int = 0
+    """The port of the first page; the second has the next one. 0 picks free ports."""
 
     def run(self) -> int:
         """Run it until a signal ends it. Returns the signal. Raises UsageError without the extra
-        ``web``."""
+        ``web``, and if a port is taken."""
         try:
             import gossipbook.services.web  # noqa: F401  (asked for before the peers start)
         except ImportError as error:
@@ -94,7 +96,11 @@ class LiveMarket:
             peers = await stack.enter_async_context(
                 gb.open_peers(genesis, len(keys), network=network, keypairs=keys)
             )
-            pages = [await stack.enter_async_context(serve(peer, port=0)) for peer in peers[:2]]
+            ports = (self.port, self.port + 1) if self.port else (0, 0)
+            pages = [
+                await stack.enter_async_context(serve(peer, port=port))
+                for peer, port in zip(peers, ports, strict=False)
+            ]
             async with trio.open_nursery() as nursery:
                 rate = ORDERS_A_SECOND / len(peers[2:])
                 for number, peer in enumerate(peers[2:]):

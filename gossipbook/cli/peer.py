@@ -1,9 +1,9 @@
 """`gossipbook peer`: runs a peer for its user, who talks to it at a terminal or through a pipe.
 
 Exit status: 0 as demanded, also when a signal ends a peer that was to serve; 1 if a command from
-a pipe failed; 2 for wrong options and files; 129, 130 and 143 if SIGHUP, SIGINT or SIGTERM came
-before the user had left or the pipe was read. To a peer that is to serve, SIGHUP only says that the
-log file was moved away.
+a pipe failed; 2 for wrong options, addresses and files; 75 if the store cannot be opened at
+present; 129, 130 and 143 if SIGHUP, SIGINT or SIGTERM came before the user had left or the pipe was
+read. To a peer that is to serve, SIGHUP only says that the log file was moved away.
 """
 
 import codecs
@@ -11,7 +11,6 @@ import gc
 import json
 import logging
 import os
-import signal
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import (
@@ -38,6 +37,8 @@ from gossipbook.cli.capacity import config_for, reserve_descriptors
 from gossipbook.cli.names import load_names
 from gossipbook.cli.peer_services import Service, metrics_at, page_at
 from gossipbook.cli.prompt import Session, read_duration
+from gossipbook.cli.signals import receive_signals, wait_for_end
+from gossipbook.cli.start_failure import report_start_failure
 from gossipbook.services import systemd
 
 NOT_ADMITTED = (
@@ -45,8 +46,6 @@ NOT_ADMITTED = (
     "`replace-key OLD {0}` if its key takes the place of a lost one"
 )
 UNCONFIRMED = "orders wait until another peer has confirmed how long this key's log is"
-ENDING_SIGNALS = (signal.SIGINT, signal.SIGTERM)
-HANGUP = getattr(signal, "SIGHUP", None)  # not on Windows
 LONGEST_LINE_BYTES = 65_536
 """A longer line is refused, and no part of it carried out."""
 LOOK_S = 0.25
@@ -184,7 +183,6 @@ def peer(
     services: list[Service] = [
         partial(know_names, store=store),
         partial(answer_clients, store=store),
-        systemd.notify,
     ]
     pipe = Pipe(None if serve and sits_there else sys.stdin, store, as_json=as_json, stays=stays)
     talk: Talk = pipe.talk
@@ -211,9 +209,12 @@ def peer(
             talk = partial(talk_at_terminal, store=store)
     except ImportError as error:
         raise gb.UsageError(str(error)) from None
+    services.append(systemd.notify)  # last: READY means that all the others listen
     trade = partial(trade_randomly, rate_per_s=rate or 5, seed=bot_seed, alone=alone)
     on_hangup = logs.reopen if stays and not at_terminal else None
-    ended_by = trio.run(run_peer, opening, talk, services, trade if bot else None, on_hangup)
+    run = partial(run_peer, on_hangup=on_hangup, ignore_repeats=True)
+    with report_start_failure():
+        ended_by = trio.run(run, opening, talk, services, trade if bot else None)
     raise SystemExit(128 + ended_by if ended_by and not stays else int(pipe.failures > 0))
 
 
@@ -226,11 +227,14 @@ async def run_peer(
     talk: Talk,
     services: Sequence[Service] = (),
     bot: Callable[[gb.Peer], Awaitable[None]] | None = None,
+    *,
     on_hangup: Callable[[], None] | None = None,
+    ignore_repeats: bool = False,
 ) -> int:
     """Run a peer until ``talk`` returns or a signal comes. Returns the signal, or 0.
 
-    SIGHUP ends the peer, too, unless it is handled by ``on_hangup``.
+    SIGHUP ends the peer, too, unless it is handled by ``on_hangup``. ``ignore_repeats`` is for a
+    process that exits next: after one signal, further ones stay ignored.
 
     Python's garbage collector is off while the store is read. Later it runs seldom, and only on
     newer objects. Otherwise starts and pauses are longer (python -m bench.storage --only restart,
@@ -238,10 +242,7 @@ async def run_peer(
     """
     ended_by = 0
     sys.setswitchinterval(0.0005)  # a submit waits less for the threads that check and write
-    watched = [*ENDING_SIGNALS]
-    if HANGUP and signal.getsignal(HANGUP) != signal.SIG_IGN:  # as nohup leaves it
-        watched.append(HANGUP)
-    with trio.open_signal_receiver(*watched) as signals:
+    with receive_signals(ignore_repeats=ignore_repeats) as signals:
         async with AsyncExitStack() as stack:
             gc.disable()
             try:
@@ -250,7 +251,11 @@ async def run_peer(
                 gc.enable()
             gc.collect()
             gc.freeze()
-            served = [await stack.enter_async_context(service(peer)) for service in services]
+            try:
+                served = [await stack.enter_async_context(service(peer)) for service in services]
+            except gb.UsageError:
+                await stack.aclose()  # or the nurseries of earlier services would wrap the error
+                raise
             remarks = [line for line in served if line]
             if obstacle := why_not_yet(peer):
                 remarks.append(obstacle)
@@ -264,20 +269,9 @@ async def run_peer(
                 nursery.start_soon(log_admission, peer)
                 if bot is not None:
                     nursery.start_soon(bot, peer)
-                ended_by = await until_told_to_end(signals, on_hangup)
+                ended_by = await wait_for_end(signals, on_hangup)
                 nursery.cancel_scope.cancel()
-            for number in watched:
-                signal.signal(number, signal.SIG_IGN)  # it is leaving already
     return ended_by
-
-
-async def until_told_to_end(
-    signals: AsyncIterator[int], on_hangup: Callable[[], None] | None
-) -> int:
-    """Wait for a signal that ends the peer, and return it."""
-    while (number := await anext(signals)) == HANGUP and on_hangup is not None:
-        on_hangup()
-    return number
 
 
 @asynccontextmanager

@@ -139,10 +139,15 @@ class RemotePeer(PeerProcess):
         self.status, self._ready = {}, False
 
     def freeze(self) -> None:
-        """Stop it with SIGSTOP; returns when it stands still."""
+        """Stop it with SIGSTOP, and return once it has stopped. Raises ProcessFailed."""
         self.statistics()
         self.process.send_signal(signal.SIGSTOP)
-        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED)
+        if self.process.returncode is None:
+            _, status = os.waitpid(self.process.pid, os.WUNTRACED)
+            if not os.WIFSTOPPED(status):  # this wait has reaped it, so Popen cannot
+                self.process.returncode = os.waitstatus_to_exitcode(status)
+        if self.process.returncode is not None:
+            raise self._failure()
         self.frozen = True
 
     def thaw(self) -> None:
@@ -227,7 +232,7 @@ class Processes:
         keep: Path | None,
         watch: Callable[[], None],
     ) -> None:
-        if not hasattr(signal, "SIGSTOP") or not hasattr(os, "waitid"):
+        if not hasattr(signal, "SIGSTOP"):
             raise gb.UsageError("this system cannot freeze a process; leave out --processes")
         self.genesis = genesis
         self.folder = make_folder(keep)

@@ -176,9 +176,9 @@ def ladder(story: Story, index: int, height: int) -> Panel:
 
     def row(level: gb.PriceLevel, colour: str) -> tuple[RenderableType, ...]:
         bar = Bar(most, 0, float(level.quantity), color=colour)
-        return f"{level.price:,}", f"{level.quantity:,}", bar
+        return f"{level.price:,f}", f"{level.quantity:,f}", bar
 
-    spread = f"{subtract(asks[0].price, bids[0].price):,}" if bids and asks else "-"
+    spread = f"{subtract(asks[0].price, bids[0].price):,f}" if bids and asks else "-"
     grid = Table.grid(padding=(0, 1))
     grid.add_column(justify="right", min_width=9, no_wrap=True)
     grid.add_column(justify="right", min_width=7, no_wrap=True)

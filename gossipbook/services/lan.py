@@ -41,7 +41,8 @@ try:
     from zeroconf import InterfaceChoice, ServiceBrowser, ServiceInfo, ServiceListener, Zeroconf
 except ImportError:
     raise ImportError(
-        "gossipbook.services.lan needs zeroconf; run: pip install 'gossipbook[lan]'"
+        "gossipbook.services.lan needs zeroconf; in a checkout of gossipbook, run: "
+        "pip install '.[lan]'"
     ) from None
 
 Interface = IPv4Interface | IPv6Interface
@@ -77,7 +78,7 @@ async def announce_and_find(
     start = partial(_Neighbourhood, peer, genesis, trio.lowlevel.current_trio_token(), interfaces)
     try:
         neighbourhood = await trio.to_thread.run_sync(start)
-    except (OSError, ZeroconfError) as error:
+    except (OSError, RuntimeError, ZeroconfError) as error:  # RuntimeError: no IPv4 interface
         raise UsageError(
             f"this machine's network gives no multicast ({error or type(error).__name__}); name "
             "the other peers' addresses instead"

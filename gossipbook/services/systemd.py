@@ -20,7 +20,7 @@ LOOK_S = 10.0
 
 @asynccontextmanager
 async def notify(peer: PeerView) -> AsyncIterator[None]:
-    """Keep systemd informed during the block."""
+    """Send READY, and then the peer's status during the block. Enter it after every listener."""
     if "NOTIFY_SOCKET" not in os.environ:
         yield
         return

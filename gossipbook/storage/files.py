@@ -1,6 +1,7 @@
 """Store files: SQLite connections, locking, and crash-safe renaming and copying."""
 
 import ctypes
+import errno
 import os
 import shutil
 import sqlite3
@@ -35,6 +36,15 @@ AUTOCOMMIT: dict[str, Any] = (
 """Each statement is a transaction, unless BEGIN says otherwise. A later Python has another default.
 """
 
+
+TRANSIENT_ERRNOS = (
+    errno.EWOULDBLOCK,
+    errno.ENOSPC,
+    errno.EDQUOT,
+    errno.ENOMEM,
+    errno.ENFILE,
+)
+TRANSIENT_CODES = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_FULL)
 
 WAL_VERSIONS = b"\x02\x02"
 """Bytes 18 and 19 of the header: written and read through a write-ahead log."""
@@ -157,13 +167,13 @@ def lock(path: Path) -> FileIO | None:
         raise StoreError(f"the store {path} cannot be opened: {error}") from error
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError:
+    except OSError as error:
         with file:
             holder = os.pread(descriptor, 32, 0).decode(errors="replace").strip() or "unknown"
         raise StoreError(
             f"the store {path} is in use by another peer (process {holder}); stop that one first, "
             "or give this peer a store and a key of its own"
-        ) from None
+        ) from error
     with suppress(OSError):  # only for the message above
         os.ftruncate(descriptor, 0)
         os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
@@ -235,6 +245,16 @@ def cannot_open(path: Path, error: Exception) -> StoreError:
             "they hold, and nothing is signed before they have"
         )
     return StoreError(f"the store {path} cannot be opened: {error}")
+
+
+def is_transient(error: BaseException) -> bool:
+    """Return whether a store error was caused by a lock, a full disk or another shortage, which may
+    end without any change to the store."""
+    if isinstance(error, OSError):
+        return error.errno in TRANSIENT_ERRNOS
+    if isinstance(error, sqlite3.Error):
+        return getattr(error, "sqlite_errorcode", 0) & 0xFF in TRANSIENT_CODES
+    return error.__cause__ is not None and is_transient(error.__cause__)
 
 
 def is_not_a_database(error: Exception) -> bool:

@@ -61,7 +61,9 @@ def parse(text: object, *, port_zero: bool = False) -> HostPort:
             ord(char) < 33 or char.isspace() or char in "[]/@" for char in host
         )
     is_port = port_text.isascii() and port_text.isdigit() and len(port_text) <= 5
-    if not (colon and is_sound and is_port and len(text.encode()) <= MAX_ADDRESS_BYTES):
+    is_unicode = not re.search(r"[\ud800-\udfff]", text)  # as bytes of argv that are not UTF-8
+    fits = is_unicode and len(text.encode()) <= MAX_ADDRESS_BYTES
+    if not (colon and is_sound and is_port and fits):
         raise UsageError(
             f"address {text[:200]!r} is not HOST:PORT; write it like '203.0.113.5:7000', "
             "'example.org:7000' or '[2001:db8::5]:7000'"

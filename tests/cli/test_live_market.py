@@ -5,9 +5,11 @@ import json
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from urllib.request import urlopen
 
 import pytest
@@ -78,6 +80,29 @@ def test_a_signal_that_ends_it_is_what_it_dies_of(started):
     assert errors == ""
 
 
+def two_free_ports():
+    """Return a free port whose successor is free, too."""
+    while True:
+        with socket.create_server(("127.0.0.1", 0)) as first, suppress(OSError, OverflowError):
+            port = first.getsockname()[1]
+            socket.create_server(("127.0.0.1", port + 1)).close()
+            return port
+
+
+@pytest.mark.long
+def test_pages_are_served_at_the_given_port_and_the_next():
+    port, said = two_free_ports(), []
+
+    def tell(at_s, sentence):
+        said.append(sentence)
+        if "Ctrl-C" in sentence:
+            signal.raise_signal(signal.SIGINT)
+
+    live_market.LiveMarket(MARKETS[:1], NAMES[:5], gb.Link(), 1, tell, opens=False, port=port).run()
+    assert said[1].startswith(f"alice's page: http://127.0.0.1:{port}/#token=")
+    assert said[2].startswith(f"bob's page: http://127.0.0.1:{port + 1}/#token=")
+
+
 def test_a_closed_pipe_ends_it_with_the_error_that_click_knows():
     def tell(at_s, sentence):
         raise BrokenPipeError(errno.EPIPE, "closed")
@@ -134,4 +159,4 @@ def test_without_the_extra_the_error_names_the_command_that_helps(monkeypatch):
     monkeypatch.setitem(sys.modules, "uvicorn", None)
     result = run()
     assert result.exit_code == 2
-    assert "pip install 'gossipbook[web]'" in " ".join(result.stderr.split())
+    assert "pip install '.[web]'" in " ".join(result.stderr.split())

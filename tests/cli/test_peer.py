@@ -109,11 +109,7 @@ def test_a_missing_package_is_named_with_its_extra(
     monkeypatch.delitem(sys.modules, "gossipbook.services.lan", raising=False)
     monkeypatch.setitem(sys.modules, "zeroconf", None)
     result = files.run("--lan")
-    assert (
-        result.exit_code == 2
-        and "zeroconf" in result.stderr
-        and "'gossipbook[lan]'" in result.stderr
-    )
+    assert result.exit_code == 2 and "zeroconf" in result.stderr and "'.[lan]'" in result.stderr
 
 
 def test_a_peer_that_is_no_member_names_its_id(files: Files) -> None:

@@ -18,7 +18,7 @@ from twins.programs import run_python
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
-from gossipbook.cli.processes import RemotePeer, as_line
+from gossipbook.cli.processes import ProcessFailed, RemotePeer, as_line
 
 pytestmark = pytest.mark.skipif(
     not sys.platform.startswith("linux"), reason="looks for processes in /proc"
@@ -118,6 +118,31 @@ def is_alive(pid):
 
 
 @pytest.fixture
+def sleeper(tmp_path, monkeypatch):
+    """A peer whose process only sleeps, on a system without os.waitid."""
+    monkeypatch.delattr(os, "waitid")
+    peer = RemotePeer(0, "alice", tmp_path, key="alice")
+    peer.program = ("sh", "-c", "exec sleep 60")
+    peer.statistics = lambda: None
+    peer.start()
+    yield peer
+    peer.kill()
+
+
+def test_freeze_returns_once_the_process_has_stopped(sleeper):
+    sleeper.freeze()
+    state = Path(f"/proc/{sleeper.process.pid}/stat").read_text().rpartition(")")[2].split()[0]
+    assert (state, sleeper.frozen, sleeper.process.poll()) == ("T", True, None)
+
+
+def test_freeze_reports_a_process_that_dies_meanwhile(sleeper):
+    sleeper.process.send_signal = lambda number: None
+    os.kill(sleeper.process.pid, signal.SIGKILL)
+    with pytest.raises(ProcessFailed, match="SIGKILL"):
+        sleeper.freeze()
+
+
+@pytest.fixture
 def frozen(tmp_path):
     """The demo at the moment when one of its processes is frozen, and reads no end of anything."""
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
@@ -181,6 +206,7 @@ def test_a_process_that_ends_by_itself_is_a_bad_end_with_its_last_words(frozen, 
         (["--processes", "3", "--peers", "8"], "give --peers or --processes, not both"),
         (["--processes", "3", "--loss", "0"], "--loss is for the network inside one process"),
         (["--processes", "3", "--latency", "1", "2"], "--latency is for the network inside one"),
+        (["--web-port", "8080"], "--web-port is for the pages of a live market; add --web"),
         (["--processes", "2"], "3<=x<=12"),
         (["--keep", "here"], "--keep is for stores on disk; add --processes 5"),
         (["--processes", "3", "--keep", "."], "holds stray already; name an empty or a new folder"),

@@ -1,0 +1,48 @@
+"""The signals that end `gossipbook peer`.
+
+``trio.open_signal_receiver`` restores the default handlers at the end of its block, and raises
+unread signals again. A repeated SIGTERM would then kill a process that is already exiting cleanly.
+"""
+
+import math
+import signal
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import contextmanager
+
+import trio
+
+HANGUP = getattr(signal, "SIGHUP", None)  # not on Windows
+
+
+@contextmanager
+def receive_signals(*, ignore_repeats: bool) -> Iterator[AsyncIterator[int]]:
+    """Yield an iterator over the SIGINT, SIGTERM and SIGHUP that arrive during the block.
+
+    Afterwards the previous handlers are restored. With ``ignore_repeats``, if any signal has
+    arrived, all three are ignored instead for the rest of the process.
+    """
+    watched = [signal.SIGINT, signal.SIGTERM]
+    if HANGUP and signal.getsignal(HANGUP) != signal.SIG_IGN:  # as nohup leaves it
+        watched.append(HANGUP)
+    token, has_arrived = trio.lowlevel.current_trio_token(), False
+    sender, receiver = trio.open_memory_channel[int](math.inf)  # unread only while opening, closing
+
+    def handle(number: int, frame: object) -> None:
+        nonlocal has_arrived
+        has_arrived = True
+        token.run_sync_soon(sender.send_nowait, number, idempotent=True)
+
+    previous = {number: signal.signal(number, handle) for number in watched}
+    try:
+        yield receiver
+    finally:
+        for number, handler in previous.items():
+            signal.signal(number, signal.SIG_IGN if ignore_repeats and has_arrived else handler)
+
+
+async def wait_for_end(signals: AsyncIterator[int], on_hangup: Callable[[], None] | None) -> int:
+    """Wait for a signal that ends the peer, and return it. With ``on_hangup``, SIGHUP calls that
+    instead."""
+    while (number := await anext(signals)) == HANGUP and on_hangup is not None:
+        on_hangup()
+    return number
