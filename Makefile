@@ -51,7 +51,7 @@ test-long: $(VENV)/.long-installed  ## the slow tests: fault schedules, processe
 	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m long
 
 $(VENV)/.long-installed: $(STAMP)
-	@$(PIP) --editable '.[browser,dataframes,dask]'
+	@$(PIP) --editable '.[browser,dataframes,dask,openapi]'
 	@touch $@
 
 latest:  ## the tests with the newest release of everything, in .venv-latest

@@ -47,7 +47,7 @@ async def listen(alice: aio.Peer) -> None:
 
 async def buy(bob: aio.Peer) -> None:
     wish = gb.LimitOrder("TEA", "buy", price="9.55", quantity=4)
-    client_id = time.time_ns()
+    client_id = time.time_ns()  # for later calls: max(client_id + 1, time.time_ns())
     try:
         async with asyncio.timeout(0.001):  # far too short
             await bob.place(wish, client_id=client_id)

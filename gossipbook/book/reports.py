@@ -170,6 +170,13 @@ class Reports:
         wanted = records[0 if last is None else max(0, end - last) : end]
         return [self._trade(self._position_at(record), record) for record in wanted]
 
+    def latest_signed_ms(self, until: Key) -> tuple[int, bool]:
+        """Return the latest time at which a command up to `until` was signed, and whether that
+        command is here. If it is not, all commands count."""
+        history, position = self._history, self._index.position_of(until)
+        end = len(history) if position is None else position + 1
+        return max(history.times[history.carried : end], default=0), position is not None
+
     def trade_records(self, start: int, end: int) -> list[int]:
         """Return the records of the trades that the commands between two positions made."""
         history = self._history

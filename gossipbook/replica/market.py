@@ -498,6 +498,16 @@ class MarketReplica:
             trades[:0] = past.trades(None if last is None else last - len(trades))
         return trades
 
+    def latest_signed_ms(self, until: Key) -> int:
+        """Return the latest time at which a known command up to this one was signed."""
+        latest_ms = 0
+        for engine in [*(past for _, past, _ in self._retired), self.engine]:
+            signed_ms, is_reached = engine.latest_signed_ms(until)
+            latest_ms = max(latest_ms, signed_ms)
+            if is_reached:
+                break
+        return latest_ms
+
     def fills(
         self,
         author: PeerId,

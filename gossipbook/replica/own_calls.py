@@ -23,6 +23,7 @@ class OwnCalls:
         self._calls: dict[int, Call] = {}
         self._pruned: PrunedOrders | None = None  # decoded when a retry first needs it
         self._latest_forgotten = 0
+        self._highest_id = 0
         self._read = 0
 
     def find(self, client_id: int) -> Call | None:
@@ -37,6 +38,11 @@ class OwnCalls:
                 "look at your trades and open orders, and give new calls a higher id"
             )
         return call
+
+    def highest_id(self) -> int:
+        """Return the highest client id in the author's log; 0 if there is none."""
+        self._read_on()
+        return max(self._highest_id, self._latest_forgotten)
 
     def is_same(self, call: Call, commands: Sequence[Instruction]) -> bool:
         """Return False if what is known of the call proves that it had other commands."""
@@ -98,5 +104,7 @@ class OwnCalls:
             return
         for entry in log.between(self._read, log.length):
             replica.commands_in(entry)  # which decodes its client ids
-            self._calls.update((call.client_id, call) for call in calls_in(entry))
+            for call in calls_in(entry):
+                self._calls[call.client_id] = call
+                self._highest_id = max(self._highest_id, call.client_id)
         self._read = log.length

@@ -10,6 +10,7 @@ from typing import Any, Literal, TypeAlias
 
 from gossipbook.book.commands import OrderId
 from gossipbook.book.events import OrderStatus, Trade
+from gossipbook.errors import NoFinality
 from gossipbook.genesis import HALTED, Funds, Market, Side
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.peer import Peer
@@ -20,6 +21,10 @@ Fields: TypeAlias = dict[str, Any]
 ORDER_FIELDS = (
     *("state", "side", "price", "quantity", "remaining", "filled"),
     *("reason", "time", "expires", "final"),
+)
+POSITION_FIELDS = (
+    *("quantity", "cash", "bought", "sold", "spent", "received"),
+    *("average_buy_price", "average_sell_price"),
 )
 
 
@@ -66,6 +71,41 @@ def trade_fields(trade: Trade, own_id: PeerId) -> Fields:
     ids = {"own_side": own_side, "taker": str(trade.taker), "maker": str(trade.maker)}
     keys = ("id", "time", "market", "price", "quantity", "taker_side", "final")
     return pick(trade, *keys) | ids
+
+
+def fill_fields(peer: PeerView, trade: Trade, author: PeerId | None = None) -> list[Fields]:
+    """Return the fills that an author, by default this peer, has in a trade: 0, 1 or 2."""
+    author = peer.peer_id if author is None else author
+    counterparties = trade.maker.author, trade.taker.author
+    return [
+        {
+            "trade_id": trade.id,
+            "order_id": str(fill.order_id),
+            "market": trade.market,
+            **pick(fill, "time", "side", "price", "quantity"),
+            "role": role,
+            "counterparty": other.hex(),
+            "counterparty_name": peer.names.get(other),
+        }
+        for fill, role, other in zip(trade.fills, ("taker", "maker"), counterparties, strict=True)
+        if fill.order_id.author == author
+    ]
+
+
+def position_fields(
+    peer: PeerView, symbol: str, author: PeerId | None = None, *, final: bool = False
+) -> Fields:
+    """Return the position of an author, by default this peer. With `final`, `next` is the number
+    of the first trade that it does not count. Raises UnknownMarket, PositionUnknown, NoFinality."""
+    author = peer.peer_id if author is None else author
+    position = peer.position(symbol, author, final=final)
+    cursor = peer.replica.market(symbol).final_trade_count if final else None
+    if final and not peer.genesis.witnesses:
+        raise NoFinality(
+            f"{peer.genesis.name!r} has no witnesses, so no trade is final; leave out final"
+        )
+    whose = {"market": symbol, "peer_id": author.hex(), "name": peer.names.get(author)}
+    return {**whose, **pick(position, *POSITION_FIELDS), "final": final, "next": cursor}
 
 
 def market_fields(market: Market) -> Fields:

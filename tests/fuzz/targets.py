@@ -51,7 +51,8 @@ from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, pack_votes, unpack
 from gossipbook.replica.last_word import LastWord
 from gossipbook.replica.listing import decode_listing
 from gossipbook.replica.revising import revised
-from gossipbook.services.web.requests import as_order, read_object
+from gossipbook.services.web.decoding import decode_body
+from gossipbook.services.web.requests import NewOrder
 from gossipbook.storage.tape import TapeReader, TapeSeal, write_tape
 from gossipbook.transport.address import MAX_ADDRESS_BYTES, believed, parse
 from gossipbook.transport.framing import HEAD_BYTES, FrameReader, framed
@@ -356,7 +357,7 @@ def address(data: bytes) -> None:
 def web_order(data: bytes) -> None:
     """Orders over HTTP: what is accepted means the same when it is written plainly."""
     try:
-        order = as_order(read_object(data))
+        order = decode_body(data, NewOrder).command()
     except UsageError:
         return
     fields = {"market": order.market, "side": order.side, "quantity": f"{order.quantity:f}"}
@@ -367,7 +368,7 @@ def web_order(data: bytes) -> None:
             fields["expires_s"] = order.expires.total_seconds()
     else:
         fields["type"] = "market"
-    assert as_order(read_object(json.dumps(fields).encode())) == order
+    assert decode_body(json.dumps(fields).encode(), NewOrder).command() == order
 
 
 def protocol(data: bytes) -> None:

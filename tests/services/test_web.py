@@ -14,7 +14,6 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from functools import partial
-from http import HTTPStatus
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -98,8 +97,9 @@ async def test_orders_are_placed_changed_cancelled_and_told_as_at_the_prompt() -
         order = {"market": "ONE", "side": "sell", "price": "7", "quantity": 5, "client_id": "12"}
         _, placed = await site.ask("/api/orders", "POST", order | {"wait": "final"})
         assert (placed["state"], placed["remaining"], placed["final"]) == ("open", "5", True)
-        assert placed == (await prompt.answer("order 1")).fields["order"]
         assert (await site.ask("/api/orders", "POST", order))[1] == placed, "it is the same call"
+        assert placed.pop("client_id") == "12"
+        assert placed == (await prompt.answer("order 1")).fields["order"]
         assert (await site.ask("/api/orders?client_id=12"))[1] == [placed]
         assert (await site.ask(f"/api/orders?id={placed['id']}"))[1] == placed
 
@@ -147,7 +147,6 @@ async def test_books_trades_and_candles_are_those_of_the_peer() -> None:
 
 
 ORDER = {"market": "ONE", "side": "buy", "price": 1, "quantity": 1}
-TOO_LARGE = HTTPStatus(413).phrase.title().replace(" ", "")  # it depends on Python
 MISTAKES = [
     ("GET", "/api/book", None, 400, "UsageError", "market=SYMBOL"),
     ("GET", "/api/book?market=GOLD", None, 404, "UnknownMarket", "GOLD"),
@@ -167,11 +166,11 @@ MISTAKES = [
     ("GET", "/api/orders?client_id=-1", None, 400, "UsageError", "'-1'"),
     ("GET", "/api/nothing", None, 404, "NotFound", "/api/nothing"),
     ("PUT", "/api/orders", {}, 405, "MethodNotAllowed", "PUT"),
-    ("POST", "/api/orders", b"{", 400, "UsageError", "no JSON"),
-    ("POST", "/api/orders", b"[" * 60_000, 400, "UsageError", "no JSON"),
+    ("POST", "/api/orders", b"{", 400, "UsageError", "not valid JSON"),
+    ("POST", "/api/orders", b"[" * 60_000, 400, "UsageError", "not valid JSON"),
     ("POST", "/api/orders", b'{"price": NaN}', 400, "UsageError", "NaN"),
     ("POST", "/api/orders", b'{"price": 1, "price": 2}', 400, "UsageError", "twice"),
-    ("POST", "/api/orders", b" " * 70_000, 413, TOO_LARGE, "65,536"),
+    ("POST", "/api/orders", b" " * 70_000, 413, "RequestEntityTooLarge", "65,536"),
     ("POST", "/api/orders", [ORDER], 400, "UsageError", "one JSON object"),
     ("POST", "/api/orders", ORDER | {"prise": 2}, 400, "UsageError", "'prise'"),
     ("POST", "/api/orders", {"market": "ONE", "side": "buy"}, 400, "InvalidCommand", "quantity"),

@@ -51,7 +51,7 @@ def self_trade(peer: gb.sim.SimulatedPeer, quantity: int) -> None:
 
 
 def test_candles_are_whole_or_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, number in (("CHARTED_TRADES", 20), ("MOST_CHARTED", 50), ("OVERLAP", 5)):
+    for name, number in (("CHARTED_TRADES", 20), ("MOST_CHARTED", 50)):
         monkeypatch.setattr(feed, name, number)
     cluster = gb.sim.Cluster(GENESIS, peers=2, seed=1, watched=True)
     peer, reader = cluster.peers[0], WebReader()
@@ -81,7 +81,7 @@ def test_candles_are_whole_or_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_candle_that_outgrows_the_feed_is_removed(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, number in (("CHARTED_TRADES", 2), ("MOST_CHARTED", 3), ("OVERLAP", 1)):
+    for name, number in (("CHARTED_TRADES", 2), ("MOST_CHARTED", 3)):
         monkeypatch.setattr(feed, name, number)
     witness, _ = co_op().peers
     stream, volumes = Stream(witness, "1d"), []
@@ -90,6 +90,25 @@ def test_candle_that_outgrows_the_feed_is_removed(monkeypatch: pytest.MonkeyPatc
         stream.next_message()
         volumes.append(stream.volumes())
     assert volumes == [[1], [2], [3], [], []]
+
+
+def test_candle_is_left_out_if_late_trades_displace_its_first_trade(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(feed, "CHARTED_TRADES", 121)
+    cluster = co_op()
+    witness, _ = cluster.peers
+    cluster.partition([1])
+    cluster.submit(1, [tea("sell", "5.00", 1), tea("buy", "5.00", 1)] * 120)
+    cluster.run_for(120 - witness.running.local_ms / 1_000 % 60)
+    self_trade(witness, 2)
+    cluster.heal()
+    cluster.run_until_converged()
+    self_trade(witness, 4)
+    trades = witness.trades("TEA")
+    assert [trade.quantity for trade in trades] == [2, *[1] * 120, 4]
+    assert trades[0].time.minute == trades[-1].time.minute != trades[1].time.minute
+    assert Stream(witness, "1m").volumes() == [], "the last minute has a volume of 6, not 4"
 
 
 def test_candles_that_may_lack_pruned_trades_are_left_out() -> None:

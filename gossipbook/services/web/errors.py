@@ -10,10 +10,11 @@ from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
 
 from starlette.exceptions import HTTPException
-from starlette.requests import Request
+from starlette.requests import HTTPConnection, Request
 from starlette.responses import JSONResponse, Response
 
 import gossipbook as gb
+from gossipbook.services.web.ledger_pages import HistoryUnavailable
 from gossipbook.services.web.writes import FailedAfterSubmit
 
 STATUS: Mapping[type[gb.GossipbookError], int] = {
@@ -24,15 +25,28 @@ STATUS: Mapping[type[gb.GossipbookError], int] = {
     gb.ClientIdTooOld: 409,
     gb.IdentityForked: 409,
     gb.OrderVoided: 409,
+    gb.HistoryForgotten: 410,
+    HistoryUnavailable: 503,
+    gb.PositionUnknown: 503,
     gb.OwnHeadUnconfirmed: 503,
     gb.ClockError: 503,
     gb.GossipbookError: 500,
 }
 """The HTTP status of an error: the first class that fits."""
 
+NAMES = {
+    400: "BadRequest",
+    401: "Unauthorized",
+    404: "NotFound",
+    405: "MethodNotAllowed",
+    408: "RequestTimeout",
+    413: "RequestEntityTooLarge",
+}
+"""The names of HTTP's own errors. Those in the standard library depend on Python's version."""
+
 WRITE_METHODS = ("POST", "PATCH", "DELETE")
 OUTCOME_UNKNOWN = (
-    "the request may have taken effect: check GET /api/orders, or repeat a POST with its client_id"
+    "the request may have taken effect: check GET /api/orders, or repeat it with its client_id"
 )
 
 Handler = Callable[[Request], Awaitable[Response]]
@@ -40,21 +54,23 @@ Handler = Callable[[Request], Awaitable[Response]]
 log = logging.getLogger("gossipbook.web")
 
 
-def tell_error(name: str, why: str, status: int) -> JSONResponse:
-    return JSONResponse({"error": name, "message": why}, status)
+def tell_error(
+    name: str, why: str, status: int, headers: Mapping[str, str] | None = None
+) -> JSONResponse:
+    return JSONResponse({"error": name, "message": why}, status, headers)
 
 
-async def tell_gossipbook_error(request: Request, error: gb.GossipbookError) -> JSONResponse:
+async def tell_gossipbook_error(request: HTTPConnection, error: gb.GossipbookError) -> JSONResponse:
     status = next(status for kind, status in STATUS.items() if isinstance(error, kind))
     return tell_error(type(error).__name__, str(error), status)
 
 
-async def tell_http_error(request: Request, error: HTTPException) -> JSONResponse:
-    name = HTTPStatus(error.status_code).phrase.title().replace(" ", "")
-    why = error.detail
-    if error.status_code in (404, 405) and why == HTTPStatus(error.status_code).phrase:
-        why = f"there is no {request.method} {request.url.path[:200]}; docs/web.md lists all routes"
-    return tell_error(name, why, error.status_code)
+async def tell_http_error(request: HTTPConnection, error: HTTPException) -> JSONResponse:
+    status, why = error.status_code, error.detail
+    if status in (404, 405) and why == HTTPStatus(status).phrase:
+        route = f"{request.scope.get('method', 'GET')} {request.scope['path'][:200]}"
+        why = f"there is no {route}; /api/openapi.json lists all routes"
+    return tell_error(NAMES.get(status, "HttpError"), why, status, error.headers)
 
 
 async def tell_fault(request: Request, error: Exception) -> JSONResponse:

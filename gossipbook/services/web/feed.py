@@ -28,9 +28,6 @@ LEVELS = 200
 CHARTED_TRADES, MOST_CHARTED = 5_000, 40_000
 """Candles begin with so many of the newest trades, since reading more would hold up the peer. They
 begin anew when they have grown to so many, since these take memory."""
-OVERLAP = 100
-"""Trades stand in merge order. Those that come in late are older than their neighbours, but not so
-many at a time."""
 NEWEST_TRADES = 100
 CLOSED_ORDERS = 50
 CANDLES = 300
@@ -67,7 +64,9 @@ class MarketFeed:
         trades = self._peer.trades(self._market, CHARTED_TRADES)
         self._candles, self._charted = Candles(self._candle), len(trades)
         if len(trades) == CHARTED_TRADES:
-            self._candles.forget(max(trade.time for trade in trades[:OVERLAP]))
+            # Trades that came in late stand behind newer ones, so their times are no bound.
+            market = self._peer.replica.market(self._market)
+            self._candles.forget(time_at(market.latest_signed_ms(trades[0].command_id[1:])))
         if (latest := _latest_pruned_trade(self._peer.replica, self._market)) is not None:
             self._candles.forget(latest)
         for trade in trades:

@@ -1,169 +1,305 @@
-"""Requests of programs in other languages: parameters, and orders in JSON. Nothing in them may be
-misspelt."""
+"""The query parameters and bodies that the API accepts.
 
-import asyncio
-import json
+These definitions are the only ones: decoding.py validates requests against them, and openapi.py
+derives the schema from them. A description completes the error message "give ...".
+"""
+
 import re
-from collections.abc import Iterable, Mapping
-from datetime import timedelta
-from decimal import Decimal
-from typing import Any
+from datetime import datetime, timedelta
+from decimal import Decimal, InvalidOperation
+from typing import Annotated, Any, ClassVar, Literal, Self
 
-from starlette.exceptions import HTTPException
-from starlette.requests import HTTPConnection, Request
+from msgspec import Meta, Struct
 
-from gossipbook.book.commands import LimitOrder, MarketOrder, OrderId, ReplaceOrder
+from gossipbook.book.commands import CancelOrder, LimitOrder, MarketOrder, OrderId, ReplaceOrder
+from gossipbook.book.order_types import TimeInForce
+from gossipbook.book.payload import MAX_COMMANDS
+from gossipbook.encoding import MAX_INTEGER
 from gossipbook.errors import InvalidCommand, UsageError
-from gossipbook.identity import PeerId, is_valid_peer_id
-from gossipbook.services.fields import Fields
+from gossipbook.genesis import Side
 
-CANDLES = ("1s", "5s", "15s", "1m", "5m", "15m", "1h", "4h", "1d")
-MOST_ROWS = 1_000
-MOST_BODY_BYTES = 65_536
-BODY_S = 10.0
-LIMIT_FIELDS = ("time_in_force", "post_only", "expires_s")
-REPLACE_FIELDS = ("price", "quantity", "reduce_by", "expires_s")
+MAX_ROWS = 1_000
+MAX_EXACT_INTEGER = 2**53 - 1
+"""The largest integer that JavaScript reads exactly."""
+
+# ---------------------------------------------------------------- values that msgspec lacks
 
 
-def read_query(request: HTTPConnection, *known: str) -> Mapping[str, str]:
-    """The parameters of a request. Raises UsageError for one that is unknown or there twice."""
-    query = request.query_params
-    check_names(query, known)
-    if twice := [name for name in query if len(query.getlist(name)) > 1]:
-        raise UsageError(f"{twice[0]!r} is there twice")
-    return query
+class Amount(Decimal):
+    """A price or quantity, as text or as a JSON number. Both are read exactly."""
+
+    SCHEMA: ClassVar[dict[str, Any]] = {
+        "anyOf": [{"type": "string", "minLength": 1}, {"type": "number", "exclusiveMinimum": 0}]
+    }
+
+    @classmethod
+    def parse(cls, value: object) -> Self:
+        """Raises ValueError."""
+        is_plain_text = isinstance(value, str) and re.fullmatch("[-+.0-9eE]+", value)
+        try:
+            if (is_plain_text or _is_number(value)) and (amount := cls(str(value))) > 0:
+                return amount
+        except InvalidOperation:
+            pass
+        raise ValueError("Expected a decimal number above 0")
 
 
-def market_in(query: Mapping[str, str]) -> str:
-    if "market" not in query:
-        raise UsageError("which market? add ?market=SYMBOL; /api/peer lists them")
-    return query["market"]
+class Seconds(timedelta):
+    """A duration, as a JSON number."""
+
+    SCHEMA: ClassVar[dict[str, Any]] = {"type": "number", "exclusiveMinimum": 0}
+
+    @classmethod
+    def parse(cls, value: Any) -> Self:
+        """Raises ValueError."""
+        try:
+            if _is_number(value) and value > 0:
+                return cls(seconds=float(value))
+        except OverflowError:
+            pass
+        raise ValueError("Expected a number of seconds above 0")
 
 
-def count_in(query: Mapping[str, str], name: str, default: int) -> int:
-    text = query.get(name, str(default))
-    if not (text.isascii() and text.isdigit() and len(text) < 10 and 0 < int(text) <= MOST_ROWS):
-        raise UsageError(f"{name}={text[:60]!r}; give a number from 1 to {MOST_ROWS:,}")
-    return int(text)
+class ClientId:
+    """An idempotency key. It may be text, since JavaScript's numbers are exact up to 2^53 only."""
+
+    DIGITS = "^[0-9]{1,20}$"
+    SCHEMA: ClassVar[dict[str, Any]] = {
+        "anyOf": [
+            {"type": "string", "pattern": DIGITS},
+            {"type": "integer", "minimum": 1, "maximum": MAX_INTEGER},
+        ]
+    }
+
+    def __init__(self, as_sent: int | str) -> None:
+        self.as_sent = as_sent
+        self.number = int(as_sent)
+
+    @classmethod
+    def parse(cls, value: object) -> Self:
+        """Raises ValueError."""
+        if re.fullmatch(cls.DIGITS, str(value)) and (
+            isinstance(value, int | str) and 0 < int(value) <= MAX_INTEGER
+        ):
+            return cls(value)
+        raise ValueError("Expected a whole number from 1 to 2^63 - 1")
 
 
-def flag_in(query: Mapping[str, str], name: str) -> bool:
-    text = query.get(name, "false")
-    if text not in ("true", "false"):
-        raise UsageError(f"{name}={text[:60]!r}; write true or false")
-    return text == "true"
+def _is_number(value: object) -> bool:
+    return type(value) in (int, Decimal)
 
 
-def author_in(query: Mapping[str, str], names: Mapping[PeerId, str]) -> PeerId | None:
-    """Return the key that `author` gives by name or in hex; None if the parameter is absent."""
-    if (text := query.get("author")) is None:
-        return None
-    if re.fullmatch("[0-9a-fA-F]{64}", text) and is_valid_peer_id(key := bytes.fromhex(text)):
-        return PeerId(key)
-    named = [key for key, name in names.items() if name.lower() == text.lower()]
-    if len(named) != 1:
-        raise UsageError(
-            f"author={text[:70]!r} does not identify a key; give a member's name, or the 64 hex "
-            "digits of its peer_id"
+# ---------------------------------------------------------------- fields
+
+
+def _one_of(choices: Any) -> Meta:
+    return Meta(description="one of " + ", ".join(f'"{choice}"' for choice in choices.__args__))
+
+
+def _count_of(what: str) -> Meta:
+    return Meta(ge=1, le=MAX_ROWS, description=f"a number of {what} from 1 to {MAX_ROWS:,}")
+
+
+CandleLength = Literal["1s", "5s", "15s", "1m", "5m", "15m", "1h", "4h", "1d"]
+OrderType = Literal["limit", "market"]
+
+Symbol = Annotated[str, Meta(description="a market, as in market=SYMBOL; /api/peer lists them")]
+Author = Annotated[str, Meta(description="a member's name, or the 64 hex digits of its peer_id")]
+Flag = Annotated[bool, Meta(description="true or false")]
+OnlyFinal = Annotated[bool, Meta(description="true or false; with true, only what is final counts")]
+Interval = Annotated[CandleLength, _one_of(CandleLength)]
+TradeCount = Annotated[int, _count_of("trades")]
+Cursor = Annotated[
+    int, Meta(ge=0, le=MAX_EXACT_INTEGER, description="the `next` of a page or of a final position")
+]
+Time = Annotated[datetime, Meta(tz=True, description="a time such as 2026-01-31T12:00:00Z")]
+Id = Annotated[
+    str,
+    Meta(
+        pattern="^.+/[0-9a-f]{64}/[0-9]+/[0-9]+$",
+        description="an order id, such as TEA/<64 hex digits>/3/0",
+    ),
+]
+Number = Annotated[Amount, Meta(description='a decimal number above 0, such as "12.50"')]
+Lifetime = Annotated[
+    Seconds, Meta(description="the seconds until the order expires, as a number from 0.001 to 1e13")
+]
+Key = Annotated[
+    ClientId,
+    Meta(description="a whole number from 1 to 2^63 - 1 that rises from call to call, or its text"),
+]
+Wait = Annotated[
+    Literal["final"], Meta(description='"final" to wait up to 30 s for finality, or leave it out')
+]
+
+
+class Strict(Struct, forbid_unknown_fields=True, frozen=True):
+    """A request in which an unknown name is an error, so that a misspelt one changes nothing."""
+
+
+# ---------------------------------------------------------------- queries
+
+
+class MarketQuery(Strict, frozen=True):
+    market: Symbol
+
+
+class AvailableQuery(MarketQuery, frozen=True):
+    author: Author | None = None
+    final: OnlyFinal = False
+
+
+class PositionQuery(Strict, frozen=True):
+    market: Symbol | None = None
+    author: Author | None = None
+    final: OnlyFinal = False
+
+
+class BookQuery(MarketQuery, frozen=True):
+    levels: Annotated[int, _count_of("price levels")] = 20
+
+
+class TradesQuery(MarketQuery, frozen=True):
+    last: TradeCount = 100
+    final: OnlyFinal = False
+
+
+class LedgerQuery(MarketQuery, frozen=True):
+    since: Cursor | None = None
+    limit: TradeCount | None = None
+    last: TradeCount | None = None
+    author: Author | None = None
+    after: Time | None = None
+    before: Time | None = None
+
+
+class CandlesQuery(MarketQuery, frozen=True):
+    interval: Interval = "1m"
+    last: Annotated[int, _count_of("candles")] = 300
+
+
+class OrdersQuery(Strict, frozen=True):
+    market: Symbol | None = None
+    id: Id | None = None
+    client_id: Key | None = None
+    closed: Flag = False
+    last: Annotated[int, _count_of("closed orders")] | None = None
+
+
+class OrderQuery(Strict, frozen=True):
+    id: Id
+
+
+class CancelQuery(Strict, frozen=True):
+    id: Id | None = None
+    market: Symbol | None = None
+    client_id: Key | None = None
+    wait: Wait | None = None
+
+
+class StreamQuery(Strict, frozen=True):
+    market: Annotated[list[str], Meta(description="the markets to follow")] | None = None
+    candles: Interval = "1m"
+
+
+# ---------------------------------------------------------------- bodies
+
+
+class _Order(Strict, frozen=True):
+    market: Symbol
+    side: Annotated[Side, _one_of(Side)]
+    quantity: Number
+    price: Number | None = None
+    type: Annotated[OrderType, _one_of(OrderType)] | None = None
+    time_in_force: Annotated[TimeInForce, _one_of(TimeInForce)] | None = None
+    post_only: Flag | None = None
+    expires_s: Lifetime | None = None
+
+    def command(self) -> LimitOrder | MarketOrder:
+        """Raises UsageError."""
+        if self.type == "market":
+            for name in ("price", "time_in_force", "post_only", "expires_s"):
+                if getattr(self, name) is not None:
+                    raise UsageError(f"a market order has no {name!r}; leave it out")
+            return MarketOrder(self.market, self.side, quantity=self.quantity)
+        if self.price is None:
+            raise InvalidCommand('\'price\' is missing; give one, or "type": "market"')
+        return LimitOrder(
+            self.market,
+            self.side,
+            price=self.price,
+            quantity=self.quantity,
+            time_in_force=self.time_in_force or "gtc",
+            post_only=self.post_only or False,
+            expires=self.expires_s,
         )
-    return named[0]
 
 
-def candle_in(query: Mapping[str, str], name: str) -> str:
-    length = query.get(name, "1m")
-    if length not in CANDLES:
-        raise UsageError(f"{name}={length[:60]!r}; give one of {', '.join(CANDLES)}")
-    return length
+class _Change(Strict, frozen=True):
+    price: Number | None = None
+    quantity: Number | None = None
+    reduce_by: Number | None = None
+    expires_s: Lifetime | None = None
 
-
-async def body_of(request: Request) -> bytes:
-    body = b""
-    try:
-        async with asyncio.timeout(BODY_S):
-            async for part in request.stream():
-                body += part
-                if len(body) > MOST_BODY_BYTES:
-                    raise HTTPException(413, f"send at most {MOST_BODY_BYTES:,} bytes")
-    except TimeoutError:
-        raise HTTPException(408, f"the body did not come within {BODY_S:g} s") from None
-    return body
-
-
-# ---------------------------------------------------------------- orders
-
-
-def read_object(body: bytes) -> Fields:
-    """A JSON object. Numbers with a point are read exactly. Raises UsageError."""
-    try:
-        fields = json.loads(
-            body, parse_float=Decimal, parse_constant=refuse_constant, object_pairs_hook=read_pairs
+    def applied_to(self, order_id: str) -> ReplaceOrder:
+        """Raises InvalidCommand."""
+        return ReplaceOrder(
+            OrderId.parse(order_id),
+            price=self.price,
+            quantity=self.quantity,
+            reduce_by=self.reduce_by,
+            expires=self.expires_s,
         )
-    except (ValueError, RecursionError) as error:
-        raise UsageError(f"the body is no JSON: {str(error)[:200]}") from None
-    if not isinstance(fields, dict):
-        raise UsageError('send one JSON object, such as {"market": "TEA", "side": "buy", ...}')
-    return fields
 
 
-def refuse_constant(text: str) -> None:
-    raise ValueError(f"{text} is no number")
+class NewOrder(_Order, frozen=True):
+    """A limit order needs `price`. A market order has none of `price`, `time_in_force`, `post_only`
+    and `expires_s`."""
+
+    client_id: Key | None = None
+    wait: Wait | None = None
 
 
-def read_pairs(pairs: list[tuple[str, Any]]) -> Fields:
-    fields = dict(pairs)
-    if len(fields) < len(pairs):
-        names = [name for name, _ in pairs]
-        twice = next(name for name in names if names.count(name) > 1)
-        raise ValueError(f"{twice[:60]!r} is there twice")
-    return fields
+class OrderChange(_Change, frozen=True):
+    """At least one change. `quantity` is the new remaining quantity, and excludes `reduce_by`."""
+
+    client_id: Key | None = None
+    wait: Wait | None = None
 
 
-def as_order(fields: Fields) -> LimitOrder | MarketOrder:
-    """The order to place. Raises UsageError, also for a field that it does not know."""
-    kind = fields.get("type", "limit")
-    if kind not in ("limit", "market"):
-        raise InvalidCommand(f'type is {str(kind)[:60]!r}; write "limit" or "market"')
-    needed = ("market", "side", "quantity") + ("price",) * (kind == "limit")
-    check_names(fields, (*needed, "type", *(LIMIT_FIELDS if kind == "limit" else ())))
-    if missing := [name for name in needed if fields.get(name) is None]:
-        raise InvalidCommand(f"{missing[0]!r} is missing; an order has {', '.join(needed)}")
-    market, side, quantity = fields["market"], fields["side"], fields["quantity"]
-    if kind == "market":
-        return MarketOrder(market, side, quantity=quantity)
-    how = {name: fields[name] for name in ("time_in_force", "post_only") if name in fields}
-    expires = lifetime(fields)
-    return LimitOrder(
-        market, side, price=fields["price"], quantity=quantity, expires=expires, **how
-    )
+class Place(_Order, frozen=True, tag_field="action", tag="place"):
+    """Places an order, as `POST /api/orders` does."""
 
 
-def as_replacement(order_id: OrderId, fields: Fields) -> ReplaceOrder:
-    """The change of an order. Raises UsageError."""
-    check_names(fields, REPLACE_FIELDS)
-    changes = {name: fields.get(name) for name in ("price", "quantity", "reduce_by")}
-    return ReplaceOrder(order_id, **changes, expires=lifetime(fields))
+class Replace(_Change, frozen=True, kw_only=True, tag_field="action", tag="replace"):
+    """Changes an order, as `PATCH /api/orders` does."""
+
+    id: Id
+
+    def command(self) -> ReplaceOrder:
+        return self.applied_to(self.id)
 
 
-def check_names(given: Iterable[str], known: Iterable[str]) -> None:
-    """Raise UsageError for a name that is not known: a misspelt one must change nothing."""
-    if unknown := sorted(set(given) - set(known)):
-        raise UsageError(f"{unknown[0][:60]!r} is not known here; there are {', '.join(known)}")
+class Cancel(Strict, frozen=True, tag_field="action", tag="cancel"):
+    """Cancels an order."""
+
+    id: Id
+
+    def command(self) -> CancelOrder:
+        return CancelOrder(OrderId.parse(self.id))
 
 
-def lifetime(fields: Fields) -> timedelta | None:
-    seconds = fields.get("expires_s")
-    if seconds is None:
-        return None
-    if isinstance(seconds, bool) or not isinstance(seconds, int | Decimal):
-        raise InvalidCommand(f"expires_s is {str(seconds)[:60]!r}; give a number of seconds")
-    try:
-        return timedelta(seconds=float(seconds))
-    except (OverflowError, ValueError):
-        raise InvalidCommand(f"expires_s is {str(seconds)[:60]}; that is too long") from None
+class Batch(Strict, frozen=True):
+    """Commands that are signed as one entry, and applied in this order."""
 
-
-def as_client_id(value: object) -> Any:
-    """A number, or text with one: JavaScript's numbers are exact up to 2^53 only."""
-    if isinstance(value, str) and value.isascii() and value.isdigit() and len(value) <= 20:
-        return int(value)
-    return value
+    commands: Annotated[
+        list[Place | Replace | Cancel],
+        Meta(
+            min_length=1,
+            max_length=MAX_COMMANDS,
+            description=f"a list of 1 to {MAX_COMMANDS} objects, each with an `action`: "
+            '"place", "replace" or "cancel"',
+        ),
+    ]
+    client_id: Key | None = None
+    wait: Wait | None = None

@@ -135,6 +135,9 @@ def describe(peer: Peer) -> Fields:
         "root": peer.root.hex(),
         "caught_up": peer.caught_up,
         "obstacle": peer.submit_obstacle,
+        "last_client_id": str(highest)
+        if (highest := peer.running.own.calls.highest_id())
+        else None,
         "finality": finality and pick(finality, *votes) | {"unlinked": unlinked},
         "stall": stall_fields(peer),
         "reachability": reachability_fields(peer),

@@ -7,14 +7,19 @@ After that, the request returns its result, or raises ``FailedAfterSubmit`` or `
 import logging
 from collections.abc import Awaitable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import TypeVar
+from typing import TypeAlias, TypeVar
 
 import trio
 
 import gossipbook as gb
 from gossipbook.services.fields import Fields, order_fields
+from gossipbook.services.web import requests
 
 T = TypeVar("T")
+Options: TypeAlias = (
+    requests.NewOrder | requests.OrderChange | requests.CancelQuery | requests.Batch
+)
+"""The part of a request that has `client_id` and `wait`."""
 
 FINAL_S = 30.0
 """The longest wait for finality; a client asks again then, with the same client_id."""
@@ -38,23 +43,62 @@ class Writes:
         self._scopes: set[trio.CancelScope] = set()
         self._is_closed = False
 
-    async def submit(
-        self, command: gb.Command, client_id: int | None = None, *, wait: bool = False
-    ) -> Fields:
-        """Submit a command and return its order; with ``wait``, once that is final or the wait has
-        ended otherwise."""
-        if wait and self._peer.finality is None:
+    async def place(self, query: requests.Strict, body: requests.NewOrder) -> Fields:
+        """Place an order."""
+        return await self._submit_one(body.command(), body)
+
+    async def replace(self, query: requests.OrderQuery, body: requests.OrderChange) -> Fields:
+        """Change the price, size or expiry of an own order."""
+        return await self._submit_one(body.applied_to(query.id), body)
+
+    async def cancel(self, query: requests.CancelQuery) -> Fields | list[Fields]:
+        """Cancel one own order (`id`), or all in a market (`market`).
+
+        `client_id` and `wait` go with `id` only.
+        """
+        if query.id is not None and query.market is None:
+            return await self._submit_one(gb.CancelOrder(gb.OrderId.parse(query.id)), query)
+        if query.id is not None or query.market is None:
+            raise gb.UsageError("which orders? add ?id=ID for one, or ?market=SYMBOL for all there")
+        if query.client_id or query.wait:
+            raise gb.UsageError(
+                "DELETE ?market= takes neither client_id nor wait, since it may need several "
+                "entries; leave them out, or cancel by id with POST /api/batch"
+            )
+        return await self._cancel_all(query.market)
+
+    async def batch(self, query: requests.Strict, body: requests.Batch) -> Fields:
+        """Place, change and cancel orders in one entry.
+
+        If one command is invalid, none is signed. The book may still reject single commands.
+        """
+        commands: list[gb.Command] = []
+        for index, item in enumerate(body.commands):
+            try:
+                commands.append(item.command())
+            except gb.UsageError as error:
+                raise type(error)(f"commands[{index}]: {error}") from None
+        return {"orders": await self._submit(commands, body), **_echo(body)}
+
+    async def _submit_one(self, command: gb.Command, options: Options) -> Fields:
+        (result,) = await self._submit([command], options)
+        return result | _echo(options)
+
+    async def _submit(self, commands: Sequence[gb.Command], options: Options) -> list[Fields]:
+        """Submit commands and return their orders; with `wait`, once those are final or the wait
+        has ended otherwise."""
+        if options.wait and self._peer.finality is None:
             raise gb.NoFinality(
                 f'wait is "final", but {self._peer.genesis.name!r} has no witnesses, so nothing is '
                 "ever final; nothing was placed: leave out wait"
             )
-        receipt = await self._unless_closed(self._peer.submit(command, client_id=client_id))
-        if wait:
-            await self._wait_until_final(receipt)
-        (result,) = self._results([receipt])
-        return result
+        client_id = None if options.client_id is None else options.client_id.number
+        receipts = await self._unless_closed(self._peer.submit(commands, client_id=client_id))
+        if options.wait:
+            await self._wait_until_final(receipts)
+        return self._results(receipts)
 
-    async def cancel_all(self, market: str) -> list[Fields]:
+    async def _cancel_all(self, market: str) -> list[Fields]:
         """Cancel all own orders in a market, and return them."""
         receipts: list[gb.Receipt] = []
         try:
@@ -80,17 +124,18 @@ class Writes:
             return await submitting
         raise gb.PeerClosed("the server stopped before the peer signed; try again after a restart")
 
-    async def _wait_until_final(self, receipt: gb.Receipt) -> None:
-        """Wait for as long as possible. Raises only OrderVoided: otherwise the order stands."""
+    async def _wait_until_final(self, receipts: Sequence[gb.Receipt]) -> None:
+        """Wait for as long as possible. Raises only OrderVoided: otherwise the commands stand."""
         try:
             with self._until_closed(), trio.move_on_after(FINAL_S):
-                await self._peer.wait_until_final(receipt)
+                for receipt in receipts:
+                    await self._peer.wait_until_final(receipt)
         except gb.OrderVoided:
             raise
         except gb.PeerClosed:
             pass
         except Exception:
-            log.exception("waiting for the finality of %s has failed", receipt.order_id)
+            log.exception("waiting for the finality of %s has failed", receipts[0].command_id)
 
     @contextmanager
     def _until_closed(self) -> Iterator[None]:
@@ -123,3 +168,7 @@ class Writes:
             outcome = self._peer.outcome(receipt.command_id)
             fields["refused"] = outcome.reason if isinstance(outcome, gb.Rejected) else None
         return fields
+
+
+def _echo(options: Options) -> Fields:
+    return {} if options.client_id is None else {"client_id": options.client_id.as_sent}

@@ -1,0 +1,119 @@
+"""The OpenAPI document, derived from the table of operations that the server dispatches by."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from inspect import getdoc
+from typing import Any
+
+import msgspec
+
+import gossipbook as gb
+from gossipbook.services.fields import Fields
+from gossipbook.services.web import responses
+from gossipbook.services.web.decoding import MAX_BODY_BYTES, parameters_of, schema_hook
+from gossipbook.services.web.requests import Strict
+
+STREAM_PATH = "/api/stream"
+
+ERRORS = {
+    400: "The request is invalid, or needs finality in a network without witnesses.",
+    401: "The token is missing or wrong.",
+    403: "The host or origin is not allowed, or the peer's key is not a member.",
+    404: "There is no such market or order.",
+    409: "The `client_id` is too old, or the peer's key has forked or was removed.",
+    500: "The server or the store has failed. A write may have taken effect.",
+    503: "The peer cannot answer or sign now; try again later.",
+}
+BODY_ERRORS = {408: "The body came too slowly.", 413: f"The body is over {MAX_BODY_BYTES:,} bytes."}
+CURSOR_ERRORS = {410: "The range begins before the ledger's first trade."}
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    """One method of one path.
+
+    `handler` takes the decoded query, and the body if there is one. Its name and docstring are
+    published. `response` is a type, or for the stream a tuple of the messages' types.
+    """
+
+    method: str
+    path: str
+    handler: Callable[..., Awaitable[Any]]
+    query: type[Strict]
+    response: Any
+    body: type[Strict] | None = None
+
+
+def document(operations: Sequence[Operation]) -> Fields:
+    """Return the OpenAPI 3.1 document of these operations."""
+    schemas, paths = _Schemas(), dict[str, Fields]()
+    for operation in operations:
+        paths.setdefault(operation.path, {})[operation.method.lower()] = _describe(
+            operation, schemas
+        )
+    return {
+        "openapi": "3.1.0",
+        "info": {
+            "title": "gossipbook peer",
+            "version": gb.__version__,
+            "description": "In a request body, null means the same as an absent field.",
+        },
+        "servers": [{"url": ".."}],  # relative to this document, also under a proxy's sub-path
+        "paths": paths,
+        "components": {
+            "schemas": dict(sorted(schemas.components.items())),
+            "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
+        },
+    }
+
+
+class _Schemas:
+    """Collects the components to which schemas refer."""
+
+    def __init__(self) -> None:
+        self.components = Fields()
+
+    def of(self, kind: Any) -> Fields:
+        if isinstance(kind, tuple):
+            return {"oneOf": [self.of(option) for option in kind]}
+        (schema,), components = msgspec.json.schema_components(
+            [kind], schema_hook=schema_hook, ref_template="#/components/schemas/{name}"
+        )
+        self.components |= components
+        return schema
+
+    def as_json(self, kind: Any) -> Fields:
+        return {"application/json": {"schema": self.of(kind)}}
+
+
+def _describe(operation: Operation, schemas: _Schemas) -> Fields:
+    summary, _, details = (getdoc(operation.handler) or "").partition("\n\n")
+    described = {
+        "operationId": operation.handler.__name__,
+        "summary": summary,
+        "description": details or summary,
+        "parameters": [
+            {"name": name, "in": "query", "required": is_required, "schema": schema}
+            for name, (_, is_required, schema) in parameters_of(operation.query).items()
+        ],
+        "responses": _responses(operation, schemas),
+        # A read needs the token only if the server is private.
+        "security": [{}, {"token": []}] if operation.method == "GET" else [{"token": []}],
+    }
+    if operation.body is not None:
+        described["requestBody"] = {"required": True, "content": schemas.as_json(operation.body)}
+    return described
+
+
+def _responses(operation: Operation, schemas: _Schemas) -> Fields:
+    content = schemas.as_json(operation.response)
+    if operation.path == STREAM_PATH:
+        content = {"text/event-stream": content["application/json"]}
+    errors = ERRORS | (BODY_ERRORS if operation.body else {})
+    if "since" in parameters_of(operation.query):
+        errors |= CURSOR_ERRORS
+    error = schemas.as_json(responses.Error)
+    return {"200": {"description": "Success.", "content": content}} | {
+        str(status): {"description": meaning, "content": error}
+        for status, meaning in sorted(errors.items())
+    }

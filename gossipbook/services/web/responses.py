@@ -1,0 +1,287 @@
+"""The shapes of the API's responses, for the OpenAPI document.
+
+services/fields.py builds the responses; tests/services/test_web_openapi.py checks that both agree.
+"""
+
+from datetime import datetime
+from typing import Annotated, Literal, NotRequired, TypedDict
+
+from msgspec import Meta
+
+from gossipbook.genesis import Side
+
+Amount = Annotated[str, Meta(pattern=r"^-?[0-9]+(\.[0-9]+)?$", description="an exact decimal")]
+Key = Annotated[str, Meta(pattern="^[0-9a-f]{64}$", description="a member's public key")]
+Time = Annotated[datetime, Meta(tz=True)]
+Cursor = Annotated[int, Meta(ge=0, description="the `since` of the next request")]
+Echo = Annotated[int | str, Meta(description="as it was sent; absent if none was")]
+MarketState = Literal["pre-open", "open", "closed", "halted"]
+Level = Annotated[tuple[Amount, Amount], Meta(description="price and quantity")]
+Candle = Annotated[
+    tuple[int, float | None, float | None, float | None, float | None, float],
+    Meta(description="milliseconds since 1970, open, high, low, close and volume"),
+]
+
+
+class Error(TypedDict):
+    """After a write, every 4xx status and 503 mean that the request had no effect; 500 does not."""
+
+    error: str
+    message: str
+    submitted: NotRequired[list[str]]
+
+
+# ---------------------------------------------------------------- orders and trades
+
+
+class Order(TypedDict):
+    """An order whose state is "waiting" or "unknown" has only the required fields."""
+
+    number: str | None
+    id: str
+    market: str
+    state: Literal["open", "filled", "cancelled", "rejected", "waiting", "unknown"]
+    side: NotRequired[Side]
+    price: NotRequired[Amount | None]
+    quantity: NotRequired[Amount]
+    remaining: NotRequired[Amount]
+    filled: NotRequired[Amount]
+    reason: NotRequired[str | None]
+    time: NotRequired[Time]
+    expires: NotRequired[Time | None]
+    final: NotRequired[bool]
+
+
+class Result(Order):
+    """The order of a write. `refused` says why the book did not cancel or change it."""
+
+    refused: NotRequired[str | None]
+    client_id: NotRequired[Echo]
+
+
+class BatchResult(TypedDict):
+    """One order for each command, in their order."""
+
+    orders: list[Result]
+    client_id: NotRequired[Echo]
+
+
+Orders = list[Order] | Order
+Results = list[Result] | Result
+
+
+class Trade(TypedDict):
+    id: str
+    time: Time
+    market: str
+    price: Amount
+    quantity: Amount
+    taker_side: Side
+    final: bool
+    own_side: Side | None
+    taker: str
+    maker: str
+
+
+class LedgerPage(TypedDict):
+    """`first` is the number of the ledger's first trade: above 0 after an upgrade from 0.3."""
+
+    trades: list[Trade]
+    next: Cursor
+    first: int
+
+
+class Fill(TypedDict):
+    """One order's side of a trade. `trade_id` and `side` identify it."""
+
+    trade_id: str
+    order_id: str
+    market: str
+    time: Time
+    side: Side
+    price: Amount
+    quantity: Amount
+    role: Literal["taker", "maker"]
+    counterparty: Key
+    counterparty_name: str | None
+
+
+class FillsPage(TypedDict):
+    fills: list[Fill]
+    next: Cursor
+
+
+class Position(TypedDict):
+    """`quantity` is `bought` less `sold`; `cash` is `received` less `spent`."""
+
+    market: str
+    peer_id: Key
+    name: str | None
+    quantity: Amount
+    cash: Amount
+    bought: Amount
+    sold: Amount
+    spent: Amount
+    received: Amount
+    average_buy_price: Amount | None
+    average_sell_price: Amount | None
+    final: bool
+    next: Cursor | None
+
+
+Positions = list[Position] | Position
+
+# ---------------------------------------------------------------- markets
+
+
+class Book(TypedDict):
+    market: str
+    bids: list[Level]
+    asks: list[Level]
+
+
+class Funds(TypedDict):
+    """`quantity` and `cash` are null in a market without funds."""
+
+    market: str
+    peer_id: Key
+    name: str | None
+    quantity: Amount | None
+    cash: Amount | None
+
+
+class Balance(TypedDict):
+    quantity: Amount
+    cash: Amount
+
+
+class Endowment(Balance):
+    """A `peer_id` of null stands for all other members."""
+
+    peer_id: Key | None
+
+
+class _Sizes(TypedDict):
+    market: str
+    tick_size: Amount
+    lot_size: Amount
+
+
+class MarketSummary(_Sizes):
+    """The optional fields are present if the market has funds or hours."""
+
+    state: NotRequired[MarketState]
+    has_funds: NotRequired[bool]
+    opens: NotRequired[Time | None]
+    closes: NotRequired[Time | None]
+
+
+class Market(_Sizes):
+    self_trade: str
+    state: MarketState
+    has_funds: bool
+    opens: Time | None
+    closes: Time | None
+    funds: list[Endowment] | None
+
+
+# ---------------------------------------------------------------- the peer
+
+
+class Finality(TypedDict):
+    seal: int
+    present: int
+    needed: int
+    witnesses: int
+    stalled: bool
+    unlinked: int
+
+
+class Stall(TypedDict):
+    cause: str
+    message: str
+
+
+class Reachability(TypedDict):
+    address: str | None
+    reached_from: Literal["internet", "private network", "this machine"] | None
+    reached_at: Time | None
+
+
+class Link(TypedDict):
+    peer_id: Key
+    name: str | None
+    address: str | None
+    round_trip_s: float | None
+    entries_ahead: int | None
+    entries_behind: int
+    book_equal: bool | None
+    via: Key | None
+    via_name: str | None
+
+
+class Peer(TypedDict):
+    """`obstacle` says why the peer cannot sign now. `last_client_id` is its key's highest."""
+
+    peer_id: Key
+    name: str | None
+    address: str | None
+    network: str
+    network_id: str
+    markets: list[MarketSummary]
+    entries: int
+    root: str
+    caught_up: bool
+    obstacle: str | None
+    last_client_id: str | None
+    finality: Finality | None
+    stall: Stall | None
+    reachability: Reachability
+    links: list[Link]
+
+
+# ---------------------------------------------------------------- the stream
+
+
+class PeerMessage(Peer):
+    type: Literal["peer"]
+
+
+class EventMessage(TypedDict):
+    type: Literal["event"]
+    event: str
+    text: str
+
+
+class SnapshotMessage(TypedDict):
+    """Replaces all that the reader knows of a market."""
+
+    type: Literal["snapshot"]
+    market: str
+    number: int
+    bids: list[Level]
+    asks: list[Level]
+    trades: list[Trade]
+    candles_of: str
+    candles: list[Candle]
+    orders: list[Order]
+    available: Balance | None
+
+
+class ChangeMessage(TypedDict):
+    """What is different since the message with the previous `number`."""
+
+    type: Literal["change"]
+    market: str
+    number: int
+    bids: NotRequired[list[Level]]
+    asks: NotRequired[list[Level]]
+    busted: NotRequired[list[str]]
+    trades: NotRequired[list[Trade]]
+    final: NotRequired[list[str]]
+    candles: NotRequired[list[Candle]]
+    orders: NotRequired[list[Order]]
+    available: NotRequired[Balance | None]
+
+
+MESSAGES = (PeerMessage, EventMessage, SnapshotMessage, ChangeMessage)
