@@ -67,7 +67,7 @@ class Access:
 class Guard:
     """ASGI middleware that enforces an ``Access``, and adds the headers that all responses have."""
 
-    def __init__(self, app: ASGIApp, access: Access, token: str = "") -> None:
+    def __init__(self, app: ASGIApp, access: Access, token: str) -> None:
         self._app = app
         self._access = access
         self._token = token
@@ -112,9 +112,7 @@ class Guard:
         needs_token = access.private and request.scope["path"] not in self._public_paths
         if needs_token and not has_token(request, self._token):
             why = "this peer is private; send its token as `Authorization: Bearer TOKEN`"
-            refusal = tell_error("Unauthorized", why, 401)
-            refusal.headers.update(CHALLENGE)
-            return refusal
+            return tell_error("Unauthorized", why, 401, CHALLENGE)
         return None
 
 

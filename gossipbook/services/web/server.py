@@ -11,8 +11,6 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from inspect import signature
-from typing import Any
 from urllib.parse import quote
 
 import trio
@@ -120,8 +118,7 @@ class Served:
 
     async def _serve(self) -> None:
         api = self._make_api()
-        app: Any = api.app
-        server = Server(self._guard(app(())._app if signature(app).parameters else app()))
+        server = Server(self._guard(api.app()))
 
         def end() -> None:
             api.close()
