@@ -22,6 +22,7 @@ from gossipbook.cli.listings import ListOptions, approve_listing, find_symbol, r
 from gossipbook.cli.members import approve, find_key, known_keys, require_not_ended, tell_members
 from gossipbook.cli.names import give_name
 from gossipbook.cli.news import News, Notice
+from gossipbook.cli.positions import answer_fills, answer_position
 from gossipbook.cli.settlement import read_time
 from gossipbook.cli.status import tell_status
 from gossipbook.cli.terms import answer_funds, answer_terms, explain_rejection, parse_time, state_of
@@ -587,15 +588,61 @@ async def trades(session: Session, count: int, market: str | None) -> Answer:
 by_key = by(lambda session, text: find_key(session.peer, text))
 by_zoned_time = by(lambda session, text: parse_time(text))
 by_time = by(lambda session, text: read_time(text))
+of_member = click.option(
+    "--member", "author", metavar="KEY", callback=by_key, shell_complete=offer_keys
+)
+
+
+def ledger_page(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Give a command the parameters that select a page of the ledger."""
+    count = click.IntRange(1, 10_000)
+    parameters = (
+        click.argument("count", type=count, default=20, shell_complete=offer_more),
+        in_market,
+        click.option(
+            "--from", "start", metavar="NUMBER", type=click.IntRange(0), help="Of a trade."
+        ),
+        of_member,
+        click.option("--after", metavar="TIME", callback=by_time, help="2026-01-31T12:00, in UTC."),
+        click.option("--before", metavar="TIME", callback=by_time),
+    )
+    for parameter in reversed(parameters):
+        command = parameter(command)
+    return command
 
 
 @prompt.command()
-@click.argument("count", type=click.IntRange(1, 10_000), default=20, shell_complete=offer_more)
+@click.argument("which", type=click.Choice(["final"]), required=False, shell_complete=offer_more)
 @in_market
-@click.option("--from", "start", metavar="NUMBER", type=click.IntRange(0), help="Of a trade.")
-@click.option("--member", "author", metavar="KEY", callback=by_key, shell_complete=offer_keys)
-@click.option("--after", metavar="TIME", callback=by_time, help="2026-01-31T12:00, in UTC.")
-@click.option("--before", metavar="TIME", callback=by_time)
+@of_member
+async def position(
+    session: Session, which: str | None, market: str | None, author: gb.PeerId | None
+) -> Answer:
+    """Your position and cash, in all markets or in one.
+
+    The position is bought minus sold, and the cash is received minus paid. Tentative trades count,
+    unless you write `position final`. `member bob` shows bob's.
+    """
+    return answer_position(session.peer, market, author, final=which == "final")
+
+
+@prompt.command()
+@ledger_page
+async def fills(session: Session, count: int, market: str | None, **filters: Any) -> Answer:
+    """Your final fills from the ledger, oldest first.
+
+    COUNT is the number of trades, 20 by default. A trade with yourself is two fills. Pages and
+    filters work as in `ledger`; `member bob` shows bob's fills.
+
+    \b
+    fills from 500
+    fills 100 in BTC-USD after 2026-01-31
+    """
+    return await answer_fills(session.peer, market or session.market, count, **filters)
+
+
+@prompt.command()
+@ledger_page
 async def ledger(session: Session, count: int, market: str | None, **filters: Any) -> Answer:
     """Final trades from the ledger, oldest first.
 

@@ -60,6 +60,9 @@ alice  orders
 alice  orders all
 alice  trades
 alice  ledger
+alice  position
+alice  position final in ONE
+alice  fills
 alice  market ONE
 alice  markets
 bob    buy 1 45

@@ -1,0 +1,34 @@
+"""Install hints and the source distribution."""
+
+import re
+import tomllib
+from pathlib import Path
+
+ROOT = Path(__file__).parents[1]
+TEXT_SUFFIXES = {".py", ".md", ".ipynb", ".html", ".js", ".mjs", ".service", ".toml"}
+
+
+def test_no_install_hint_asks_an_index_for_gossipbook() -> None:
+    """The name is unpublished, so anybody could register it."""
+    from_index = re.compile(
+        r"""gossipbook\[|\b(pip3? install|pipx \w+|uv add|uvx)( +-\S+)* +['"]?gossipbook\b"""
+    )
+    folders = ("gossipbook", "docs", "examples", "bench")
+    paths = [*ROOT.glob("*.md"), *(path for name in folders for path in (ROOT / name).rglob("*"))]
+    hints = [
+        str(path.relative_to(ROOT))
+        for path in paths
+        if path.suffix in TEXT_SUFFIXES and from_index.search(path.read_text(encoding="utf-8"))
+    ]
+    assert hints == []
+
+
+def test_sdist_includes_what_the_readme_links_and_runs() -> None:
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+    patterns = settings["tool"]["hatch"]["build"]["targets"]["sdist"]["include"]
+    links = re.findall(
+        r"\]\((?!https?:)([^)#/]+)", (ROOT / "README.md").read_text(encoding="utf-8")
+    )
+    assert "CONTRIBUTING.md" in links
+    needed = {*links, "Makefile", "constraints.txt", "gossipbook", "tests", "bench"}
+    assert needed - {pattern.strip("/") for pattern in patterns} == set()
