@@ -43,7 +43,7 @@ FIELDS = {
 """The fields after the time, in LOBSTER's order, and their names in a header."""
 
 _STANDARD_COLUMNS = [Column(place, name) for place, name in enumerate(FIELDS, 1)]
-_INTEGER = re.compile(r"[+-]?\d{1,19}")
+_INTEGER = re.compile(r"[+-]?\d{1,19}(\.0)?")  # a data frame may have made floats of them
 
 
 class Layout(NamedTuple):
@@ -89,7 +89,7 @@ def _layout_below(lines: Sequence[str], above: int, start: int, separator: str) 
         layout = Layout(start, separator, _STANDARD_COLUMNS)
     first = Row("", start + 1, cells_of(lines[start], separator))
     kind, *_, direction = [column.text(first) for column in layout.columns]
-    return layout if kind.isdigit() and _INTEGER.fullmatch(direction) else None
+    return layout if _INTEGER.fullmatch(kind) and _INTEGER.fullmatch(direction) else None
 
 
 def read_messages(path: str, lines: Sequence[str], layout: Layout) -> Case:
@@ -147,7 +147,7 @@ def _read_message(row: Row, columns: Sequence[Column]) -> list[int]:
     for column in columns:
         if not _INTEGER.fullmatch(text := column.text(row)):
             raise error(column, "is not a whole number")
-        values.append(int(text))
+        values.append(int(text.removesuffix(".0")))
     kind, _, size, price, direction = values
     if not SUBMISSION <= kind <= HALT:
         raise error(columns[0], "is not a type of message")

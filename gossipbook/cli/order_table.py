@@ -7,6 +7,7 @@ are numbered from 0, and amounts are in units of the smallest decimal of their s
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from typing import Any, NamedTuple, cast
+from unicodedata import normalize
 
 from gossipbook.book.order_types import OrderTypeName
 from gossipbook.cli.cases import (
@@ -95,13 +96,14 @@ def table_report(
 
 def _requests(table: Table, warnings: Warnings) -> Iterator[_Request]:
     """Yield the rows that can be played, and warn of the others."""
-    symbols = {_text(table.symbol, row) for row in table.rows} - {""}
-    only_symbol = min(symbols) if len(symbols) == 1 else ""
+    symbols = _symbols(table, warnings)
+    distinct = set(symbols.values())
+    only_symbol = min(distinct) if len(distinct) == 1 else ""
     placed: set[tuple[str, str]] = set()
     symbol_of: dict[str, str] = {}  # a cancel may name its order by id alone
     for row in table.rows:
         traits, order_id = traits_of(row, table.words), _text(table.id, row)
-        symbol = _text(table.symbol, row) or only_symbol or symbol_of.get(order_id, "")
+        symbol = symbols.get(row.line) or only_symbol or symbol_of.get(order_id, "")
         is_placed = (symbol, order_id) in placed
         action = traits.get("action", "new")
         if table.status is not None:
@@ -115,6 +117,8 @@ def _requests(table: Table, warnings: Warnings) -> Iterator[_Request]:
         elif action == "new" and traits.get("type") == "unsupported":
             warnings.add(row.line, "left out: stop, iceberg and auction orders are not supported")
         else:
+            if action == "new" and "side" not in traits:
+                raise table.side.error(row, "is not a side; write buy or sell, or remove the row")
             if table.symbol is not None and not symbol:
                 raise table.symbol.error(
                     row, "is not a symbol; fill it in, as the file has several"
@@ -123,6 +127,19 @@ def _requests(table: Table, warnings: Warnings) -> Iterator[_Request]:
                 placed.add((symbol, order_id))
                 symbol_of[order_id] = symbol
             yield _Request(row, symbol, order_id, action, traits)
+
+
+def _symbols(table: Table, warnings: Warnings) -> dict[int, str]:
+    """Return the symbol of each row that has one, by line, as the file first spells it."""
+    symbols: dict[int, str] = {}
+    spellings: dict[str, str] = {}
+    for row in table.rows:
+        if text := _text(table.symbol, row):
+            symbol = spellings.setdefault(normalize("NFKC", text).casefold(), text)
+            if symbol != text:
+                warnings.add(row.line, f"symbol {text[:40]!r} is read as {symbol[:40]!r}")
+            symbols[row.line] = symbol
+    return symbols
 
 
 def _action_by_status(status: str, *, is_placed: bool) -> str:
@@ -159,8 +176,6 @@ def _case(
     for request in requests:
         row = request.row
         order = order_numbers.setdefault(request.id or row.line, len(order_numbers))
-        if request.action == "new" and "side" not in request.traits:
-            raise table.side.error(row, "is not a side; write buy or sell")
         command = _command(request, order, prices.get(row.line), quantities.get(row.line))
         steps.append((row.where, command))
     warn(

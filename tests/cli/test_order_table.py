@@ -76,6 +76,12 @@ def test_each_symbol_has_its_own_book_ids_and_units(replay: Replay) -> None:
     assert played.rows("bids") == ["1 50000 1", "2 0.5 2"]
 
 
+def test_symbols_that_differ_in_case_share_a_book_with_a_warning(replay: Replay) -> None:
+    played = replay("symbol,side,price,qty\nTEA,buy,10,2\ntea,sell,10,1\n,sell,10,1")
+    assert played.rows("trades") == ["line 3 line 2 10 1", "line 4 line 2 10 1"]
+    assert "t.csv: line 3: symbol 'tea' is read as 'TEA'" in played.stderr
+
+
 @pytest.mark.parametrize(
     "table",
     [
@@ -269,6 +275,7 @@ MESSAGES = "1.0,1,11,100,990,1\n1.2,4,11,20,990,1\n"
     [
         "Time,Type,OrderID,Size,Price,Direction\n" + MESSAGES,
         "V1,V2,V3,V4,V5,V6\n" + MESSAGES,
+        "time,type,id,size,price,side\n" + re.sub(r",(\d+)", r",\1.0", MESSAGES),
         "# AAPL, 21 June\n" + MESSAGES,
         "\n" + MESSAGES.replace("\n", ",null\n"),
         ";time;side;price;size;order_id;event_type\n0;1,0;1;990;100;11;1\n1;1,2;1;990;20;11;4",
