@@ -95,7 +95,7 @@ async def test_schemathesis_finds_no_deviation_from_the_document(tmp_path: Path)
             *(sys.executable, "-m", "schemathesis.cli", "run", "openapi.json"),
             *("--url", f"http://127.0.0.1:{api.port}", "-H", f"Authorization: Bearer {TOKEN}"),
             *("--exclude-path", "/api/stream"),  # it never ends; the next test covers it
-            *("--checks", ",".join(CHECKS), "--phases", "coverage,fuzzing"),
+            *("--checks", ",".join(CHECKS), "--phases", "examples,coverage,fuzzing"),
             *("--seed", "1", "--max-examples", "15", "--generation-database", "none"),
             *("--suppress-health-check", "all", "--request-timeout", "60"),
         ]
@@ -108,7 +108,8 @@ async def test_schemathesis_finds_no_deviation_from_the_document(tmp_path: Path)
                 check=False,
             )
         assert run.returncode == 0, run.stdout.decode()
-        kinds = {type(record.command) for record in alice.commands("TEA")[3:]}
+        records = alice.commands("TEA")[3:] + alice.commands("JAM")
+        kinds = {type(record.command) for record in records}
         assert kinds >= {gb.LimitOrder, gb.ReplaceOrder, gb.CancelOrder}, "writes reached the book"
 
 

@@ -158,8 +158,8 @@ class Api:
         return JSONResponse(await operation.handler(*arguments))
 
     def _in_peer_thread(
-        self, target: object, function: Callable[..., Awaitable[T]]
-    ) -> Callable[..., Awaitable[T]]:
+        self, target: object, function: Callable[..., Any]
+    ) -> Callable[..., Awaitable[Any]]:
         """Return a handler that calls `function(target, ...)` in the peer's thread."""
         return wraps(function)(partial(self._ask, function, target))
 

@@ -28,14 +28,15 @@ MAX_EXACT_INTEGER = 2**53 - 1
 class Amount(Decimal):
     """A price or quantity, as text or as a JSON number. Both are read exactly."""
 
+    TEXT = r"^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][-+]?[0-9]+)?$"
     SCHEMA: ClassVar[dict[str, Any]] = {
-        "anyOf": [{"type": "string", "minLength": 1}, {"type": "number", "exclusiveMinimum": 0}]
+        "anyOf": [{"type": "string", "pattern": TEXT}, {"type": "number", "exclusiveMinimum": 0}]
     }
 
     @classmethod
     def parse(cls, value: object) -> Self:
         """Raises ValueError."""
-        is_plain_text = isinstance(value, str) and re.fullmatch("[-+.0-9eE]+", value)
+        is_plain_text = isinstance(value, str) and re.fullmatch(cls.TEXT, value)
         try:
             if (is_plain_text or _is_number(value)) and (amount := cls(str(value))) > 0:
                 return amount
@@ -120,7 +121,9 @@ Id = Annotated[
         description="an order id, such as TEA/<64 hex digits>/3/0",
     ),
 ]
-Number = Annotated[Amount, Meta(description='a decimal number above 0, such as "12.50"')]
+Number = Annotated[
+    Amount, Meta(description='a decimal number above 0, such as "12.50"', examples=["10"])
+]
 Lifetime = Annotated[
     Seconds, Meta(description="the seconds until the order expires, as a number from 0.001 to 1e13")
 ]

@@ -16,10 +16,10 @@ Time = Annotated[datetime, Meta(tz=True)]
 Cursor = Annotated[int, Meta(ge=0, description="the `since` of the next request")]
 Echo = Annotated[int | str, Meta(description="as it was sent; absent if none was")]
 MarketState = Literal["pre-open", "open", "closed", "halted"]
-Level = Annotated[tuple[Amount, Amount], Meta(description="price and quantity")]
+Level = Annotated[list[Amount], Meta(min_length=2, max_length=2, description="price, quantity")]
 Candle = Annotated[
-    tuple[int, float | None, float | None, float | None, float | None, float],
-    Meta(description="milliseconds since 1970, open, high, low, close and volume"),
+    list[float | None],
+    Meta(min_length=6, max_length=6, description="ms since 1970, open, high, low, close, volume"),
 ]
 
 
