@@ -33,12 +33,12 @@ async def market(peer: gb.Peer, query: requests.MarketQuery) -> Fields:
 
 
 async def available(peer: gb.Peer, query: requests.AvailableQuery) -> Fields:
-    """What a member, by default this peer, can still sell and spend."""
+    """The quantity and cash that a member, by default this peer, can still sell and spend."""
     return available_fields(peer, query.market, _key_of(peer, query.author), final=query.final)
 
 
 async def position(peer: gb.Peer, query: requests.PositionQuery) -> Fields | list[Fields]:
-    """What a member, by default this peer, has bought and sold; a list if no market is given.
+    """The position of a member, by default this peer; a list if no market is given.
 
     With `final`, `next` is the cursor of the first fill that the position does not include.
     """

@@ -269,7 +269,7 @@ class SnapshotMessage(TypedDict):
 
 
 class ChangeMessage(TypedDict):
-    """What is different since the message with the previous `number`."""
+    """The differences from the message with the previous `number`."""
 
     type: Literal["change"]
     market: str
