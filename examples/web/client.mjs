@@ -4,7 +4,6 @@
 
 const [url, token, market, price] = process.argv.slice(2);
 const headers = { authorization: `Bearer ${token}` };
-const order = { market, side: "buy", price, quantity: "2", client_id: `${Date.now()}000000` };
 
 async function ask(method, path, fields) { // the client_id makes it safe to repeat
   for (;;) {
@@ -15,11 +14,15 @@ async function ask(method, path, fields) { // the client_id makes it safe to rep
   }
 }
 
+// The id is higher than the key's last one, even if the clock was set back.
+const last = BigInt((await ask("GET", "/api/peer")).last_client_id ?? 0);
+const now = BigInt(Date.now()) * 1_000_000n;
+const order = { market, side: "buy", price, quantity: "2", client_id: `${now > last ? now : last + 1n}` };
 const { id, state } = await ask("POST", "/api/orders", order);
 console.log(`the order is ${state}`);
 
 let rest = "";
-const stream = await fetch(`${url}/api/stream?${new URLSearchParams({ market })}`);
+const stream = await fetch(`${url}/api/stream?${new URLSearchParams({ market })}`, { headers });
 for await (const text of stream.body.pipeThrough(new TextDecoderStream())) {
   const lines = (rest + text).split("\n");
   rest = lines.pop();

@@ -9,14 +9,18 @@ import time
 from urllib.request import Request, urlopen
 
 url, token, market, price = sys.argv[1:]
-order = {"market": market, "side": "buy", "price": price, "quantity": "2"}
-order["client_id"] = time.time_ns()  # the call can be repeated, and places nothing twice
 headers = {"Authorization": f"Bearer {token}"}
+with urlopen(Request(f"{url}/api/peer", headers=headers)) as answer:
+    last_id = int(json.load(answer)["last_client_id"] or 0)
+
+order = {"market": market, "side": "buy", "price": price, "quantity": "2"}
+# The id makes the request safe to repeat. It rises even if the clock was set back.
+order["client_id"] = max(last_id + 1, time.time_ns())
 with urlopen(Request(f"{url}/api/orders", json.dumps(order).encode(), headers)) as answer:
     placed = json.load(answer)
 print(f"the order is {placed['state']}")
 
-with urlopen(f"{url}/api/stream?market={market}") as stream:
+with urlopen(Request(f"{url}/api/stream?market={market}", headers=headers)) as stream:
     for line in stream:
         if not line.startswith(b"data: "):
             continue

@@ -1,0 +1,102 @@
+// The bot's two files, which stay consistent if it is killed or the power fails at any moment.
+//
+// state.json has the fills cursor, the position at that cursor, the length of the journal at that
+// cursor, and the last client id. One rename replaces them together. fills.jsonl is the journal,
+// one fill per line. Lines beyond the saved length do not count: they are cut off, and read again.
+
+import fs from "node:fs";
+import { join } from "node:path";
+import { format, multiply, parse } from "./decimal.mjs";
+
+export class State {
+  #folder;
+  #saved;
+
+  constructor(folder) {
+    fs.mkdirSync(folder, { recursive: true });
+    const path = join(folder, "state.json");
+    this.#folder = folder;
+    this.#saved = fs.existsSync(path) ? JSON.parse(fs.readFileSync(path, "utf8")) : null;
+    this.#appendToJournal(""); // cuts off what a crash has left
+  }
+
+  /** The key, network and market whose fills it counts; undefined before the first start. */
+  get account() {
+    return this.#saved?.account;
+  }
+
+  get cursor() {
+    return this.#saved.cursor;
+  }
+
+  get quantity() {
+    return parse(this.#saved.quantity);
+  }
+
+  get cash() {
+    return parse(this.#saved.cash);
+  }
+
+  /** Begins with a final position, which the peer returns with the cursor that belongs to it. */
+  begin(account, { quantity, cash, next }) {
+    this.#save({ account, cursor: next, quantity, cash, journalBytes: 0, clientId: "0" });
+  }
+
+  /** Adds a page of fills to the position and the journal, and advances the cursor. */
+  addPage({ fills, next }) {
+    if (next === this.cursor) return;
+    let { quantity, cash } = this;
+    for (const fill of fills) {
+      const bought = fill.side === "buy" ? parse(fill.quantity) : -parse(fill.quantity);
+      quantity += bought;
+      cash -= multiply(parse(fill.price), bought);
+    }
+    const lines = fills.map((fill) => `${JSON.stringify(fill)}\n`);
+    const journalBytes = this.#appendToJournal(lines.join(""));
+    this.#save({ cursor: next, quantity: format(quantity), cash: format(cash), journalBytes });
+  }
+
+  /**
+   * Saves and returns a higher id than any before, even if the clock was set back. The peer's last
+   * id covers a new folder; the saved one covers a request that has not reached the peer's log yet.
+   */
+  nextClientId(lastAtPeer) {
+    const now = BigInt(Date.now()) * 1_000_000n;
+    const candidates = [now, BigInt(this.#saved.clientId) + 1n, BigInt(lastAtPeer ?? 0) + 1n];
+    const clientId = `${candidates.reduce((a, b) => (a > b ? a : b))}`;
+    this.#save({ clientId });
+    return clientId;
+  }
+
+  /** Returns the journal's new length. */
+  #appendToJournal(text) {
+    const path = join(this.#folder, "fills.jsonl");
+    const length = this.#saved?.journalBytes ?? 0;
+    const found = fs.existsSync(path) ? fs.statSync(path).size : 0;
+    if (found < length || (found && !this.#saved)) {
+      throw new Error(`${path} does not match state.json: restore both, or use a new folder`);
+    }
+    if (found > length) fs.truncateSync(path, length);
+    withSync(path, "a", (file) => fs.writeFileSync(file, text));
+    return length + Buffer.byteLength(text);
+  }
+
+  #save(changes) {
+    const path = join(this.#folder, "state.json");
+    const saved = { ...this.#saved, ...changes };
+    withSync(`${path}.new`, "w", (file) => fs.writeFileSync(file, JSON.stringify(saved)));
+    fs.renameSync(`${path}.new`, path);
+    if (process.platform !== "win32") withSync(this.#folder, "r"); // makes the rename durable
+    this.#saved = saved;
+  }
+}
+
+function withSync(path, mode, write) {
+  const file = fs.openSync(path, mode);
+  try {
+    write?.(file);
+    fs.fsyncSync(file);
+  } finally {
+    fs.closeSync(file);
+  }
+}
