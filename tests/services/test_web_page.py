@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
-from shutil import which
 from time import time
 from typing import TYPE_CHECKING
 
 import pytest
+from twins.browser import chromium, pages, place
 from twins.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea
 from twins.trio_peers import keypair, linked_peers
 
@@ -22,15 +22,11 @@ playwright = pytest.importorskip("playwright.sync_api", reason="needs playwright
 from anyio.from_thread import start_blocking_portal  # noqa: E402
 
 if TYPE_CHECKING:
-    from playwright.sync_api import Page
+    from playwright.sync_api import Browser
 
-BROWSERS = ("chromium", "chromium-browser", "google-chrome")
-BROWSER = next(filter(None, map(which, BROWSERS)), None)
-QUIET = (
-    *("--disable-background-networking", "--disable-component-update"),
-    *("--disable-sync", "--no-first-run"),
-)
-PATIENCE_MS = 60_000
+pytestmark = pytest.mark.long
+expect = playwright.expect
+
 MARKUP = "<img/src=x/onerror=alert(1)>"
 ALICE, BOB, CAROL = "0", "1", "2"  # their addresses
 
@@ -50,45 +46,18 @@ async def traders(network: gb.MemoryNetwork) -> AsyncIterator[list[str]]:
         yield [first, second]
 
 
-@contextmanager
-def pages(links: list[str]) -> Iterator[list[Page]]:
-    """A page for each link. The browser must have nothing to complain about."""
-    complaints: list[str] = []
-    with playwright.sync_playwright() as driver:
-        browser = driver.chromium.launch(executable_path=BROWSER, args=QUIET)
-        opened = []
-        for link in links:
-            page = browser.new_page()
-            page.set_default_timeout(PATIENCE_MS)
-            page.on("pageerror", lambda error: complaints.append(str(error)))
-            page.on("console", lambda line: complaints.append(f"{line.type}: {line.text}"))
-            page.goto(link)
-            opened.append(page)
-        yield opened
-        browser.close()
-    assert complaints == []
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with chromium() as launched:
+        yield launched
 
 
-def place(page: Page, side: str, quantity: str, price: str) -> None:
-    """By keyboard only, from wherever the focus is."""
-    page.keyboard.press(side[0])
-    page.keyboard.type(quantity)
-    page.keyboard.press("Tab")
-    page.keyboard.press("ControlOrMeta+a")
-    page.keyboard.type(price)
-    page.keyboard.press("Enter")
-
-
-@pytest.mark.long
-@pytest.mark.skipif(BROWSER is None, reason=f"needs a browser: {', '.join(BROWSERS)}")
-def test_two_pages_trade_while_links_are_cut() -> None:
-    expect = playwright.expect
-    expect.set_options(timeout=PATIENCE_MS)
+def test_two_pages_trade_while_links_are_cut(browser: Browser) -> None:
     network = gb.MemoryNetwork()
     with (
         start_blocking_portal("trio") as portal,
         portal.wrap_async_context_manager(traders(network)) as links,
-        pages(links) as (alice, bob),
+        pages(browser, *links) as (alice, bob),
     ):
         for page in (alice, bob):
             expect(page.locator("#agreement")).to_have_text("3 peers, one book")
@@ -104,46 +73,46 @@ def test_two_pages_trade_while_links_are_cut() -> None:
         place(alice, "sell", "3", "100")
         expect(bob.locator("#asks")).to_contain_text("100.0")
         place(bob, "buy", "1", "100")
-        expect(alice.get_by_title("You sold, may be taken back")).to_contain_text("100.0")
-        expect(bob.get_by_title("You bought, may be taken back")).to_contain_text("100.0")
-        expect(bob.locator("#answer")).to_have_text(re.compile("filled · may still change$"))
+        expect(alice.get_by_title("You sold, may be rolled back")).to_contain_text("100.0")
+        expect(bob.get_by_title("You bought, may be rolled back")).to_contain_text("100.0")
+        expect(bob.locator("#answer")).to_have_text(re.compile("filled · .* · may still change$"))
 
         portal.call(network.heal)
         for page in (alice, bob):
             expect(page.locator("#trades tbody tr")).to_have_class(re.compile("final"))
             expect(page.locator("#notice")).to_be_empty()
-        expect(bob.locator("#answer")).to_have_text(re.compile("filled$"))
+        expect(bob.locator("#answer")).to_have_text(re.compile("filled · average price 100.0$"))
 
         portal.call(network.partition, [BOB])  # he buys what Alice cancels
         expect(bob.locator("#notice")).to_contain_text("Cut off")
-        bob.clock.set_fixed_time(time())  # so that what vanishes soon stays until we have looked
         place(bob, "buy", "2", "100")
-        expect(bob.get_by_title("You bought, may be taken back")).to_contain_text("2")
+        expect(bob.get_by_title("You bought, may be rolled back")).to_contain_text("2")
         alice.keyboard.press("x")
-        expect(alice.locator("#orders .state")).to_have_text(re.compile("the rest cancelled$"))
+        expect(alice.locator("#orders .state")).to_contain_text("the rest cancelled")
 
         portal.call(network.heal)
-        taken_back = bob.get_by_title("You bought, taken back")
-        expect(taken_back).to_contain_text("taken back")
-        expect(taken_back.locator("td").first).to_have_css("text-decoration-line", "line-through")
-        bob.clock.set_fixed_time(time() + 60)
-        expect(taken_back).to_have_count(0)
+        rolled_back = bob.get_by_title("You bought, rolled back")
+        expect(rolled_back.locator("td").first).to_have_css("text-decoration-line", "line-through")
+        expect(bob.locator("#position")).to_have_text("+1")
+        expect(bob.locator("#fills tbody tr")).to_have_count(1)
+        bob.clock.set_fixed_time(time() + 3_600)
+        bob.reload()
+        expect(rolled_back).to_contain_text("rolled back")
+        expect(bob.locator("#rollbacks")).to_contain_text(f"You did not buy 2 {MARKUP} at 100.0")
+        bob.get_by_role("button", name="Dismiss").click()
+        expect(bob.locator("#rollbacks")).to_be_hidden()
         expect(bob.locator("#bids")).to_contain_text("100.0")  # his order is open again
         expect(bob.locator("#trades tbody tr")).to_have_count(1)
 
 
-@pytest.mark.long
-@pytest.mark.skipif(BROWSER is None, reason=f"needs a browser: {', '.join(BROWSERS)}")
-def test_open_page_follows_listings_finer_units_and_a_gap() -> None:
-    expect = playwright.expect
-    expect.set_options(timeout=PATIENCE_MS)
+def test_open_page_follows_listings_finer_units_and_a_gap(browser: Browser) -> None:
     network = gb.MemoryNetwork()
     opening = gb.open_peers(CO_OP, 2, witnesses=1, network=network)
     with (
         start_blocking_portal("trio") as portal,
         portal.wrap_async_context_manager(opening) as (witness, peer),
         portal.wrap_async_context_manager(web.serve(peer, port=0)) as link,
-        pages([link]) as (page,),
+        pages(browser, link) as (page,),
     ):
         bids = page.locator("#bids tr:not([data-price=''])")
         portal.call(peer.place, tea("buy", "10.00", 5))
@@ -162,15 +131,13 @@ def test_open_page_follows_listings_finer_units_and_a_gap() -> None:
         portal.call(witness.place, tea("sell", "10.000", 5))
         portal.call(pass_live_checkpoints, witness)
         portal.call(network.heal)
-        expect(page.locator("#orders .state")).to_have_text("filled")
+        expect(page.locator("#orders .state")).to_have_text(re.compile("^filled"))
         expect(bids).to_have_count(0)
 
 
-@pytest.mark.long
-@pytest.mark.skipif(BROWSER is None, reason=f"needs a browser: {', '.join(BROWSERS)}")
-def test_page_shows_available_funds_and_follows_the_hours_by_the_peers_clock() -> None:
-    expect = playwright.expect
-    expect.set_options(timeout=PATIENCE_MS)
+def test_page_shows_available_funds_and_follows_the_hours_by_the_peers_clock(
+    browser: Browser,
+) -> None:
     own, now, hour = keypair(1).peer_id, datetime.now(UTC), timedelta(hours=1)
     market = gb.Market("TEA", funds=gb.Funds(5, 500), opens=now + hour, closes=now + 2 * hour)
     genesis = gb.Genesis("class", [market, gb.Market("JAM")], [own], witnesses=[own])
@@ -180,7 +147,7 @@ def test_page_shows_available_funds_and_follows_the_hours_by_the_peers_clock() -
         start_blocking_portal("trio") as portal,
         portal.wrap_async_context_manager(opening) as peer,
         portal.wrap_async_context_manager(web.serve(peer, port=0)) as link,
-        pages([link]) as (page,),
+        pages(browser, link) as (page,),
     ):
         hours, send, funds = map(page.locator, ("#hours", "#send", "#available dd"))
 

@@ -1,42 +1,63 @@
-// Orders go to the peer with the token, which came in the link that the peer printed.
+// Requests to the peer's API. URLs are relative, since a proxy may serve the page under a sub-path.
 
 import { recall, remember } from "./memory.js";
 
-const ANSWER_MS = 10_000;
+const TIMEOUT_MS = 10_000;
 
+// It came in the link that the peer printed.
 export function token() {
   return recall("token");
 }
 
-// A request that the peer refused; `message` is in words for people. `isUndecided` if the peer did
-// not say, so that what was asked for may have happened.
-export class Refusal extends Error {
-  constructor(message, isUndecided) {
+// A failed request. `status` is 0 if no response came from the peer, and `code` is its error's name.
+export class RequestError extends Error {
+  constructor(message, status = 0, code = null) {
     super(message);
-    this.isUndecided = isUndecided;
+    this.status = status;
+    this.code = code;
+  }
+
+  // Whether a write may have taken effect all the same.
+  get isUndecided() {
+    return this.status === 0 || (this.status >= 500 && this.status !== 503);
   }
 }
 
-export async function ask(method, query, fields) {
-  let response, told;
+export function get(route, query, timeoutMs) {
+  return request("GET", route, { query, timeoutMs });
+}
+
+export async function request(method, route, { query, body, timeoutMs = TIMEOUT_MS }) {
+  const sentToken = token();
+  let response, fields;
   try {
-    response = await fetch(`api/orders${query ? `?${new URLSearchParams(query)}` : ""}`, {
+    response = await fetch(`api/${route}${query ? `?${new URLSearchParams(query)}` : ""}`, {
       method,
-      headers: { authorization: `Bearer ${token()}`, "content-type": "application/json" },
-      body: fields && JSON.stringify(fields),
-      signal: AbortSignal.timeout(ANSWER_MS),
+      headers: {
+        ...(sentToken && { authorization: `Bearer ${sentToken}` }),
+        ...(body && { "content-type": "application/json" }),
+      },
+      body: body && JSON.stringify(body),
+      signal: AbortSignal.timeout(timeoutMs),
     });
-    told = await response.json();
+    fields = await response.json(); // a proxy's error page is not JSON
   } catch {
-    throw new Refusal("The peer did not answer.", true);
+    throw new RequestError("The peer did not answer.");
   }
-  if (response.ok) return told;
+  if (response.ok) return fields;
   if (response.status === 401) {
-    remember("token", null);
-    throw new Refusal("The peer refused the token of this page.", false);
+    if (token() === sentToken) remember("token", null);
+    throw new RequestError("The peer refused the token of this page.", 401);
   }
-  throw new Refusal(
-    told.message ?? `The peer answered ${response.status}.`,
-    response.status >= 500,
-  );
+  const message = fields.message ?? `The peer answered with status ${response.status}.`;
+  throw new RequestError(message, response.status, fields.error);
+}
+
+// The token travels as a subprotocol, which keeps it out of the logs of proxies.
+export function openStream(query) {
+  const url = new URL(`api/stream?${query}`, location.href);
+  url.protocol = url.protocol.replace("http", "ws");
+  if (!token()) return new WebSocket(url);
+  const encoded = encodeURIComponent(token()).replaceAll("(", "%28").replaceAll(")", "%29");
+  return new WebSocket(url, ["gossipbook", `token.${encoded}`]);
 }

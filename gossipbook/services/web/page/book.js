@@ -1,6 +1,6 @@
 // The book: the best prices around the spread, which stays in the middle.
 
-import { digitsOf, fromUnits, grouped, toUnits } from "./decimals.js";
+import { grouped, subtract } from "./decimals.js";
 import { $, fill, make, write } from "./elements.js";
 import { isOpen } from "./market_view.js";
 
@@ -62,7 +62,5 @@ function spread({ asks: [ask], bids: [bid] }) {
   if (!ask && !bid) return "No orders yet";
   if (!ask) return "Nobody sells";
   if (!bid) return "Nobody buys";
-  const digits = Math.max(digitsOf(ask[0]), digitsOf(bid[0]));
-  const apart = toUnits(ask[0], digits) - toUnits(bid[0], digits);
-  return `Spread ${grouped(fromUnits(apart, digits))}`;
+  return `Spread ${grouped(subtract(ask[0], bid[0]))}`;
 }

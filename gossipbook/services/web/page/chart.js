@@ -46,6 +46,7 @@ export function drawChart({ view, market }) {
   const pen = clear();
   if (!candles.length) {
     write($("#candle"), "");
+    canvas.ariaLabel = "No candles yet";
     return;
   }
   const ink = inks();
@@ -196,7 +197,8 @@ function drawLast(pen, { shown, right, y, text }, ink) {
 }
 
 function describe([ms, ...values], { text }, length, names) {
-  const volume = grouped(String(Number(values.pop().toPrecision(6))));
+  const plain = { maximumSignificantDigits: 6, useGrouping: false }; // String() writes 1e-7
+  const volume = grouped(values.pop().toLocaleString("en-US", plain));
   const told = [...values.map(text), volume].map((value, index) => `${names[index]} ${value}`);
   return [timeOf(ms, LENGTHS[length], LENGTHS[length]), ...told].join("  ");
 }

@@ -1,58 +1,63 @@
-// The connection to the peer. It is closed while the page is hidden, because a browser opens only
-// six event streams a site, and found again whenever it is lost.
+// The stream from the peer, which reconnects whenever it is lost. It is a WebSocket, because event
+// streams count against a browser's six connections per site, and six windows would block orders.
+
+import { get, openStream } from "./api.js";
 
 const RETRY_MS = 1000;
 const ANSWER_MS = 5000;
-const SILENCE_MS = 20_000; // a line can be dead without an error; then only a new one can tell
+const SILENCE_MS = 20_000; // a connection can be dead without an error; only a new one shows that
 
 export class Connection {
-  #source = null;
+  #socket = null;
   #attempt = 0;
   #failures = 0;
   #timer;
 
-  // `streamOf` gives the address of the stream once the peer has said what it is; `take` gets each
-  // message, and `lost` is called when the peer does not answer.
-  constructor({ streamOf, take, lost }) {
-    this.streamOf = streamOf;
-    this.take = take;
-    this.lost = lost;
-    document.addEventListener("visibilitychange", () => this.open());
+  // `queryOf` returns the stream's parameters once `takePeer` has got the peer's description. `take`
+  // gets each message, and `lost` the cause of a failure: "peer", "stream" or "token".
+  constructor({ queryOf, takePeer, take, lost }) {
+    Object.assign(this, { queryOf, takePeer, take, lost });
+    // A phone drops the connections of hidden pages.
+    document.addEventListener("visibilitychange", () => document.hidden || this.open());
     addEventListener("pagehide", () => this.close());
     addEventListener("pageshow", ({ persisted }) => persisted && this.open());
   }
 
   async open() {
     this.close();
-    if (document.hidden) return;
     const attempt = this.#attempt;
     const isCurrent = () => attempt === this.#attempt;
+    let peer;
     try {
-      const response = await fetch("api/peer", { signal: AbortSignal.timeout(ANSWER_MS) });
-      const peer = await response.json();
-      if (!isCurrent()) return;
-      if (!response.ok) throw new Error(peer.message);
-      this.take({ ...peer, type: "peer" });
-    } catch {
-      if (isCurrent()) this.#retry(true);
+      peer = await get("peer", null, ANSWER_MS); // browsers hide why a WebSocket was refused
+    } catch (error) {
+      if (isCurrent()) this.#retry(error.status === 401 ? "token" : "peer");
       return;
     }
-    const address = this.streamOf();
-    this.#source = new EventSource(address);
-    this.#source.onerror = () => this.#retry(this.#failures > 0);
-    this.#source.onmessage = ({ data }) => {
+    if (!isCurrent()) return;
+    this.takePeer(peer);
+    const query = this.queryOf();
+    this.#socket = openStream(query);
+    this.#socket.onclose = () => this.#retry(this.#failures > 0 ? "stream" : null);
+    this.#socket.onmessage = ({ data }) => {
       this.#failures = 0;
       this.#expectMore();
       this.take(JSON.parse(data));
-      if (isCurrent() && this.streamOf() !== address) this.open(); // the markets are others now
+      if (isCurrent() && this.queryOf() !== query) this.open();
     };
     this.#expectMore();
   }
 
   close() {
     this.#attempt += 1;
-    this.#source?.close();
     clearTimeout(this.#timer);
+    const socket = this.#socket;
+    this.#socket = null;
+    if (!socket) return;
+    socket.onclose = socket.onmessage = null;
+    // Browsers log an error for a socket that is closed during its handshake.
+    if (socket.readyState === WebSocket.CONNECTING) socket.onopen = () => socket.close();
+    else socket.close();
   }
 
   #expectMore() {
@@ -60,10 +65,10 @@ export class Connection {
     this.#timer = setTimeout(() => this.open(), SILENCE_MS);
   }
 
-  #retry(isLost) {
+  #retry(cause) {
     this.close();
     this.#failures += 1;
-    if (isLost) this.lost();
-    this.#timer = setTimeout(() => this.open(), isLost ? RETRY_MS : 0);
+    if (cause) this.lost(cause);
+    if (cause !== "token") this.#timer = setTimeout(() => this.open(), cause ? RETRY_MS : 0);
   }
 }

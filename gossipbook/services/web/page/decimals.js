@@ -20,10 +20,42 @@ export function isZero(text) {
   return !/[1-9]/.test(text);
 }
 
+// Return -1, 0 or 1.
+export function compare(first, second) {
+  const [left, right] = aligned(first, second);
+  return left < right ? -1 : left > right ? 1 : 0;
+}
+
+export function add(first, second) {
+  const [left, right, digits] = aligned(first, second);
+  return fromUnits(left + right, digits);
+}
+
+// `first` must not be the smaller one.
+export function subtract(first, second) {
+  const [left, right, digits] = aligned(first, second);
+  return fromUnits(left - right, digits);
+}
+
+export function multiply(first, second) {
+  const [left, right] = [first, second].map((text) => toUnits(text, digitsOf(text)));
+  return fromUnits(left * right, digitsOf(first) + digitsOf(second));
+}
+
+// Rounded half up to this many decimals.
+export function divide(dividend, divisor, digits) {
+  const [left, right] = aligned(dividend, divisor);
+  return fromUnits((2n * left * 10n ** BigInt(digits) + right) / (2n * right), digits);
+}
+
+export function isMultiple(text, unit) {
+  const [number, size] = aligned(text, unit);
+  return number % size === 0n;
+}
+
 // The number that is `count` multiples of `unit` away, and at least one of them.
 export function step(text, unit, count) {
-  const digits = Math.max(digitsOf(text), digitsOf(unit));
-  const [from, size] = [toUnits(text, digits), toUnits(unit, digits)];
+  const [from, size] = aligned(text, unit);
   const below = from / size;
   const start = count < 0 && from % size ? below + 1n : below; // off the grid: first onto it
   const multiple = start + BigInt(count);
@@ -37,11 +69,8 @@ export function grouped(text) {
   return fraction === undefined ? groups : `${groups}.${fraction}`;
 }
 
-// A number as people type it, for the API. Throws an Error that says how to write it.
-export function typed(text, name) {
-  const plain = text.replace(/\s/g, "");
-  if (!plain) throw new Error(`Write a ${name}.`);
-  if (!/^(\d+\.?\d*|\.\d+)$/.test(plain))
-    throw new Error(`The ${name} “${text}” is no number. Write it like 1234.5, without comma.`);
-  return plain.replace(/^\./, "0.").replace(/\.$/, "");
+// Return both numbers in the same units, and the decimals of those.
+function aligned(first, second) {
+  const digits = Math.max(digitsOf(first), digitsOf(second));
+  return [toUnits(first, digits), toUnits(second, digits), digits];
 }

@@ -37,5 +37,10 @@ export function clock(time, length = 8) {
 // A time today, or the day with it.
 export function moment(time) {
   const day = new Date(time).toDateString();
-  return `${day === new Date().toDateString() ? "" : `${day} `}${clock(time)}`;
+  return `${day === new Date().toDateString() ? "" : `${day.slice(4)} `}${clock(time)}`;
+}
+
+// Sorts the newest first. A waiting order has no time, and is the newest.
+export function byTime({ time: first = "~" }, { time: second = "~" }) {
+  return first < second ? 1 : first > second ? -1 : 0;
 }

@@ -2,11 +2,13 @@
 // number, and quantities are absolute.
 
 import { digitsOf, isZero, toUnits } from "./decimals.js";
+import { byTime } from "./elements.js";
 
 const TRADES = 200; // kept, newest first; the page shows fewer
+const OWN_TRADES = 2000; // for the average price of an order that sweeps the book
 const CANDLES = 1000;
 const CLOSED_ORDERS = 20;
-const TAKEN_BACK_MS = 5000; // a trade that was taken back is struck through for so long
+const ROLLED_BACK_MS = 5000; // a trade of others is struck through for this long
 
 export class MarketView {
   constructor(snapshot) {
@@ -16,7 +18,8 @@ export class MarketView {
     this.bids = new Map();
     this.asks = new Map();
     this.trades = new Map();
-    this.takenBack = new Map();
+    this.ownTrades = new Map();
+    this.rolledBack = new Map();
     this.candles = new Map();
     this.orders = new Map();
     this.available = snapshot.available; // null in a market without funds
@@ -39,27 +42,33 @@ export class MarketView {
     ])
       for (const [price, quantity] of levels)
         isZero(quantity) ? side.delete(price) : side.set(price, quantity);
-    for (const id of busted) this.#takeBack(id);
+    for (const id of busted) this.#rollBack(id);
     for (const trade of trades) {
       this.trades.set(trade.id, trade);
-      this.takenBack.delete(trade.id);
+      if (trade.own_side) this.ownTrades.set(trade.id, trade);
+      this.rolledBack.delete(trade.id);
     }
-    for (const id of final) if (this.trades.has(id)) this.trades.get(id).final = true;
+    for (const id of final) {
+      const trade = this.trades.get(id) ?? this.ownTrades.get(id);
+      if (trade) trade.final = true;
+    }
     for (const candle of candles)
       candle[5] ? this.candles.set(candle[0], candle) : this.candles.delete(candle[0]);
     for (const order of orders) this.orders.set(order.id, order);
     this.#forget();
   }
 
-  #takeBack(id) {
+  #rollBack(id) {
     const trade = this.trades.get(id);
-    if (!trade) return;
     this.trades.delete(id);
-    this.takenBack.set(id, { ...trade, takenBack: true, until: Date.now() + TAKEN_BACK_MS });
+    this.ownTrades.delete(id);
+    if (trade && !trade.own_side)
+      this.rolledBack.set(id, { ...trade, until: Date.now() + ROLLED_BACK_MS });
   }
 
   #forget() {
     for (const trade of this.newestTrades().slice(TRADES)) this.trades.delete(trade.id);
+    for (const id of [...this.ownTrades.keys()].slice(0, -OWN_TRADES)) this.ownTrades.delete(id);
     for (const [time] of this.sortedCandles().slice(0, -CANDLES)) this.candles.delete(time);
     const closed = this.newestOrders().filter((order) => !isOpen(order));
     for (const order of closed.slice(CLOSED_ORDERS)) this.orders.delete(order.id);
@@ -81,11 +90,11 @@ export class MarketView {
     return [...this.trades.values()].reverse().sort(byTime);
   }
 
-  // The newest trades, and among them those that were taken back a moment ago.
-  shownTrades() {
+  // The trades of others that were rolled back a moment ago.
+  justRolledBack() {
     const now = Date.now();
-    for (const [id, { until }] of this.takenBack) if (until <= now) this.takenBack.delete(id);
-    return [...this.takenBack.values(), ...this.newestTrades()].sort(byTime);
+    for (const [id, { until }] of this.rolledBack) if (until <= now) this.rolledBack.delete(id);
+    return [...this.rolledBack.values()];
   }
 
   sortedCandles() {
@@ -101,8 +110,4 @@ export class MarketView {
 
 export function isOpen({ state }) {
   return state === "open" || state === "waiting";
-}
-
-function byTime({ time: one = "~" }, { time: other = "~" }) {
-  return one < other ? 1 : one > other ? -1 : 0; // a waiting order has no time: it is the newest
 }

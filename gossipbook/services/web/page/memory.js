@@ -1,4 +1,4 @@
-// What the browser remembers for this page. People may forbid it; then it lasts until a reload.
+// What the browser remembers for this page. If storage is forbidden or full, until a reload.
 
 const unsaved = new Map();
 
@@ -8,10 +8,11 @@ function keyOf(name) {
 }
 
 export function recall(name) {
+  if (unsaved.has(name)) return unsaved.get(name);
   try {
     return localStorage.getItem(keyOf(name));
   } catch {
-    return unsaved.get(name) ?? null;
+    return null;
   }
 }
 
@@ -20,6 +21,7 @@ export function remember(name, value) {
   try {
     if (value === null) localStorage.removeItem(keyOf(name));
     else localStorage.setItem(keyOf(name), value);
+    unsaved.delete(name);
   } catch {
     unsaved.set(name, value);
   }

@@ -1,77 +1,125 @@
-// Our own orders in this market: open ones first, then those that ended lately.
+// Our own orders: the open ones of all markets, then those of the chosen market that closed lately.
 
-import { grouped, isZero } from "./decimals.js";
-import { $, fill, make, moment, write } from "./elements.js";
+import { startAmendment } from "./amendment.js";
+import { $, byTime, fill, make, write } from "./elements.js";
 import { isOpen } from "./market_view.js";
+import { numberOf, REASONS, stateOf, whatOf } from "./order_text.js";
+import { cancelOrder, cancelOrders } from "./writes.js";
 
-export const REASONS = {
-  "already-filled": "it was filled already",
-  "already-cancelled": "it was cancelled already",
-  "unknown-order": "there is no such order",
-  "fok-unfillable": "the book does not hold all of it at this price",
-  "post-only-would-trade": "it would have traded at once",
-  "ioc-remainder": "nobody else trades at this price now",
-  "market-remainder": "the book offers no more",
-  "self-trade": "it met an order of your own",
-  "reduced-to-zero": "reduced to nothing",
-  "out-of-range": "it is too large for the market's finer units",
-  "insufficient-funds": "it needs more funds than are available",
-  "market-closed": "the market was not open",
-  expired: "its time was over",
-};
+const HOLD_MS = 1500;
+const list = $("#orders ul");
 
-// `cancel` gets the id of an order.
-export function drawOrders({ view, mayTrade }, cancel) {
-  const orders = view?.newestOrders() ?? [];
-  const createOrder = ({ id }) => {
-    const button = make("button", { onclick: () => cancel(id) }, "Cancel");
-    return make(
-      "li",
-      {},
-      ...["name", "what", "state"].map((name) => make("span", { className: name })),
-      button,
-    );
-  };
-  fill($("#orders ul"), orders, {
-    key: ({ id }) => id,
-    create: createOrder,
-    show: (item, order) => {
-      const [name, what, state, button] = item.children;
-      item.className = isOpen(order) ? "open" : "";
-      what.className = `what ${order.side ?? ""}`;
-      write(name, numberOf(order));
-      write(what, whatOf(order));
-      write(state, stateOf(order));
-      button.hidden = !mayTrade || !isOpen(order);
-      button.ariaLabel = `Cancel ${numberOf(order)}`;
-    },
-  });
+let state, redraw;
+let shown = [];
+let holdTimer = null; // runs while the pointer is at work in the list
+let error = "";
+const cancelling = new Set();
+
+export function setUpOrders(pageState, redrawPage) {
+  [state, redraw] = [pageState, redrawPage];
+  list.onpointermove = list.onpointerdown = holdRows;
+  $("#cancel-all").onclick = () => attempt(() => cancelOrders(state.market.market));
+}
+
+export function drawOrders({ market, view, mayTrade }) {
+  shown = holdTimer ? inPlace(currentOrders()) : currentOrders();
+  fill(list, shown, { key: ({ id }) => id, create: createRow, show: showRow });
   write($("#orders h2"), mayTrade ? "Your orders" : "Orders of this peer");
-  $("#orders .empty").hidden = !view || orders.length > 0;
-  $("#cancel-all").hidden = !mayTrade || orders.filter(isOpen).length < 2;
+  write($("#orders .error"), error);
+  $("#orders .empty").hidden = !view || shown.length > 0;
+  const here = shown.filter((order) => isOpen(order) && order.market === market.market);
+  $("#cancel-all").hidden = !mayTrade || here.length < 2;
+  write($("#cancel-all"), `Cancel all in ${market?.market}`);
 }
 
-export function numberOf({ number }) {
-  return number ? `#${number}` : "";
+export function cancelNewest() {
+  const open = state.view?.newestOrders().filter(isOpen) ?? [];
+  const newest = open.find(({ id }) => !cancelling.has(id));
+  if (newest && state.mayTrade) cancel(newest.id);
 }
 
-export function whatOf({ side, quantity, price }) {
-  if (!side) return "";
-  return `${side} ${grouped(quantity)} ${price ? `at ${grouped(price)}` : "at any price"}`;
+function currentOrders() {
+  const { view, market, account } = state;
+  const here = view?.newestOrders() ?? [];
+  const elsewhere = (account.orders.value ?? []).filter((order) => order.market !== market.market);
+  return [
+    ...here.filter(isOpen),
+    ...elsewhere.reverse().sort(byTime),
+    ...here.filter((order) => !isOpen(order)),
+  ];
 }
 
-export function stateOf(order) {
-  const { state, final } = order;
-  if (state === "waiting") return "signed, not in the book yet";
-  if (state === "unknown") return "not known any more";
-  return `${outcomeOf(order)}${final ? "" : " · may still change"}`;
+// Rows keep their places for a moment, or a click could hit an order that has just moved there.
+function holdRows() {
+  clearTimeout(holdTimer);
+  holdTimer = setTimeout(() => {
+    holdTimer = null;
+    redraw();
+  }, HOLD_MS);
 }
 
-function outcomeOf({ state, quantity, filled, reason, expires }) {
-  const why = REASONS[reason] ? `: ${REASONS[reason]}` : "";
-  const some = isZero(filled) ? "" : grouped(filled);
-  const until = expires ? `, until ${moment(expires)}` : "";
-  if (state === "open") return (some ? `${some} of ${grouped(quantity)} filled` : "open") + until;
-  if (state === "cancelled" && some) return `${some} filled, the rest cancelled${why}`;
-  return `${state}${why}`;
+// Return the orders in the places that they have now, followed by new ones.
+function inPlace(orders) {
+  const current = new Map(orders.map((order) => [order.id, order]));
+  const kept = shown.map((order) => current.get(order.id) ?? { ...order, isGone: true });
+  for (const { id } of shown) current.delete(id);
+  return [...kept, ...current.values()];
+}
+
+function createRow({ id }) {
+  const amend = () => {
+    const order = shown.find((candidate) => candidate.id === id);
+    const market = state.peer.markets.find((listed) => listed.market === order.market);
+    startAmendment(order, market);
+  };
+  return make(
+    "li",
+    {},
+    make("span", { className: "name" }),
+    make("span", {}, make("span", { className: "market" }), make("span")),
+    make("span", { className: "state" }),
+    make(
+      "span",
+      { className: "actions" },
+      make("button", { onclick: amend }, "Amend"),
+      make("button", { onclick: () => cancel(id) }, "Cancel"),
+    ),
+  );
+}
+
+function showRow(row, order) {
+  const [name, description, status, actions] = row.children;
+  const [market, what] = description.children;
+  const [amendButton, cancelButton] = actions.children;
+  const isActive = isOpen(order) && !order.isGone;
+  row.className = isActive ? "open" : "";
+  what.className = `what ${order.side ?? ""}`;
+  write(name, numberOf(order));
+  write(market, order.market === state.market.market ? "" : `${order.market} `);
+  write(what, whatOf(order));
+  write(status, order.isGone ? "" : stateOf(order, state.fills));
+  actions.hidden = !state.mayTrade;
+  actions.classList.toggle("idle", !isActive); // it keeps its room, and the row its height
+  amendButton.hidden = order.state === "waiting";
+  amendButton.ariaLabel = `Amend ${numberOf(order)}`;
+  cancelButton.ariaLabel = `Cancel ${numberOf(order)}`;
+}
+
+async function cancel(id) {
+  if (cancelling.has(id)) return;
+  cancelling.add(id);
+  await attempt(() => cancelOrder(id));
+  cancelling.delete(id);
+}
+
+async function attempt(cancellation) {
+  try {
+    const { refused } = await cancellation();
+    const hasFailed = refused && refused !== "already-cancelled";
+    error = hasFailed ? `Not cancelled: ${REASONS[refused] ?? refused}.` : "";
+  } catch (failure) {
+    error = `Cancellation failed: ${failure.message}`;
+  }
+  state.account.orders.refresh();
+  redraw();
 }

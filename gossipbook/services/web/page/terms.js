@@ -1,4 +1,4 @@
-// A market's hours, and the funds that are available in it. The state comes from the peer, whose
+// A market's hours and sizes, and the funds available in it. The state comes from the peer, whose
 // clock is corrected by the network's; the browser's may be wrong.
 
 import { grouped } from "./decimals.js";
@@ -6,16 +6,17 @@ import { $, moment, write } from "./elements.js";
 
 const CLOSED = { "pre-open": "Not open yet", closed: "Market closed", halted: "Market halted" };
 
-export function drawTerms({ market, view, mayTrade }) {
+export function drawTerms({ market, view }) {
   const hours = market ? hoursOf(market) : "";
   $("#hours").hidden = !hours;
   $("#hours").classList.toggle("closed", !!whyClosed(market));
   write($("#hours"), hours);
   $("#jump").hidden = !!whyClosed(market);
 
+  write($("#sizes"), market ? `tick ${market.tick_size} · lot ${market.lot_size}` : "");
+
   const available = view?.available;
   $("#available").hidden = !(view ? available : market?.has_funds); // no jump while it loads
-  write($("#available h3"), mayTrade ? "Available" : "Available to this peer");
   write($("#available-quantity"), available ? grouped(available.quantity) : "…");
   write($("#available-cash"), available ? grouped(available.cash) : "…");
 }

@@ -1,38 +1,43 @@
 // The form for new orders.
 
-import { ask, token } from "./api.js";
-import { step, typed } from "./decimals.js";
+import { isConfirmed } from "./confirmation.js";
+import { compare, grouped, isZero, multiply } from "./decimals.js";
 import { $, write } from "./elements.js";
-import { numberOf, REASONS, stateOf, whatOf } from "./orders.js";
+import { commaWarnings, numberIn, readNumber, stepByKey } from "./number_fields.js";
+import { numberOf, stateOf, whatOf } from "./order_text.js";
+import { priceWarnings, sweep } from "./price_check.js";
 import { whyClosed } from "./terms.js";
+import { placeOrder } from "./writes.js";
 
 const HOW_TO_TRADE =
-  "This page only shows the market. To trade, add #token=TOKEN to its address. When the peer " +
-  "started, it printed that link, or the file with the token.";
+  "To trade, add #token=TOKEN to this page's address. When the peer started, it printed that " +
+  "link, or the file with the token.";
 const form = $("#ticket form");
-const hasDecimalComma = (1.5).toLocaleString().includes(",");
 
-const unanswered = new Map(); // client_ids of orders whose answer is awaited or was lost
-let answer = { text: "" }; // to the latest order or cancellation: text, isBad, or the placed order
+let answer = { text: "" }; // to the latest order or amendment: text and isBad, or the order
 let isSending = false;
-let latestId = 0n;
 
 export function setUpTicket(state, redraw) {
   form.onsubmit = async (event) => {
     event.preventDefault();
-    await send(state.market.market, redraw);
+    if (isSending) return;
+    isSending = true;
+    try {
+      await send(state.market);
+    } catch (error) {
+      answer = { text: error.message, isBad: true };
+    }
+    isSending = false;
+    redraw();
   };
-  form.onchange = redraw;
-  form.onkeydown = (event) => {
-    if (event.key === "Enter" && event.repeat) event.preventDefault(); // a held key is one order
-  };
-  for (const name of ["quantity", "price"]) {
-    form[name].addEventListener("beforeinput", writePoint);
-    form[name].onkeydown = (event) => stepByKey(event, state, name);
-  }
+  form.oninput = redraw;
+  form.quantity.onkeydown = (event) => stepByKey(event, state.market?.lot_size);
+  form.price.onkeydown = (event) =>
+    stepByKey(event, state.market?.tick_size, firstPrice(state.view));
 }
 
-export function drawTicket({ peer, market, view, mayTrade }) {
+export function drawTicket(state) {
+  const { peer, market, view, mayTrade } = state;
   const { side, kind } = form.elements;
   const closed = whyClosed(market);
   form.hidden = !mayTrade;
@@ -40,7 +45,10 @@ export function drawTicket({ peer, market, view, mayTrade }) {
   $("#send").className = side.value;
   $("#send").disabled = !peer || !!peer.obstacle || !!closed;
   form.price.disabled = kind.value === "market";
-  const { text, isBad } = current(peer, view, mayTrade);
+  form.price.placeholder = market ? `tick ${market.tick_size}` : "";
+  form.quantity.placeholder = market ? `lot ${market.lot_size}` : "";
+  write($("#value"), valueOfOrder(view));
+  const { text, isBad } = currentAnswer(state);
   write($("#answer"), text);
   $("#answer").classList.toggle("bad", !!isBad);
 }
@@ -55,6 +63,7 @@ export function fillInPrice(price) {
   if (form.elements.kind.value === "market") form.elements.kind.value = "limit";
   form.price.disabled = false;
   form.price.value = price;
+  form.dispatchEvent(new Event("input"));
   startOrder();
 }
 
@@ -63,97 +72,60 @@ export function clearTicket() {
   answer = { text: "" };
 }
 
-// Ask for a cancellation, and say what is wrong if the peer refuses.
-export async function cancel(query, redraw) {
-  try {
-    const { refused } = await ask("DELETE", query);
-    if (!refused) return;
-    answer = { text: `Not cancelled: ${REASONS[refused] ?? refused}.`, isBad: true };
-  } catch (error) {
-    answer = { text: error.message, isBad: true };
-  }
-  redraw();
+// Show this order and its state below the form.
+export function report(order) {
+  answer = { order };
 }
 
-function current(peer, view, mayTrade) {
+function currentAnswer({ peer, view, fills, mayTrade }) {
   if (!mayTrade) return { text: answer.isBad ? `${answer.text} ${HOW_TO_TRADE}` : HOW_TO_TRADE };
   if (peer?.obstacle) return { text: peer.obstacle };
   if (!answer.order) return answer;
   const order = view?.orders.get(answer.order.id) ?? answer.order;
-  const text = [numberOf(order), whatOf(order)].filter(Boolean).join(" ");
-  return { text: `${text}: ${stateOf(order)}`, isBad: order.state === "rejected" };
+  const name = [numberOf(order), whatOf(order)].filter(Boolean).join(" ");
+  // The state of an order in another market would not be kept up to date.
+  if (order.market !== view?.market) return { text: `${name} in ${order.market}` };
+  return { text: `${name}: ${stateOf(order, fills)}`, isBad: order.state === "rejected" };
 }
 
-async function send(market, redraw) {
-  if (isSending) return;
-  isSending = true;
-  try {
-    answer = { order: await place(read(market)) };
-    form.quantity.value = "";
-    if (document.activeElement.matches("input")) form.quantity.focus();
-  } catch (error) {
-    answer = { text: error.message, isBad: true };
-    if (error.isUndecided) answer.text += " Press again to make sure: it is not placed twice.";
+// Price times quantity; for a market order, what the book offers now.
+function valueOfOrder(view) {
+  const [quantity, price] = [form.quantity, form.price].map(numberIn);
+  if (!quantity || isZero(quantity)) return "–";
+  if (!form.price.disabled) return price ? grouped(multiply(quantity, price)) : "–";
+  const side = form.elements.side.value;
+  const levels = view?.best(side === "buy" ? "asks" : "bids", Infinity) ?? [];
+  const swept = sweep({ side, quantity }, levels);
+  if (!swept.worst) return "–";
+  const part = compare(swept.quantity, quantity) ? ` for ${grouped(swept.quantity)}` : "";
+  return `about ${grouped(swept.value)}${part}`;
+}
+
+async function send(market) {
+  const order = read(market);
+  const typed = form.quantity.value;
+  const warnings = commaWarnings(form.quantity, form.price);
+  warnings.push(...(await priceWarnings(order, market)));
+  const question = `${whatOf(order).replace(/^./, (first) => first.toUpperCase())} in ${order.market}?`;
+  if (!(await isConfirmed(question, warnings))) {
+    answer = { text: "Not sent." };
+    return;
   }
-  isSending = false;
-  redraw();
+  report(await placeOrder(order));
+  if (form.quantity.value !== typed) return; // the next order is being typed
+  form.quantity.value = "";
+  if (document.activeElement.matches("#ticket input")) form.quantity.focus();
 }
 
-// The same order keeps its client_id until there is an answer. A refused token is no answer to an
-// earlier attempt, which may have placed the order.
-async function place(order) {
-  const key = JSON.stringify(order);
-  const isRetry = unanswered.has(key);
-  const client_id = unanswered.get(key) ?? nextId();
-  unanswered.set(key, client_id);
-  try {
-    const placed = await ask("POST", null, { ...order, client_id });
-    unanswered.delete(key);
-    return placed;
-  } catch (error) {
-    const isTokenRefused = !token();
-    const mayBePlaced = error.isUndecided || (isRetry && isTokenRefused);
-    if (!mayBePlaced) unanswered.delete(key);
-    throw error;
-  }
-}
-
-function read(market) {
-  const { side, quantity, price, kind } = form.elements;
-  const order = { market, side: side.value, quantity: typed(quantity.value, "quantity") };
+function read({ market, tick_size, lot_size }) {
+  const { side, kind } = form.elements;
+  const quantity = readNumber(form.quantity, "quantity", lot_size);
+  const order = { market, side: side.value, quantity };
   if (kind.value === "market") return { ...order, type: "market" };
-  order.price = typed(price.value, "price");
+  order.price = readNumber(form.price, "price", tick_size);
   if (kind.value === "post") order.post_only = true;
   if (kind.value === "ioc" || kind.value === "fok") order.time_in_force = kind.value;
   return order;
-}
-
-// Nanoseconds since 1970, as other programs with this key count. Text, because it is beyond 2^53.
-function nextId() {
-  const now = BigInt(Date.now()) * 1_000_000n;
-  latestId = now > latestId ? now : latestId + 1n;
-  return String(latestId);
-}
-
-// Phones offer only a comma if people write 1,5 there. The field shows the point that is sent.
-function writePoint(event) {
-  if (event.data !== "," || !hasDecimalComma) return;
-  event.preventDefault();
-  const { selectionStart, selectionEnd } = event.target;
-  event.target.setRangeText(".", selectionStart, selectionEnd, "end");
-}
-
-function stepByKey(event, { market, view }, name) {
-  const way = { ArrowUp: 1, ArrowDown: -1 }[event.key];
-  if (!way || !market) return;
-  event.preventDefault();
-  const unit = name === "price" ? market.tick_size : market.lot_size;
-  const field = event.target;
-  try {
-    field.value = step(typed(field.value, name), unit, way * (event.shiftKey ? 10 : 1));
-  } catch {
-    field.value = (name === "price" && firstPrice(view)) || unit;
-  }
 }
 
 // The price to begin with: the best one on our own side.

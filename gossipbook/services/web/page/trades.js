@@ -1,12 +1,18 @@
-// The newest trades: pale with a ring while they may be taken back, solid with a dot when final.
+// The newest trades: pale with a ring while they may be rolled back, solid with a dot when final.
 
 import { grouped } from "./decimals.js";
-import { $, clock, fill, make, write } from "./elements.js";
+import { $, byTime, clock, fill, make, write } from "./elements.js";
 
 const SHOWN = 80;
 
-export function drawTrades({ view }) {
-  const trades = view?.shownTrades().slice(0, SHOWN) ?? [];
+export function drawTrades({ view, rollbacks }) {
+  const own = rollbacks.trades.filter(({ market }) => market === view?.market);
+  const struck = [...own, ...(view?.justRolledBack() ?? [])].map((trade) => ({
+    ...trade,
+    id: `${trade.id} ${trade.quantity}`, // a replay may have given its id to another trade
+    rolledBack: true,
+  }));
+  const trades = [...struck, ...(view?.newestTrades() ?? [])].sort(byTime).slice(0, SHOWN);
   fill($("#trades tbody"), trades, { key: ({ id }) => id, create: createTrade, show: showTrade });
   $("#trades table").hidden = !trades.length;
   $("#trades .empty").hidden = !view || trades.length > 0;
@@ -23,17 +29,17 @@ function createTrade() {
 }
 
 function showTrade(row, trade) {
-  const { price, quantity, time, taker_side: side, own_side: own, final, takenBack } = trade;
-  const standing = takenBack ? "taken back" : final ? "final" : "may be taken back";
+  const { price, quantity, time, taker_side: side, own_side: own, final, rolledBack } = trade;
+  const standing = rolledBack ? "rolled back" : final ? "final" : "may be rolled back";
   const title = { buy: "You bought, ", sell: "You sold, " }[own] ?? "";
   if (row.shown === trade && row.title === title + standing) return;
   row.shown = trade;
   row.title = title + standing;
-  row.className = `${own ? "own " : ""}${takenBack ? "taken-back" : final ? "final" : ""}`;
+  row.className = `${own ? "own " : ""}${rolledBack ? "rolled-back" : final ? "final" : ""}`;
   const [priceCell, quantityCell, timeCell, stateCell] = row.children;
   priceCell.className = side;
   write(priceCell, grouped(price));
   write(quantityCell, grouped(quantity));
-  write(timeCell, takenBack ? "taken back" : clock(time));
+  write(timeCell, rolledBack ? "rolled back" : clock(time));
   write(stateCell.lastChild, row.title);
 }

@@ -1,0 +1,67 @@
+// What the stream does not carry, and is requested instead: the position and the final fills in the
+// chosen market, and the open orders of all markets.
+
+import { get } from "./api.js";
+
+const PAUSE_MS = 250; // between two requests, however busy the market is
+const RETRY_MS = 2000;
+export const LEDGER_TIMEOUT_MS = 120_000; // the peer may have to fetch pruned blocks first
+export const SHOWN_FILLS = 50;
+
+// The latest response to a request. At most one is in flight, and a failed one is repeated.
+class Resource {
+  value = null;
+  error = null;
+  #isStale = false;
+  #isLoading = false;
+
+  constructor(load, redraw) {
+    Object.assign(this, { load, redraw });
+  }
+
+  async refresh() {
+    this.#isStale = true;
+    if (this.#isLoading) return;
+    this.#isLoading = true;
+    while (this.#isStale) {
+      this.#isStale = false;
+      try {
+        this.value = await this.load();
+        this.error = null;
+      } catch (error) {
+        this.error = error;
+        this.#isStale ||= error.status === 0 || error.status === 503;
+      }
+      this.redraw();
+      await new Promise((resume) => setTimeout(resume, this.error ? RETRY_MS : PAUSE_MS));
+    }
+    this.#isLoading = false;
+  }
+}
+
+export class Account {
+  #state;
+
+  constructor(state, redraw) {
+    this.#state = state;
+    this.position = new Resource(() => get("position", { market: state.market.market }), redraw);
+    this.orders = new Resource(() => get("orders"), redraw);
+    this.fills = new Resource(() => this.#loadFills(), redraw);
+  }
+
+  // Refresh what a message about the chosen market has made stale, before the view applies it.
+  follow({ type, trades = [], busted = [], final = [] }) {
+    const isOwn = (id) => this.#state.view?.ownTrades.has(id);
+    const own = trades.filter((trade) => trade.own_side);
+    const isSnapshot = type === "snapshot";
+    if (isSnapshot || own.length || busted.length) this.position.refresh();
+    if (isSnapshot || own.some((trade) => trade.final) || final.some(isOwn)) this.fills.refresh();
+  }
+
+  async #loadFills() {
+    const { peer, market } = this.#state;
+    if (!peer.finality) return [];
+    const query = { market: market.market, last: SHOWN_FILLS };
+    return (await get("fills", query, LEDGER_TIMEOUT_MS)).fills;
+  }
+}

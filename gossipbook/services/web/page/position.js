@@ -1,0 +1,31 @@
+// The position in the chosen market, tentative trades included.
+
+import { digitsOf, divide, grouped, isZero } from "./decimals.js";
+import { $, write } from "./elements.js";
+
+export function drawPosition({ market, account }) {
+  const { value, error } = account.position;
+  const position = !error && value?.market === market?.market ? value : null;
+  const missing = error ? "unknown" : "…";
+  write($("#position"), position ? signed(position.quantity) : missing);
+  write($("#net-cash"), position ? signed(position.cash) : missing);
+  write($("#bought"), position ? traded(position.bought, position.spent, market) : missing);
+  write($("#sold"), position ? traded(position.sold, position.received, market) : missing);
+  $("#position").title = error?.message ?? "";
+}
+
+// With up to two decimals more than `price`, such as the tick size, has.
+export function averagePrice(value, quantity, price) {
+  const average = divide(value, quantity, digitsOf(price) + 2);
+  return grouped(average.replace(/0{1,2}$/, "").replace(/\.$/, ""));
+}
+
+function traded(quantity, value, { tick_size }) {
+  if (isZero(quantity)) return "0";
+  return `${grouped(quantity)} at ${averagePrice(value, quantity, tick_size)}`;
+}
+
+function signed(number) {
+  if (isZero(number)) return "0";
+  return number.startsWith("-") ? `−${grouped(number.slice(1))}` : `+${grouped(number)}`;
+}

@@ -1,0 +1,147 @@
+// Own trades that were rolled back. They stay on the page until the user dismisses them.
+//
+// The browser stores them, and the own trades that are still tentative. So a rollback is also found
+// if it happened while the page was closed or disconnected.
+
+import { LEDGER_TIMEOUT_MS } from "./account.js";
+import { get } from "./api.js";
+import { compare, grouped } from "./decimals.js";
+import { $, fill, make, moment, write } from "./elements.js";
+import { recall, remember } from "./memory.js";
+
+const MOST_STORED = 500;
+const MOST_TRADES = 1000; // that the API returns
+
+export class Rollbacks {
+  #state;
+  #redraw;
+  #shown = [];
+  #missing = new Map(); // by market: the tentative trades that its latest snapshot lacked
+  #isChecking = false;
+
+  constructor(state, redraw) {
+    this.#state = state;
+    this.#redraw = redraw;
+    $("#dismiss").onclick = () => {
+      this.#drop("rolled back", this.#shown);
+      redraw();
+    };
+  }
+
+  get trades() {
+    return this.#load("rolled back");
+  }
+
+  // The markets in which an own trade may still be rolled back.
+  marketsAtRisk() {
+    return this.#load("tentative").map(({ market }) => market);
+  }
+
+  // Apply a snapshot or change of any market.
+  follow({ type, market, trades = [], busted = [], final = [] }) {
+    const own = trades.filter((trade) => trade.own_side);
+    if (type === "change" && !own.length && !busted.length && !final.length) return;
+    const watched = this.#load("tentative").filter((trade) => trade.market === market);
+    // A replay can keep a trade's id and change its quantity, which rolls the old one back.
+    const replaced = new Set([...busted, ...own.map(({ id }) => id)]);
+    this.#rollBack(watched.filter((trade) => replaced.has(trade.id) && !includes(own, trade)));
+    this.#drop("rolled back", own);
+    const ended = new Set([...replaced, ...final]);
+    this.#save("tentative", [
+      ...this.#load("tentative").filter(({ id }) => !ended.has(id)),
+      ...own.filter((trade) => !trade.final && !final.includes(trade.id)),
+    ]);
+    if (type === "snapshot")
+      this.#missing.set(
+        market,
+        watched.filter(({ id }) => !ended.has(id)),
+      );
+  }
+
+  // Find out whether the trades that snapshots lacked were rolled back, or are merely older.
+  async checkMissing() {
+    if (this.#isChecking || !this.#state.peer.caught_up) return;
+    this.#isChecking = true;
+    for (const [market, missing] of this.#missing) {
+      this.#missing.delete(market);
+      // After a failure they stay tentative, and the next snapshot brings them here again.
+      if (missing.length) await this.#check(market, missing).catch(() => {});
+    }
+    this.#isChecking = false;
+  }
+
+  draw() {
+    this.#shown = this.trades;
+    $("#rollbacks").hidden = !this.#shown.length;
+    const count = this.#shown.length;
+    const subject = count === 1 ? "A trade of yours was" : `${count} trades of yours were`;
+    write($("#rollbacks h2"), `${subject} rolled back`);
+    fill($("#rollbacks ul"), this.#shown.toReversed(), {
+      key: ({ id, price, quantity }) => `${id} ${price} ${quantity}`,
+      create: () => make("li"),
+      show: (item, { own_side: side, quantity, market, price, time }) => {
+        const what = `${grouped(quantity)} ${market} at ${grouped(price)}`;
+        write(item, `You did not ${side} ${what} (${moment(time)})`);
+      },
+    });
+  }
+
+  // The newest trades are read before the ledger, so that none moves between the two unseen.
+  async #check(market, missing) {
+    const newest = await get("trades", { market, last: MOST_TRADES });
+    const hasAllTentative = newest.length < MOST_TRADES || newest[0].final;
+    for (const trade of missing) {
+      const found = newest.find((other) => isSame(other, trade));
+      if (found && !found.final) continue;
+      const isGone = !found && hasAllTentative && !(await this.#isInLedger(trade));
+      if (isGone && includes(this.#load("tentative"), trade)) this.#rollBack([trade]);
+      this.#drop("tentative", [trade]);
+    }
+    this.#redraw();
+  }
+
+  async #isInLedger(trade) {
+    if (!this.#state.peer.finality) return false;
+    const before = new Date(Date.parse(trade.time) + 1).toISOString();
+    const query = { market: trade.market, after: trade.time, before };
+    const { fills } = await get("fills", query, LEDGER_TIMEOUT_MS);
+    return fills.some((fill) => isSame({ ...fill, id: fill.trade_id }, trade));
+  }
+
+  #rollBack(trades) {
+    const known = this.trades;
+    this.#save("rolled back", [...known, ...trades.filter((trade) => !includes(known, trade))]);
+  }
+
+  #drop(list, trades) {
+    const kept = this.#load(list).filter((trade) => !includes(trades, trade));
+    this.#save(list, kept);
+  }
+
+  #load(list) {
+    return this.#state.peer ? JSON.parse(recall(this.#nameOf(list)) ?? "[]") : [];
+  }
+
+  #save(list, trades) {
+    const text = trades.length ? JSON.stringify(trades.slice(-MOST_STORED)) : null;
+    remember(this.#nameOf(list), text);
+  }
+
+  // Another peer may use the same address later.
+  #nameOf(list) {
+    const { network_id, peer_id } = this.#state.peer;
+    return `${list} ${network_id} ${peer_id}`;
+  }
+}
+
+function includes(trades, trade) {
+  return trades.some((other) => isSame(other, trade));
+}
+
+function isSame(first, second) {
+  return (
+    first.id === second.id &&
+    compare(first.price, second.price) === 0 &&
+    compare(first.quantity, second.quantity) === 0
+  );
+}

@@ -1,0 +1,92 @@
+"""Chromium for tests of the web page and the story page, and axe-core's accessibility check."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from shutil import which
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+if TYPE_CHECKING:
+    from playwright.sync_api import Browser, BrowserContext, Page
+
+BROWSERS = ("chromium", "chromium-browser", "google-chrome")
+BROWSER = next(filter(None, map(which, BROWSERS)), None)
+QUIET = (
+    *("--disable-background-networking", "--disable-component-update"),
+    *("--disable-sync", "--no-first-run"),
+)
+TIMEOUT_MS = 60_000
+FAILED_REQUEST = "Failed to load resource"
+"""What Chromium logs for a request that is aborted or gets an error status."""
+
+
+@contextmanager
+def chromium() -> Iterator[Browser]:
+    """Launch the system's browser, or skip the test."""
+    playwright = pytest.importorskip("playwright.sync_api", reason="needs gossipbook[browser]")
+    if BROWSER is None:
+        pytest.skip(f"needs a browser: {', '.join(BROWSERS)}")
+    playwright.expect.set_options(timeout=TIMEOUT_MS)
+    with (
+        playwright.sync_playwright() as driver,
+        driver.chromium.launch(executable_path=BROWSER, args=QUIET) as browser,
+    ):
+        yield browser
+
+
+@contextmanager
+def profile(
+    browser: Browser, *, tolerated: tuple[str, ...] = (), **options: Any
+) -> Iterator[BrowserContext]:
+    """A user's windows, which share storage and connections. They must raise no error, and log
+    only lines that begin with a `tolerated` text."""
+    logged: list[str] = []
+    with browser.new_context(**options) as context:
+        context.set_default_timeout(TIMEOUT_MS)
+        context.on("weberror", lambda failure: logged.append(str(failure.error)))
+        context.on("console", lambda line: logged.append(line.text))
+        yield context
+    assert [line for line in logged if not line.startswith(tolerated)] == []
+
+
+def window(context: BrowserContext, link: str) -> Page:
+    """Open a peer's page, and wait until it shows the book."""
+    page = context.new_page()
+    page.goto(link)
+    page.locator("#spread td:not(:empty)").wait_for()
+    return page
+
+
+@contextmanager
+def pages(browser: Browser, *links: str, **options: Any) -> Iterator[list[Page]]:
+    """A window for each link, all of one `profile`."""
+    with profile(browser, **options) as context:
+        yield [window(context, link) for link in links]
+
+
+def place(page: Page, side: str, quantity: str, price: str) -> None:
+    """Submit a limit order by keyboard only, from wherever the focus is."""
+    page.keyboard.press(side[0])
+    page.keyboard.type(quantity)
+    page.keyboard.press("Tab")
+    page.keyboard.press("ControlOrMeta+a")
+    page.keyboard.type(price)
+    page.keyboard.press("Enter")
+
+
+def serious_violations(page: Page) -> list[str]:
+    """Return what axe-core rates as serious or critical on the page as it is now. WCAG 2.2's rule
+    for the size of targets, which is off by default, counts too."""
+    axe = pytest.importorskip(
+        "axe_playwright_python.sync_playwright", reason="needs gossipbook[browser]"
+    )
+    options = {"resultTypes": ["violations"], "rules": {"target-size": {"enabled": True}}}
+    return [
+        f"{violation['id']}: {node['html']}: {node['failureSummary']}"
+        for violation in axe.Axe().run(page, options=options).response["violations"]
+        for node in violation["nodes"]
+        if node["impact"] in ("serious", "critical")
+    ]
