@@ -9,10 +9,10 @@ import webbrowser
 from base64 import b64encode
 from hashlib import sha256
 from html.parser import HTMLParser
-from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from twins.browser import chromium, serious_violations
 from twins.programs import ROOT
 
 import gossipbook as gb
@@ -327,24 +327,19 @@ def test_options_that_make_no_sense_together_are_errors(tmp_path, options, words
 
 # ---------------------------------------------------------------- in a browser
 
-CHROMIUM = Path("/usr/bin/chromium")
-
 
 @pytest.mark.long
-@pytest.mark.skipif(not CHROMIUM.exists(), reason="needs Chromium")
 def test_the_page_plays_in_a_browser(played, tmp_path):
-    """Through all chapters, on a wide screen and on a phone, without an error or a request."""
-    sync_api = pytest.importorskip("playwright.sync_api")
+    """Through all chapters, on a wide screen and on a phone, without an error or a request. In the
+    light and in the dark, axe-core finds nothing serious while a trader is cut off or down."""
     story, recorder, ending, _ = played
     file = tmp_path / "story.html"
     names = [f"{MARKUP}{index}" for index in range(6)]
     file.write_text(make_page(story, recorder, ending, names=names, command=""), "utf-8")
-    quiet = ["--disable-background-networking", "--disable-component-update", "--disable-sync"]
-    with sync_api.sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=quiet)
-        for width in (1360, 390):
+    with chromium() as browser:
+        for width, scheme in ((1360, "light"), (390, "dark")):
             trouble = []
-            page = browser.new_page(viewport={"width": width, "height": 800})
+            page = browser.new_page(viewport={"width": width, "height": 800}, color_scheme=scheme)
             page.on("pageerror", trouble.append)
             page.on("console", lambda message, trouble=trouble: trouble.append(message.text))
             page.on("request", lambda request, trouble=trouble: trouble.append(request.url))
@@ -355,8 +350,10 @@ def test_the_page_plays_in_a_browser(played, tmp_path):
             assert page.locator("#play").inner_text() == "Play"
             for chapter in Page(file.read_text("utf-8")).story["chapters"]:
                 assert page.locator("#said h2").inner_text() == chapter["says"]
+                if chapter["says"].endswith(("cut off from the others.", "loses power.")):
+                    page.wait_for_function("() => !awake && !document.getAnimations().length")
+                    assert serious_violations(page) == []
                 page.keyboard.press("ArrowRight")
             assert page.locator("#play").inner_text() == "Again"
             assert page.evaluate("document.documentElement.scrollWidth") <= width
             assert trouble == []
-        browser.close()
