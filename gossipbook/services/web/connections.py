@@ -82,8 +82,10 @@ class Server:
             if isinstance(connection, Connection) and not connection.transport.is_closing():
                 connection.shutdown()
         await _until_empty(tasks)
-        for task in tasks:
-            task.cancel()
+        for _ in range(2):  # after one cancel, a call still waits for the peer's thread
+            for task in tasks:
+                task.cancel()
+            await asyncio.sleep(0)
         await _until_empty(tasks)  # a cancelled write still responds
         for connection in list(connections):
             connection.transport.close()

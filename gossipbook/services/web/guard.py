@@ -40,7 +40,7 @@ PREFLIGHT_CACHE_S = 600
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """Who may use the server, besides its own page under an address or "localhost"."""
+    """The names and origins that are allowed besides addresses, "localhost" and our own page."""
 
     hosts: frozenset[str]
     origins: frozenset[str]

@@ -1,7 +1,7 @@
 """The bearer token: its file, and the ways in which a request can present it.
 
 Browsers cannot set headers on a stream. So a WebSocket may offer the token as a subprotocol, and an
-``EventSource`` may put it into the query.
+EventSource may put it into the query.
 """
 
 import os
