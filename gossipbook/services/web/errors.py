@@ -92,8 +92,7 @@ def answering_at_shutdown(handler: Handler) -> Handler:
 
     async def handle(request: Request) -> Response:
         try:
-            # A cancelled call into the peer's thread would wait for the store before it returns.
-            return await asyncio.shield(handler(request))
+            return await handler(request)
         except asyncio.CancelledError:
             why = f"the server stopped before the request was complete; {OUTCOME_UNKNOWN}"
             return tell_error("ServerError", why, 500)
