@@ -14,6 +14,7 @@ from twins.http_clients import BEARER, ORDER, TOKEN, Client, serving
 from twins.virtual_time import real_time
 
 from gossipbook.services.web import channels, connections, static
+from gossipbook.services.web.guard import Guard
 from gossipbook.services.web.subjects import PeerSubject
 
 GET = b"GET /api/peer HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -35,6 +36,7 @@ async def test_connections_disable_nagles_algorithm(monkeypatch: pytest.MonkeyPa
     assert options and all(options)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("first", "rest", "status"), [(GET, b"GET /api", b"200"), (HALF_POST, b" ", b"401")]
 )
@@ -53,6 +55,12 @@ async def test_half_sent_request_after_a_response_is_closed(
                 data += connection.recv(1)  # raises TimeoutError if it stays open
             return data
 
+    async def respond_late(self: Guard, scope: Any, receive: Any, send: Any) -> None:
+        await asyncio.sleep(0.35)  # so the timer of the first request has run out
+        await respond(self, scope, receive, send)
+
+    respond = Guard.__call__
+    monkeypatch.setattr(Guard, "__call__", respond_late)
     monkeypatch.setattr(connections, "REQUEST_S", 0.3)
     async with serving() as (_, client):
         data = await trio.to_thread.run_sync(read_until_closed, client)

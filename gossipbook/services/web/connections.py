@@ -67,8 +67,10 @@ class Server:
                 acceptors.append(await acceptor)
             await self._stopping.wait()
         finally:
-            for resource in (*acceptors, *listeners):
-                resource.close()
+            for server in acceptors:
+                server.close()
+            for listener in listeners:
+                listener.close()
             await self._drain()
 
     def _connect(self) -> Connection:
