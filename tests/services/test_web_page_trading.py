@@ -27,6 +27,7 @@ from twins.browser import (
     window,
 )
 from twins.co_op import tea
+from twins.nginx import NGINX, nginx
 from twins.trio_peers import keypair, linked_peers, until
 
 import gossipbook as gb
@@ -35,7 +36,6 @@ web = pytest.importorskip("gossipbook.services.web", reason="needs gossipbook[we
 playwright = pytest.importorskip("playwright.sync_api", reason="needs playwright")
 
 from anyio.from_thread import BlockingPortal, start_blocking_portal  # noqa: E402
-from services.test_web_nginx import NGINX, nginx  # noqa: E402
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page, Route

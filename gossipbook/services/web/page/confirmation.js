@@ -4,16 +4,18 @@
 import { $, make, write } from "./elements.js";
 
 const dialog = $("#confirmation");
-$("#confirm").onclick = () => dialog.close("confirmed");
-$("#decline").onclick = () => dialog.close();
 
 // Resolve to whether the order may be sent; without warnings, at once.
 export async function isConfirmed(question, warnings) {
   if (!warnings.length) return true;
   write($("#confirmation h2"), question);
   $("#warnings").replaceChildren(...warnings.map((warning) => make("p", {}, warning)));
-  dialog.returnValue = "";
   dialog.showModal();
-  await new Promise((resume) => (dialog.onclose = resume));
-  return dialog.returnValue === "confirmed";
+  const isAccepted = await new Promise((resolve) => {
+    $("#confirm").onclick = () => resolve(true);
+    $("#decline").onclick = () => resolve(false);
+    dialog.onclose = () => dialog.open || resolve(false); // the previous question's may come late
+  });
+  dialog.close();
+  return isAccepted;
 }
