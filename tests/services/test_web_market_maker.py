@@ -325,6 +325,26 @@ async def test_bot_begins_with_the_peers_position_and_refuses_files_that_do_not_
             assert int(bot.batches()[0]["sent"]) == FUTURE_ID + 1
 
 
+@real_time
+async def test_bot_stops_buying_at_its_limit(tmp_path: Path) -> None:
+    bot = Bot(tmp_path)
+
+    def sizes() -> dict[str, Decimal]:
+        return {order.side: order.remaining for order in peer.orders("TEA") if order.final}
+
+    with trio.fail_after(60):
+        async with open_member("witness") as witness, peer_of(bot, witness) as peer:
+            await witness.place(tea("sell", "10", 998))
+            await peer.place(tea("buy", "10", 998))
+            async with bot.running() as process:
+                await until(lambda: sizes() == {"buy": 2, "sell": 5}, "it bids up to the limit")
+                await witness.place(gb.MarketOrder("TEA", "sell", quantity=5))
+                await until(lambda: "position 1000," in bot.output(), "it has read the fill")
+                await until(lambda: sizes() == {"sell": 5}, "it only offers")
+                await bot.stop(process)
+            assert bot.position()[0] == LIMIT
+
+
 def test_decimals_agree_with_pythons() -> None:
     numbers = ["0", "7", "-0.5", "-3.000", "0.000000000000000001", "9223372036854775807.25"]
     program = """
