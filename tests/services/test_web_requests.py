@@ -84,6 +84,26 @@ def order_in(text: str) -> gb.Command:
     return decode_body(text.encode(), NewOrder).command()
 
 
+@real_time
+async def test_error_in_a_batch_names_the_command_that_is_off_tick() -> None:
+    async with gb.open_peers(CO_OP, 1, witnesses=1) as (peer,), api_of(peer) as api:
+        batch = {"commands": [PLACE, PLACE | {"price": "10.001"}]}
+        response = await api.request("POST /api/batch", batch)
+        assert (response.status, peer.entry_count) == (400, 0)
+        assert "commands[1]: price" in str(response)
+
+
+@pytest.mark.long
+@real_time
+async def test_retry_after_pruning_does_not_report_a_refused_cancel_as_done() -> None:
+    async with gb.open_peers(CO_OP, 1, witnesses=1) as (peer,), api_of(peer) as api:
+        gone = await peer.place(gb.MarketOrder("TEA", "buy", quantity=1))
+        route = f"DELETE /api/orders?id={gone.order.order_id}&client_id=9&wait=final"
+        assert (await api.ok(route))["refused"] == "already-cancelled"
+        await pass_live_checkpoints(peer)
+        assert (await api.ok(route))["refused"] == "unknown"
+
+
 def test_null_is_an_absent_field() -> None:
     nulls = dict.fromkeys(["type", "time_in_force", "post_only", "expires_s", "client_id", "wait"])
     assert order_in(json.dumps(ORDER | nulls)) == tea("buy", "10.00", 2)

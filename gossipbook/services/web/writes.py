@@ -12,6 +12,7 @@ from typing import TypeAlias, TypeVar
 import trio
 
 import gossipbook as gb
+from gossipbook.book.payload import to_integers
 from gossipbook.services.fields import Fields, order_fields
 from gossipbook.services.web import requests
 
@@ -76,6 +77,7 @@ class Writes:
         for index, item in enumerate(body.commands):
             try:
                 commands.append(item.command())
+                to_integers(commands[-1], self._peer.genesis, self._peer.peer_id)  # checks units
             except gb.UsageError as error:
                 raise type(error)(f"commands[{index}]: {error}") from None
         return {"orders": await self._submit(commands, body), **_echo(body)}
@@ -166,7 +168,8 @@ class Writes:
         fields = order_fields(self._peer, receipt.order_id, self._peer.order(receipt.order_id))
         if receipt.command_id != receipt.order_id:
             outcome = self._peer.outcome(receipt.command_id)
-            fields["refused"] = outcome.reason if isinstance(outcome, gb.Rejected) else None
+            reason = outcome.reason if isinstance(outcome, gb.Rejected) else None
+            fields["refused"] = "unknown" if outcome is None else reason  # a retry after pruning
         return fields
 
 
