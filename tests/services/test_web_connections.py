@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 import trio
+from starlette.responses import Response
 from twins.http_clients import BEARER, ORDER, TOKEN, Client, serving
 from twins.virtual_time import real_time
 
@@ -85,6 +86,25 @@ async def test_streams_outlast_the_request_timeout(monkeypatch: pytest.MonkeyPat
         nursery.start_soon(read, client.request)
         nursery.start_soon(read, client.websocket)
     assert types == ["peer", "peer"]
+
+
+@pytest.mark.parametrize("steps", range(4))
+def test_connection_that_arrives_while_the_server_stops_is_closed(steps: int) -> None:
+    async def connect_and_stop(listener: socket.socket, client: socket.socket) -> None:
+        server = connections.Server(Response())
+        serving_task = asyncio.create_task(server.serve([listener]))
+        await asyncio.sleep(0.01)
+        client.connect(listener.getsockname())
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        server.stop()
+        await serving_task
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.socket() as client:
+        client.settimeout(10)
+        asyncio.run(connect_and_stop(listener, client))
+        with suppress(ConnectionResetError):
+            assert client.recv(1) == b""  # a leak is a TimeoutError or a ResourceWarning
 
 
 def test_reader_gets_the_peers_state_before_an_earlier_snapshot() -> None:

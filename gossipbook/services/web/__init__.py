@@ -32,7 +32,6 @@ if missing := [
         "pip install '.[web]'"
     )
 
-from gossipbook.services.web.server import serve
-from gossipbook.services.web.tokens import load_token
+from gossipbook.services.web.server import load_token, serve
 
 __all__ = ["load_token", "serve"]

@@ -66,6 +66,11 @@ class Server:
                 )
                 acceptors.append(await acceptor)
             await self._stopping.wait()
+            # If its server closes, asyncio leaks a connection that is accepted but not yet set up.
+            with suppress(NotImplementedError):  # Windows
+                for listener in listeners:
+                    loop.remove_reader(listener)
+            await asyncio.sleep(POLL_S)
         finally:
             for server in acceptors:
                 server.close()
@@ -79,7 +84,6 @@ class Server:
     async def _drain(self) -> None:
         """Let requests and streams finish, cancel those that do not, and close all connections."""
         connections, tasks = self._state.connections, self._state.tasks
-        await asyncio.sleep(POLL_S)  # for connections that were accepted just now
         for connection in list(connections):
             if isinstance(connection, Connection) and not connection.transport.is_closing():
                 connection.shutdown()

@@ -24,8 +24,10 @@ from gossipbook.services.ports import bound_address, listen
 from gossipbook.services.web.api import Api
 from gossipbook.services.web.connections import MOST_CONNECTIONS, Server
 from gossipbook.services.web.guard import Access, Guard
-from gossipbook.services.web.tokens import new_token
+from gossipbook.services.web.tokens import load_token, new_token
 from gossipbook.transport.address import HostPort
+
+__all__ = ["load_token", "serve"]
 
 RESTART_S = 1.0
 
