@@ -133,7 +133,7 @@ def test_the_same_schedule_and_seed_give_the_same_trace() -> None:
 def test_without_hypothesis_the_error_names_the_extra() -> None:
     code = "import sys; sys.modules['hypothesis'] = None; import gossipbook.sim.strategies"
     done = run_python("-c", code)
-    assert re.search(r"ImportError: .*'gossipbook\[testing\]'", done.stderr)
+    assert re.search(r"ImportError: .*pip install '\.\[testing\]'", done.stderr)
 
 
 def test_the_package_itself_does_not_need_hypothesis() -> None:
