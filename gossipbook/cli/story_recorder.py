@@ -95,11 +95,6 @@ class Sample(Generic[Item]):
         return self._seen % self._every == 0
 
 
-def _would_checkpoint(peer: gb.sim.SimulatedPeer) -> bool:
-    """Return whether reading the peer's books would make a checkpoint early, and change the run."""
-    return peer.alive and peer.replica.sealed.checkpoint_is_due and peer.replica.needs_settling
-
-
 class Recorder:
     """Watches a cluster, and changes nothing in it. The cluster has to be ``watched`` and to
     ``track_arrivals``.
@@ -171,7 +166,7 @@ class Recorder:
     # ---------------------------------------------------------------- frames
 
     def _watch(self, cluster: gb.sim.Cluster) -> None:
-        if cluster.now >= self._due_s and not any(map(_would_checkpoint, cluster.peers)):
+        if cluster.now >= self._due_s:
             is_disputed = self.proven_s is None and any(not peer.correct for peer in cluster.peers)
             self._due_s = cluster.now + (DISPUTE_FRAME_S if is_disputed else self.frame_s)
             self.take()
@@ -216,9 +211,10 @@ class Recorder:
         return BEHIND if missed_something and not peer.caught_up else UP
 
     def _note_books(self, frame: int, peer: gb.sim.SimulatedPeer) -> None:
-        books = [peer.depth(market.symbol, LEVELS) for market in self.cluster.genesis.markets]
+        replica = peer.replica  # the peer's own reads would settle its books, and change the run
+        engines = [replica.market(market.symbol).engine for market in self.cluster.genesis.markets]
+        books = [engine.depth(LEVELS, peer.running.local_ms) for engine in engines]
         self._read_updates(peer)
-        replica = peer.replica
         self.counts[peer.index].note(frame, (replica.trade_count(), replica.final_trade_count()))
         for market, sides, track in zip(
             self.cluster.genesis.markets, books, self.views[peer.index], strict=True
@@ -244,7 +240,7 @@ class Recorder:
     def _tape(self, peer: gb.sim.SimulatedPeer, market: gb.Market) -> tuple[int, ...]:
         """The newest trades of a market at a peer, newest first: each a place in ``trade_table``,
         times three, plus its state."""
-        standing = peer.trades(market.symbol, TRADES)
+        standing = peer.replica.trades(market.symbol, TRADES)
         gone = [trade for _, trade in self._just_taken_back[peer.index]]
         gone = [trade for trade in gone if trade.market == market.symbol and trade not in standing]
         gone = sorted(set(gone), key=lambda trade: trade.time)[-TAKEN_BACK_TRADES:]
