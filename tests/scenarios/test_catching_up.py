@@ -40,7 +40,8 @@ def test_who_has_caught_up_holds_what_the_others_held_when_it_joined(
     held = cluster.peers[0].entry_count
     newcomer = cluster.join()
     assert not cluster.peers[newcomer].caught_up
-    trade_until_caught_up(cluster, newcomer, within_s=20)
+    # A large request is repeated only once a ping proves it lost, and here half of all pings fail.
+    trade_until_caught_up(cluster, newcomer, within_s=60 if loss > 0.1 else 20)
     assert cluster.peers[newcomer].entry_count >= held
     assert changes(cluster, newcomer) == ["CaughtUp"]
     if loss == 0:
