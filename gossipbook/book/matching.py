@@ -207,7 +207,7 @@ class MatchingEngine(Reports):
         status = self.status(key, state, for_good_ms, for_good_ms)
         return status if status is None or status.final else replace(status, final=True)
 
-    def _as_final(self, key: Key) -> RestingOrder:
+    def _as_final(self, key: Key) -> RestingOrder | int:
         """Return a copy of an order that tentative commands have changed, without these changes.
 
         Under load every seal has many readers, and a `rewind` for each would dominate all else.
@@ -215,6 +215,8 @@ class MatchingEngine(Reports):
         start = self._marks[self.final_position - self.first_position]
         orders = self._journal_orders
         places = [place for place, order in enumerate(orders[start:], start) if order.key == key]
+        if not places:  # it was replaced by the same terms
+            return self._states[key]
         stay = orders[places[0]]  # a replacement may have begun others since
         earlier = replace(stay)
         for place in reversed(places):

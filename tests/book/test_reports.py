@@ -9,6 +9,7 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import FOK, GTC, IOC
 from gossipbook.book.payload import BUY, SELL, Cancellation, Placement, Replacement
 from gossipbook.genesis import Market
+from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
 
 A, B = b"a" * 32, b"b" * 32
@@ -82,3 +83,13 @@ def test_final_status_and_fills_ignore_tentative_commands(seed, self_trade):
             assert engine.fills_of(key) == [fill for fill in fills if fill.order_id[1:] == key]
     assert engine.undone_count == 0
     engine.check()
+
+
+def test_final_status_survives_a_tentative_replacement_that_changes_nothing() -> None:
+    engine, key = MatchingEngine(Market("TEA")), (PeerId(bytes(32)), 0, 0)
+    engine.apply(key, Placement(0, 0, 100, 5, 0))
+    engine.final_position = 1
+    engine.apply((key[0], 1, 0), Replacement(0, 0, 0, 100, 0, 0))
+    status = engine.final_order(key)
+    assert status is not None
+    assert (status.state, status.remaining, status.final) == ("open", 5, True)
