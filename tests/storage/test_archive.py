@@ -262,6 +262,8 @@ def test_state_synced_archive_is_recorded_from_its_checkpoint(tmp_path: Path) ->
             late = at_address(network, 2, "b", "a", genesis=NETWORK, store=store, keep="all")
             async with late as archivist:
                 await archivist.wait_until_caught_up()
+                # Until a comparison, new entries are announced, and pruned before they are fetched.
+                await trio.sleep(3)
                 await place(peer, 10, 2)
 
     trio.run(main, clock=MockClock(autojump_threshold=0))
