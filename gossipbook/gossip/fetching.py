@@ -160,8 +160,9 @@ class Fetching(LinkedPart):
 
     def _is_overdue(self, request: Range) -> bool:
         """Return whether a request is so small and old that a duplicate costs less than waiting."""
-        if (request.end - request.first) * request.entry_bytes > QUICK_BYTES:
-            return False
+        count = request.end - request.first
+        if count == PROBE_ENTRIES or count * request.entry_bytes > QUICK_BYTES:
+            return False  # the size of a probe is a guess
         link = self._peering.links[request.link]
         wait_us = max(self._config.quick_fetch_us, round_trip_us(link))
         return self._outbox.now_us >= request.mark.asked_us + wait_us
