@@ -105,7 +105,7 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
         2,
     ),
     "oversized commands are capped": ("replica.market_table.in_finer_units", in_units, 10),
-    "resting orders are not converted": ("replica.market.converted", lambda part, *_: part, 0),
+    "resting orders are not converted": ("replica.revising.converted", lambda part, *_: part, 0),
     "positions are not converted": ("replica.trade_sums.TradeSums.revised", only_add_markets, 0),
     "an unknown revision voids only its command": (
         "replica.market_table.MarketTable._resolve",
