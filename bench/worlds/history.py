@@ -49,6 +49,7 @@ SETTINGS: dict[str, Any] = {
     "directory": "",
 }
 TURN = 256  # commands that a peer submits before it is the next one's turn, at least
+SLOWEST_PER_S = 1_000  # commands; a slower run counts as hung
 LEAST_JOIN_S = 1.0
 """The least time for which submits count as "while it joins": all peers send the newcomer much at
 once."""
@@ -104,6 +105,7 @@ async def _make_history(peers: Sequence[PeerProcess], settings: dict[str, Any], 
         count, batch = parts.pop(0)
         share, load = -(-count // len(peers)), {"batch": batch, "seed": seed}
         load["resting"] = settings["resting"] // len(peers)
+        load["limit_s"] = 120 + count / SLOWEST_PER_S
         ids = [peer.peer_id.hex() for peer in peers]
         placing = [
             partial(
