@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from twins.bench_rows import ROWS, row
 
 from bench import scenario
 from bench.figure import STYLE, draw_figure, save_figure
@@ -14,19 +15,6 @@ from bench.show import view_of
 
 style = pytest.importorskip("matplotlib.style")
 pytestmark = pytest.mark.long
-
-
-def row(*, commit: str = "new", seed: int = 1, **values: Any) -> Row:
-    named = {name.replace("__", "."): value for name, value in values.items()}
-    return {"run": "", "world": "simulated", "commit": commit, "seed": seed, **named}
-
-
-ROWS = [
-    row(seed=seed, peers=peers, link__loss=loss, all_s=peers / 10 + seed / 100, hops=seed)
-    for peers in (8, 16)
-    for loss in (0.0, 0.2)
-    for seed in (1, 2, 3)
-]
 
 
 CURVES = [

@@ -5,23 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from twins.bench_rows import ROWS, row
 
 from bench.rows import Row
 from bench.scenario import ScenarioError
 from bench.show import print_table, view_of
-
-
-def row(*, commit: str = "new", seed: int = 1, **values: Any) -> Row:
-    named = {name.replace("__", "."): value for name, value in values.items()}
-    return {"run": "", "world": "simulated", "commit": commit, "seed": seed, **named}
-
-
-ROWS = [
-    row(seed=seed, peers=peers, link__loss=loss, all_s=peers / 10 + seed / 100, hops=seed)
-    for peers in (8, 16)
-    for loss in (0.0, 0.2)
-    for seed in (1, 2, 3)
-]
 
 
 def cells(capsys: pytest.CaptureFixture[str], count: int) -> list[list[str]]:
