@@ -30,10 +30,27 @@ async def tell_ledger(
         tones.append("good" if peer.peer_id in sides else "plain")
     lines = [Line(f"{symbol}: {len(page) or 'no'} final trade{'s' * (len(page) != 1)}")]
     lines += table(HEADS, rows, tones) if rows else []
-    if page.begins is not None and start is None and after is None:
-        lines.insert(0, Line(describe_beginning(symbol, page.first, page.begins), "dim"))
-    if len(page) == count and page.next < peer.replica.market(symbol).final_trade_count:
-        lines.append(Line(f"for the next page, repeat it with `from {page.next}`", "dim"))
+    lines = with_page_hints(
+        lines, peer, symbol, page, count=count, is_first=start is None and after is None
+    )
     trades = [trade_row(trade, peer.names)._asdict() for trade in page]
     extent = {"next": page.next, "first": page.first, "begins": exact(page.begins)}
     return Answer(lines, {"market": symbol, "trades": trades, **extent})
+
+
+def with_page_hints(
+    lines: list[Line],
+    peer: gb.Peer,
+    symbol: str,
+    page: gb.LedgerPage,
+    *,
+    count: int,
+    is_first: bool,
+) -> list[Line]:
+    """Return a page's lines, with where the ledger begins and how to get the next page."""
+    lines = [*lines]
+    if page.begins is not None and is_first:
+        lines.insert(0, Line(describe_beginning(symbol, page.first, page.begins), "dim"))
+    if len(page) == count and page.next < peer.replica.market(symbol).final_trade_count:
+        lines.append(Line(f"for the next page, repeat it with `from {page.next}`", "dim"))
+    return lines

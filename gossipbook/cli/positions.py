@@ -4,7 +4,7 @@ from datetime import datetime
 
 import gossipbook as gb
 from gossipbook.cli.answers import Answer, Line, Names, table
-from gossipbook.cli.settlement import describe_beginning
+from gossipbook.cli.ledger_page import with_page_hints
 from gossipbook.services.fields import fill_fields, position_fields
 
 POSITION_COLUMNS = {
@@ -57,8 +57,7 @@ async def answer_fills(
             fills.append(fill)
     lines = [Line(f"{symbol}: {len(fills) or 'no'} final fill{'s' * (len(fills) != 1)}")]
     lines += table(FILL_HEADS, rows) if rows else []
-    if page.begins is not None and start is None and after is None:
-        lines.insert(0, Line(describe_beginning(symbol, page.first, page.begins), "dim"))
-    if len(page) == count and page.next < peer.replica.market(symbol).final_trade_count:
-        lines.append(Line(f"for the next page, repeat it with `from {page.next}`", "dim"))
+    lines = with_page_hints(
+        lines, peer, symbol, page, count=count, is_first=start is None and after is None
+    )
     return Answer(lines, {"fills": fills, "next": page.next})
