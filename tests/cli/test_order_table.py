@@ -47,7 +47,7 @@ def replay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Replay:
 @pytest.mark.parametrize("options", [(), ("--peers", "2")])
 def test_documented_table_gives_documented_output(replay: Replay, options: tuple[str]) -> None:
     page = (Path(__file__).parents[2] / "docs" / "replaying.md").read_text("utf-8")
-    table, output = [page.split(f"```{kind}\n")[1].split("```")[0] for kind in ("csv", "json")]
+    table, output = [page.split(f"```{kind}\n")[1].split("```")[0] for kind in ("text", "json")]
     played = replay(table, *options)
     assert played.status == 0
     assert [report["table"] for report in played.reports] == [json.loads(output)]
