@@ -149,7 +149,11 @@ def code_of(thing: griffe.Object) -> str:
 
 
 def signature_of(thing: griffe.Object) -> str:
-    """The signature, also of a class that inherits its constructor: griffe 2.4 omits that."""
+    """The signature, also of a class that inherits its constructor or defines ``__new__``: griffe
+    2.4 omits both."""
+    if thing.is_class and "__new__" in thing.members:
+        constructor = thing.members["__new__"]
+        return constructor.signature(return_type=False, name=thing.name)
     if thing.is_class and "__init__" in thing.inherited_members:
         constructor = thing.inherited_members["__init__"].final_target
         return constructor.signature(return_type=False, name=thing.name)
