@@ -97,10 +97,10 @@ soak-crash: $(STAMP)  ## kill a submitting peer, over and over; resumable (CRASH
 	$(BIN)/python -m tests.crash.soak --kills $(or $(CRASH_KILLS),1000) $(if $(CRASH_SCRIPTS),--scripts)
 
 soak-network: $(STAMP)  ## five peer processes trade while links fail and kills come (NETWORK_MINUTES=10)
-	$(BIN)/python -m tests.network.year --network --rate 10 --minutes $(or $(NETWORK_MINUTES),10)
+	$(BIN)/python -m tests.e2e.year --network --rate 10 --minutes $(or $(NETWORK_MINUTES),10)
 
 soak-year: $(STAMP)  ## friends trade while disks, keys and clocks fail, and follow the advice (YEAR_MINUTES=60)
-	$(BIN)/python -m tests.network.year --minutes $(or $(YEAR_MINUTES),60)
+	$(BIN)/python -m tests.e2e.year --minutes $(or $(YEAR_MINUTES),60)
 
 fuzz: $(VENV)/.fuzz-installed  ## coverage-guided fuzzing of everything that reads bytes; resumable (FUZZ_INPUTS=1000000)
 	$(BIN)/python -m tests.fuzz --target $(or $(FUZZ_TARGET),all) --inputs $(or $(FUZZ_INPUTS),1000000) --corpus .fuzz

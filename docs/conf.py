@@ -60,7 +60,7 @@ def setup(app: Sphinx) -> None:
     app.connect("autodoc-skip-member", skip_fields_of_named_tuples)
     app.connect("autodoc-process-docstring", keep_drawings)
     app.connect("missing-reference", link_where_users_import_from)
-    app.add_lexer("hex", TextLexer)  # the byte dumps of WIRE.md
+    app.add_lexer("hex", TextLexer)  # the byte dumps of reference/wire.md
 
 
 def show_whole_docstrings(app: Sphinx, page: str, source: list[str]) -> None:

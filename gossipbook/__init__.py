@@ -105,8 +105,8 @@ if TYPE_CHECKING:
     from gossipbook import aio as aio
     from gossipbook import market_data, sim
     from gossipbook import testing as testing
-    from gossipbook.storage.next_network import continue_network, last_word
-    from gossipbook.storage.sqlite import SqliteStore
+    from gossipbook.storage.continuation import continue_network, last_word
+    from gossipbook.storage.sqlite.store import SqliteStore
     from gossipbook.transport.tls import TlsTransport
 else:
 
@@ -116,9 +116,9 @@ else:
             case "sim" | "market_data" | "aio" | "testing":
                 return import_module(f"gossipbook.{name}")
             case "last_word" | "continue_network":
-                return getattr(import_module("gossipbook.storage.next_network"), name)
+                return getattr(import_module("gossipbook.storage.continuation"), name)
             case "SqliteStore":
-                return import_module("gossipbook.storage.sqlite").SqliteStore
+                return import_module("gossipbook.storage.sqlite.store").SqliteStore
             case "TlsTransport":
                 return import_module("gossipbook.transport.tls").TlsTransport
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -14,10 +14,10 @@ import nacl
 from nacl import bindings
 from nacl.exceptions import CryptoError
 
-from gossipbook.disk import sync_descriptor, sync_folder
 from gossipbook.errors import UsageError, but_what
-from gossipbook.hostile_signatures import MESSAGE, SIGNATURES
-from gossipbook.text import decode_text
+from gossipbook.util.disk import sync_descriptor, sync_folder
+from gossipbook.util.ed25519_vectors import MESSAGE, SIGNATURES
+from gossipbook.util.text import decode_text
 
 PEER_ID_SIZE_BYTES: Final = 32
 SEED_SIZE_BYTES: Final = 32

@@ -34,7 +34,6 @@ from gossipbook.gossip.interface import (
 )
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.outbox import GossipStatistics
-from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.histogram import Distribution, Histogram
 from gossipbook.identity import PeerId, short
 from gossipbook.ledger.query import Query, Reading
@@ -43,7 +42,7 @@ from gossipbook.log.fork import ForkProof
 from gossipbook.log.seal import FinalSeal
 from gossipbook.market_data.exact import ZERO, add, average, multiply
 from gossipbook.market_data.positions import Position, position_of
-from gossipbook.pickles import with_defaults_for_old_pickles
+from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.replica.approving import approval_of, pending_listings, require_room, why_pending
 from gossipbook.replica.final_position import is_position, unpack_position
 from gossipbook.replica.listing import UPGRADE_APPROVAL, Listing, ListMarket, Upgrade
@@ -55,8 +54,9 @@ from gossipbook.replica.membership import (
     encode_change,
     new_key,
 )
-from gossipbook.replica.past import newest
+from gossipbook.replica.pruned import newest
 from gossipbook.replica.replica import Replica
+from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 Order: TypeAlias = LimitOrder | MarketOrder
 """An order to place."""

@@ -21,8 +21,8 @@ sys.path.insert(0, str(Path(__file__).parent))  # the slow twins
 from blackbox.run import cases, check_cases
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
-from twins.schedules import check_shape, play_and_check, what_bit
-from twins.witness_stories import play_changing_story, play_story
+from support.schedules import check_shape, play_and_check, what_bit
+from support.witness_stories import play_changing_story, play_story
 
 from gossipbook.sim.strategies import Schedule, fault_schedules, make_genesis
 

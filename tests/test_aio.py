@@ -24,11 +24,11 @@ import anyio
 import pytest
 import trio
 from anyio.from_thread import BlockingPortal
+from support.co_op import CO_OP, FILLER, FINER_TEA, pass_live_checkpoints, tea
+from support.programs import ROOT, run_python
+from support.scenario import GENESIS, limit
+from support.trio_peers import keypair
 from trio.testing import MockClock, wait_all_tasks_blocked
-from twins.co_op import CO_OP, FILLER, FINER_TEA, pass_live_checkpoints, tea
-from twins.programs import ROOT, run_python
-from twins.scenario import GENESIS, limit
-from twins.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook import aio

@@ -6,9 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from twins.programs import run_python
-from twins.scenario import GENESIS
-from twins.trio_peers import keypair
+from support.programs import run_python
+from support.scenario import GENESIS
+from support.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook import aio

@@ -13,7 +13,7 @@ import re
 from pathlib import Path
 
 import pytest
-from twins.programs import run_python
+from support.programs import run_python
 
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs"
@@ -24,10 +24,10 @@ PAGES = sorted(
 )
 PAGES_WITH_CODE = [
     "concepts.md",
-    "funds.md",
-    "ledger.md",
-    "markets.md",
-    "notebooks_and_asyncio.md",
+    "guides/asyncio.md",
+    "guides/funds.md",
+    "guides/ledger.md",
+    "guides/markets.md",
     "tutorial.md",
 ]
 
@@ -42,7 +42,7 @@ def test_only_the_pages_that_are_run_hold_python() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("page", PAGES_WITH_CODE)
 def test_the_code_of_a_page_runs_and_prints_what_the_page_says(page: str, tmp_path: Path) -> None:
-    file = tmp_path / f"test_{page.removesuffix('.md')}.py"
+    file = tmp_path / f"test_{Path(page).stem}.py"
     file.write_text(code_of(page))
     options = ["-q", "-s", "-W", "error", "-p", "no:cacheprovider"]
     done = run_python("-m", "pytest", *options, file.name, cwd=tmp_path)

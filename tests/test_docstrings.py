@@ -19,7 +19,7 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from twins.programs import run_python
+from support.programs import run_python
 
 ROOT = Path(__file__).parents[1]
 PACKAGE = ROOT / "gossipbook"

@@ -2,7 +2,7 @@ import cbor2
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.repetition import each
+from support.repetition import each
 
 from gossipbook.encoding import MAX_INTEGER, decode, encode
 from gossipbook.errors import EncodingError, UsageError

@@ -23,10 +23,10 @@ import pytest
 import trio
 from hypothesis import Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
+from support.notebook import run_cell
+from support.programs import run_python
+from support.virtual_time import virtual_time
 from trio.testing import MockClock
-from twins.notebook import run_cell
-from twins.programs import run_python
-from twins.virtual_time import virtual_time
 
 import gossipbook as gb
 

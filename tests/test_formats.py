@@ -7,7 +7,8 @@ from typing import NamedTuple
 import gossipbook as gb
 from gossipbook import genesis, identity
 from gossipbook.gossip.interface import LINK_VERSIONS
-from gossipbook.storage import schema, tape
+from gossipbook.storage import tape
+from gossipbook.storage.sqlite import schema
 
 
 class Formats(NamedTuple):

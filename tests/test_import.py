@@ -1,14 +1,14 @@
 """`import gossipbook` is quick: what only some programs need is loaded when they ask for it."""
 
 import pytest
-from twins.programs import run_python
+from support.programs import run_python
 
 HEAVY = {
     "cryptography",
     "hypothesis",
     "sqlite3",
     "gossipbook.sim",
-    "gossipbook.storage.sqlite",
+    "gossipbook.storage.sqlite.store",
     "gossipbook.transport.tls",
 }
 
@@ -29,7 +29,7 @@ def loaded_by(statements: str) -> set[str]:
         ("import gossipbook as gb; gb.sim.Cluster", {"gossipbook.sim"}),
         ("from gossipbook import sim; sim.Cluster", {"gossipbook.sim"}),
         ("import gossipbook.sim; gossipbook.sim.Cluster", {"gossipbook.sim"}),
-        ("import gossipbook as gb; gb.SqliteStore", {"gossipbook.storage.sqlite", "sqlite3"}),
+        ("import gossipbook as gb; gb.SqliteStore", {"gossipbook.storage.sqlite.store", "sqlite3"}),
         ("from gossipbook import TlsTransport", {"gossipbook.transport.tls", "cryptography"}),
         ("from gossipbook import *; Peer, sim, TlsTransport, SqliteStore", HEAVY - {"hypothesis"}),
     ],

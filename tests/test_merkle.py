@@ -4,7 +4,7 @@ import pytest
 from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.merkle import naive_root, naive_subtree
+from reference.merkle import naive_root, naive_subtree
 
 from gossipbook.errors import UsageError
 from gossipbook.merkle import EMPTY_ROOT, MerkleTree, hash_bytes

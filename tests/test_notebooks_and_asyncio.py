@@ -21,16 +21,16 @@ from typing import Any
 import anyio
 import pytest
 from anyio.from_thread import BlockingPortal, start_blocking_portal
+from support.notebook import run_cell
+from support.scenario import GENESIS, limit
+from support.trio_peers import keypair
 from trio.testing import MockClock, wait_all_tasks_blocked
-from twins.notebook import run_cell
-from twins.scenario import GENESIS, limit
-from twins.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook import aio
 
 ROOT = Path(__file__).parents[1]
-PAGE = "docs/notebooks_and_asyncio.md"
+PAGE = "docs/guides/asyncio.md"
 
 
 @dataclass

@@ -10,26 +10,26 @@ from typing import Any
 
 import pytest
 import trio
-from twins.authors import GENESIS as AUTHORS_GENESIS
-from twins.authors import START_MS, TestAuthor, at
-from twins.scenario import GENESIS, cluster_of, limit
-from twins.trio_peers import keypair, linked_peers, stranger, until
-from twins.virtual_time import virtual_time
+from reference.authors import GENESIS as AUTHORS_GENESIS
+from reference.authors import START_MS, TestAuthor, at
+from support.scenario import GENESIS, cluster_of, limit
+from support.trio_peers import keypair, linked_peers, stranger, until
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.clocks import VIRTUAL_EPOCH_S
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.link import Link
-from gossipbook.gossip.messages import News
 from gossipbook.log.entry import encode_run
 from gossipbook.peer_view import (
     LinkStatus,
     hold_equal_books,
     link_status,
 )
+from gossipbook.protocol.messages import News
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.replica import Replica
 from gossipbook.sim.corruption import corrupt
+from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
 ALICE, BOB = keypair(1).peer_id, keypair(2).peer_id
 SECOND = 1_000_000

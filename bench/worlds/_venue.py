@@ -22,8 +22,8 @@ from bench.worlds import GTC, IOC, Lacks
 from bench.worlds._logs import EPOCH_MS, MIDDLE, Log
 from bench.worlds._requests import collect_rarely, keypair_of
 from gossipbook.book.payload import Placement
-from gossipbook.gossip.messages import News, encode_message
 from gossipbook.log.entry import encode_run
+from gossipbook.protocol.messages import News, encode_message
 from gossipbook.randomness import SeededRandom
 
 WITNESS = "witness"

@@ -14,9 +14,9 @@ import trio
 import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._platform import require_fine_clock
-from gossipbook.cli.network import read_toml
-from gossipbook.cli.prompt import Session
-from gossipbook.cli.replay import _read, run_case
+from gossipbook.cli.commands.genesis import read_toml
+from gossipbook.cli.commands.replay import _read, run_case
+from gossipbook.cli.prompt.commands import Session
 
 SETTINGS: dict[str, Any] = {"lines": 10_000}
 

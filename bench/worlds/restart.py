@@ -26,7 +26,7 @@ from bench.worlds._peer_processes import open_processes
 from bench.worlds._platform import resident_bytes
 from bench.worlds._requests import Answer, collect_rarely, random_orders
 from gossipbook.replica.stored import Write
-from gossipbook.storage.log_file import LogFile
+from gossipbook.storage.sqlite.database import LogFile
 
 SETTINGS: dict[str, Any] = {
     "orders": 100_000,
@@ -38,7 +38,8 @@ SHARE = 200  # orders that each of many tasks submits, one after the other
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure with Python's defaults, and with the collector tuned as docs/running.md says."""
+    """Measure with Python's defaults, and with the collector tuned as docs/operations/running.md
+    says."""
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
         path = Path(name) / "long.db"
         with closing(LogFile(path, GENESIS, AUTHORS[0].peer_id)) as file:

@@ -15,7 +15,13 @@ from functools import cached_property
 from operator import attrgetter
 from typing import Final, NamedTuple, TypeAlias, final
 
-from gossipbook.book.carried import (
+from gossipbook.book.holdings import Holdings
+from gossipbook.book.level import Key, Level, RestingOrder
+from gossipbook.book.order_book import Half, OrderBook
+from gossipbook.book.order_types import RESTING_TYPES
+from gossipbook.book.outcomes import NO_TOTALS, Totals
+from gossipbook.book.payload import BUY, SELL, Placement
+from gossipbook.book.snapshot import (
     LOW_BITS,
     NOTHING_CARRIED,
     ORDER_RECORD,
@@ -23,12 +29,6 @@ from gossipbook.book.carried import (
     encode_sides,
     unpack_order,
 )
-from gossipbook.book.holdings import Holdings
-from gossipbook.book.level import Key, Level, RestingOrder
-from gossipbook.book.order_book import Half, OrderBook
-from gossipbook.book.order_types import RESTING_TYPES
-from gossipbook.book.outcomes import NO_TOTALS, Totals
-from gossipbook.book.payload import BUY, SELL, Placement
 
 States: TypeAlias = dict[Key, RestingOrder | int]
 """Each known order: itself while it rests, then 2 x filled lots, plus 1 if it was cancelled."""

@@ -12,14 +12,14 @@ from typing import Any
 import click
 
 from gossipbook import __version__
-from gossipbook.cli.ask import ask
-from gossipbook.cli.continuing import continue_with, say_last_word
-from gossipbook.cli.demo import demo, simulate
-from gossipbook.cli.network import genesis
-from gossipbook.cli.peer import peer
-from gossipbook.cli.replay import replay
-from gossipbook.cli.stores import audit, keygen, members, record
-from gossipbook.cli.trades import trades
+from gossipbook.cli.commands.ask import ask
+from gossipbook.cli.commands.continuation import continue_with, say_last_word
+from gossipbook.cli.commands.demo import demo, simulate
+from gossipbook.cli.commands.genesis import genesis
+from gossipbook.cli.commands.peer import peer
+from gossipbook.cli.commands.replay import replay
+from gossipbook.cli.commands.store import audit, keygen, members, record
+from gossipbook.cli.commands.trades import trades
 from gossipbook.errors import StoreError, UsageError
 
 

@@ -30,7 +30,7 @@ from gossipbook.genesis.market import Market
 from gossipbook.genesis.timestamps import time_at
 from gossipbook.identity import PeerId
 from gossipbook.merkle import hash_bytes
-from gossipbook.text import decode_text
+from gossipbook.util.text import decode_text
 
 FILE_HEADS: Final = "gossipbook network 1", "gossipbook network 2", "gossipbook network 3"
 """Files of version 2 hold a network that continues another, and those of version 3 begin with a

@@ -21,7 +21,7 @@ from gossipbook.genesis.funds import MAX_FUNDED_KEYS, Funds, FundsTable
 from gossipbook.genesis.notation import plain_repr
 from gossipbook.genesis.timestamps import EPOCH, MAX_START_MS, ms_at, time_at
 from gossipbook.identity import PeerId, is_valid_peer_id
-from gossipbook.pickles import with_defaults_for_old_pickles
+from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 SELF_TRADE_POLICIES: Final = ("allow", "cancel-resting", "cancel-incoming", "cancel-both")
 MAX_SYMBOL_LENGTH: Final = 32

@@ -37,7 +37,7 @@ from gossipbook.genesis.market import Market
 from gossipbook.genesis.timestamps import MAX_START_MS, ms_at, time_at
 from gossipbook.identity import PeerId, is_valid_peer_id
 from gossipbook.merkle import hash_bytes
-from gossipbook.pickles import with_defaults_for_old_pickles
+from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 RULES: Final = 3
 """The version of header, payload grammar, matching and digest that this library has."""

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Address, shown
 from gossipbook.identity import PeerId
-from gossipbook.limits import drop_oldest
 from gossipbook.randomness import SeededRandom, jittered, random_subset
+from gossipbook.util.limits import drop_oldest
 
 NEEDED_REDIAL_US = 500_000
 """Finality may wait for a witness. With the usual pause, of up to 30 s, it went on 16 s after a

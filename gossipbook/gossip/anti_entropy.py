@@ -10,10 +10,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from gossipbook.gossip.checkpoints import Checkpoints
-from gossipbook.gossip.divergence import Divergences
-from gossipbook.gossip.fetching import Fetching, News
-from gossipbook.gossip.fields import (
+from gossipbook.consensus.engine import Witnessing
+from gossipbook.gossip.decoding import (
     MAX_CUTS,
     pack_cuts,
     read_bytes,
@@ -22,14 +20,16 @@ from gossipbook.gossip.fields import (
     read_int,
     require,
 )
+from gossipbook.gossip.divergence import Divergences
+from gossipbook.gossip.fetching import Fetching, News
 from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.peering import LinkedPart
 from gossipbook.gossip.relay import Relay
-from gossipbook.gossip.witnessing import Witnessing
 from gossipbook.log.frontier import ALL_PARTS, PARTS, Head, pack_heads
 from gossipbook.randomness import jittered
 from gossipbook.replica.cuts import Cut
+from gossipbook.sync.checkpoints import Checkpoints
 
 PART_HASH_BYTES = 8
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, fields
 from numbers import Real
 
 from gossipbook.errors import UsageError
-from gossipbook.gossip.fields import MAX_HEADS
+from gossipbook.gossip.decoding import MAX_HEADS
 
 MAX_FRAME_BYTES = 262_144
 """No honest frame is larger: 131,072 bytes of runs and 1,024 heads. To decode one takes 30 ms."""

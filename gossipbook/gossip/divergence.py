@@ -15,10 +15,10 @@ from gossipbook.gossip.interface import Divergence
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.outbox import Part
 from gossipbook.identity import PeerId
-from gossipbook.limits import drop_oldest
 from gossipbook.replica.audit import Audit
 from gossipbook.replica.cuts import Cut
 from gossipbook.replica.market import REPLAY_COST_US, REPLAY_PAUSE_FACTOR
+from gossipbook.util.limits import drop_oldest
 
 MOST_REMEMBERED = 1_024
 """Peers, and cuts, of which it is known what they have cost; in an open network ids are free."""

@@ -11,7 +11,7 @@ from functools import partial
 from struct import Struct
 from typing import Any, NamedTuple
 
-from gossipbook.gossip.fields import read_bytes, read_heads, read_int, require
+from gossipbook.gossip.decoding import read_bytes, read_heads, read_int, require
 from gossipbook.gossip.flow_control import (
     TRANSFER_TIMEOUT_US,
     Window,

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from struct import Struct
 from typing import Any, NamedTuple
 
+from gossipbook.gossip.decoding import read_bytes, read_int, read_peer_id, require
 from gossipbook.gossip.fetching import GetEntries
-from gossipbook.gossip.fields import read_bytes, read_int, read_peer_id, require
 from gossipbook.gossip.flow_control import timeout_us
 from gossipbook.gossip.interface import ForkProven, LinkId
 from gossipbook.gossip.link import Link, PerLink

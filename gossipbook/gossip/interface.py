@@ -33,9 +33,9 @@ from gossipbook.identity import PeerId, short
 from gossipbook.ledger.tree import LedgerBlock, Reference
 from gossipbook.log.entry import Entry, EntryId
 from gossipbook.log.fork import ForkProof
-from gossipbook.pickles import with_defaults_for_old_pickles
 from gossipbook.replica.market import Update
 from gossipbook.replica.stored import Write
+from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 LinkId = int
 """The number of a connection, unique at one peer. The driver chooses it."""
@@ -572,7 +572,7 @@ def can_recover(witnesses: Iterable[WitnessStatus], needed: int) -> bool:
 LAST_RESORT = (
     "Waiting cannot help: too few witnesses remember how they voted. Stop those that do, and run "
     "`gossipbook last-word STORE --key KEY` there, then at one of them `gossipbook continue STORE "
-    "--word ...`: see docs/continuing.md"
+    "--word ...`: see docs/operations/recovery.md"
 )
 
 
@@ -591,7 +591,7 @@ _REMEDIES: dict[StallCause, str] = {
     "no links": "Check this machine's connection, start the other peers, or name one that runs "
     "(`join HOST:PORT`)",
     "behind": "Wait; if it lasts, `peers` shows whether the links are too slow for the order flow",
-    "faults": "Repair that at their machines, as docs/symptoms.md describes",
+    "faults": "Repair that at their machines, as docs/operations/troubleshooting.md describes",
     "offline": "Start the witnesses that are offline; if they run, check their connections, and "
     "`join` one of their peers",
     "outdated": "Upgrade them",

@@ -13,7 +13,7 @@ from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import PUBLIC, Address, LinkId
 from gossipbook.gossip.mesh import NO_MESH
 from gossipbook.identity import PeerId
-from gossipbook.limits import TokenBucket, drop_oldest
+from gossipbook.util.limits import TokenBucket, drop_oldest
 
 OFFSET_SAMPLES = 8
 LOG10_E_MILLI = 434

@@ -13,8 +13,10 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from gossipbook.gossip.address_book import AddressBook, KnownPeer
+from gossipbook.gossip.apply_scheduler import Settling
 from gossipbook.gossip.capabilities import Capability, flags_in, mesh_in, ping_token
-from gossipbook.gossip.fields import read_bytes, read_peer_id, require
+from gossipbook.gossip.decoding import read_bytes, read_peer_id, require
+from gossipbook.gossip.duplicate_key import KeyUse
 from gossipbook.gossip.interface import (
     LOOPBACK,
     MAX_ADDRESS_BYTES,
@@ -33,15 +35,13 @@ from gossipbook.gossip.interface import (
     PeerUp,
     shown,
 )
-from gossipbook.gossip.key_use import KeyUse
 from gossipbook.gossip.link import ClockOffset, Link
 from gossipbook.gossip.mesh import NO_MESH, mesh_digest
 from gossipbook.gossip.outbox import Part, Saver
-from gossipbook.gossip.settling import Settling
 from gossipbook.identity import PeerId, short
-from gossipbook.limits import drop_oldest
 from gossipbook.log.clock import REFUTED_JUMP_US
 from gossipbook.randomness import jittered, random_subset
+from gossipbook.util.limits import drop_oldest
 
 DOUBLE_DIAL_US = 3_000_000
 """Two peers that dial each other at once are through with it after so long."""

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from gossipbook.errors import BadSignature, ProtocolViolation, RemoteError
+from gossipbook.gossip.decoding import MAX_HEADS
 from gossipbook.gossip.fetching import Fetching, News, Span, cut_run
-from gossipbook.gossip.fields import MAX_HEADS
 from gossipbook.gossip.flow_control import is_congested
 from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.interface import LinkId, Verified, Verify

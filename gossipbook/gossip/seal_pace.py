@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 
 from gossipbook.gossip.peering import LinkedPart
 from gossipbook.identity import PeerId
-from gossipbook.limits import drop_oldest
 from gossipbook.log.entry import Entry
-from gossipbook.replica.next_seal import MIN_AGE_MS
+from gossipbook.replica.seal_builder import MIN_AGE_MS
+from gossipbook.util.limits import drop_oldest
 
 MARGIN_MS = 3
 """Covers the rounding of timestamps, and the time for which own entries gather."""

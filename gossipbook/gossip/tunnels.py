@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from gossipbook.errors import BadSignature
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.fields import read_bytes, read_int, read_peer_id, require
+from gossipbook.gossip.decoding import read_bytes, read_int, read_peer_id, require
 from gossipbook.gossip.interface import (
     MAX_ADDRESS_BYTES,
     Address,
@@ -31,8 +31,8 @@ from gossipbook.gossip.interface import (
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.peering import LinkedPart
 from gossipbook.identity import Keypair, PeerId, verify
-from gossipbook.limits import TokenBucket, drop_oldest
 from gossipbook.randomness import jittered
+from gossipbook.util.limits import TokenBucket, drop_oldest
 
 MAX_RELAYS = 4
 """Named in one ``Seeking``. With more, it names others each time."""

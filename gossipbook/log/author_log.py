@@ -25,10 +25,10 @@ from typing import NamedTuple
 
 from gossipbook.errors import InvalidEntry
 from gossipbook.identity import PeerId, short
-from gossipbook.limits import drop_oldest
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import NO_ENTRY, Entry, EntryId, SignedHeader, signed_header
 from gossipbook.log.fork import ForkProof, prove_fork
+from gossipbook.util.limits import drop_oldest
 
 MAX_WAITING = 2_048
 MAX_WAITING_BYTES = 4_194_304

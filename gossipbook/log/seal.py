@@ -3,7 +3,7 @@
 A seal names, for each log that grew, its new length and head. So the seal tells which entries it
 covers, and on which branch of a forked log. Seals form a chain. A seal is final once a quorum of
 the witnesses has voted ``FINAL`` for it, and with it every trade of the orders that it covers;
-``gossip/sealing.py`` has the rules of voting.
+``consensus/voting.py`` has the rules of voting.
 
     id        = BLAKE3(tag || network id || seal)
     signature = Ed25519(witness, tag || network id || number, view, kind, value)

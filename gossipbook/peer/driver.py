@@ -36,7 +36,6 @@ from math import inf
 import trio
 
 from gossipbook.book.payload import Instruction
-from gossipbook.clocks import is_virtual_time
 from gossipbook.errors import (
     ConnectionLost,
     GossipbookError,
@@ -50,10 +49,8 @@ from gossipbook.genesis import time_at
 from gossipbook.gossip import interface as gossip
 from gossipbook.gossip.flow_control import slowest_round_trip_us
 from gossipbook.gossip.interface import PUBLIC, Address, LinkId
-from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.histogram import Histogram
 from gossipbook.identity import PeerId, short
-from gossipbook.limits import drop_oldest
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry
 from gossipbook.log.verification import Verifier
@@ -62,10 +59,13 @@ from gossipbook.peer.junction import Junction
 from gossipbook.peer.ledger_io import LedgerIo
 from gossipbook.peer.subscriptions import Audience
 from gossipbook.peer_view import COMMIT_TIMES_S
+from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.replica.market import Update
 from gossipbook.replica.stored import Write
 from gossipbook.storage.interface import LedgerStore, OpenStore
 from gossipbook.transport.interface import Connection, Endpoint, TunnelEndpoint
+from gossipbook.util.clocks import is_virtual_time
+from gossipbook.util.limits import drop_oldest
 
 log = logging.getLogger("gossipbook.links")
 

@@ -10,7 +10,7 @@ flood the log; a line says how many were left out.
                          a link refused for lack of room, at both ends               WARNING
 
 Stores and transports have loggers of their own. The library is silent until the application
-configures logging (``cli/logs.py`` is how the command does it).
+configures logging (``cli/common/logs.py`` is how the command does it).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from gossipbook.gossip import interface as gossip
 from gossipbook.gossip.interface import Address, PeerEvent
 from gossipbook.gossip.peering import NO_ROOM
 from gossipbook.identity import PeerId, short
-from gossipbook.limits import TokenBucket
+from gossipbook.util.limits import TokenBucket
 
 logging.getLogger("gossipbook").addHandler(logging.NullHandler())
 

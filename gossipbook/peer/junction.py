@@ -14,9 +14,9 @@ import trio
 
 from gossipbook.errors import ConnectionLost
 from gossipbook.gossip.interface import Input, TunnelRequested
-from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.gossip.tunnels import BURST_US, CALL_AGAIN_US, WAIT_US
 from gossipbook.identity import PeerId, short
+from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.transport.interface import Leg, TunnelEndpoint
 
 log = logging.getLogger("gossipbook.links")

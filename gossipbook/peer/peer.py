@@ -24,7 +24,7 @@ import trio
 from gossipbook.book.commands import CancelOrder, Command, OrderId
 from gossipbook.book.events import Carried, OrderStatus
 from gossipbook.book.payload import MAX_COMMANDS, Instruction, to_instructions
-from gossipbook.clocks import default_clock
+from gossipbook.continuation.migration import listed_network, replica_of
 from gossipbook.errors import (
     InvalidCommand,
     NotAMember,
@@ -47,7 +47,6 @@ from gossipbook.gossip.interface import (
     PeerEvent,
     PeerUp,
 )
-from gossipbook.gossip.protocol import GossipProtocol, TransportTraits
 from gossipbook.histogram import Distribution
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.ledger.query import LedgerPage, Query
@@ -66,10 +65,10 @@ from gossipbook.peer_view import (
     hold_equal_books,
     make_receipts,
 )
+from gossipbook.protocol.machine import GossipProtocol, TransportTraits
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.replica.final_position import is_position
-from gossipbook.replica.going_on import listed_network, replica_of
 from gossipbook.replica.listing import ListMarket, Upgrade, listings_in
 from gossipbook.replica.market import ReplicaSettings, Update
 from gossipbook.replica.membership import MemberChange
@@ -80,6 +79,7 @@ from gossipbook.storage.interface import LedgerStore, OpenStore, Store
 from gossipbook.storage.memory import MemoryStore
 from gossipbook.storage.memory_ledger import MemoryLedger
 from gossipbook.transport.interface import Endpoint, Transport, TunnelEndpoint
+from gossipbook.util.clocks import default_clock
 
 POLL_S = 0.02
 
@@ -139,14 +139,14 @@ async def open_peer(
     peer, and write once it is admitted.
 
     Raises NotAMember, StoreError, and UsageError if arguments do not fit together, or if trio does
-    not run, as under asyncio and in notebooks (docs/notebooks_and_asyncio.md).
+    not run, as under asyncio and in notebooks (docs/guides/asyncio.md).
     """
     if not trio.lowlevel.in_trio_task():
         raise UsageError(
             "gossipbook.open_peer needs trio, which does not run here. With asyncio and in "
             "notebooks, use gossipbook.aio.open_peer, with the same arguments: `async with "
             "aio.open_peer(...) as peer`. In plain code, anyio gives trio a thread: "
-            '`start_blocking_portal("trio")`. See docs/notebooks_and_asyncio.md'
+            '`start_blocking_portal("trio")`. See docs/guides/asyncio.md'
         )
     _check_types(genesis, keypair)
     if not (genesis.is_member(keypair.peer_id) or genesis.witnesses):
@@ -241,7 +241,7 @@ class Peer(PeerView):
             raise UsageError(
                 "this peer runs in another thread. With asyncio, use gossipbook.aio.open_peer; "
                 'in plain code, call it there, as in portal.call(peer.book, "BTC-USD"): see '
-                "docs/notebooks_and_asyncio.md"
+                "docs/guides/asyncio.md"
             )
         return self._runner
 
@@ -790,7 +790,9 @@ def _store(
     checkpoint: str | None,
 ) -> Store:
     if isinstance(store, str | os.PathLike):
-        from gossipbook.storage.sqlite import SqliteStore  # only now: it takes a while to load
+        from gossipbook.storage.sqlite.store import (
+            SqliteStore,  # only now: it takes a while to load
+        )
 
         return SqliteStore(store, keep=keep, checkpoint=checkpoint)
     if keep != "recent":
@@ -846,7 +848,7 @@ def _may_have_a_past(peer_id: PeerId, genesis: Genesis, stored: StoredState, sto
     has_others = any(member != peer_id for member in genesis.members or ())
     if stored.own_length or not has_others or isinstance(store, MemoryStore):
         return False
-    from gossipbook.storage.sqlite import SqliteStore  # only now: it takes a while to load
+    from gossipbook.storage.sqlite.store import SqliteStore  # only now: it takes a while to load
 
     return isinstance(store, SqliteStore)
 

@@ -18,9 +18,9 @@ from functools import cached_property
 from struct import Struct
 from typing import Any, Final, NamedTuple
 
-from gossipbook.book.carried import decode_market
 from gossipbook.book.digest import decode_totals
 from gossipbook.book.outcomes import NO_TOTALS, Totals
+from gossipbook.book.snapshot import decode_market
 from gossipbook.encoding import Encodable, decode, encode
 from gossipbook.errors import EncodingError, ProtocolViolation, UsageError
 from gossipbook.genesis import MAX_REVISIONS, Genesis, Market
@@ -43,8 +43,8 @@ from gossipbook.merkle import hash_bytes
 from gossipbook.replica.calls import Call, pack_calls, unpack_calls
 from gossipbook.replica.extension import MARKER, Extension
 from gossipbook.replica.membership import Membership, decode_change
+from gossipbook.replica.rescale import Units
 from gossipbook.replica.trade_sums import TradeSums
-from gossipbook.replica.units import Units
 
 CHUNK_BYTES: Final = 32_768
 """On a link of 16 kB/s one takes 2 s, in which nothing else is heard of it."""
@@ -247,7 +247,8 @@ MAX_VOUCHED_BYTES: Final = 8_192
 @dataclass(frozen=True)
 class Checkpoint:
     """The state after seal ``number``, in parts. ``signers`` decided on that seal, and sign it.
-    ``beside`` is what a peer stores with it for itself (``replica/past.py``); no root covers it."""
+    ``beside`` is what a peer stores with it for itself (``replica/pruned.py``); no root covers
+    it."""
 
     number: int
     witnesses: tuple[PeerId, ...]

@@ -13,7 +13,6 @@ from typing import NamedTuple
 from gossipbook.book.digest import MarketDigest, book_root
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.identity import PeerId
-from gossipbook.limits import drop_oldest
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.clock import hlc_at, hlc_second
 from gossipbook.log.entry import NO_ENTRY, Entry
@@ -22,6 +21,7 @@ from gossipbook.log.merge import merge_key
 from gossipbook.replica.audit import Audit
 from gossipbook.replica.market import NEVER, MarketReplica, ReplicaSettings
 from gossipbook.replica.sealed import SealedHistory
+from gossipbook.util.limits import drop_oldest
 
 SCRUBBED_MARKETS_PER_S = 4
 SCRUBBED_LEVELS = 16

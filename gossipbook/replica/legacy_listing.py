@@ -12,7 +12,7 @@ from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
 from gossipbook.replica.listing import Listing, listings_in
-from gossipbook.replica.units import units_between
+from gossipbook.replica.rescale import units_between
 
 MAX_APPROVALS = 16
 """Markets that one witness may approve between two checkpoints."""

@@ -21,7 +21,7 @@ from gossipbook.genesis.notation import plain_repr
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.log.seal import LEVEL
-from gossipbook.pickles import with_defaults_for_old_pickles
+from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 MAX_LISTING_BYTES = MAX_PAYLOAD_BYTES
 

@@ -25,8 +25,8 @@ from gossipbook.log.seal import Seal, UpgradeSeal
 from gossipbook.replica.extension import Approval, Extension
 from gossipbook.replica.listing import Listing, SignedListing, listings_in
 from gossipbook.replica.membership import Membership, Replace
+from gossipbook.replica.rescale import Units
 from gossipbook.replica.revising import revised, why_unfit
-from gossipbook.replica.units import Units
 
 MAX_PENDING = 64
 """The approvals of one witness that may be pending; the oldest of more is dropped."""

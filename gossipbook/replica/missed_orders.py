@@ -13,12 +13,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from gossipbook.book.carried import decode_market
 from gossipbook.book.commands import SIDES, CommandId
 from gossipbook.book.events import OrderState, OrderStatus
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import FOK, IOC, POST_ONLY
 from gossipbook.book.payload import Placement, in_finer_units
+from gossipbook.book.snapshot import decode_market
 from gossipbook.encoding import MAX_INTEGER, decode, encode
 from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import MAX_START_MS, Market, time_at
@@ -26,7 +26,7 @@ from gossipbook.identity import PeerId
 from gossipbook.ledger.rows import Rows
 from gossipbook.log.entry import Entry
 from gossipbook.replica.market import MarketReplica
-from gossipbook.replica.units import Units
+from gossipbook.replica.rescale import Units
 
 Position = tuple[int, int]
 """The seq of an entry in the owner's log, and the index of a command in that entry."""

@@ -6,12 +6,12 @@ pruned first: by state sync, if the witness was offline.
 """
 
 from gossipbook.identity import PeerId
-from gossipbook.limits import drop_oldest
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.listing import UPGRADE_APPROVAL, decode_listing, encode_listing, listings_in
 from gossipbook.replica.market_table import MAX_PENDING
 from gossipbook.replica.replica import Replica
+from gossipbook.util.limits import drop_oldest
 
 _NOT_SIGNED = -1
 

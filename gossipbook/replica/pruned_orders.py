@@ -9,11 +9,11 @@ these count only if none can have come between the call and the checkpoint.
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, cast
 
-from gossipbook.book.carried import decode_market
 from gossipbook.book.commands import SIDES
 from gossipbook.book.events import OrderStatus
 from gossipbook.book.order_types import FOK, GTC, IOC, POST_ONLY, RESTING_TYPES
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
+from gossipbook.book.snapshot import decode_market
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_at

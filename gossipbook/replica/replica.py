@@ -61,7 +61,7 @@ from gossipbook.replica.ledger_state import LedgerState
 from gossipbook.replica.market import MarketReplica, ReplicaSettings, Update
 from gossipbook.replica.market_table import CommandsByMarket, MarketTable, Revision
 from gossipbook.replica.missed_orders import Gap, MissedOrders, terms_in_gap
-from gossipbook.replica.past import Late, Past, newest
+from gossipbook.replica.pruned import Late, Past, newest
 from gossipbook.replica.sealed import SealedHistory
 from gossipbook.replica.trade_sums import (
     NOTHING,

@@ -3,16 +3,16 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from gossipbook.book.carried import NOTHING_CARRIED, CarriedMarket, decode_market
 from gossipbook.book.holdings import cost, endowment_of, inherited
 from gossipbook.book.order_book import DumpedOrder
 from gossipbook.book.payload import BUY, SELL
+from gossipbook.book.snapshot import NOTHING_CARRIED, CarriedMarket, decode_market
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId, short
 from gossipbook.log.seal import MAX_BACKDATING_MS
 from gossipbook.replica.membership import Replace
-from gossipbook.replica.units import Units, converted
+from gossipbook.replica.rescale import Units, converted
 
 
 def revised(

@@ -2,7 +2,7 @@
 
 From the upgrade seal on, every checkpoint holds them. Those of 0.3 do not: until then a peer keeps
 the sums beside each checkpoint, and one that lacks them adopts those that enough witnesses have
-signed (``gossip/agreed_sums.py``).
+signed (``sync/trade_totals.py``).
 
     since, since_ms, one table a market     128 bytes an author, sorted
 """
@@ -20,8 +20,8 @@ from gossipbook.errors import EncodingError
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import PeerId
 from gossipbook.merkle import hash_bytes
-from gossipbook.pickles import with_defaults_for_old_pickles
-from gossipbook.replica.units import Units
+from gossipbook.replica.rescale import Units
+from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 SumsByAuthor: TypeAlias = Mapping[PeerId, Sums]
 

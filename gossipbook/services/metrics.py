@@ -1,7 +1,7 @@
 """A peer's metrics for Prometheus, and its health, over HTTP.
 
-``serve`` is for applications and for the command's ``--metrics``. ``docs/monitoring.md`` lists all
-metrics, and ``docs/grafana/gossipbook.json`` draws them.
+``serve`` is for applications and for the command's ``--metrics``. ``docs/operations/monitoring.md``
+lists all metrics, and ``docs/grafana/gossipbook.json`` draws them.
 
 A scrape comes in on a thread of the HTTP server, and the peer belongs to trio's thread. So the
 numbers are copied there, at once, between two steps of the peer, and turned into text here::

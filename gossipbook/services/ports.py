@@ -4,9 +4,9 @@ import errno
 import socket
 from contextlib import ExitStack
 
-from gossipbook.descriptors import FORK_GUARD, close_on_fork
 from gossipbook.errors import UsageError
 from gossipbook.transport.address import HostPort
+from gossipbook.util.descriptors import FORK_GUARD, close_on_fork
 
 PORT_TRIES = 10
 """A port that the system picks for a host's first address may be taken at its second."""

@@ -16,21 +16,15 @@ from dataclasses import KW_ONLY, dataclass, fields
 
 from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import BUY, MAX_COMMANDS, Instruction, Placement, encode_payload
+from gossipbook.consensus.engine import Votes
 from gossipbook.encoding import MAX_INTEGER, encode
 from gossipbook.errors import RemoteError
-from gossipbook.gossip.agreed_sums import SumsPart, SumVote, SumVotes
 from gossipbook.gossip.anti_entropy import AllHeads, Compare
-from gossipbook.gossip.block_exchange import Block
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.checkpoints import StateVotes
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import ForkProofs
 from gossipbook.gossip.interface import LinkId
-from gossipbook.gossip.joining import Chunk, Handovers
-from gossipbook.gossip.may_sign import YourHead
-from gossipbook.gossip.messages import decode_message, encode_message
 from gossipbook.gossip.outbox import Message
-from gossipbook.gossip.witnessing import Votes
 from gossipbook.identity import PeerId
 from gossipbook.ledger.rows import Rows, encode_rows
 from gossipbook.ledger.tree import decode_block, pack_references
@@ -48,8 +42,14 @@ from gossipbook.log.entry import (
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.frontier import Head
 from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, STATE, Seal, SealId, UpgradeSeal, Vote
+from gossipbook.protocol.messages import decode_message, encode_message
 from gossipbook.replica.checkpoint import Checkpoint, Vouched
+from gossipbook.signing.guard import YourHead
 from gossipbook.sim.simulated_peer import SimulatedPeer, World
+from gossipbook.sync.block_exchange import Block
+from gossipbook.sync.checkpoints import StateVotes
+from gossipbook.sync.state_sync import Chunk, Handovers
+from gossipbook.sync.trade_totals import SumsPart, SumVote, SumVotes
 
 LATEST_HLC = (1 << 63) - 1
 """The last timestamp that has an encoding: in the year 6429."""

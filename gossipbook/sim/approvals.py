@@ -7,9 +7,9 @@ from typing import TypeAlias, TypeVar
 
 from gossipbook.errors import GossipbookError, NoFinality, UsageError
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.identity import Keypair
 from gossipbook.peer_view import PeerView
+from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.membership import Admit, MemberChange, Remove, Replace
 from gossipbook.replica.stand_ins import for_peers

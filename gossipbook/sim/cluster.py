@@ -24,19 +24,19 @@ from blake3 import blake3
 
 from gossipbook.book.commands import Command
 from gossipbook.book.payload import Instruction, to_instructions
+from gossipbook.continuation.last_word import SAID, LastWord
+from gossipbook.continuation.migration import NextNetwork, continue_store, follow, last_word_in
 from gossipbook.errors import GossipbookError, NotAMember, NotConverged, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip import interface as gossip
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Address, LinkId
-from gossipbook.gossip.protocol import GossipProtocol, TransportTraits
 from gossipbook.identity import Keypair, short
 from gossipbook.log.verification import Verifier
 from gossipbook.merkle import hash_bytes
 from gossipbook.peer_view import Receipt, checked_client_id, hold_equal_books, make_receipts
+from gossipbook.protocol.machine import GossipProtocol, TransportTraits
 from gossipbook.randomness import SeededRandom
-from gossipbook.replica.going_on import NextNetwork, continue_store, follow, last_word_in
-from gossipbook.replica.last_word import SAID, LastWord
 from gossipbook.replica.listing import ListMarket, Upgrade
 from gossipbook.replica.market import ReplicaSettings, Update
 from gossipbook.replica.membership import MemberChange, Replace

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from gossipbook.gossip.messages import KINDS
+from gossipbook.protocol.messages import KINDS
 
 _ARRAY_HEAD_BYTES = {b"\x98": 2, b"\x99": 3, b"\x9a": 5, b"\x9b": 9}
 """The size of an array's head by its first byte. Arrays of under 24 items have only that byte."""

@@ -27,7 +27,6 @@ from gossipbook.gossip.interface import (
     Persist,
     WriteBlocks,
 )
-from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.ledger.query import LedgerPage, Query
 from gossipbook.ledger.tree import LedgerBlock, Reference
@@ -35,6 +34,7 @@ from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry
 from gossipbook.log.seal import Seal
 from gossipbook.peer_view import Order, PeerView
+from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.market import Update
 from gossipbook.replica.replica import Replica

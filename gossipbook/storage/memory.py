@@ -12,11 +12,11 @@ from contextlib import asynccontextmanager
 
 import trio
 
+from gossipbook.continuation.migration import follow, is_same_market
 from gossipbook.errors import StoreError, WriteRolledBack
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import Entry
-from gossipbook.replica.going_on import follow, is_same_market
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.memory_ledger import MemoryLedger
 

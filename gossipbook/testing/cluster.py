@@ -19,7 +19,6 @@ from typing import Any, Literal, TypeAlias
 
 import trio
 
-from gossipbook.clocks import default_clock
 from gossipbook.errors import NotConverged, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.config import GossipConfig
@@ -37,12 +36,13 @@ from gossipbook.sim import approvals
 from gossipbook.sim.cluster import checked_dialable, delay_range_us
 from gossipbook.storage.interface import Store
 from gossipbook.storage.memory import MemoryStore
-from gossipbook.storage.sqlite import SqliteStore
+from gossipbook.storage.sqlite.store import SqliteStore
 from gossipbook.testing.disk import Disk
 from gossipbook.testing.host import Host, Program
 from gossipbook.testing.timeline import Timeline
 from gossipbook.transport.link_model import Link, Links
 from gossipbook.transport.memory import MemoryNetwork
+from gossipbook.util.clocks import default_clock
 
 StoreKind: TypeAlias = Literal["memory", "sqlite"] | Callable[[], Store]
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from gossipbook.limits import TokenBucket, drop_oldest
+from gossipbook.util.limits import TokenBucket, drop_oldest
 
 MAX_UNAUTHENTICATED = 128
 MAX_UNAUTHENTICATED_PER_SOURCE = 32

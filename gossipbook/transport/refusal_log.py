@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from time import monotonic
 
-from gossipbook.limits import TokenBucket
+from gossipbook.util.limits import TokenBucket
 
 log = logging.getLogger("gossipbook.transport")
 

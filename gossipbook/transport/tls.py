@@ -31,7 +31,6 @@ from ssl import SSLContext, SSLError
 
 import trio
 
-from gossipbook.descriptors import close_on_fork
 from gossipbook.errors import (
     ConnectionLost,
     ProtocolViolation,
@@ -60,6 +59,7 @@ from gossipbook.transport.interface import Leg, admits_members
 from gossipbook.transport.refusal_log import RefusalLog
 from gossipbook.transport.tls_leg import BEGIN, TlsLeg
 from gossipbook.transport.tls_stream import TlsStream
+from gossipbook.util.descriptors import close_on_fork
 
 HANDSHAKE_S = 15.0
 """From the TCP connection to the last proof, which takes two and a half round trips."""

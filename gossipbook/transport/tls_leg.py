@@ -6,11 +6,11 @@ from typing import Final
 
 import trio
 
-from gossipbook.descriptors import close_on_fork
 from gossipbook.errors import ConnectionLost
 from gossipbook.identity import PeerId
 from gossipbook.transport.interface import Leg
 from gossipbook.transport.tls_stream import RECEIVE_BYTES, TlsStream
+from gossipbook.util.descriptors import close_on_fork
 
 BEGIN: Final = b"\x01"
 """The relay's only byte: from here on the other witness speaks."""

@@ -17,7 +17,7 @@ from ssl import MemoryBIO, SSLContext, SSLError, SSLWantReadError
 
 import trio
 
-from gossipbook.descriptors import close_on_fork
+from gossipbook.util.descriptors import close_on_fork
 
 RECORD_BYTES = 16_384
 """The most that the SSL object returns at once."""

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from twins.bench_rows import ROWS, row
+from support.bench_rows import ROWS, row
 
 from bench import scenario
 from bench.figure import STYLE, draw_figure, save_figure

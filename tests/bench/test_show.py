@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from twins.bench_rows import ROWS, row
+from support.bench_rows import ROWS, row
 
 from bench.rows import Row
 from bench.scenario import ScenarioError

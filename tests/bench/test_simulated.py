@@ -13,8 +13,8 @@ from bench import scenario
 from bench.worlds import Measures, simulated
 from bench.worlds._older import OlderCluster
 from bench.worlds._watching import settled_s
-from gossipbook.gossip import messages
 from gossipbook.log.seal import Vote
+from gossipbook.protocol import messages
 from gossipbook.randomness import SeededRandom
 
 

@@ -13,9 +13,9 @@ from datetime import datetime
 from typing import NamedTuple
 
 from blackbox.tap import Tap
-from twins.matching import Amounts
-from twins.replay import naive_replay
-from twins.revisions import RevisedMarket
+from reference.matching import Amounts
+from reference.replay import naive_replay
+from reference.revisions import RevisedMarket
 
 import gossipbook as gb
 from gossipbook.book.payload import Instruction, decode_calls

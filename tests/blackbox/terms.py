@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 import gossipbook as gb
 from gossipbook import testing
-from gossipbook.clocks import VIRTUAL_EPOCH_S
 from gossipbook.sim.schedule import Step
+from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
 ENDOWMENTS = (gb.Funds(6, 600), gb.Funds(3, 300), gb.Funds(12, 1_500), gb.Funds(9, 0))
 """Orders are for 1 to 5 at about 100, so a few of them use up each of these."""

@@ -3,8 +3,8 @@
 from datetime import timedelta
 
 import trio
-from twins.scenario import GENESIS, limit
-from twins.virtual_time import virtual_time
+from support.scenario import GENESIS, limit
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook import testing

@@ -14,9 +14,6 @@ import gossipbook as gb
 from gossipbook.book.balances import Balances
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import decode_payload
-from gossipbook.gossip.block_exchange import BlockExchange
-from gossipbook.gossip.catching_up import CatchingUp
-from gossipbook.gossip.own_log import OwnLog
 from gossipbook.ledger import query
 from gossipbook.ledger.query import Reading
 from gossipbook.ledger.rows import Rows
@@ -27,9 +24,12 @@ from gossipbook.peer.subscriptions import Subscription
 from gossipbook.replica import revising
 from gossipbook.replica.market_table import MarketTable
 from gossipbook.replica.missed_orders import MissedOrders
-from gossipbook.replica.own_calls import OwnCalls
-from gossipbook.replica.past import Past
+from gossipbook.replica.pruned import Past
 from gossipbook.replica.replica import Replica
+from gossipbook.signing.idempotency import OwnCalls
+from gossipbook.signing.own_log import OwnLog
+from gossipbook.sync.block_exchange import BlockExchange
+from gossipbook.sync.progress import CatchingUp
 from gossipbook.testing import (
     Absence,
     Begin,

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.matching import NaiveMarket, random_commands
+from reference.matching import NaiveMarket, random_commands
 
 from gossipbook.book.accounts import Sums
 from gossipbook.book.events import Event, Fill, Trade

@@ -3,15 +3,15 @@
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.corruptions import DETECTED, ENCODED, REPLACED
-from twins.matching import NaiveMarket, random_commands
+from reference.matching import NaiveMarket, random_commands
+from support.corruptions import DETECTED, ENCODED, REPLACED
 
 from gossipbook.book import digest
-from gossipbook.book.carried import CarriedMarket, decode_market
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, SELL, Cancellation, Placement
+from gossipbook.book.snapshot import CarriedMarket, decode_market
 from gossipbook.genesis import SELF_TRADE_POLICIES, Market, time_at
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom

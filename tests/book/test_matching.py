@@ -3,8 +3,8 @@
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.matching import NaiveMarket, random_commands
-from twins.repetition import repeated
+from reference.matching import NaiveMarket, random_commands
+from support.repetition import repeated
 
 from gossipbook.book.commands import CommandId
 from gossipbook.book.events import Accepted, Cancelled, Rejected, Trade

@@ -6,7 +6,7 @@ from decimal import Decimal
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from twins.payloads import LIMIT, instructions
+from support.payloads import LIMIT, instructions
 
 from gossipbook.book.commands import CancelOrder, CommandId, LimitOrder, MarketOrder, ReplaceOrder
 from gossipbook.book.order_types import FOK, GTC, IOC, POST_ONLY

@@ -3,7 +3,7 @@
 from decimal import Decimal
 
 import pytest
-from twins.matching import random_commands
+from reference.matching import random_commands
 
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import FOK, GTC, IOC

@@ -6,8 +6,8 @@ from decimal import Decimal
 from fractions import Fraction
 
 import pytest
-from twins.matching import Amounts, Key, random_commands
-from twins.revisions import RevisedMarket, factors
+from reference.matching import Amounts, Key, random_commands
+from reference.revisions import RevisedMarket, factors
 
 from gossipbook.book.events import Rejected
 from gossipbook.book.matching import MatchingEngine

@@ -8,12 +8,12 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import trio
-from twins.trio_peers import all_linked, keypair, until
+from support.trio_peers import all_linked, keypair, until
 
 import gossipbook as gb
-from gossipbook.cli.answers import Answer
-from gossipbook.cli.news import Notice
-from gossipbook.cli.prompt import Session
+from gossipbook.cli.common.output import Answer
+from gossipbook.cli.prompt.commands import Session
+from gossipbook.cli.prompt.notifications import Notice
 
 ALICE, BOB, CAROL = keypair(1), keypair(2), keypair(3)
 MARKETS = [

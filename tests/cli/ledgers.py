@@ -14,8 +14,8 @@ from typing import Any, TypeVar
 
 import trio
 from click.testing import CliRunner, Result
+from support.trio_peers import at_address, keypair
 from trio.testing import MockClock
-from twins.trio_peers import at_address, keypair
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook

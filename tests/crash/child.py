@@ -40,8 +40,8 @@ from crash.trader import Trader
 from trio.testing import MockClock
 
 import gossipbook as gb
-from gossipbook.clocks import VIRTUAL_EPOCH_S
 from gossipbook.log.entry import Entry, decode_run
+from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
 MARKETS = gb.Market("AAA"), gb.Market("BBB")
 SUBMITTER = gb.Keypair.from_seed(b"\1" * 32)

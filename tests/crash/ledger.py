@@ -1,7 +1,7 @@
 """The process that is killed while it writes its ledger file.
 
 Except in ``ledger-backfill`` it is the only peer and the only witness, so a trade that it loses is
-lost permanently. Each process makes some trades (``twins/store_ledgers.py``), and then reads the
+lost permanently. Each process makes some trades (``support/store_ledgers.py``), and then reads the
 whole ledger without a link::
 
     ledger-writing     the file is created, and own blocks are added
@@ -23,7 +23,7 @@ from typing import Any
 import trio
 from crash.child import PROCESS_S, RECOVER_S, Process, die, run_process
 from crash.tasks import Task
-from twins.store_ledgers import (
+from support.store_ledgers import (
     MEMBER,
     SOLE,
     WITNESS,
@@ -35,7 +35,7 @@ from twins.store_ledgers import (
 )
 
 import gossipbook as gb
-from gossipbook.storage.ledger_file import ledger_path
+from gossipbook.storage.sqlite.ledger_file import ledger_path
 
 SCENARIOS = (
     "ledger-writing",

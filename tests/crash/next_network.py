@@ -34,14 +34,14 @@ from crash.child import (
 from crash.notes import Notes
 from crash.tasks import Task
 from crash.trader import Trader
-from twins.trio_peers import until
+from support.trio_peers import until
 
 import gossipbook as gb
 from gossipbook.book.payload import Cancellation, decode_payload
 from gossipbook.log.entry import decode_run
 from gossipbook.log.seal import STATE
-from gossipbook.storage.reader import owner_of
-from gossipbook.storage.stored_peer import read_store
+from gossipbook.storage.offline_peer import read_store
+from gossipbook.storage.sqlite.reader import owner_of
 
 SCENARIOS = ("prepare", "continuing", "following", "listing", "last-word")
 

@@ -10,14 +10,14 @@ from collections.abc import Iterable
 from crash.notes import Notebook, Voted
 
 import gossipbook as gb
-from gossipbook.gossip.checkpoints import StateVotes
+from gossipbook.consensus.engine import Votes
 from gossipbook.gossip.interface import Input, Output, Received
-from gossipbook.gossip.messages import decode_message
-from gossipbook.gossip.witnessing import Votes
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry, encode_run
 from gossipbook.log.verification import Verifier
+from gossipbook.protocol.messages import decode_message
+from gossipbook.sync.checkpoints import StateVotes
 
 
 class RecordingVerifier(Verifier):

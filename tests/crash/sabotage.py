@@ -78,7 +78,7 @@ SABOTAGES = (
     ),
     Sabotage(
         "does not wait for the disk",
-        "storage/files.py",
+        "storage/sqlite/files.py",
         "PRAGMA synchronous = FULL",
         "PRAGMA synchronous = OFF",
         powerless,
@@ -86,7 +86,7 @@ SABOTAGES = (
     ),
     Sabotage(
         "sends before the store has it",
-        "gossip/signing.py",
+        "signing/signer.py",
         "            self._saver.save_own(write)\n",
         "            self._saver.save_own(write)\n"
         "            self._replica.add((batch.entry,), local_ms=self._outbox.local_ms)\n"
@@ -97,7 +97,7 @@ SABOTAGES = (
     ),
     Sabotage(
         "drops entries before the checkpoint is on the disk",
-        "storage/log_file.py",
+        "storage/sqlite/database.py",
         "        execute, data = self._connection.execute, checkpoint.encode()\n",
         "        execute, data = self._connection.execute, checkpoint.encode()\n"
         "        for author, begin in checkpoint.begins.items():\n"
@@ -111,7 +111,7 @@ SABOTAGES = (
     ),
     Sabotage(
         "takes a failed commit for rolled back without looking",
-        "storage/sqlite.py",
+        "storage/sqlite/store.py",
         "if not self._file.roll_back() and self._look(write.entries):",
         "if not self._file.roll_back() and not write.entries:",
         lambda case, call: broken_commit(case, call) and not case.fault.lasting,
@@ -119,7 +119,7 @@ SABOTAGES = (
     ),
     Sabotage(
         "believes what it reads at the start without a sync",
-        "storage/sqlite.py",
+        "storage/sqlite/store.py",
         "can be read, too\n            self._file.make_durable()\n",
         "can be read, too\n            pass\n",
         lambda case, _: case.shown,
@@ -127,7 +127,7 @@ SABOTAGES = (
     ),
     Sabotage(
         "believes what it finds after an error without a sync",
-        "storage/sqlite.py",
+        "storage/sqlite/store.py",
         "            self._file.make_durable()\n            self._is_durable = True\n",
         "            self._is_durable = True\n",
         lambda case, call: broken_commit(case, call) and case.fault.lasting and case.power_loss,
@@ -135,7 +135,7 @@ SABOTAGES = (
     ),
     Sabotage(
         "places a call again that is repeated",
-        "gossip/own_log.py",
+        "signing/own_log.py",
         "        call = self.calls.find(queued.client_id) if queued.client_id else None\n",
         "        call = None\n",
         killed_after_commit,
@@ -143,7 +143,7 @@ SABOTAGES = (
     ),
     Sabotage(
         "prunes before the ledger is written",
-        "gossip/checkpoints.py",
+        "sync/checkpoints.py",
         " and not replica.unwritten.until(begin.number):",
         ":",
         killed,
@@ -152,7 +152,7 @@ SABOTAGES = (
     ),
     Sabotage(
         "does not sync the ledger",
-        "storage/ledger_file.py",
+        "storage/sqlite/ledger_file.py",
         "synchronous = FULL",
         "synchronous = OFF",
         lambda case, call: powerless(case, call) and is_commit(call),
@@ -161,7 +161,7 @@ SABOTAGES = (
     ),
     Sabotage(
         "does not sync the deletion of the ledger's journal",
-        "storage/ledger_file.py",
+        "storage/sqlite/ledger_file.py",
         "        sync_folder(self.path.parent)\n",
         "",
         lambda case, call: powerless(case, call) and is_commit(call),
@@ -170,7 +170,7 @@ SABOTAGES = (
     ),
     Sabotage(
         "continues without writing the last blocks",
-        "storage/next_network.py",
+        "storage/continuation.py",
         "ledger.put(following.blocks)",
         "ledger.put(())",
         killed,

@@ -33,7 +33,7 @@ from crash.faulty_io import BROKEN, NO_SPACE, SYNC, WRITE, Fault
 from crash.fork_server import ForkServer
 from crash.lives import Counts, Life
 from crash.power_loss import Record
-from twins.store_ledgers import flip_bit
+from support.store_ledgers import flip_bit
 
 SEED = 1
 PAGE_BYTES = 4096

@@ -17,8 +17,8 @@ from crash.lives import Violation
 from crash.notes import WITHDRAWN, Acknowledged, Notebook, Voted
 from crash.sabotage import SABOTAGES, Sabotage
 from crash.scripted import Stage
-from twins.authors import GENESIS, START_MS, TestAuthor, at, buy
-from twins.repetition import repeated
+from reference.authors import GENESIS, START_MS, TestAuthor, at, buy
+from support.repetition import repeated
 
 from gossipbook.book.payload import encode_payload
 from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, Seal, SealedLog

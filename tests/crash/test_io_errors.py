@@ -15,7 +15,7 @@ from crash.fork_server import ForkServer
 from crash.lives import Counts, Life
 from crash.scratch import keeping_evidence
 from crash.scripted import Stage
-from twins.repetition import repeated
+from support.repetition import repeated
 
 
 @pytest.mark.long

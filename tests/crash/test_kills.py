@@ -14,7 +14,7 @@ from crash.fork_server import ForkServer
 from crash.lives import Counts, Life, live
 from crash.scratch import keeping_evidence
 from crash.scripted import Stage
-from twins.repetition import repeated
+from support.repetition import repeated
 
 LONGEST_LIFE_S = 30
 MOST_LIVES = 20

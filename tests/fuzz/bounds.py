@@ -9,17 +9,17 @@ from __future__ import annotations
 
 from collections import Counter
 
-from gossipbook.gossip.backfill import BLOCKS_AT_ONCE
-from gossipbook.gossip.block_exchange import MAX_READS_PER_LINK
 from gossipbook.gossip.divergence import MOST_REMEMBERED
 from gossipbook.gossip.forks import MAX_SEARCHES
 from gossipbook.gossip.interface import LinkId
-from gossipbook.gossip.joining import ANSWER_TIMEOUT_US
-from gossipbook.gossip.local_blocks import MAX_UNWRITTEN
-from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.gossip.requests import Requests
 from gossipbook.log.author_log import MAX_WAITING, MAX_WAITING_BYTES, AuthorLog
 from gossipbook.log.frontier import Head
+from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.sync.backfill import BLOCKS_AT_ONCE
+from gossipbook.sync.block_exchange import MAX_READS_PER_LINK
+from gossipbook.sync.local_blocks import MAX_UNWRITTEN
+from gossipbook.sync.state_sync import ANSWER_TIMEOUT_US
 
 
 def most_firings(delta_us: int) -> int:

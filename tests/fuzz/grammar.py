@@ -14,14 +14,10 @@ from typing import Any, TypeVar
 from fuzz.draws import Draws
 from fuzz.pool import NOW_MS, Pool
 from fuzz.world import CAPABILITY_SHIFT, Side
-from twins.authors import fresh
+from reference.authors import fresh
 
-from gossipbook.gossip import messages
-from gossipbook.gossip.agreed_sums import GetSums, GetSumVotes, SumsPart, SumVote, SumVotes
-from gossipbook.gossip.attendance import CannotVote
-from gossipbook.gossip.block_exchange import Block, GetBlock
+from gossipbook.consensus.witness_status import CannotVote
 from gossipbook.gossip.capabilities import Capability, ping_token
-from gossipbook.gossip.messages import Message
 from gossipbook.gossip.tunnels import MAX_RELAYS, Seeking, TunnelCall
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import NO_ENTRY, EntryId, encode_run, sign_entry
@@ -37,10 +33,14 @@ from gossipbook.log.seal import (
     Vote,
     pack_votes,
 )
+from gossipbook.protocol import messages
+from gossipbook.protocol.messages import Message
 from gossipbook.replica.checkpoint import Vouched
 from gossipbook.replica.cuts import Cut
-from gossipbook.replica.next_seal import NextSeal
+from gossipbook.replica.seal_builder import NextSeal
 from gossipbook.replica.trade_sums import TradeSums, digest_of
+from gossipbook.sync.block_exchange import Block, GetBlock
+from gossipbook.sync.trade_totals import GetSums, GetSumVotes, SumsPart, SumVote, SumVotes
 
 HIGHEST = (1 << 63) - 1
 ADDRESSES = (b"A", b"B", b"11", b"12", b"nowhere")

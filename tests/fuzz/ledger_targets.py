@@ -11,13 +11,13 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import pairwise
 
-from twins.message_examples import LEDGER_BLOCK, SEALED, UPGRADED, WITNESSES
-from twins.store_files import folder_in_memory
+from support.message_examples import LEDGER_BLOCK, SEALED, UPGRADED, WITNESSES
+from support.store_files import folder_in_memory
 
-from gossipbook.book.carried import decode_market
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, SELL, Placement
+from gossipbook.book.snapshot import decode_market
 from gossipbook.encoding import MAX_INTEGER, decode, encode
 from gossipbook.errors import EncodingError, HistoryForgotten, RemoteError, UsageError
 from gossipbook.genesis import Funds, Genesis, Market, time_at
@@ -29,7 +29,7 @@ from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.extension import MARKER, Extension
 from gossipbook.replica.missed_orders import MissedOrders
 from gossipbook.replica.replica import Replica
-from gossipbook.storage.ledger_salvage import PAGE_BYTES, salvage_blocks
+from gossipbook.storage.sqlite.ledger_salvage import PAGE_BYTES, salvage_blocks
 
 OWNER = WITNESSES[0].author
 EXTENDED = UPGRADED.checkpoints[-1]

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cache
 
-from twins.authors import TestAuthor, at, buy, sell
+from reference.authors import TestAuthor, at, buy, sell
 
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
 from gossipbook.genesis import Genesis

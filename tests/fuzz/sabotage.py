@@ -16,36 +16,38 @@ from fuzz.ledger_targets import EXTENDED, ROWS
 from fuzz.pool import pool_of
 from fuzz.script import MEMBERS_ONLY, STRANGER_KEYS, STRANGERS
 from pytest import MonkeyPatch
-from twins.authors import GENESIS
+from reference.authors import GENESIS
 
 from gossipbook import encoding, genesis
 from gossipbook.book import payload
 from gossipbook.book.payload import Placement, encode_payload
 from gossipbook.errors import EncodingError, ProtocolViolation
-from gossipbook.gossip import block_exchange, fetching, joining, protocol
+from gossipbook.gossip import fetching
 from gossipbook.gossip.address_book import AddressBook
 from gossipbook.gossip.anti_entropy import AntiEntropy
+from gossipbook.gossip.apply_scheduler import Settling
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.interface import Verified
 from gossipbook.gossip.link import Link
-from gossipbook.gossip.local_blocks import LocalBlocks
-from gossipbook.gossip.messages import News
-from gossipbook.gossip.own_log import OwnLog
 from gossipbook.gossip.relay import Relay, _Checking
 from gossipbook.gossip.requests import Requests
-from gossipbook.gossip.settling import Settling
-from gossipbook.gossip.signing import Signing
 from gossipbook.identity import PeerId
 from gossipbook.ledger import rows, tree
 from gossipbook.log import entry, fork
 from gossipbook.log.entry import Entry, encode_run, signed_header
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.seal import NO_SEAL, Seal
+from gossipbook.protocol import machine
+from gossipbook.protocol.messages import News
 from gossipbook.replica import checkpoint, market
 from gossipbook.replica.replica import Replica
+from gossipbook.signing.own_log import OwnLog
+from gossipbook.signing.signer import Signing
 from gossipbook.storage import tape
+from gossipbook.sync import block_exchange, state_sync
+from gossipbook.sync.local_blocks import LocalBlocks
 from gossipbook.transport import address, handshake
 from gossipbook.transport.framing import HEAD_BYTES, FrameReader, framed
 from gossipbook.transport.handshake import Hello
@@ -129,7 +131,7 @@ PROTOCOL: dict[str, tuple[Break, str]] = {
     ),
     "bans are kept for ever": (instead(AddressBook, "ban", _ban_for_ever), "bans: 5, where at"),
     "a peer forgets its own log": (
-        instead(protocol, "restored", _forget_entries),
+        instead(machine, "restored", _forget_entries),
         "signed again|is lost",
     ),
     "the loads of dead links stay": (replaced(Requests, "forget_link", _nothing), "link that is"),
@@ -143,7 +145,7 @@ PROTOCOL: dict[str, tuple[Break, str]] = {
         replaced(Signing, "check_may_sign", _nothing),
         "submits wait",
     ),
-    "fetching pauses for ever": (replaced(joining, "ANSWER_TIMEOUT_US", 1 << 40), "a pause in"),
+    "fetching pauses for ever": (replaced(state_sync, "ANSWER_TIMEOUT_US", 1 << 40), "a pause in"),
     "any proof is remembered": (instead(Forks, "_take", _remember_proofs), "proofs shown over"),
     "frontiers are not compared": (_no_anti_entropy, "not equal"),
     "an error of another kind": (replaced(Forks, "on_ids", _raise(KeyError)), "unforeseen"),
@@ -160,7 +162,7 @@ PROTOCOL: dict[str, tuple[Break, str]] = {
         "GetBlock.* to a link without the capability",
     ),
     "checkpoints are offered to 0.3": (
-        replaced(joining.Joining, "_is_extended", lambda *_: False),
+        replaced(state_sync.Joining, "_is_extended", lambda *_: False),
         "Handovers.* to a link without the capability",
     ),
     "blocks are read without limit": (

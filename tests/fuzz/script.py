@@ -18,20 +18,20 @@ from fuzz.draws import Draws
 from fuzz.grammar import ADDRESSES, Grammar
 from fuzz.pool import NOW_MS, Pool, pool_of
 from fuzz.world import Far, Pipe, Side, World
-from twins.authors import GENESIS, START_MS
-from twins.message_examples import EXAMPLES
+from reference.authors import GENESIS, START_MS
+from support.message_examples import EXAMPLES
 
 from gossipbook.book.events import Carried
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
 from gossipbook.genesis import Genesis
-from gossipbook.gossip import messages
-from gossipbook.gossip.block_exchange import Block, GetBlock
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Learn
-from gossipbook.gossip.messages import Message, News, encode_message
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import Entry, decode_run, encode_run
+from gossipbook.protocol import messages
+from gossipbook.protocol.messages import Message, News, encode_message
 from gossipbook.sim.checkers import check_books, check_replay
+from gossipbook.sync.block_exchange import Block, GetBlock
 
 A_KEY, B_KEY = Keypair.from_seed(b"\x01" * 32), Keypair.from_seed(b"\x02" * 32)
 STRANGERS = (11, 12, 13, 14, 15)

@@ -1,7 +1,7 @@
 """The inputs that fuzzing starts from: bytes that peers do say.
 
-By target, the examples of ``docs/WIRE.md``, what authors of the pool sign, and scripts that walk
-the protocol's longer paths. A fuzzer finds the way from there to what nobody says.
+By target, the examples of ``docs/reference/wire.md``, what authors of the pool sign, and scripts
+that walk the protocol's longer paths. A fuzzer finds the way from there to what nobody says.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from fuzz.ledger_targets import EXTENDED, FUNDED, OWNER, ROWS, TRADED
 from fuzz.pool import pool_of
 from fuzz.script import MEMBERS_ONLY, STRANGERS
 from fuzz.stories import scripts
-from twins.authors import GENESIS
-from twins.message_examples import (
+from reference.authors import GENESIS
+from support.message_examples import (
     CERTIFICATE,
     CHECKPOINT,
     EXAMPLES,
@@ -31,23 +31,23 @@ from twins.message_examples import (
     UPGRADED,
     WITNESSES,
 )
-from twins.scenario import trade
+from support.scenario import trade
 
 import gossipbook as gb
-from gossipbook.book.carried import decode_market
 from gossipbook.book.holdings import inherited, pack_holdings
 from gossipbook.book.payload import Cancellation, Placement, Replacement, encode_payload
+from gossipbook.book.snapshot import decode_market
 from gossipbook.book.trade_columns import TradeColumns
+from gossipbook.continuation.last_word import LastWord
 from gossipbook.encoding import encode
-from gossipbook.gossip.messages import encode_message
 from gossipbook.identity import Keypair
 from gossipbook.ledger.rows import encode_rows
 from gossipbook.ledger.tree import Segment, Span, append, block_id, pack_references
 from gossipbook.log.entry import encode_run
 from gossipbook.log.seal import Seal, SealId, pack_votes
+from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.extension import MarketLedger
-from gossipbook.replica.last_word import LastWord
 from gossipbook.replica.listing import encode_listing
 from gossipbook.storage.tape import write_tape
 from gossipbook.transport.framing import framed

@@ -18,11 +18,12 @@ from typing import NamedTuple
 
 from fuzz import ledger_targets, script
 from fuzz.draws import Draws
-from twins.authors import GENESIS
+from reference.authors import GENESIS
 
 from gossipbook.book.commands import LimitOrder
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import Placement, decode_calls, encode_payload
+from gossipbook.continuation.last_word import LastWord
 from gossipbook.encoding import decode, encode
 from gossipbook.errors import (
     BadSignature,
@@ -34,7 +35,6 @@ from gossipbook.errors import (
     UsageError,
 )
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.messages import decode_message, encode_message
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import (
     NO_ENTRY,
@@ -48,7 +48,7 @@ from gossipbook.log.entry import (
 )
 from gossipbook.log.fork import ForkProof, fork_seq
 from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, pack_votes, unpack_votes
-from gossipbook.replica.last_word import LastWord
+from gossipbook.protocol.messages import decode_message, encode_message
 from gossipbook.replica.listing import decode_listing
 from gossipbook.replica.revising import revised
 from gossipbook.services.web.decoding import decode_body

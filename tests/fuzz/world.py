@@ -16,38 +16,46 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from fuzz.bounds import check_state, most_blocks, most_firings
-from twins.readers import Reader
+from support.readers import Reader
 
 from gossipbook.book.payload import Instruction
 from gossipbook.errors import RemoteError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip import interface
-from gossipbook.gossip.block_exchange import Block, GetBlock
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Address, LinkId
-from gossipbook.gossip.messages import Handovers, Message, News, Ping, Seals, Votes, decode_message
-from gossipbook.gossip.messages import encode_message as encoded
 from gossipbook.gossip.peering import MAX_ADDRESS_BYTES
-from gossipbook.gossip.protocol import GossipProtocol
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.ledger.tree import Reference, block_id
-from gossipbook.limits import drop_oldest
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import EntryId, decode_run
 from gossipbook.log.seal import Seal, UpgradeSeal
 from gossipbook.log.verification import Verifier
 from gossipbook.peer_view import PeerView
+from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.protocol.messages import (
+    Handovers,
+    Message,
+    News,
+    Ping,
+    Seals,
+    Votes,
+    decode_message,
+)
+from gossipbook.protocol.messages import encode_message as encoded
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.market import Update
 from gossipbook.replica.replica import Replica
 from gossipbook.sim.simulated_peer import SimulatedStore
+from gossipbook.sync.block_exchange import Block, GetBlock
+from gossipbook.util.limits import drop_oldest
 
 VERIFIER = Verifier()
 REMEMBERED = 8
 """Messages of a side to a stranger that the stranger can still answer."""
 
 CAPABILITY_SHIFT = 44
-"""A ping announces the ledger with this bit of its token (docs/WIRE.md)."""
+"""A ping announces the ledger with this bit of its token (docs/reference/wire.md)."""
 
 MAX_PIPE_FRAMES = 64
 """A full pipe loses what comes next, as a slow link does."""

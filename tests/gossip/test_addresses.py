@@ -1,12 +1,12 @@
 """How often addresses are dialled, and to whom they are passed on."""
 
 import pytest
-from twins.by_hand import Peer, key, of, said
+from support.by_hand import Peer, key, of, said
 
 from gossipbook.gossip.address_book import AddressBook
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Dial, DialFailed, Learn, LinkUp, TimerFired
-from gossipbook.gossip.messages import Peers, Ping
+from gossipbook.protocol.messages import Peers, Ping
 from gossipbook.randomness import SeededRandom
 from gossipbook.transport.address import believed, scope_of
 

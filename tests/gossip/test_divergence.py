@@ -2,16 +2,16 @@
 
 from types import SimpleNamespace
 
-from twins.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh, sell
+from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh, sell
 
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.divergence import Divergences
 from gossipbook.gossip.interface import Divergence, Emit
-from gossipbook.gossip.messages import encode_message
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry
+from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.cuts import Cut
 from gossipbook.replica.market import REPLAY_PAUSE_FACTOR

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from types import CodeType, FunctionType, ModuleType
 
 import pytest
-from twins.scenario import cluster_of, limit
+from support.scenario import cluster_of, limit
 
 import gossipbook as gb
 from gossipbook.gossip.link import Link
-from gossipbook.gossip.protocol import GossipProtocol
+from gossipbook.protocol.machine import GossipProtocol
 
 FIRST_LINK = 7_000_000_000_000
 """No other number in a protocol is near."""

@@ -3,14 +3,14 @@
 from collections import Counter
 
 import pytest
-from twins.scenario import cluster_of, limit, trade
+from support.scenario import cluster_of, limit, trade
 
 import gossipbook as gb
 from gossipbook.gossip.capabilities import Capability, flags_in, mesh_in, ping_token
 from gossipbook.gossip.mesh import NO_MESH, mesh_digest
-from gossipbook.gossip.messages import KINDS, News, Votes
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import Vote
+from gossipbook.protocol.messages import KINDS, News, Votes
 
 NEAR = gb.Link((0.02, 0.02))
 DEAD = gb.Link(loss=1)

@@ -3,7 +3,7 @@
 from statistics import median
 
 import pytest
-from twins.scenario import GENESIS, limit, trade
+from support.scenario import GENESIS, limit, trade
 
 import gossipbook as gb
 

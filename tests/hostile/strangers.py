@@ -25,9 +25,13 @@ from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, MAX_COMMANDS, SELL, Placement, encode_payload
 from gossipbook.encoding import encode
 from gossipbook.errors import ConnectionLost
-from gossipbook.gossip.fields import MAX_HEADS
+from gossipbook.gossip.decoding import MAX_HEADS
 from gossipbook.gossip.forks import MAX_IDS
-from gossipbook.gossip.messages import (
+from gossipbook.gossip.peering import MAX_PEERS
+from gossipbook.log.clock import hlc_at
+from gossipbook.log.entry import NO_ENTRY, Entry, EntryId, encode_run, sign_entry
+from gossipbook.log.frontier import Head
+from gossipbook.protocol.messages import (
     AllHeads,
     Compare,
     GetEntries,
@@ -39,10 +43,6 @@ from gossipbook.gossip.messages import (
     Ping,
     encode_message,
 )
-from gossipbook.gossip.peering import MAX_PEERS
-from gossipbook.log.clock import hlc_at
-from gossipbook.log.entry import NO_ENTRY, Entry, EntryId, encode_run, sign_entry
-from gossipbook.log.frontier import Head
 from gossipbook.transport.certificate import dialler_context, listener_context
 from gossipbook.transport.framing import FrameReader, framed
 from gossipbook.transport.handshake import DIALLER, NONCE_BYTES, Hello, Transcript, encode_proof

@@ -21,8 +21,8 @@ import pytest
 import trio
 from hostile import strangers
 from hostile.strangers import BROKEN, Target, hung_up, intruding, knocking, relaying
-from twins.trio_peers import keypair, until
-from twins.virtual_time import real_time
+from support.trio_peers import keypair, until
+from support.virtual_time import real_time
 
 import gossipbook as gb
 from gossipbook.errors import BadSignature, ConnectionLost

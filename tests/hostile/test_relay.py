@@ -5,9 +5,9 @@ from random import Random
 
 import pytest
 import trio
-from twins.scenario import limit
-from twins.trio_peers import keypair, until
-from twins.virtual_time import real_time
+from support.scenario import limit
+from support.trio_peers import keypair, until
+from support.virtual_time import real_time
 
 import gossipbook as gb
 from gossipbook.transport.tls_leg import TlsLeg

@@ -5,23 +5,13 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 import pytest
-from twins.authors import TestAuthor
-from twins.scenario import GENESIS, cluster_of, limit, trade
+from reference.authors import TestAuthor
+from support.scenario import GENESIS, cluster_of, limit, trade
 
 import gossipbook as gb
+from gossipbook.consensus.engine import MAX_VOTES
+from gossipbook.consensus.voting import MAX_VIEWS_AHEAD
 from gossipbook.gossip.interface import Received
-from gossipbook.gossip.messages import (
-    GetEntries,
-    GetIds,
-    Message,
-    News,
-    Seals,
-    Votes,
-    YourHead,
-    encode_message,
-)
-from gossipbook.gossip.sealing import MAX_VIEWS_AHEAD
-from gossipbook.gossip.witnessing import MAX_VOTES
 from gossipbook.log.entry import EntryId, encode_run
 from gossipbook.log.frontier import Head
 from gossipbook.log.seal import (
@@ -36,6 +26,16 @@ from gossipbook.log.seal import (
     Vote,
 )
 from gossipbook.log.seal import pack_votes as packed
+from gossipbook.protocol.messages import (
+    GetEntries,
+    GetIds,
+    Message,
+    News,
+    Seals,
+    Votes,
+    YourHead,
+    encode_message,
+)
 from gossipbook.sim.adversaries import FalseBlocks, FalseUpgrades
 from gossipbook.sim.checkers import check_all
 

@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.authors import (
+from reference.authors import (
     GENESIS,
     START_MS,
     TestAuthor,

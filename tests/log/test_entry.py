@@ -5,7 +5,7 @@ import pytest
 from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.authors import GENESIS, TestAuthor, at, buy
+from reference.authors import GENESIS, TestAuthor, at, buy
 
 from gossipbook.encoding import encode
 from gossipbook.errors import BadSignature, InvalidEntry, RemoteError

@@ -6,7 +6,7 @@ import cbor2
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.authors import GENESIS, TestAuthor, at, buy, is_evidence
+from reference.authors import GENESIS, TestAuthor, at, buy, is_evidence
 
 from gossipbook.errors import BadSignature, EncodingError, InvalidEntry, RemoteError
 from gossipbook.log.entry import Entry, Header, SignedHeader, signed_header

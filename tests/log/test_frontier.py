@@ -6,7 +6,7 @@ import pytest
 from blake3 import blake3
 from hypothesis import given
 from hypothesis import strategies as st
-from twins.merkle import naive_root
+from reference.merkle import naive_root
 
 from gossipbook.errors import ProtocolViolation, RemoteError
 from gossipbook.identity import PeerId

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.authors import TestAuthor, at, buy, naive_effective
+from reference.authors import TestAuthor, at, buy, naive_effective
 
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry

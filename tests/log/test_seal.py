@@ -7,7 +7,7 @@ import pytest
 from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.authors import GENESIS, START_MS, TestAuthor
+from reference.authors import GENESIS, START_MS, TestAuthor
 
 from gossipbook.errors import ProtocolViolation, RemoteError
 from gossipbook.log.entry import EntryId

@@ -2,7 +2,7 @@
 
 import gc
 
-from twins.authors import TestAuthor, at, fresh
+from reference.authors import TestAuthor, at, fresh
 
 from gossipbook.log.entry import Entry
 from gossipbook.log.verification import Verifier

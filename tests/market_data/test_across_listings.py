@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 import trio
-from twins.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea
-from twins.virtual_time import virtual_time
+from support.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.market_data import Candles, Depth, Position, Positions

@@ -10,8 +10,8 @@ import pytest
 import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.repetition import repeated
-from twins.virtual_time import virtual_time
+from support.repetition import repeated
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.genesis import EPOCH

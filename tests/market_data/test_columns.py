@@ -5,7 +5,7 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
-from twins.virtual_time import run_in_virtual_time
+from support.virtual_time import run_in_virtual_time
 
 import gossipbook as gb
 from gossipbook.market_data import Candles, Positions, columns

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 import trio
-from twins.scenario import limit
-from twins.trio_peers import keypair, linked_peers, told_so_far
-from twins.virtual_time import virtual_time
+from support.scenario import limit
+from support.trio_peers import keypair, linked_peers, told_so_far
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 

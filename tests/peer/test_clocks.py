@@ -6,12 +6,12 @@ from contextlib import AsyncExitStack
 
 import pytest
 import trio
-from twins.scenario import limit
-from twins.trio_peers import at_address, told_so_far
-from twins.virtual_time import virtual_time
+from support.scenario import limit
+from support.trio_peers import at_address, told_so_far
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.clocks import VIRTUAL_EPOCH_S
+from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
 pytestmark = virtual_time
 

@@ -2,9 +2,9 @@
 
 import pytest
 import trio
-from twins.homes import group_of
-from twins.trio_peers import told_so_far, until
-from twins.virtual_time import virtual_time
+from support.homes import group_of
+from support.trio_peers import told_so_far, until
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.gossip.interface import DialRefused

@@ -15,9 +15,9 @@ from typing import Any
 
 import pytest
 import trio
-from twins.authors import TestAuthor, fresh
-from twins.scenario import GENESIS, limit
-from twins.trio_peers import (
+from reference.authors import TestAuthor, fresh
+from support.scenario import GENESIS, limit
+from support.trio_peers import (
     Stranger,
     all_linked,
     at_address,
@@ -27,20 +27,10 @@ from twins.trio_peers import (
     told_so_far,
     until,
 )
-from twins.virtual_time import real_time, virtual_time
+from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.errors import ConnectionLost, WriteUndecided
-from gossipbook.gossip.messages import (
-    AllHeads,
-    GetEntries,
-    Goodbye,
-    News,
-    Ping,
-    Pong,
-    YourHead,
-    encode_message,
-)
 from gossipbook.log.entry import NO_ENTRY, Entry, EntryId, encode_run
 from gossipbook.log.frontier import Head
 from gossipbook.peer.driver import (
@@ -49,6 +39,16 @@ from gossipbook.peer.driver import (
     FAREWELL_S,
     GIVE_UP_ABOVE_BYTES,
     LOOK_AGAIN_S,
+)
+from gossipbook.protocol.messages import (
+    AllHeads,
+    GetEntries,
+    Goodbye,
+    News,
+    Ping,
+    Pong,
+    YourHead,
+    encode_message,
 )
 from gossipbook.transport.memory import UNREAD_LIMIT_BYTES
 

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 import trio
-from twins.readers import ends_in
-from twins.scenario import limit
-from twins.trio_peers import keypair, linked_peers, until
-from twins.virtual_time import virtual_time
+from support.readers import ends_in
+from support.scenario import limit
+from support.trio_peers import keypair, linked_peers, until
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.market_data import Depth

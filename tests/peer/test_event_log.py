@@ -7,13 +7,13 @@ import logging
 
 import pytest
 import trio
-from twins.programs import run_python
-from twins.scenario import GENESIS, limit
-from twins.trio_peers import at_address, keypair, linked_peers, stranger, until
-from twins.virtual_time import virtual_time
+from support.programs import run_python
+from support.scenario import GENESIS, limit
+from support.trio_peers import at_address, keypair, linked_peers, stranger, until
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.cli.logs import JsonLines
+from gossipbook.cli.common.logs import JsonLines
 from gossipbook.gossip.interface import ClockSkew, DialRefused, Divergence, ForkProven, PeerUp
 from gossipbook.identity import short
 from gossipbook.peer.event_log import LINES_AT_ONCE, LINES_PER_S, EventLog

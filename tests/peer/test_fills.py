@@ -6,9 +6,9 @@ from decimal import Decimal
 
 import pytest
 import trio
-from twins.scenario import limit
-from twins.trio_peers import keypair, linked_peers, until
-from twins.virtual_time import virtual_time
+from support.scenario import limit
+from support.trio_peers import keypair, linked_peers, until
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 

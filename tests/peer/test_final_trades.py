@@ -6,9 +6,9 @@ from functools import partial
 
 import pytest
 import trio
-from twins.scenario import limit
-from twins.trio_peers import keypair, linked_peers, told_so_far, until
-from twins.virtual_time import virtual_time
+from support.scenario import limit
+from support.trio_peers import keypair, linked_peers, told_so_far, until
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 

@@ -12,10 +12,10 @@ from random import Random
 
 import pytest
 import trio
-from twins.repetition import repeated
-from twins.scenario import limit
-from twins.trio_peers import at_address, keypair, linked_peers
-from twins.virtual_time import virtual_time
+from support.repetition import repeated
+from support.scenario import limit
+from support.trio_peers import at_address, keypair, linked_peers
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.market_data import Candle, Candles, Positions

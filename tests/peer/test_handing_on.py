@@ -6,8 +6,8 @@ from datetime import timedelta
 from typing import Any
 
 import trio
-from twins.trio_peers import keypair, linked_peers, told_so_far
-from twins.virtual_time import virtual_time
+from support.trio_peers import keypair, linked_peers, told_so_far
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.market_data import Candles, Depth, Positions

@@ -4,9 +4,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 import trio
-from twins.homes import HOMES, group_of, key_of
-from twins.trio_peers import until
-from twins.virtual_time import virtual_time
+from support.homes import HOMES, group_of, key_of
+from support.trio_peers import until
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.errors import ConnectionLost, Unreachable

@@ -4,9 +4,9 @@ from datetime import timedelta
 
 import pytest
 import trio
-from twins.scenario import limit
-from twins.trio_peers import at_address, keypair
-from twins.virtual_time import virtual_time
+from support.scenario import limit
+from support.trio_peers import at_address, keypair
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from twins.scenario import limit
-from twins.trio_peers import keypair, linked_peers
-from twins.virtual_time import virtual_time
+from support.scenario import limit
+from support.trio_peers import keypair, linked_peers
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 

@@ -2,9 +2,9 @@
 
 import pytest
 import trio
-from twins.scenario import limit
-from twins.trio_peers import keypair
-from twins.virtual_time import virtual_time
+from support.scenario import limit
+from support.trio_peers import keypair
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.peer.open_peers import open_peers

@@ -4,9 +4,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 import trio
-from twins.scenario import GENESIS, limit
-from twins.trio_peers import keypair, linked_peers
-from twins.virtual_time import virtual_time
+from support.scenario import GENESIS, limit
+from support.trio_peers import keypair, linked_peers
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook import testing

@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 import trio
-from twins.scenario import GENESIS, limit
-from twins.trio_peers import all_linked, at_address, keypair, linked_peers, told_so_far, until
-from twins.virtual_time import real_time, virtual_time
+from support.scenario import GENESIS, limit
+from support.trio_peers import all_linked, at_address, keypair, linked_peers, told_so_far, until
+from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
-from gossipbook.gossip.messages import decode_message
+from gossipbook.protocol.messages import decode_message
 
 pytestmark = virtual_time
 

@@ -6,9 +6,9 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
 import pytest
-from twins.scenario import limit
-from twins.trio_peers import keypair
-from twins.virtual_time import virtual_time
+from support.scenario import limit
+from support.trio_peers import keypair
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 

@@ -1,8 +1,8 @@
 """Dials that outlast their timeout."""
 
 import trio
-from twins.homes import group_of
-from twins.virtual_time import virtual_time
+from support.homes import group_of
+from support.virtual_time import virtual_time
 
 pytestmark = virtual_time
 

@@ -9,11 +9,11 @@ import pytest
 import trio
 from hypothesis import given
 from hypothesis import strategies as st
-from twins.cancellation import cancelled_after
-from twins.ledger import Ledger
-from twins.scenario import GENESIS, limit
-from twins.trio_peers import at_address, keypair, linked_peers, until
-from twins.virtual_time import virtual_time
+from support.cancellation import cancelled_after
+from support.ledger import Ledger
+from support.scenario import GENESIS, limit
+from support.trio_peers import at_address, keypair, linked_peers, until
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.peer.subscriptions import Subscription

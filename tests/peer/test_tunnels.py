@@ -2,10 +2,10 @@
 
 import pytest
 import trio
-from twins.homes import HOMES, group_of
-from twins.repetition import repeated
-from twins.trio_peers import until
-from twins.virtual_time import virtual_time
+from support.homes import HOMES, group_of
+from support.repetition import repeated
+from support.trio_peers import until
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 

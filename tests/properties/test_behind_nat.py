@@ -5,9 +5,9 @@ from collections import Counter
 import pytest
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
-from twins.scenario import GENESIS as USUAL
-from twins.scenario import limit
-from twins.schedules import play_and_check
+from support.scenario import GENESIS as USUAL
+from support.scenario import limit
+from support.schedules import play_and_check
 
 from gossipbook import testing
 from gossipbook.sim.adversaries import LyingWitness

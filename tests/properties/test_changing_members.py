@@ -6,22 +6,22 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from twins.repetition import repeated
-from twins.scenario import trade
-from twins.store_checks import VotesAgree
-from twins.witness_stories import play_changing_story
+from support.repetition import repeated
+from support.scenario import trade
+from support.store_checks import VotesAgree
+from support.witness_stories import play_changing_story
 
 import gossipbook as gb
+from gossipbook.consensus.engine import Seals
 from gossipbook.gossip.anti_entropy import Compare
-from gossipbook.gossip.checkpoints import StateVotes
-from gossipbook.gossip.joining import Chunk
-from gossipbook.gossip.messages import decode_message
-from gossipbook.gossip.witnessing import Seals
+from gossipbook.protocol.messages import decode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.sim import Cluster
 from gossipbook.sim.adversaries import FalseStates
 from gossipbook.sim.checkers import SealsAgree, check_all
+from gossipbook.sync.checkpoints import StateVotes
+from gossipbook.sync.state_sync import Chunk
 
 STORIES = 5
 KEYS = [gb.Keypair.from_seed(bytes([index]) * 32) for index in range(12)]

@@ -10,9 +10,9 @@ from collections import Counter
 from dataclasses import replace
 
 import pytest
-from twins.repetition import repeated
-from twins.scenario import trade
-from twins.schedules import play_and_check, play_drawn, what_bit
+from support.repetition import repeated
+from support.scenario import trade
+from support.schedules import play_and_check, play_drawn, what_bit
 
 import gossipbook as gb
 from gossipbook.genesis import Genesis

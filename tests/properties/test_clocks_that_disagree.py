@@ -5,7 +5,7 @@ from dataclasses import dataclass
 import pytest
 from hypothesis import event, example, given
 from hypothesis import strategies as st
-from twins.scenario import cluster_of, limit
+from support.scenario import cluster_of, limit
 
 import gossipbook as gb
 

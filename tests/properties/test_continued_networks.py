@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from twins.last_words import play_with_last_words
-from twins.listing_stories import play_listing_story
-from twins.repetition import repeated
+from support.last_words import play_with_last_words
+from support.listing_stories import play_listing_story
+from support.repetition import repeated
 
 
 @pytest.mark.long

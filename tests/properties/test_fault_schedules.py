@@ -8,8 +8,8 @@ shard also shows that its faults bit; a fault that does nothing proves nothing.
 from collections import Counter
 
 import pytest
-from twins.repetition import repeated
-from twins.schedules import check_shape, play_and_check, play_drawn, what_bit, without_effect
+from support.repetition import repeated
+from support.schedules import check_shape, play_and_check, play_drawn, what_bit, without_effect
 
 from gossipbook.sim.strategies import Schedule, make_genesis
 

@@ -1,6 +1,6 @@
 """Whoever reads only final trades sees one past, at any peer, at any time, whatever goes wrong.
 
-The judge knows nothing but what was read (``twins/final_histories.py``).
+The judge knows nothing but what was read (``support/final_histories.py``).
 """
 
 import json
@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from typing import Any
 
 import pytest
-from twins.final_histories import FinalReads, judge
-from twins.repetition import repeated
-from twins.scenario import cluster_of, trade
-from twins.schedules import play_drawn
+from support.final_histories import FinalReads, judge
+from support.repetition import repeated
+from support.scenario import cluster_of, trade
+from support.schedules import play_drawn
 
 from gossipbook.sim.strategies import Schedule, ScheduleRun, make_genesis
 

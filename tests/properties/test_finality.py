@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from twins.repetition import repeated
-from twins.scenario import cluster_of, trade
-from twins.schedules import play_and_check, play_drawn, what_bit
-from twins.witness_stories import play_forgetful_story, play_story
+from support.repetition import repeated
+from support.scenario import cluster_of, trade
+from support.schedules import play_and_check, play_drawn, what_bit
+from support.witness_stories import play_forgetful_story, play_story
 
 from gossipbook.sim.checkers import check_all
 from gossipbook.sim.strategies import Schedule, make_genesis

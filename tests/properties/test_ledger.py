@@ -1,6 +1,6 @@
 """Under faults and market changes, every peer's ledger and positions equal an independent replay.
 
-``twins/ledger_stories.py`` has the schedules, and the command that plays thousands.
+``support/ledger_stories.py`` has the schedules, and the command that plays thousands.
 """
 
 from __future__ import annotations
@@ -11,21 +11,21 @@ from typing import Any
 from unittest.mock import ANY
 
 import pytest
-from twins.late_activation import RollingUpgrade
-from twins.ledger_stories import play_ledger_story
-from twins.scenario import limit
+from support.late_activation import RollingUpgrade
+from support.ledger_stories import play_ledger_story
+from support.scenario import limit
 
 import gossipbook as gb
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, Placement, in_units
-from gossipbook.gossip.checkpoints import Checkpoints
-from gossipbook.gossip.witnessing import Witnessing
+from gossipbook.consensus.engine import Witnessing
 from gossipbook.log.seal import Seal, UpgradeSeal
 from gossipbook.replica.market_table import MarketTable
 from gossipbook.replica.trade_sums import TradeSums
 from gossipbook.replica.unwritten_blocks import UnwrittenBlocks
 from gossipbook.sim.adversaries import Adversary
 from gossipbook.sim.checkers import check_all
+from gossipbook.sync.checkpoints import Checkpoints
 
 
 @pytest.mark.parametrize("seed", [1, 2, pytest.param(1039, marks=pytest.mark.long)])

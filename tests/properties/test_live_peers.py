@@ -2,8 +2,8 @@
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.scenario import GENESIS, limit
-from twins.virtual_time import run_in_virtual_time
+from support.scenario import GENESIS, limit
+from support.virtual_time import run_in_virtual_time
 
 import gossipbook as gb
 from gossipbook.peer.open_peers import open_peers

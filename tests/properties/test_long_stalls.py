@@ -3,7 +3,7 @@
 import os
 
 import pytest
-from twins.scenario import GENESIS, limit
+from support.scenario import GENESIS, limit
 
 import gossipbook as gb
 from gossipbook.randomness import SeededRandom

@@ -15,9 +15,9 @@ import pytest
 from click.testing import CliRunner
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.authors import TestAuthor, at
-from twins.payloads import LIMIT, instructions
-from twins.store_files import folder_in_memory
+from reference.authors import TestAuthor, at
+from support.payloads import LIMIT, instructions
+from support.store_files import folder_in_memory
 
 import gossipbook as gb
 from gossipbook.book.matching import MatchingEngine
@@ -34,8 +34,8 @@ from gossipbook.cli.app import gossipbook
 from gossipbook.market_data import Candles, Depth, Positions, columns
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.stored import Write
-from gossipbook.storage.log_file import LogFile
-from gossipbook.storage.stored_peer import read_store
+from gossipbook.storage.offline_peer import read_store
+from gossipbook.storage.sqlite.database import LogFile
 
 MARKETS = [
     gb.Market("TEA", "0.01", "0.001"),

@@ -7,10 +7,10 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from twins.readers import FinalOrders, Readers
-from twins.repetition import repeated
-from twins.schedules import play_drawn
-from twins.web_readers import WebReaders
+from support.readers import FinalOrders, Readers
+from support.repetition import repeated
+from support.schedules import play_drawn
+from support.web_readers import WebReaders
 
 from gossipbook.genesis import Genesis
 from gossipbook.sim.strategies import Schedule, ScheduleRun, make_genesis

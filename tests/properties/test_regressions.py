@@ -1,11 +1,11 @@
 """Schedules that failed once, cut down by hand to what made them fail."""
 
 import pytest
-from twins.scenario import cluster_of, limit
-from twins.schedules import check_run
+from support.scenario import cluster_of, limit
+from support.schedules import check_run
 
 import gossipbook as gb
-from gossipbook.gossip.messages import GetEntries, decode_message
+from gossipbook.protocol.messages import GetEntries, decode_message
 from gossipbook.sim import adversaries
 from gossipbook.sim.checkers import check_replay
 from gossipbook.sim.strategies import (

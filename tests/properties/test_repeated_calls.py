@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 
 import pytest
-from twins.repetition import repeated
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.book.payload import dated, decode_calls, to_instructions

@@ -7,10 +7,10 @@ from collections import Counter
 import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
-from twins.repetition import repeated
-from twins.scenario import cluster_of, limit
-from twins.schedules import check_run
-from twins.store_checks import StoresWithoutGaps
+from support.repetition import repeated
+from support.scenario import cluster_of, limit
+from support.schedules import check_run
+from support.store_checks import StoresWithoutGaps
 
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.checkers import check_all

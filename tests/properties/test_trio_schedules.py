@@ -16,9 +16,9 @@ import trio
 from hypothesis import Phase, given, seed, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import run_state_machine_as_test
-from twins.replay import replay_of
-from twins.schedules import log_ends, standing_receipts
-from twins.trio_world import TrioWorld, play_on_trio
+from reference.replay import replay_of
+from support.schedules import log_ends, standing_receipts
+from support.trio_world import TrioWorld, play_on_trio
 
 import gossipbook as gb
 from gossipbook.sim.strategies import (

@@ -16,7 +16,7 @@ import trio
 from released.metrics import is_measured
 from released.printed import keys
 from released.write import IDS, KEYS, MARKETS, OPEN, limit
-from twins.trio_peers import until
+from support.trio_peers import until
 from wsproto import ConnectionType, WSConnection
 from wsproto.events import Request, TextMessage
 

@@ -8,10 +8,10 @@ import httpx
 import trio
 from prometheus_client.parser import text_string_to_metric_families
 from released.write import MARKETS, limit
-from twins.trio_peers import until
+from support.trio_peers import until
 
 import gossipbook as gb
-from gossipbook.gossip.messages import KINDS
+from gossipbook.protocol.messages import KINDS
 from gossipbook.services.metrics import serve
 
 

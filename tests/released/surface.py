@@ -105,7 +105,7 @@ def surface() -> dict[str, Description]:
         module, _, name = path.rpartition(".")
         names |= _described(path, getattr(import_module(module), name))
     from gossipbook.cli.app import gossipbook
-    from gossipbook.cli.prompt import prompt
+    from gossipbook.cli.prompt.commands import prompt
 
     names |= {f"$ gossipbook {name}": _command(of) for name, of in gossipbook.commands.items()}
     return names | {f"> {name}": _command(of) for name, of in prompt.commands.items()}

@@ -16,7 +16,7 @@ from released.contents import contents, differences, holdings
 from released.stores import CONTINUED_STORES, HERE, command, load_store, named, unpack
 from released.write import KEYS, READ_AT_S, clock_from, limit
 from released.write_continued import NEW_MARKET, WITNESSES, until_listed
-from twins.virtual_time import virtual_time
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 

@@ -18,7 +18,7 @@ from released.contents import differences
 from released.readout import readout, resume
 from released.stores import HERE, named
 from released.write import IDS, KEYS
-from twins.virtual_time import virtual_time
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 

@@ -14,11 +14,11 @@ import pytest
 from released.contents import contents, described, differences, placed
 from released.stores import CONTINUED_STORES, RELEASES, STORES, Released, command, load_store, named
 from released.write import LONG, READ_AT_S, limit
-from twins.trio_peers import told_so_far
-from twins.virtual_time import run_in_virtual_time
+from support.trio_peers import told_so_far
+from support.virtual_time import run_in_virtual_time
 
 import gossipbook as gb
-from gossipbook.storage.stored_peer import read_store
+from gossipbook.storage.offline_peer import read_store
 
 OUR_STORES = [path for path in STORES if path.name != "users-store.db.gz"]
 FIRST_NETWORK_STORES = [path for path in OUR_STORES if path not in CONTINUED_STORES]

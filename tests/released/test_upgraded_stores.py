@@ -14,8 +14,8 @@ import trio
 from released.stores import HERE, RELEASES, command, load_store, named, unpack
 from released.write import KEYS, READ_AT_S, clock_from
 from released.write_continued import NEW_MARKET, WITNESSES
-from twins.trio_peers import until
-from twins.virtual_time import virtual_time
+from support.trio_peers import until
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 

@@ -9,7 +9,7 @@ import trio
 from released.contents import contents
 from released.users_store import PickledStore
 from released.write import CLUB, IDS, KEYS, limit
-from twins.virtual_time import virtual_time
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 

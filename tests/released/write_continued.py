@@ -30,7 +30,7 @@ from released.write import (
     write_json,
     write_packed,
 )
-from twins.trio_peers import until
+from support.trio_peers import until
 
 import gossipbook as gb
 

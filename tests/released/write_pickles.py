@@ -23,7 +23,7 @@ from released.readout import readout, resume
 from released.surface import one_line_each
 from released.users_aggregates import Turnover, Volume
 from released.write import CLUB, IDS, LONG, MARKETS, OPEN, Desk, limit, run, write_packed
-from twins.trio_peers import told_so_far
+from support.trio_peers import told_so_far
 
 import gossipbook as gb
 from gossipbook.market_data import Aggregate, Candles, Depth, Positions, Windows

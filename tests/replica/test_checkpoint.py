@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from twins.authors import START_MS, TestAuthor, at, buy, sell
-from twins.flipped_bits import count_refused
+from reference.authors import START_MS, TestAuthor, at, buy, sell
+from support.flipped_bits import count_refused
 
 from gossipbook.encoding import decode, encode
 from gossipbook.errors import RemoteError, UsageError

@@ -3,7 +3,7 @@
 from collections import Counter
 
 import pytest
-from twins.scenario import events_of, limit
+from support.scenario import events_of, limit
 
 import gossipbook as gb
 from gossipbook.book.matching import MatchingEngine

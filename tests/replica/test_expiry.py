@@ -1,9 +1,9 @@
 """Orders that end, where entries come late and authors and leaders date as it suits them."""
 
 import pytest
-from twins.authors import TestAuthor
-from twins.repetition import repeated
-from twins.replay import naive_replay
+from reference.authors import TestAuthor
+from reference.replay import naive_replay
+from support.repetition import repeated
 
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
 from gossipbook.genesis import Genesis, Market

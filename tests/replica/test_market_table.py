@@ -3,7 +3,7 @@
 from decimal import Decimal
 
 import pytest
-from twins.scenario import limit
+from support.scenario import limit
 
 import gossipbook as gb
 from gossipbook.book.payload import Placement

@@ -6,7 +6,7 @@ from itertools import permutations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from twins.authors import TestAuthor, at
+from reference.authors import TestAuthor, at
 
 from gossipbook.encoding import encode
 from gossipbook.errors import EncodingError, UsageError

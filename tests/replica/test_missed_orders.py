@@ -6,10 +6,10 @@ from datetime import timedelta
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.scenario import limit
+from support.scenario import limit
 
 import gossipbook as gb
-from gossipbook.replica import past
+from gossipbook.replica import pruned
 from gossipbook.sim import Cluster, peer_key
 
 WITNESS, MEMBER = 0, 1
@@ -178,7 +178,7 @@ def test_gap_without_own_trades_hides_no_outcome():
 
 
 def test_newer_closed_orders_do_not_evict_a_recovered_one(monkeypatch):
-    monkeypatch.setattr(past, "MAX_CLOSED", 8)
+    monkeypatch.setattr(pruned, "MAX_CLOSED", 8)
     cluster = cluster_of()
     order_id = cluster.peers[MEMBER].place(limit("buy", 5, 3)).order.order_id
     cluster.peers[MEMBER].place(FILLER)

@@ -11,7 +11,7 @@ import gossipbook as gb
 from gossipbook.book.payload import to_instructions
 from gossipbook.genesis import time_at
 from gossipbook.replica.market_table import MarketTable
-from gossipbook.replica.own_calls import OwnCalls
+from gossipbook.signing.idempotency import OwnCalls
 from gossipbook.sim import Cluster
 
 GENESIS = gb.Genesis("pruned", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=4)

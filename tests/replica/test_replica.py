@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.authors import (
+from reference.authors import (
     GENESIS,
     START_MS,
     TestAuthor,
@@ -18,7 +18,7 @@ from twins.authors import (
     naive_log,
     sell,
 )
-from twins.matching import NaiveMarket
+from reference.matching import NaiveMarket
 
 from gossipbook.book.commands import CommandId
 from gossipbook.book.digest import book_root

@@ -1,7 +1,7 @@
 """Test networks give the funds of a genesis, and of proposed listings, to their own peers."""
 
 import pytest
-from twins.virtual_time import virtual_time
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook import testing

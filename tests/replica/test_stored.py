@@ -1,6 +1,6 @@
 """A peer's state follows from its store."""
 
-from twins.authors import START_MS, TestAuthor, at, buy
+from reference.authors import START_MS, TestAuthor, at, buy
 
 from gossipbook.genesis import Genesis, Market
 from gossipbook.log.seal import FINAL, NO_SEAL, Seal, SealedLog, Vote

@@ -1,7 +1,7 @@
 """Every scenario on a simulated cluster runs twice: without witnesses, and with them."""
 
 import pytest
-from twins import scenario
+from support import scenario
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

@@ -1,8 +1,8 @@
 """Caught up means that what the others held is here, whatever is lost, late or made up."""
 
 import pytest
-from twins.repetition import repeated
-from twins.scenario import cluster_of, events_of, limit, trade
+from support.repetition import repeated
+from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
 from gossipbook.sim.adversaries import Claimer, FarFuture, Withholder

@@ -4,8 +4,8 @@ book."""
 from datetime import UTC, datetime
 
 import pytest
-from twins.corruptions import DETECTED, ENCODED, INHERITED, REPLACED, Corruption
-from twins.scenario import events_of, limit
+from support.corruptions import DETECTED, ENCODED, INHERITED, REPLACED, Corruption
+from support.scenario import events_of, limit
 
 import gossipbook as gb
 from gossipbook.replica.checkpoint import Checkpoint

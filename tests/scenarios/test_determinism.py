@@ -5,11 +5,11 @@ names; this canary notices when a new trio no longer listens to them.
 """
 
 import pytest
-from twins.programs import run_python
+from support.programs import run_python
 
 SIMULATED = """
 import gossipbook as gb
-from twins.scenario import cluster_of, trade
+from support.scenario import cluster_of, trade
 
 cluster = cluster_of(5, seed=11, link=gb.sim.Link(loss=0.2, duplication=0.1, reordering=0.2),
                      verify_delay=(0.0, 0.003), watched=True)

@@ -1,8 +1,8 @@
 """A peer whose memory rots finds out, says where, and heals; a liar buys one audit."""
 
 import pytest
-from twins.repetition import repeated
-from twins.scenario import cluster_of, events_of, trade
+from support.repetition import repeated
+from support.scenario import cluster_of, events_of, trade
 
 import gossipbook as gb
 from gossipbook.sim.adversaries import Claimer

@@ -1,11 +1,11 @@
 """An author that signs two histories is proven guilty everywhere, and nobody else pays for it."""
 
 import pytest
-from twins.scenario import cluster_of, events_of, limit, trade
+from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
-from gossipbook.gossip.messages import News, encode_message
 from gossipbook.log.entry import MAX_SEQ, encode_run
+from gossipbook.protocol.messages import News, encode_message
 from gossipbook.sim.adversaries import Equivocator
 from gossipbook.sim.checkers import check_all
 

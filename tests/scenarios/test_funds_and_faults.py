@@ -3,16 +3,16 @@
 from datetime import timedelta
 
 import pytest
-from twins.late_activation import RollingUpgrade
-from twins.ledger_checks import check_against_replay
-from twins.readers import FinalOrders, Readers, ends_in
-from twins.replay import replay_of
-from twins.scenario import events_of
-from twins.web_readers import WebReaders
+from reference.replay import replay_of
+from support.late_activation import RollingUpgrade
+from support.ledger_checks import check_against_replay
+from support.readers import FinalOrders, Readers, ends_in
+from support.scenario import events_of
+from support.web_readers import WebReaders
 
 import gossipbook as gb
 from gossipbook.book.payload import SELL
-from gossipbook.cli.stores import replay_tape
+from gossipbook.cli.commands.store import replay_tape
 from gossipbook.genesis import time_at
 from gossipbook.genesis.funds import MAX_FUNDED_KEYS
 from gossipbook.sim import Cluster, peer_key

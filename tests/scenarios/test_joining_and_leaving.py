@@ -1,7 +1,7 @@
 """Peers come and go, and nobody waits for them."""
 
 import pytest
-from twins.scenario import cluster_of, events_of, limit, trade
+from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
 from gossipbook.sim.checkers import check_all

@@ -1,9 +1,9 @@
 """Programs that are killed at any moment, for hours, know in the end what they really hold.
 
-A market maker, a recorder and an arbitrage bot (``twins/bots.py``) each have a peer and a database.
-They die in the middle of whatever they do, stay away for no time or for many checkpoints, and come
-back, sometimes without the peer's store. In the end the naive twins replay the archive of a
-witness, and everybody's answers and tables are compared with that.
+A market maker, a recorder and an arbitrage bot (``support/bots.py``) each have a peer and a
+database. They die in the middle of whatever they do, stay away for no time or for many checkpoints,
+and come back, sometimes without the peer's store. In the end the naive twins replay the archive of
+a witness, and everybody's answers and tables are compared with that.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ from typing import TypeAlias
 
 import pytest
 import trio
-from twins.bots import MARKETS, WINDOW, Journal, arbitrage, make_markets, record
-from twins.repetition import repeated
-from twins.replay import naive_replay
-from twins.stored_peers import delete
-from twins.trio_peers import keypair
-from twins.virtual_time import virtual_hours
+from reference.replay import naive_replay
+from support.bots import MARKETS, WINDOW, Journal, arbitrage, make_markets, record
+from support.repetition import repeated
+from support.stored_peers import delete
+from support.trio_peers import keypair
+from support.virtual_time import virtual_hours
 
 import gossipbook as gb
-from gossipbook.clocks import VIRTUAL_EPOCH_S
 from gossipbook.market_data import Candle, Position
 from gossipbook.replica.stored import Write
-from gossipbook.storage.sqlite import OpenSqliteStore
-from gossipbook.storage.stored_peer import read_store
+from gossipbook.storage.offline_peer import read_store
+from gossipbook.storage.sqlite.store import OpenSqliteStore
+from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
 WITNESSES = [keypair(number) for number in (1, 2, 3)]
 KEYS = {"maker": keypair(4), "recorder": keypair(5), "arbitrage": keypair(6)}

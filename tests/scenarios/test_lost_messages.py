@@ -1,8 +1,8 @@
 """One lost message is never a permanent gap."""
 
 import pytest
-from twins.repetition import repeated
-from twins.scenario import cluster_of, events_of, limit, trade
+from support.repetition import repeated
+from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
 from gossipbook.sim.checkers import check_all

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 import trio
-from twins.scenario import limit
-from twins.store_files import folder_in_memory
-from twins.stored_peers import delete
-from twins.trio_peers import keypair, until
-from twins.virtual_time import virtual_time
+from support.scenario import limit
+from support.store_files import folder_in_memory
+from support.stored_peers import delete
+from support.trio_peers import keypair, until
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 

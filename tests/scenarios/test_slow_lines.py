@@ -5,10 +5,10 @@ import logging
 import pytest
 import trio
 import trio.testing
-from twins.scenario import events_of, limit
+from support.scenario import events_of, limit
 
 import gossipbook as gb
-from gossipbook.gossip.messages import (
+from gossipbook.protocol.messages import (
     Chunk,
     GetChunk,
     News,

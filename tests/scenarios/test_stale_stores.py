@@ -15,11 +15,11 @@ from pathlib import Path
 
 import pytest
 import trio
-from twins.scenario import limit
-from twins.store_files import PAGE_BYTES, folder_in_memory, overwrite, root_page, tamper
-from twins.stored_peers import StoredPeers, back_up, delete, put_back, stored_peers
-from twins.trio_peers import until
-from twins.virtual_time import virtual_time
+from support.scenario import limit
+from support.store_files import PAGE_BYTES, folder_in_memory, overwrite, root_page, tamper
+from support.stored_peers import StoredPeers, back_up, delete, put_back, stored_peers
+from support.trio_peers import until
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.randomness import SeededRandom

@@ -1,13 +1,13 @@
 """Power loss, old backups, full disks and clocks that are wrong."""
 
 import pytest
-from twins.repetition import repeated
-from twins.scenario import cluster_of, events_of, limit, trade
+from support.repetition import repeated
+from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
-from gossipbook.gossip.messages import encode_message
-from gossipbook.gossip.witnessing import Seals
+from gossipbook.consensus.engine import Seals
 from gossipbook.log.seal import FINAL, NO_SEAL, Seal, SealedLog, Vote, pack_votes
+from gossipbook.protocol.messages import encode_message
 from gossipbook.sim.checkers import check_all, check_no_false_forks
 
 # ------------------------------------------------------------------ disks

@@ -1,7 +1,7 @@
 """Whatever a peer's user is doing when cancelled, nothing is half done.
 
 Each operation is cancelled in every situation that it can be in: after 0, 1, 2, ... steps of the
-whole program (``twins.cancellation``), until it gets through. After each run the world is looked
+whole program (``support.cancellation``), until it gets through. After each run the world is looked
 at: at the peer itself, at another peer, in the store, and in the next life of the same peer.
 """
 
@@ -18,11 +18,11 @@ from typing import Any
 
 import pytest
 import trio
-from twins.cancellation import Attempt, cancelled_after
-from twins.ledger import Ledger
-from twins.scenario import GENESIS, limit
-from twins.trio_peers import all_linked, keypair, until
-from twins.virtual_time import real_time, virtual_time
+from support.cancellation import Attempt, cancelled_after
+from support.ledger import Ledger
+from support.scenario import GENESIS, limit
+from support.trio_peers import all_linked, keypair, until
+from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
 from gossipbook import SqliteStore

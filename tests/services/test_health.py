@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from twins.co_op import announce_no_capabilities, co_op, pass_checkpoints, tea
-from twins.scenario import cluster_of, limit
+from support.co_op import announce_no_capabilities, co_op, pass_checkpoints, tea
+from support.scenario import cluster_of, limit
 
 import gossipbook as gb
 from gossipbook.services.health import problems, warnings

@@ -13,9 +13,9 @@ from uuid import uuid4
 
 import pytest
 import trio
-from twins.scenario import GENESIS
-from twins.trio_peers import keypair, until
-from twins.virtual_time import real_time
+from support.scenario import GENESIS
+from support.trio_peers import keypair, until
+from support.virtual_time import real_time
 
 import gossipbook as gb
 from gossipbook.identity import short

@@ -17,10 +17,10 @@ from urllib.request import Request, urlopen
 
 import pytest
 import trio
-from twins.co_op import CO_OP, FINER_TEA, announce_no_capabilities, pass_live_checkpoints, tea
-from twins.scenario import GENESIS, cluster_of, limit
-from twins.trio_peers import keypair, linked_peers, until
-from twins.virtual_time import real_time, virtual_time
+from support.co_op import CO_OP, FINER_TEA, announce_no_capabilities, pass_live_checkpoints, tea
+from support.scenario import GENESIS, cluster_of, limit
+from support.trio_peers import keypair, linked_peers, until
+from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.storage.memory_ledger import MemoryLedger
@@ -360,7 +360,7 @@ def test_the_dashboard_draws_every_metric_and_no_other(exported: dict[str, str])
 def test_every_metric_stands_in_the_docs_under_the_name_that_is_queried(
     exported: dict[str, str],
 ) -> None:
-    table = (DOCS / "monitoring.md").read_text()
+    table = (DOCS / "operations/monitoring.md").read_text()
     told = set(re.findall(r"^\| `(gossipbook_\w+)", table, re.MULTILINE))
     queried = {name + "_total" if kind == "counter" else name for name, kind in exported.items()}
     assert told == queried

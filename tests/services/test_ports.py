@@ -5,8 +5,8 @@ import socket
 from typing import Any
 
 import pytest
-from twins.http_clients import Client, serving
-from twins.virtual_time import real_time
+from support.http_clients import Client, serving
+from support.virtual_time import real_time
 
 import gossipbook as gb
 from gossipbook.services import metrics

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 import trio
-from twins.co_op import announce_no_capabilities
-from twins.homes import group_of
-from twins.scenario import GENESIS
-from twins.trio_peers import keypair
-from twins.virtual_time import virtual_time
+from support.co_op import announce_no_capabilities
+from support.homes import group_of
+from support.scenario import GENESIS
+from support.trio_peers import keypair
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.services import systemd

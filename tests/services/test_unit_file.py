@@ -11,7 +11,7 @@ from shutil import which
 
 import pytest
 
-from gossipbook.cli.peer import peer
+from gossipbook.cli.commands.peer import peer
 
 UNIT = Path(__file__).parents[2] / "docs" / "systemd" / "gossipbook@.service"
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from twins.scenario import GENESIS, limit, trade
+from support.scenario import GENESIS, limit, trade
 
 import gossipbook as gb
 from gossipbook.gossip.fetching import News
-from gossipbook.gossip.messages import decode_message
 from gossipbook.log.entry import decode_run
+from gossipbook.protocol.messages import decode_message
 from gossipbook.sim.arrivals import Arrival
 from gossipbook.sim.sent_message import SentMessage
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 import pytest
-from twins.scenario import GENESIS, cluster_of, limit, trade
+from support.scenario import GENESIS, cluster_of, limit, trade
 
 import gossipbook as gb
 from gossipbook.book.order_types import GTC

@@ -3,11 +3,11 @@
 from collections import Counter
 
 import pytest
-from twins.scenario import GENESIS, cluster_of, limit, trade
+from support.scenario import GENESIS, cluster_of, limit, trade
 
 import gossipbook as gb
 from gossipbook.encoding import encode
-from gossipbook.gossip.messages import KINDS
+from gossipbook.protocol.messages import KINDS
 from gossipbook.sim.sent_message import SentMessage
 
 

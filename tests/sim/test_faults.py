@@ -1,7 +1,7 @@
 """Each fault bites while it lasts, and the cluster comes to agree once it has ended."""
 
 import pytest
-from twins.scenario import GENESIS, cluster_of, limit, trade
+from support.scenario import GENESIS, cluster_of, limit, trade
 
 import gossipbook as gb
 from gossipbook.sim.faults import (

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from twins.scenario import limit
+from support.scenario import limit
 
 import gossipbook as gb
-from gossipbook.replica.last_word import SAID
+from gossipbook.continuation.last_word import SAID
 from gossipbook.sim import Cluster
 from gossipbook.sim.checkers import check_equal
 

@@ -1,12 +1,12 @@
 """Peers behind NAT in the simulator: dials, tunnels and their two hops."""
 
 import pytest
-from twins.scenario import GENESIS, limit
+from support.scenario import GENESIS, limit
 
 import gossipbook as gb
-from gossipbook.gossip.messages import encode_message
 from gossipbook.gossip.peering import Pong
 from gossipbook.peer import driver, junction
+from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.membership import Remove
 from gossipbook.sim import cluster as simulator
 from gossipbook.sim import relays

@@ -1,7 +1,7 @@
 """A simulated peer takes orders as a real one does."""
 
 import pytest
-from twins.scenario import limit
+from support.scenario import limit
 
 import gossipbook as gb
 

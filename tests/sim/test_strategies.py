@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import run_state_machine_as_test
-from twins.programs import run_python
+from support.programs import run_python
 
 import gossipbook as gb
 from gossipbook.book.payload import to_integers

@@ -16,10 +16,10 @@ from functools import partial
 
 import pytest
 import trio
-from twins.authors import GENESIS, TestAuthor, at
-from twins.cancellation import cancelled_after
-from twins.store_files import OWNER, proof_against, written_by
-from twins.store_ledgers import block
+from reference.authors import GENESIS, TestAuthor, at
+from support.cancellation import cancelled_after
+from support.store_files import OWNER, proof_against, written_by
+from support.store_ledgers import block
 
 import gossipbook as gb
 from gossipbook.errors import StoreError, WriteRolledBack

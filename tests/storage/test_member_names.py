@@ -3,8 +3,8 @@
 from pathlib import Path
 
 import pytest
-from twins.trio_peers import keypair
-from twins.virtual_time import virtual_time
+from support.trio_peers import keypair
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.storage.member_names import remember_names, remembered_names

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 import trio
+from reference.authors import GENESIS, TestAuthor
 from storage.suite import NEXT, OWNER, Place, StoreSuite, kept_at, proof_against, written_by
-from twins.authors import GENESIS, TestAuthor
-from twins.virtual_time import virtual_time
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.errors import StoreError, WriteRolledBack

@@ -1,8 +1,8 @@
 """The ledger in memory: its bound and its backups. The store suite tests the rest."""
 
 from storage.suite import held
-from twins.store_ledgers import block
-from twins.virtual_time import virtual_time
+from support.store_ledgers import block
+from support.virtual_time import virtual_time
 
 from gossipbook.storage.memory_ledger import MemoryLedger
 

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twins.scenario import GENESIS, cluster_of, trade
+from support.scenario import GENESIS, cluster_of, trade
 
 import gossipbook as gb
-from gossipbook.cli.stores import replay_tape
+from gossipbook.cli.commands.store import replay_tape
 from gossipbook.log.entry import Entry
 from gossipbook.log.seal import FinalSeal
 from gossipbook.storage.tape import MAGIC, TapeReader, TapeSeal, is_tape, write_tape

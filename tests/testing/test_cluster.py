@@ -6,9 +6,9 @@ from datetime import UTC, datetime
 import pytest
 import trio
 from released.users_store import PickledStore
-from twins.scenario import GENESIS, limit
-from twins.trio_peers import keypair, told_so_far
-from twins.virtual_time import virtual_time
+from support.scenario import GENESIS, limit
+from support.trio_peers import keypair, told_so_far
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook import testing

@@ -5,9 +5,9 @@ from itertools import count
 import pytest
 import trio
 from released.users_store import PickledStore
-from twins.scenario import GENESIS
-from twins.trio_peers import keypair
-from twins.virtual_time import virtual_time
+from support.scenario import GENESIS
+from support.trio_peers import keypair
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.ledger.tree import LedgerBlock, block_id

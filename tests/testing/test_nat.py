@@ -2,7 +2,7 @@
 
 import pytest
 import trio
-from twins.scenario import GENESIS, limit
+from support.scenario import GENESIS, limit
 
 import gossipbook as gb
 from gossipbook import testing

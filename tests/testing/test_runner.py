@@ -4,8 +4,8 @@ import random
 
 import pytest
 import trio
-from twins.programs import run_python
-from twins.scenario import GENESIS, limit
+from support.programs import run_python
+from support.scenario import GENESIS, limit
 
 import gossipbook as gb
 from gossipbook import testing

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 import trio
 from hypothesis import HealthCheck, Phase, find, given, seed, settings
-from twins.scenario import GENESIS
+from support.scenario import GENESIS
 
 import gossipbook as gb
 from gossipbook import testing

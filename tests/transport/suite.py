@@ -19,8 +19,8 @@ from typing import NamedTuple
 
 import pytest
 import trio
-from twins.cancellation import cancelled_after
-from twins.trio_peers import keypair
+from support.cancellation import cancelled_after
+from support.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook.errors import ConnectionLost, RemoteError, Unreachable

@@ -6,7 +6,7 @@ from dataclasses import replace
 from hashlib import sha256
 
 import pytest
-from twins.trio_peers import keypair
+from support.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook.encoding import encode

@@ -8,6 +8,8 @@ from itertools import pairwise
 
 import pytest
 import trio
+from support.trio_peers import keypair
+from support.virtual_time import virtual_time
 from transport.suite import (
     A_MOMENT_S,
     GENESIS,
@@ -19,8 +21,6 @@ from transport.suite import (
     read_to_the_end,
     receive_frames,
 )
-from twins.trio_peers import keypair
-from twins.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.errors import Unreachable

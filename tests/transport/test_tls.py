@@ -12,6 +12,8 @@ from typing import NoReturn
 import pytest
 import trio
 from hostile.strangers import Target, answering, hello_of, hung_up, intruding, knocking
+from support.trio_peers import keypair, until
+from support.virtual_time import real_time
 from transport.suite import (
     CLOSED,
     GENESIS,
@@ -26,8 +28,6 @@ from transport.suite import (
     receive_frames,
     two_open,
 )
-from twins.trio_peers import keypair, until
-from twins.virtual_time import real_time
 
 import gossipbook as gb
 from gossipbook.errors import ConnectionLost, ProtocolViolation, RemoteError, Unreachable

@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 import pytest
 import trio
-from twins.cancellation import cancelled_after
-from twins.virtual_time import real_time
+from support.cancellation import cancelled_after
+from support.virtual_time import real_time
 
 from gossipbook.transport.certificate import dialler_context, listener_context
 from gossipbook.transport.tls_stream import TlsStream

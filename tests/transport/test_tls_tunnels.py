@@ -4,8 +4,8 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 import pytest
 import trio
-from twins.trio_peers import keypair
-from twins.virtual_time import real_time
+from support.trio_peers import keypair
+from support.virtual_time import real_time
 
 import gossipbook as gb
 from gossipbook.errors import ConnectionLost, RemoteError, Unreachable

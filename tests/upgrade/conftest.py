@@ -5,7 +5,7 @@ import subprocess
 from types import ModuleType
 
 import pytest
-from network.machines import TODAY
+from e2e.machines import TODAY
 from upgrade.mixed_network import COMMIT, import_release
 
 

@@ -19,8 +19,8 @@ from typing import Any
 from unittest.mock import patch
 
 import trio
-from network.machines import source_of
-from twins.trio_peers import Lives, keypair, until
+from e2e.machines import source_of
+from support.trio_peers import Lives, keypair, until
 
 import gossipbook as gb
 import gossipbook.errors

@@ -11,12 +11,12 @@ import pytest
 import trio
 from released.stores import command
 from released.users_store import PickledStore
-from twins.trio_peers import until
-from twins.virtual_time import virtual_time
+from support.trio_peers import until
+from support.virtual_time import virtual_time
 from upgrade.mixed_network import KEYS, NAMES, MixedNetwork, fills, mixed_network
 
 import gossipbook as gb
-from gossipbook.gossip import activation
+from gossipbook.consensus import activation
 from gossipbook.services import health
 
 pytestmark = [pytest.mark.long, virtual_time]

@@ -5,11 +5,11 @@ from random import Random
 
 import pytest
 import trio
-from network.club import Club, founded, say
-from network.machines import TODAY, source_of
-from network.mishaps import approve, units_refined
-from twins.trio_peers import until
-from twins.virtual_time import real_time
+from e2e.club import Club, founded, say
+from e2e.incidents import approve, units_refined
+from e2e.machines import TODAY, source_of
+from support.trio_peers import until
+from support.virtual_time import real_time
 
 pytestmark = [pytest.mark.long, real_time]
 

@@ -1,4 +1,4 @@
-"""The examples of upgrade, market table and ledger in docs/WIRE.md.
+"""The examples of upgrade, market table and ledger in docs/reference/wire.md.
 
 Each is derived from the page's text with cbor2 and BLAKE3 alone, and compared with what a replica
 makes of the same entries.
@@ -10,16 +10,16 @@ from typing import Any
 import cbor2
 import pytest
 from blake3 import blake3
-from twins import message_examples as examples
-from twins.authors import START_MS
+from reference.authors import START_MS
+from support import message_examples as examples
 from vectors.wire_page import BLOCKS
 
 from gossipbook.genesis import Market, time_at
 from gossipbook.gossip.capabilities import Capability, flags_in, ping_token
-from gossipbook.gossip.messages import Ping, encode_message
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import decode_block, pack_references, unpack_references
 from gossipbook.log.seal import Seal
+from gossipbook.protocol.messages import Ping, encode_message
 from gossipbook.replica.extension import Extension
 from gossipbook.replica.listing import (
     UPGRADE_APPROVAL,

@@ -1,14 +1,15 @@
-"""The examples of funds and hours in docs/WIRE.md, derived from the page's text with cbor2."""
+"""The examples of funds and hours in docs/reference/wire.md, derived from the page's text with
+cbor2."""
 
 from datetime import UTC, datetime
 
 import cbor2
 from vectors.wire_page import BLOCKS
 
-from gossipbook.book.carried import decode_market
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, SELL, Placement
+from gossipbook.book.snapshot import decode_market
 from gossipbook.encoding import encode
 from gossipbook.genesis import Funds, Market
 from gossipbook.identity import Keypair

@@ -1,4 +1,4 @@
-"""Every example in docs/WIRE.md means what the page says, and is what the code writes."""
+"""Every example in docs/reference/wire.md means what the page says, and is what the code writes."""
 
 import io
 from base64 import b64encode
@@ -8,8 +8,8 @@ import cbor2
 import pytest
 from blake3 import blake3
 from nacl import bindings
-from twins import message_examples as examples
-from twins.authors import GENESIS, START_MS, at
+from reference.authors import GENESIS, START_MS, at
+from support import message_examples as examples
 from vectors.wire_page import BLOCKS, PAGE
 
 from gossipbook.book.digest import (
@@ -29,16 +29,16 @@ from gossipbook.book.payload import (
     decode_payload,
     encode_payload,
 )
+from gossipbook.continuation.last_word import LastWord
 from gossipbook.genesis import Genesis, Market
-from gossipbook.gossip.messages import KINDS, decode_message, encode_message
 from gossipbook.identity import Keypair
 from gossipbook.log.entry import Header, decode_run, encode_run
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.frontier import Frontier, Head, pack_heads, unpack_heads
 from gossipbook.log.seal import FinalSeal, Seal, pack_votes, unpack_votes
 from gossipbook.merkle import EMPTY_ROOT, MerkleTree
+from gossipbook.protocol.messages import KINDS, decode_message, encode_message
 from gossipbook.replica.checkpoint import Checkpoint, Contents
-from gossipbook.replica.last_word import LastWord
 from gossipbook.replica.listing import SignedListing, decode_listing
 from gossipbook.replica.membership import Admit, decode_change, encode_change
 from gossipbook.replica.trade_sums import TradeSums

@@ -1,9 +1,9 @@
-"""The hexadecimal examples of docs/WIRE.md, by name."""
+"""The hexadecimal examples of docs/reference/wire.md, by name."""
 
 import re
 from pathlib import Path
 
-PAGE = (Path(__file__).parents[2] / "docs" / "WIRE.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/reference/wire.md").read_text()
 BLOCKS = {
     name: bytes.fromhex(text)
     for name, text in re.findall(r"^```hex (\S+)\n([0-9a-f\n]+)\n```$", PAGE, re.MULTILINE)

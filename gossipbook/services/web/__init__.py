@@ -1,7 +1,7 @@
 """A peer for browsers, and for programs in every language: a page, an API, a stream.
 
-``serve`` runs them beside a peer. docs/web.md describes the routes, docs/serving.md who may use
-them.
+``serve`` runs them beside a peer. docs/guides/web.md describes the routes,
+docs/operations/serving.md who may use them.
 
 The server has a thread of its own, with asyncio in it, so that whatever becomes of it, the peer
 trades on::

@@ -1,7 +1,7 @@
 """The HTTP API of a peer: the table of its routes, their dispatch, and the stream.
 
-Requests are decoded in the server's thread, and answered in the peer's. docs/web.md describes the
-API for users.
+Requests are decoded in the server's thread, and answered in the peer's. docs/guides/web.md
+describes the API for users.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from starlette.websockets import WebSocket
 
 import gossipbook as gb
 from gossipbook.market_data.windows import Candle
-from gossipbook.services.fields import Fields
+from gossipbook.services.json_fields import Fields
 from gossipbook.services.web import reads, requests, responses
 from gossipbook.services.web.channels import Channels, Reader
 from gossipbook.services.web.decoding import decode_body, decode_query, read_body

@@ -21,7 +21,7 @@ from anyio.from_thread import BlockingPortal
 
 from gossipbook.errors import SubscriberLagged
 from gossipbook.peer.peer import Peer
-from gossipbook.services.fields import Fields
+from gossipbook.services.json_fields import Fields
 from gossipbook.services.web.subjects import MarketSubject, PeerSubject, Subject
 
 MOST_BEHIND = 256

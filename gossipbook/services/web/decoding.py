@@ -14,7 +14,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect, Request
 
 from gossipbook.errors import InvalidCommand, UsageError
-from gossipbook.services.fields import Fields
+from gossipbook.services.json_fields import Fields
 from gossipbook.services.web.requests import StreamQuery, Strict
 
 MAX_BODY_BYTES = 65_536

@@ -2,7 +2,7 @@
 
 A ``MarketFeed`` notes the updates of a subscription, and tells what has changed whenever it is
 asked. It knows neither network nor clock, so it is the same in simulated time. A reader that
-follows four rules then knows what the peer knows (docs/web.md).
+follows four rules then knows what the peer knows (docs/guides/web.md).
 
 After a state sync the peer has skipped trades, so the next message is a snapshot. Own orders that
 closed in that gap follow in a change, once backfill has found their outcome.
@@ -21,7 +21,7 @@ from gossipbook.peer_view import PeerView
 from gossipbook.replica.market import Update
 from gossipbook.replica.missed_orders import MissedOrders
 from gossipbook.replica.replica import Replica
-from gossipbook.services.fields import Fields, funds_fields, order_fields, trade_fields
+from gossipbook.services.json_fields import Fields, funds_fields, order_fields, trade_fields
 
 LEVELS = 200
 """Prices on each side. One that leaves them counts as empty, and is told again when it is back."""

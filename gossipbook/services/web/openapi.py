@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 import gossipbook as gb
-from gossipbook.services.fields import Fields
+from gossipbook.services.json_fields import Fields
 from gossipbook.services.web import responses
 from gossipbook.services.web.decoding import MAX_BODY_BYTES, parameters_of, schema_hook
 from gossipbook.services.web.requests import Strict

@@ -6,7 +6,7 @@ from starlette.exceptions import HTTPException
 
 import gossipbook as gb
 from gossipbook.identity import is_valid_peer_id
-from gossipbook.services.fields import (
+from gossipbook.services.json_fields import (
     Fields,
     available_fields,
     fill_fields,

@@ -17,7 +17,6 @@ import trio
 from anyio.from_thread import BlockingPortal
 from starlette.types import ASGIApp
 
-from gossipbook.descriptors import close_on_fork
 from gossipbook.errors import UsageError
 from gossipbook.peer.peer import Peer
 from gossipbook.services.ports import bound_address, listen
@@ -26,6 +25,7 @@ from gossipbook.services.web.connections import MOST_CONNECTIONS, Server
 from gossipbook.services.web.guard import Access, Guard
 from gossipbook.services.web.tokens import load_token, new_token
 from gossipbook.transport.address import HostPort
+from gossipbook.util.descriptors import close_on_fork
 
 __all__ = ["load_token", "serve"]
 

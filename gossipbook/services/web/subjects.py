@@ -13,7 +13,7 @@ from gossipbook.genesis import Market
 from gossipbook.gossip.interface import NetworkContinued, PeerUp, is_merely_unlinked
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.peer import Peer
-from gossipbook.services.fields import (
+from gossipbook.services.json_fields import (
     Fields,
     exact,
     link_fields,

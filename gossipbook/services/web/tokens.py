@@ -13,7 +13,7 @@ from urllib.parse import unquote
 from starlette.requests import HTTPConnection
 
 from gossipbook.errors import UsageError
-from gossipbook.text import lines_of
+from gossipbook.util.text import lines_of
 
 CHALLENGE = {"www-authenticate": 'Bearer realm="gossipbook"'}
 """The headers of a response with status 401."""

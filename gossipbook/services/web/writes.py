@@ -13,7 +13,7 @@ import trio
 
 import gossipbook as gb
 from gossipbook.book.payload import to_integers
-from gossipbook.services.fields import Fields, order_fields
+from gossipbook.services.json_fields import Fields, order_fields
 from gossipbook.services.web import requests
 
 T = TypeVar("T")

@@ -1,0 +1,1 @@
+"""The subcommands of `gossipbook`: options, help and exit status."""

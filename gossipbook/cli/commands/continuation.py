@@ -1,0 +1,86 @@
+"""`gossipbook last-word` and `gossipbook continue`: a network goes on under other terms."""
+
+from pathlib import Path
+
+import click
+
+import gossipbook as gb
+from gossipbook.cli.commands.genesis import read_toml
+from gossipbook.cli.common.terms import describe_changes, describe_markets
+from gossipbook.replica.checkpoint import Vouched
+from gossipbook.storage.continuation import continue_network, last_word
+from gossipbook.storage.offline_peer import open_ledger
+
+STORE = click.Path(exists=True, dir_okay=False, readable=True)
+
+
+@click.command("last-word")
+@click.argument("store", type=STORE)
+@click.option("--key", required=True, metavar="FILE", help="The key that the witness runs with.")
+def say_last_word(store: str, key: str) -> None:
+    """End a witness's part in its network, for `gossipbook continue`.
+
+    Stop its peer first. It never votes in this network again. The line that is printed says what
+    may be final: send it to the operator who makes the next network file.
+    """
+    click.echo(last_word(store, gb.Keypair.load(key)))
+    click.echo(
+        "It never votes in this network again. The next network file is made with this line:\n"
+        "  gossipbook continue STORE [TERMS] --word LINE",
+        err=True,
+    )
+
+
+@click.command("continue")
+@click.argument("store", type=STORE)
+@click.argument("terms", required=False, type=click.Path(dir_okay=False), metavar="[TERMS]")
+@click.option("--word", "words", multiple=True, metavar="LINE", help="What last-word printed.")
+@click.option("--output", type=click.Path(dir_okay=False), help="The network file to write.")
+@click.option(
+    "--accept-loss", is_flag=True, help="Continue with too few words: final trades may be lost."
+)
+def continue_with(
+    store: str, terms: str | None, words: tuple[str, ...], output: str | None, accept_loss: bool
+) -> None:
+    """Make the network that goes on from the last state of the one in STORE.
+
+    Stop the peer of STORE first. TERMS is a TOML as for `gossipbook genesis`, with the markets,
+    members and witnesses from now on, or a network file; without it they stay as they are. Orders,
+    their ids and positions go on. Funds and hours that TERMS omits are kept.
+    """
+    new, path = None, Path("next.network")
+    if terms is not None and Path(terms).suffix == ".toml":
+        new, path = read_toml(terms), Path(terms).with_suffix(".network")
+    elif terms is not None:
+        new = gb.Genesis.load(terms)
+    path = path if output is None else Path(output)
+    changes = list[str]()
+    if new is not None:
+        new, changes = keep_omitted_terms(new, store)
+    network = continue_network(store, path, new, words, accept_loss=accept_loss)
+    end = network.continues
+    assert end is not None, "what goes on from another network says so"
+    click.echo(f"{network.name!r} goes on from seal {end.number}", err=True)
+    click.echo(network.network_id.hex())
+    for text in (*changes, *[line.text for line in describe_markets(network)]):
+        click.echo(text, err=True)
+    click.echo(
+        f"Start the peer of {store} first, with --network {path}. Then give {path} to everybody: "
+        "they start with it and the --store that they have.\n"
+        f"Its first checkpoint is {Vouched.first(network).name(network.network_id)}",
+        err=True,
+    )
+
+
+def keep_omitted_terms(new: gb.Genesis, store: str) -> tuple[gb.Genesis, list[str]]:
+    """Return the network with the funds and hours in a store that it omits, as a listing keeps
+    them, and the changes that remain. Raises UsageError and StoreError."""
+    with open_ledger(store) as stored:
+        present = stored.peer.genesis
+    markets = [gb.ListMarket(market).applied_to(present) for market in new.markets]
+    changes = [
+        f"{market.symbol} changes {change}"
+        for market in markets
+        for change in describe_changes(present, market, new.names)
+    ]
+    return new.changed(markets=markets), changes

@@ -1,0 +1,251 @@
+"""The ledger's part of `gossipbook audit`: verifies every block of the latest checkpoint.
+
+A block that is present must have its hash, and hold the trades that its reference promises. An
+absent one is not damage: retention has dropped it, or backfill has not fetched it yet. Its
+descendants count as absent, unless an anchor leads to them. Where a market's ledger holds all its
+trades, they must add up to the positions in the checkpoint.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from decimal import Decimal
+from itertools import pairwise
+
+from gossipbook.book.accounts import Sums
+from gossipbook.book.commands import SIDES
+from gossipbook.cli.common.settlement import describe_beginning
+from gossipbook.errors import EncodingError
+from gossipbook.genesis import Market, time_at
+from gossipbook.identity import PeerId, short
+from gossipbook.ledger.query import Snapshot, describe_gap
+from gossipbook.ledger.rows import Rows
+from gossipbook.ledger.tree import Reference, Roots, Span, anchors_within, block_id, decode_block
+from gossipbook.market_data.exact import ZERO, add, multiply
+from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.services.json_fields import Fields, exact
+from gossipbook.storage.offline_peer import StoredLedger
+
+Amounts = dict[PeerId, list[Decimal]]
+"""By author: the quantities bought and sold, and the cash spent and received."""
+
+
+@dataclass
+class MarketAudit:
+    """The findings in one market's ledger."""
+
+    snapshot: Snapshot
+    block_count: int = 0
+    trade_count: int = 0
+    absent: list[Span] = field(default_factory=list)
+    corrupt: list[Span] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+    is_contradictory: bool = False
+    """Whether blocks with the right hashes disagree with each other or with the checkpoint."""
+    positions_match: bool | None = None
+    """None if they could not be compared."""
+    amounts: Amounts = field(default_factory=dict)
+
+    def fields(self) -> Fields:
+        symbol, origin, first, *_ = self.snapshot
+        return {
+            "market": symbol,
+            "first": first,
+            "begins": exact(time_at(origin.time_ms)) if first else None,
+            "blocks": self.block_count,
+            "trades": self.trade_count,
+            "absent": [[span.first, span.end - 1] for span in _joined(self.absent)],
+            "corrupt": [[span.first, span.end - 1] for span in _joined(self.corrupt)],
+            "positions_match": self.positions_match,
+        }
+
+
+@dataclass
+class LedgerAudit:
+    """The findings in a store's ledger; none in a network without witnesses."""
+
+    markets: list[MarketAudit]
+    file_damage: list[str]
+
+    @property
+    def problems(self) -> list[str]:
+        return [*self.file_damage, *(text for market in self.markets for text in market.problems)]
+
+    def fields(self) -> Fields | None:
+        if not self.markets:
+            return None
+        is_complete = not any(market.absent or market.corrupt for market in self.markets)
+        markets = [market.fields() for market in self.markets]
+        return {"sound": not self.problems, "complete": is_complete, "markets": markets}
+
+    def lines(self) -> list[str]:
+        """Return the summary, and what the ledger lacks without being damaged."""
+        if not self.markets:
+            return []
+        trade_count = sum(market.trade_count for market in self.markets)
+        lines = [f"ledger: {trade_count:,} final trades verified"]
+        if all(market.positions_match for market in self.markets):
+            lines[0] += "; they add up to the positions in the checkpoint"
+        for market in self.markets:
+            symbol, origin, first, *_ = market.snapshot
+            if first:
+                lines.append(describe_beginning(symbol, first, time_at(origin.time_ms)))
+            lines += [
+                f"{describe_gap(symbol, span)}: dropped by retention, or not fetched yet"
+                for span in _joined(market.absent)
+            ]
+        return lines
+
+    def verdict(self) -> str:
+        """Return what to do about the ``problems``."""
+        if not any(market.is_contradictory for market in self.markets):
+            return "The ledger is damaged. A running peer fetches corrupt blocks again from others."
+        return (
+            "The ledger contradicts its checkpoint. Do not settle from it; keep these files, and "
+            "audit another peer's store."
+        )
+
+
+def audit_ledger(ledger: StoredLedger) -> LedgerAudit:
+    """Verify the ledger of each market. Raises StoreError if the disk fails."""
+    if not ledger.peer.genesis.witnesses:
+        return LedgerAudit([], [])
+    replica = ledger.peer.replica
+    checkpoint, markets = replica.checkpoints[-1], []
+    ledger.file.get(bytes(32))  # the first miss makes SQLite check the whole file
+    sums = replica.past.sums_at(checkpoint.number)
+    assert sums is not None, "a checkpoint is kept without its sums"
+    for index, market in enumerate(replica.genesis.markets):
+        audit = MarketAudit(replica.ledger(market.symbol))
+        _walk(audit, ledger)
+        if index < len(checkpoint.market_parts):
+            _compare(audit, checkpoint, index, _in_decimals(market, sums.markets[index]))
+        else:
+            audit.positions_match = True  # listed since: it has neither blocks nor positions there
+        audit.trade_count += sum(span.end - span.first for span, _ in audit.snapshot.segments)
+        audit.amounts.clear()
+        markets.append(audit)
+    return LedgerAudit(markets, [*ledger.file.damage])
+
+
+def _walk(audit: MarketAudit, ledger: StoredLedger) -> None:
+    """Check every block of a market. The order does not matter: each reference has its span."""
+    symbol, stack = audit.snapshot.symbol, list(audit.snapshot.roots)
+    while stack:
+        reference = stack.pop()
+        span, name = reference.span, f"ledger block {reference.id.hex()[:16]}"
+        stored, data = ledger.file.get(reference.id), ledger.load(reference)
+        is_corrupt = stored is not None and block_id(stored) != reference.id
+        if is_corrupt:
+            effect = "its trades can be recomputed" if data else describe_gap(symbol, span)
+            audit.problems.append(f"{name} is corrupt: {effect}")
+        if data is None:
+            anchors = anchors_within(audit.snapshot.anchors, reference)
+            lost = audit.corrupt if is_corrupt or ledger.file.damage else audit.absent
+            lost += _without(span, anchors)
+            stack += anchors
+            continue
+        try:
+            stack += _check_block(audit, reference, data)
+        except EncodingError as error:
+            audit.problems.append(f"{name} of {symbol} is invalid: {error}")
+            audit.is_contradictory = True
+
+
+def _check_block(audit: MarketAudit, reference: Reference, data: bytes) -> Roots:
+    """Count a block's trades, and return its children. Raises EncodingError."""
+    children, encoded = decode_block(data)
+    rows, span = Rows.decode(encoded), reference.span
+    times_ms, positions = rows.columns.times_ms, rows.columns.positions
+    own = Span(rows.first, rows.first + rows.count, positions[-1] + 1, min(times_ms), max(times_ms))
+    parts = [*(child.span for child in children), own]
+    if rows.market.symbol != audit.snapshot.symbol:
+        raise EncodingError(f"it holds trades of {rows.market.symbol}")
+    if [child.rank for child in children] != [*reversed(range(reference.rank))]:
+        raise EncodingError(f"its children do not fit its rank, {reference.rank}")
+    if (parts[0].first, own.end) != (span.first, span.end) or any(
+        older.end != newer.first for older, newer in pairwise(parts)
+    ):
+        raise EncodingError(f"it does not hold exactly trades {span.first} to {span.end - 1}")
+    if own.end_position != span.end_position or any(
+        part.earliest_ms < span.earliest_ms or part.latest_ms > span.latest_ms for part in parts
+    ):
+        raise EncodingError("its times or positions lie outside its span")
+    audit.block_count += 1
+    audit.trade_count += rows.count
+    for author, amounts in _in_decimals(rows.market, _sums_of(rows)).items():
+        audit.amounts[author] = [*map(add, audit.amounts.get(author, [ZERO] * 4), amounts)]
+    return children
+
+
+def _compare(audit: MarketAudit, checkpoint: Checkpoint, index: int, positions: Amounts) -> None:
+    """Compare the blocks with the checkpoint's number of trades, and with its positions."""
+    symbol, first, roots = audit.snapshot.symbol, audit.snapshot.first, audit.snapshot.roots
+    end, count = roots[-1].span.end if roots else first, checkpoint.totals[index].trades
+    if end != count:
+        audit.is_contradictory = True
+        audit.problems.append(
+            f"the ledger of {symbol} ends after {end:,} trades, but checkpoint "
+            f"{checkpoint.number} counts {count:,}"
+        )
+    if first or audit.trade_count != count:
+        return
+    differing = sorted(
+        author
+        for author in {*positions, *audit.amounts}
+        if positions.get(author) != audit.amounts.get(author)
+    )
+    audit.positions_match = not differing
+    if differing:
+        audit.is_contradictory = True
+        audit.problems.append(
+            f"the ledger of {symbol} does not add up to the positions in checkpoint "
+            f"{checkpoint.number}, for {', '.join(map(short, differing[:5]))}"
+        )
+
+
+def _sums_of(rows: Rows) -> dict[PeerId, Sums]:
+    columns, sums = rows.columns, {author: [0, 0, 0, 0] for author in rows.authors}
+    for taker, maker, side, price, lots in zip(
+        columns.takers,
+        columns.makers,
+        columns.taker_sides,
+        columns.prices,
+        columns.lots,
+        strict=True,
+    ):
+        buyer, seller = (taker, maker) if SIDES[side] == "buy" else (maker, taker)
+        sums[buyer][0] += lots
+        sums[seller][1] += lots
+        sums[buyer][2] += price * lots
+        sums[seller][3] += price * lots
+    return {author: (of[0], of[1], of[2], of[3]) for author, of in sums.items()}
+
+
+def _in_decimals(market: Market, sums: Mapping[PeerId, Sums]) -> Amounts:
+    """Convert sums from ticks and lots, which differ between the revisions of a market."""
+    lot, cash = market.lot_size, multiply(market.tick_size, market.lot_size)
+    return {author: [*map(multiply, of, (lot, lot, cash, cash))] for author, of in sums.items()}
+
+
+def _without(span: Span, anchors: Iterable[Reference]) -> list[Span]:
+    """Return the parts of a span that these disjoint trees, oldest first, do not cover."""
+    bounds = [span.first, *(bound for anchor in anchors for bound in anchor.span[:2]), span.end]
+    parts = zip(bounds[::2], bounds[1::2], strict=True)
+    return [span._replace(first=first, end=end) for first, end in parts if first < end]
+
+
+def _joined(spans: Iterable[Span]) -> list[Span]:
+    """Return the spans in order, with adjacent and nested ones merged."""
+    joined: list[Span] = []
+    for span in sorted(spans):
+        if joined and span.first <= (last := joined[-1]).end:
+            joined[-1] = Span(
+                last.first,
+                max(last.end, span.end),
+                max(last.end_position, span.end_position),
+                min(last.earliest_ms, span.earliest_ms),
+                max(last.latest_ms, span.latest_ms),
+            )
+        else:
+            joined.append(span)
+    return joined

@@ -1,0 +1,122 @@
+"""The source of an export: a running peer's socket, or a stopped peer's files."""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import partial
+
+import gossipbook as gb
+from gossipbook.cli.commands.ask import exchange, is_listening
+from gossipbook.cli.common.settlement import describe_beginning, time_after
+from gossipbook.cli.prompt.ledger_requests import (
+    PREFIX,
+    SNAPSHOT_REQUEST,
+    authors_of,
+    block_request,
+    read_snapshot,
+    snapshots_of,
+)
+from gossipbook.errors import ConnectionLost
+from gossipbook.genesis import time_at
+from gossipbook.ledger.query import Query, Reading, Snapshot, describe_gap
+from gossipbook.ledger.tree import Reference, block_id
+from gossipbook.services.json_fields import Fields
+from gossipbook.storage.offline_peer import open_ledger
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LedgerSource:
+    """The ledgers of all markets at one seal."""
+
+    snapshots: Sequence[Snapshot]
+    authors: Sequence[gb.PeerId]
+    load: Callable[[Reference], bytes | None]
+    """Returns a verified block, or None. Raises ConnectionLost and StoreError."""
+    remedy: str
+    """What to do about a block that cannot be loaded."""
+    is_behind: bool = False
+
+    def trades(self, snapshot: Snapshot, query: Query) -> Iterator[gb.Trade]:
+        """Return a market's trades, which are read block by block.
+
+        Raises HistoryForgotten: at once if the query reaches back before the ledger, and during the
+        iteration at a gap.
+        """
+        try:
+            return self._read(snapshot.symbol, Reading(snapshot, query))
+        except gb.HistoryForgotten:
+            origin = snapshot.origin
+            beginning = describe_beginning(snapshot.symbol, snapshot.first, time_at(origin.time_ms))
+            remedy = "give a later --before"
+            if query.start is not None:
+                remedy = f"export with --start {snapshot.first}"
+            elif query.after is not None:
+                remedy = f"leave out --after, or export with --after {time_after(origin.latest_ms)}"
+            raise gb.HistoryForgotten(f"{beginning}; {remedy}") from None
+
+    def _read(self, symbol: str, reading: Reading) -> Iterator[gb.Trade]:
+        while True:
+            try:
+                reference = reading.advance()
+            except gb.HistoryForgotten:
+                yield from reading.page
+                gap = reading.pending
+                raise gb.HistoryForgotten(
+                    f"{describe_gap(symbol, gap)}; {self.remedy}, or export the later ones with "
+                    f"--market {symbol} --start {gap.end}"
+                ) from None
+            yield from reading.page
+            if reference is None:
+                return
+            reading.page.clear()
+            reading.supply(self.load(reference))
+
+
+@contextmanager
+def open_source(store: str) -> Iterator[LedgerSource]:
+    """Yield the ledger of the peer with this store. Raises UsageError and StoreError."""
+    if is_listening(store):
+        yield _running(store)
+        return
+    with open_ledger(store) as ledger:
+        peer = ledger.peer
+        if peer.loaded.damage:
+            raise gb.StoreError(
+                f"{store} is damaged ({peer.loaded.damage[0]}), so its latest trades may be "
+                "missing; start its peer, which repairs it, and export again"
+            )
+        yield LedgerSource(
+            snapshots=snapshots_of(peer),
+            authors=authors_of(peer),
+            load=ledger.load,
+            remedy="start the peer, which fetches them from others",
+        )
+
+
+def _running(store: str) -> LedgerSource:
+    fields = _request(store, SNAPSHOT_REQUEST)
+    return LedgerSource(
+        snapshots=[read_snapshot(market) for market in fields["markets"]],
+        authors=[gb.PeerId(bytes.fromhex(key)) for key in fields["authors"]],
+        load=partial(_load, store),
+        remedy="link this peer to one that keeps them",
+        is_behind=not fields["caught_up"],
+    )
+
+
+def _load(store: str, reference: Reference) -> bytes | None:
+    try:
+        data = bytes.fromhex(_request(store, block_request(reference))["block"] or "")
+    except gb.UsageError:
+        raise ConnectionLost(f"the peer of {store} stopped answering; export again") from None
+    return data if block_id(data) == reference.id else None
+
+
+def _request(store: str, line: str) -> Fields:
+    reply = exchange(store, line)
+    if error := reply.get("error"):
+        if f"No such command '{PREFIX}'" in error:
+            error = f"the peer of {store} runs 0.3, which has no ledger; restart it, or stop it"
+        raise gb.UsageError(error)
+    fields: Fields = reply["fields"]
+    return fields

@@ -1,0 +1,1 @@
+"""Output, logging and parsing that several commands share."""

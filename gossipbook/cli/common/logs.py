@@ -1,0 +1,107 @@
+"""The log of a long-running command: text or JSON lines, on stderr or in a file.
+
+The library logs through the standard library (``gossipbook.*``) and is silent by itself::
+
+    2026-11-21 14:03:05.123 INFO  links: a1b2c3d4 is linked (203.0.113.5:7000)
+    {"ts": "2026-11-21T13:03:05.123Z", "level": "info", "logger": "gossipbook.links", ...}
+"""
+
+import json
+import logging
+import re
+import sys
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from logging.handlers import WatchedFileHandler
+
+import gossipbook as gb
+from gossipbook.cli.common.output import printable
+from gossipbook.identity import short
+
+BUILT_IN = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+
+
+def configure(level: str, *, as_json: bool, file: str | None) -> None:
+    """Write the library's log lines of ``level`` and above to stderr, or append them to a file,
+    which may be renamed meanwhile (logrotate). Replaces what an earlier call set up.
+
+    Raises UsageError for a file that cannot be written.
+    """
+    try:
+        handler = ToStderr() if file is None else WatchedFileHandler(file, encoding="utf-8")
+    except OSError as error:
+        raise gb.UsageError(
+            f"the log file {file} cannot be written: {error.strerror}; name another, or none to "
+            "log to stderr"
+        ) from None
+    handler.setFormatter(JsonLines() if as_json else TextLines())
+    root = logging.getLogger("gossipbook")
+    for known in root.handlers:
+        known.close()
+    root.handlers = [handler]
+    root.setLevel(level.upper())
+
+
+def reopen() -> None:
+    """Go on in a new log file if the old one was moved away, even if there is nothing to log."""
+    for handler in logging.getLogger("gossipbook").handlers:
+        if isinstance(handler, WatchedFileHandler):
+            handler.acquire()
+            try:
+                handler.reopenIfNeeded()
+            finally:
+                handler.release()
+
+
+def name_peers(names: Mapping[gb.PeerId, str]) -> None:
+    """Write these names before the first digits of ids, in lines for people."""
+    for handler in logging.getLogger("gossipbook").handlers:
+        if isinstance(handler.formatter, TextLines):
+            handler.formatter.names = names
+
+
+class TextLines(logging.Formatter):
+    """A line a person reads. Nothing that a remote peer said moves the cursor or fakes a line."""
+
+    names: Mapping[gb.PeerId, str] = {}
+
+    def format(self, record: logging.LogRecord) -> str:
+        time = datetime.fromtimestamp(record.created).isoformat(" ", "milliseconds")
+        level = record.levelname.replace("WARNING", "WARN")
+        name = record.name.removeprefix("gossipbook.")
+        text = re.sub(r"\b[0-9a-f]{8}\b", self._name, printable(record.getMessage()))
+        line = f"{time} {level:<5} {name}: {text}"
+        return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
+
+    def _name(self, digits: re.Match[str]) -> str:
+        """The digits, after the name of the member whose id begins with them."""
+        known = [name for key, name in self.names.items() if short(key) == digits[0]]
+        return f"{known[0]} ({digits[0]})" if len(known) == 1 else digits[0]
+
+
+class JsonLines(logging.Formatter):
+    """One JSON object a line: ts (UTC), level, logger, message, and the record's extra fields."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        time = datetime.fromtimestamp(record.created, UTC).isoformat("T", "milliseconds")
+        line: dict[str, object] = {
+            "ts": time.replace("+00:00", "Z"),
+            "level": record.levelname.lower(),
+            "logger": record.name,
+            "message": record.getMessage(),
+        }
+        extra = vars(record).items()
+        line |= {name: value for name, value in extra if name not in BUILT_IN and name not in line}
+        if record.exc_info:
+            line["traceback"] = self.formatException(record.exc_info)
+        return json.dumps(line, default=str)
+
+
+class ToStderr(logging.Handler):
+    """Writes to the stderr of the moment: a prompt that is being edited replaces it."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            print(self.format(record), file=sys.stderr, flush=True)
+        except Exception:
+            self.handleError(record)

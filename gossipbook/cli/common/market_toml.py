@@ -1,0 +1,86 @@
+"""One `[[markets]]` table of a network's TOML, with its funds and trading hours."""
+
+from collections.abc import Mapping
+from datetime import date, datetime, time
+from difflib import get_close_matches
+from typing import Any
+
+import gossipbook as gb
+from gossipbook.cli.common.terms import parse_time
+from gossipbook.genesis.amounts import shorten
+
+SIZES = ("tick_size", "lot_size", "self_trade")
+MARKET_KEYS = " ".join([*SIZES, "funds", "member_funds", "opens", "closes"])
+AMOUNTS = '{ quantity = 5, cash = "500.00" }'
+
+
+def make_market(table: dict[str, Any], members: Mapping[str, bytes]) -> gb.Market:
+    """Return the market in a table whose keys are all known. Raises UsageError."""
+    arguments = {key: table[key] for key in ("symbol", *SIZES) if key in table}
+    bare = gb.Market(**arguments)
+    funds: dict[gb.PeerId | None, gb.Funds] = {}
+    if "funds" in table:
+        funds[None] = _read_funds(table["funds"], "funds", bare)
+    by_name = table.get("member_funds", {})
+    if not isinstance(by_name, dict):
+        raise gb.UsageError(
+            f"member_funds of {bare.symbol}: {shorten(by_name)} is not a table; write "
+            f"member_funds.alice = {AMOUNTS}"
+        )
+    for name, amounts in by_name.items():
+        key = _find_member(name, members, bare.symbol)
+        if key in funds:
+            raise gb.UsageError(f"member_funds of {bare.symbol}: {name} is there twice; remove one")
+        funds[key] = _read_funds(amounts, f"member_funds.{name}", bare)
+    opens, closes = [
+        _read_time(table.get(key), f"{key} of {bare.symbol}") for key in ("opens", "closes")
+    ]
+    return gb.Market(**arguments, funds=funds or None, opens=opens, closes=closes)
+
+
+def _read_funds(amounts: object, field: str, bare: gb.Market) -> gb.Funds:
+    where = f"{field} of {bare.symbol}"
+    if not isinstance(amounts, dict) or not amounts:
+        raise gb.UsageError(
+            f"{where}: {shorten(amounts)} is not a table of amounts; write {field} = {AMOUNTS}"
+        )
+    for key, amount in amounts.items():
+        if key not in gb.Funds._fields:
+            hint = "write quantity, cash or both"
+            if isinstance(amount, dict):
+                hint = f"write member_funds.{key} = {AMOUNTS} for one member"
+            elif key in MARKET_KEYS.split():
+                hint = f"move it above the table {field}"
+            raise gb.UsageError(f"{where}: {key} is unknown; {hint}")
+    try:
+        funds = gb.Funds(**amounts)
+        gb.Market(bare.symbol, bare.tick_size, bare.lot_size, funds=funds)
+    except gb.InvalidGenesis as error:
+        raise gb.UsageError(f"{where}: {str(error).partition(': ')[2]}") from None
+    return funds
+
+
+def _find_member(name: str, members: Mapping[str, bytes], symbol: str) -> gb.PeerId:
+    if name in members:
+        return gb.PeerId(members[name])
+    if len(name) == 64 and set(name.lower()) <= set("0123456789abcdef"):
+        return gb.PeerId(bytes.fromhex(name))
+    by_lower = {known.lower(): known for known in members}
+    near = get_close_matches(name.lower(), by_lower, n=1)
+    hint = "write a name from [members], or the 64 hex digits of a key"
+    if near:
+        hint = f"did you mean {by_lower[near[0]]}?"
+    elif name in gb.Funds._fields:
+        hint = f"write funds = {AMOUNTS} for all members"
+    elif name in MARKET_KEYS.split():
+        hint = "move it above the table member_funds"
+    raise gb.UsageError(f"member_funds of {symbol}: {shorten(name)} is not a member; {hint}")
+
+
+def _read_time(value: object, where: str) -> datetime | None:
+    if value is None:
+        return None
+    try:
+        return parse_time(value.isoformat() if isinstance(value, date | time) else str(value))
+    except gb.UsageError as error:
+        raise gb.UsageError(f"{where}: {error}") from None

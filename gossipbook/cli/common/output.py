@@ -1,0 +1,164 @@
+"""Answers to the user of a peer: lines for people, and the same values as fields for JSON."""
+
+import os
+import re
+import sys
+from collections.abc import Iterable, Sequence
+from itertools import repeat
+from typing import Any, Literal, NamedTuple, TypeAlias
+
+import click
+
+import gossipbook as gb
+from gossipbook.book.payload import Placement
+from gossipbook.peer_view import PeerView
+from gossipbook.services.json_fields import (
+    Fields,
+    exact,
+    number_of,
+    order_fields,
+    own_part,
+    trade_fields,
+)
+
+Tone: TypeAlias = Literal["plain", "good", "bad", "loud", "dim"]
+STYLES: dict[Tone, dict[str, Any]] = {
+    "plain": {"reset": False},
+    "good": {"fg": "green"},
+    "bad": {"fg": "red"},
+    "loud": {"fg": "white", "bg": "red", "bold": True},
+    "dim": {"dim": True},
+}
+
+
+class Line(NamedTuple):
+    """One line for people; without line breaks."""
+
+    text: str
+    tone: Tone = "plain"
+
+
+class Answer(NamedTuple):
+    lines: Sequence[Line]
+    fields: Fields
+
+
+class Names:
+    """The names of peers, orders and trades at one peer.
+
+    An order is named by its author and entry: alice/12, and #12 at alice's own peer. So its name
+    stays the same after a restart, even if the past was forgotten.
+    """
+
+    def __init__(self, peer: PeerView) -> None:
+        self._peer = peer
+
+    def own_orders(self) -> dict[str, gb.OrderId]:
+        """All known own orders by name, oldest first."""
+        peer, markets = self._peer, self._peer.genesis.markets
+        log = peer.replica.logs.get(peer.peer_id)
+        older = [*peer.orders(), *peer.orders(closed=True, last=1_000)]  # entries may be forgotten
+        known = {order.order_id for order in older}
+        for entry in log.entries if log else ():
+            for index, commands in peer.replica.commands_in(entry):
+                placed = [key for key, command in commands if isinstance(command, Placement)]
+                known.update(gb.OrderId(markets[index].symbol, *key) for key in placed)
+        by_age = sorted(known, key=lambda order_id: order_id[2:])
+        return {self.order(order_id): order_id for order_id in by_age}
+
+    def own_order(self, name: str) -> gb.OrderId | None:
+        """The own order with this name, without a look at the others; None if it is not known."""
+        numbers = re.fullmatch(r"#([1-9][0-9]{0,17})(?:\.([1-9][0-9]{0,2}))?", name)
+        if numbers is None:
+            return None
+        peer, markets = self._peer, self._peer.genesis.markets
+        seq, index = int(numbers[1]) - 1, int(numbers[2] or 1) - 1
+        log = peer.replica.logs.get(peer.peer_id)
+        for entry in log.between(seq, seq + 1) if log else ():
+            for market, commands in peer.replica.commands_in(entry):
+                for key, command in commands:
+                    if key[2] == index and isinstance(command, Placement):
+                        return gb.OrderId(markets[market].symbol, *key)
+        ids = [gb.OrderId(market.symbol, peer.peer_id, seq, index) for market in markets]
+        return next((order_id for order_id in ids if peer.order(order_id)), None)
+
+    def peer(self, peer_id: gb.PeerId) -> str:
+        """The member's name, or the first digits of the id."""
+        return self._peer.names.get(peer_id, peer_id.hex()[:8])
+
+    def key(self, peer_id: gb.PeerId) -> str:
+        """The member's name, or the whole id: both are unique."""
+        return self._peer.names.get(peer_id, peer_id.hex())
+
+    def order(self, order_id: gb.OrderId) -> str:
+        """#3 for our own order in the third entry of our log, #3.2 for the second one there."""
+        own = order_id.author == self._peer.peer_id
+        return ("#" if own else f"{self.peer(order_id.author)}/") + number_of(order_id)
+
+    def own_part(self, trade: gb.Trade) -> tuple[gb.OrderId, gb.Side] | None:
+        """Our order in a trade (the taker if both are ours) and its side; None if none is."""
+        return own_part(trade, self._peer.peer_id)
+
+    def tell_order(self, order_id: gb.OrderId) -> tuple[Line, Fields]:
+        """An order's state."""
+        label, order = self.order(order_id), self._peer.order(order_id)
+        fields = order_fields(self._peer, order_id, order)
+        if order is None:
+            return Line(f"{label} {self._why_missing(order_id, fields['state'])}"), fields
+        tones: dict[str, Tone] = {"filled": "good", "rejected": "bad"}
+        return Line(f"{label} {order}", tones.get(order.state, "plain")), fields
+
+    def _why_missing(self, order_id: gb.OrderId, state: str) -> str:
+        """The words for an order that no book knows."""
+        if state == "unknown":
+            return "is not known, or not any more"
+        if order_id.author != self._peer.peer_id:
+            return "is not here yet"
+        return "is signed and stored, and counts once this machine's clock has come to its time"
+
+    def tell_trade(self, trade: gb.Trade) -> tuple[Line, Fields]:
+        """A trade from our own side, if we took part: "#3 bought 40 at 49.90 from alice"."""
+        own, side = self.own_part(trade) or (trade.taker, None)
+        other = trade.maker if own == trade.taker else trade.taker
+        did, to = ("sold", "to") if side == "sell" else ("bought", "from")
+        whom = f"{to} {self.peer(other.author)}"
+        if other.author == own.author:
+            whom = f"with your own {self.order(other)}"
+        text = f"{self.order(own)} {did} {trade.quantity:f} at {trade.price:f} {whom}"
+        fields = trade_fields(trade, self._peer.peer_id)
+        return Line(text, "good"), {**fields, "at": fields["time"]}  # the old name of `time`
+
+
+def table(
+    heads: Sequence[str], rows: Iterable[Iterable[object]], tones: Iterable[Tone] = repeat("plain")
+) -> list[Line]:
+    """Aligned columns. Numbers stand to the right, and so does a column whose head begins with ">".
+    None is shown as "-"."""
+    rows, cells = [list(row) for row in rows], [[head.lstrip(">") for head in heads]]
+    for row in rows:
+        values = ["-" if value is None else exact(value) for value in row]
+        cells.append([f"{value:,}" if type(value) is int else str(value) for value in values])
+    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    sides = [
+        ">" if head.startswith(">") or all(isinstance(value, int) for value in column) else "<"
+        for head, *column in zip(heads, *rows, strict=True)
+    ]
+    texts = ["  ".join(map("{:{}{}}".format, row, sides, widths)).rstrip() for row in cells]
+    return [Line(texts[0], "dim"), *map(Line, texts[1:], tones)]
+
+
+def printable(text: str) -> str:
+    """The text with control characters as escapes, so that no terminal acts on them."""
+    if text.isprintable():
+        return text
+    joiners = "\u200c\u200d"  # they make one sign of two
+    return "".join(
+        char if char.isprintable() or char in joiners else ascii(char)[1:-1] for char in text
+    )
+
+
+def say(lines: Iterable[Line]) -> None:
+    """Print lines, coloured if stdout is a terminal. Nothing in them moves its cursor."""
+    for text, tone in lines:
+        line = click.style(printable(text), **STYLES[tone])
+        click.echo(line, sys.stdout, color=False if "NO_COLOR" in os.environ else None)

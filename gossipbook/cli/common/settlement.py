@@ -1,0 +1,108 @@
+"""Settlement records: final trades by buyer and seller, and net amounts by member.
+
+Amounts are exact, whatever the decimal context.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import NamedTuple
+
+import gossipbook as gb
+from gossipbook.genesis import time_at
+from gossipbook.market_data.exact import ZERO, add, multiply, subtract
+from gossipbook.services.json_fields import exact
+
+
+class TradeRow(NamedTuple):
+    """A final trade. A name is None if the key has none."""
+
+    id: str
+    time: str
+    market: str
+    buyer: str | None
+    buyer_key: str
+    seller: str | None
+    seller_key: str
+    price: str
+    quantity: str
+    value: str
+
+
+class NetRow(NamedTuple):
+    """One member's balance in one market: bought minus sold, and received minus paid."""
+
+    market: str
+    member: str | None
+    member_key: str
+    quantity: str
+    cash: str
+
+
+def trade_row(trade: gb.Trade, names: Mapping[gb.PeerId, str]) -> TradeRow:
+    """Return the record of a trade."""
+    buyer, seller = buyer_and_seller(trade)
+    return TradeRow(
+        trade.id,
+        str(exact(trade.time)),
+        trade.market,
+        names.get(buyer),
+        buyer.hex(),
+        names.get(seller),
+        seller.hex(),
+        f"{trade.price:f}",
+        f"{trade.quantity:f}",
+        f"{multiply(trade.price, trade.quantity):f}",
+    )
+
+
+def net_rows(
+    symbol: str,
+    trades: Iterable[gb.Trade],
+    names: Mapping[gb.PeerId, str],
+    member: gb.PeerId | None = None,
+) -> Iterator[NetRow]:
+    """Yield the balances from one market's trades, by name; with ``member``, only that one's."""
+    balances: dict[gb.PeerId, tuple[Decimal, Decimal]] = {}
+    for trade in trades:
+        (buyer, seller), value = buyer_and_seller(trade), multiply(trade.price, trade.quantity)
+        quantity, cash = balances.get(buyer, (ZERO, ZERO))
+        balances[buyer] = add(quantity, trade.quantity), subtract(cash, value)
+        quantity, cash = balances.get(seller, (ZERO, ZERO))
+        balances[seller] = subtract(quantity, trade.quantity), add(cash, value)
+    for key in sorted(balances, key=lambda key: (key not in names, names.get(key, ""), key)):
+        if member in (None, key):
+            quantity, cash = balances[key]
+            yield NetRow(symbol, names.get(key), key.hex(), f"{quantity:f}", f"{cash:f}")
+
+
+def buyer_and_seller(trade: gb.Trade) -> tuple[gb.PeerId, gb.PeerId]:
+    """Return the keys of both sides."""
+    taker, maker = trade.taker.author, trade.maker.author
+    return (taker, maker) if trade.taker_side == "buy" else (maker, taker)
+
+
+def describe_beginning(symbol: str, first: int, begins: datetime) -> str:
+    """Return the note for a ledger that lacks the ``first`` trades of its market."""
+    return (
+        f"the ledger of {symbol} begins at {exact(begins)}, with trade {first}: earlier trades "
+        "were made before the network's upgrade from 0.3, and are only in archives"
+    )
+
+
+def time_after(latest_ms: int) -> str:
+    """Return the least value of ``--after`` that excludes this millisecond."""
+    return str(exact(time_at(latest_ms + 1)))
+
+
+def read_time(text: str) -> datetime:
+    """Parse a date or time in ISO 8601, which is in UTC unless it has an offset. Raises
+    UsageError."""
+    try:
+        time = datetime.fromisoformat(text)
+    except ValueError:
+        raise gb.UsageError(
+            f"invalid time {text[:60]!r}: write 2026-01-31 or 2026-01-31T12:00 for UTC, or "
+            "2026-01-31T12:00+01:00"
+        ) from None
+    return time if time.tzinfo else time.replace(tzinfo=UTC)

@@ -1,0 +1,175 @@
+"""A market's funds and trading hours in words: its terms, their changes, and available funds."""
+
+import re
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime
+
+import gossipbook as gb
+from gossipbook.cli.common.output import Answer, Line, Names, table
+from gossipbook.genesis import time_at
+from gossipbook.peer_view import PeerView
+from gossipbook.services.json_fields import (
+    Fields,
+    available_fields,
+    market_fields,
+    market_state,
+    terms_fields,
+)
+
+MOST_NEWS_CHANGES = 8  # a table of funds has up to 1,300 rows
+
+
+def describe_terms(market: gb.Market, names: Mapping[gb.PeerId, str]) -> list[Line]:
+    """Return a market's hours and funds, one indented line each."""
+    keys = sorted(_named_keys(market), key=lambda key: (key not in names, names.get(key, ""), key))
+    terms = _in_words(market, keys, names)
+    width = max(len(what) for what, _ in terms)
+    return [Line(f"  {what:<{width}}  {value}") for what, value in terms]
+
+
+def describe_markets(network: gb.Genesis) -> list[Line]:
+    """Return the terms of each market that has some, with its state by this machine's clock."""
+    lines, now = [], datetime.now(UTC)
+    for market in network.markets:
+        if market.has_terms:
+            lines.append(Line(f"{market.symbol} is {market_state(market, now)}"))
+            lines += describe_terms(market, network.names)
+    return lines
+
+
+def describe_changes(
+    before: gb.Genesis, market: gb.Market, names: Mapping[gb.PeerId, str]
+) -> list[str]:
+    """Return how a market differs from the one in a network; nothing if its terms are the same."""
+    if not changes_terms(before, market):
+        return []
+    old = before.market(market.symbol) if before.lists(market.symbol) else gb.Market(market.symbol)
+    keys = sorted({*_named_keys(old), *_named_keys(market)})
+    sizes = [
+        ("tick", f"{old.tick_size:f}", f"{market.tick_size:f}"),
+        ("lot", f"{old.lot_size:f}", f"{market.lot_size:f}"),
+        ("self-trade", old.self_trade, market.self_trade),
+    ]
+    pairs = zip(_in_words(old, keys, names), _in_words(market, keys, names), strict=True)
+    terms = [(what, was, now) for (what, was), (_, now) in pairs]
+    return [f"{what}: {was} -> {now}" for what, was, now in (*sizes, *terms) if was != now]
+
+
+def changes_terms(before: gb.Genesis, market: gb.Market) -> bool:
+    """Return whether a market has other funds or hours than it has in a network."""
+    if not before.lists(market.symbol):
+        return market.has_terms
+    old = before.market(market.symbol)
+    return (old.funds, old.opens, old.closes) != (market.funds, market.opens, market.closes)
+
+
+def describe_revisions(
+    peer: PeerView, before: gb.Genesis, now: gb.Genesis
+) -> list[tuple[Line, Fields]]:
+    """Return the news for each market whose terms have changed."""
+    news = []
+    for market in now.markets:
+        if changes := describe_changes(before, market, peer.names):
+            if (more := len(changes) - MOST_NEWS_CHANGES) > 0:
+                changes[MOST_NEWS_CHANGES:] = [f"{more:,} more, see `terms {market.symbol}`"]
+            state = state_of(peer, market)
+            line = Line(f"{market.symbol} has new terms, and is {state}: {'; '.join(changes)}")
+            news.append((line, {"market": market.symbol, "state": state, **terms_fields(market)}))
+    return news
+
+
+def state_of(peer: PeerView, market: gb.Market) -> str:
+    """Return a market's state by the network's clock."""
+    return market_state(market, time_at(peer._local_ms()))
+
+
+def answer_terms(peer: PeerView, symbol: str) -> Answer:
+    """Return the answer to `terms`."""
+    market = peer.genesis.market(symbol)
+    state = state_of(peer, market)
+    sizes = f"tick {market.tick_size:f}, lot {market.lot_size:f}, self-trade {market.self_trade}"
+    head = Line(f"{symbol} is {state}; {sizes}", "plain" if state == "open" else "bad")
+    fields = {**market_fields(market), **terms_fields(market), "state": state}
+    return Answer([head, *describe_terms(market, peer.names)], fields)
+
+
+def answer_funds(peer: PeerView, keys: Iterable[gb.PeerId], symbol: str | None) -> Answer:
+    """Return the answer to `funds`: what these keys have available, in one market or in all."""
+    names, funded = Names(peer), [market.symbol for market in peer.genesis.markets if market.funds]
+    symbols = [listed for listed in funded if symbol in (None, listed)]
+    if not symbols:
+        none = f"{symbol} has no funds" if symbol else "no market has funds"
+        return Answer([Line(f"{none}: orders are not limited", "dim")], {"available": []})
+    keys = sorted(keys, key=names.peer)
+    found = [(key, available_fields(peer, listed, key)) for listed in symbols for key in keys]
+    rows = [(row["market"], names.peer(key), row["quantity"], row["cash"]) for key, row in found]
+    heads = ("market", "member", ">available quantity", ">available cash")
+    return Answer(table(heads, rows), {"available": [row for _, row in found]})
+
+
+def explain_rejection(peer: PeerView, symbol: str, reason: str | None) -> tuple[str, Fields]:
+    """Return what to append to an own rejection by a market's terms; nothing for other reasons."""
+    market = peer.genesis.market(symbol)
+    if reason == "insufficient-funds" and (funds := peer.available(symbol)) is not None:
+        return f"; available: {_amounts(funds)}", {"available": available_fields(peer, symbol)}
+    if reason != "market-closed":
+        return "", {}
+    state = state_of(peer, market)
+    texts = {
+        "halted": "; the witnesses have halted it",
+        "pre-open": f"; it opens at {format_time(market.opens)}",
+        "closed": f" since {format_time(market.closes)}",
+    }
+    return texts.get(state, ""), {"market_state": state}
+
+
+def with_names(text: str, names: Mapping[gb.PeerId, str]) -> str:
+    """Return a message of the library with the names of members in place of shortened keys."""
+    by_digits = {key.hex()[:8]: name for key, name in names.items()}
+    return re.sub(r"\b[0-9a-f]{8}\b", lambda digits: by_digits.get(digits[0], digits[0]), text)
+
+
+def parse_time(text: str) -> datetime:
+    """Parse an opening or closing time. Raises UsageError.
+
+    The zone is required: local time differs between witnesses, and UTC is rarely what is meant.
+    """
+    try:
+        time = datetime.fromisoformat(text.upper())
+    except ValueError:
+        time = None
+    if time is None or time.tzinfo is None:
+        raise gb.UsageError(
+            f"{text[:60]!r} is not a date and time with a zone; write 2030-01-31T09:00:00+01:00, "
+            "or 2030-01-31T08:00:00Z for UTC"
+        )
+    return time
+
+
+def format_time(time: datetime | None) -> str:
+    """Return an opening or closing time as it can be typed."""
+    if time is None or time == gb.HALTED:
+        return "halted" if time else "not set"
+    precision = "milliseconds" if time.microsecond else "seconds"
+    return time.isoformat(timespec=precision).replace("+00:00", "Z")
+
+
+def _named_keys(market: gb.Market) -> list[gb.PeerId]:
+    return [key for key in market.funds or () if key is not None]
+
+
+def _in_words(
+    market: gb.Market, keys: list[gb.PeerId], names: Mapping[gb.PeerId, str]
+) -> list[tuple[str, str]]:
+    """Return each term with its value, with a row of funds for each of these keys."""
+    rows = market.funds or {}
+    default = _amounts(rows[None]) if None in rows else "nothing" if rows else "no limit"
+    terms = [("opens", format_time(market.opens)), ("closes", format_time(market.closes))]
+    for key in keys:
+        own = _amounts(rows[key]) if key in rows else "not set"
+        terms.append((f"funds of {names.get(key, key.hex())}", own))
+    return [*terms, ("funds of others" if keys else "funds of each", default)]
+
+
+def _amounts(funds: gb.Funds) -> str:
+    return f"quantity {funds.quantity:f}, cash {funds.cash:f}"

@@ -1,0 +1,1 @@
+"""The fault scenario of `gossipbook demo` and `gossipbook simulate`, and its displays."""

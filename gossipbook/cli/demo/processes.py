@@ -1,0 +1,434 @@
+"""Peers as processes, with stores on disk and TLS links, behind the methods of a simulated cluster.
+
+Each runs `gossipbook peer --json` and gets commands through its prompt. The faults are real: a peer
+is cut off with SIGSTOP, it crashes with SIGKILL, and its key signs two histories because a backup
+of its store is started, too.
+"""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from decimal import Decimal
+from pathlib import Path
+from tempfile import mkdtemp
+from time import monotonic, sleep
+from types import SimpleNamespace
+from typing import Any, Self, TypeAlias, cast
+
+import gossipbook as gb
+from gossipbook.book.order_types import NUMBERS, ORDER_TYPES
+from gossipbook.sim.checkers import check_books, check_equal, check_proofs, check_replay
+from gossipbook.sim.cluster import ClusterCounters
+from gossipbook.sim.faults import Crash, Equivocate, Fault, Partition
+from gossipbook.storage.offline_peer import read_store
+
+POLL_S = 0.02
+NEWS_S = 2.0  # a prompt keeps the latest 1,000 pieces of news
+LOG_TAIL_CHARACTERS = 2_000
+
+
+class ProcessFailed(Exception):
+    """A process ended by itself, or not as it should."""
+
+
+TradeName: TypeAlias = tuple[str, ...]
+
+
+class PeerProcess:
+    """`gossipbook peer --json` in one process after another, asked through its prompt."""
+
+    process: subprocess.Popen[bytes]
+    program: Sequence[str] = (sys.executable, "-m", "gossipbook")
+    environment: Mapping[str, str] | None = None
+
+    def __init__(self, name: str, *, network: Path, key: Path, store: Path) -> None:
+        self.name = name
+        self.network = network
+        self.key = key
+        self.store = store
+        self.log = store.with_suffix(".log")
+        self._log_begin = 0
+
+    def start(self, *options: str) -> None:
+        """Start the process; returns at once."""
+        files = ["--network", str(self.network), "--key", str(self.key), "--store", str(self.store)]
+        with self.log.open("ab") as log:
+            self._log_begin = log.tell()
+            self.process = subprocess.Popen(
+                [*self.program, "peer", "--json", *files, *options],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                env=self.environment,
+                process_group=0,  # Ctrl-C is for the parent alone, which ends the others
+            )
+
+    def tell(self, line: str) -> None:
+        assert self.process.stdin is not None
+        with suppress(BrokenPipeError):  # then the answer is missing, too
+            self.process.stdin.write(f"{line}\n".encode())
+            self.process.stdin.flush()
+
+    def ask(self, line: str) -> dict[str, Any]:
+        """The answer to a command. Raises UsageError if it is refused."""
+        self.tell(line)
+        assert self.process.stdout is not None
+        line = self.process.stdout.readline().decode()
+        if not line:
+            raise self._failure()
+        answer: dict[str, Any] = json.loads(line)
+        if "error" in answer:
+            raise gb.UsageError(answer["error"])
+        return answer
+
+    def leave(self) -> None:
+        """Let it say goodbye, and wait until the process has ended."""
+        self.process.communicate()
+        if self.process.returncode not in (0, 1):  # 1: some command was refused
+            raise self._failure()
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.communicate()
+
+    def logged(self) -> str:
+        """The log of the latest process."""
+        return self.log.read_bytes()[self._log_begin :].decode(errors="replace").rstrip()
+
+    def _failure(self) -> ProcessFailed:
+        """The error for a process that has ended, with the end of its log."""
+        self.process.communicate()  # closes the pipes
+        how = subprocess.CalledProcessError(self.process.returncode, self.name)  # names the signal
+        return ProcessFailed(f"{how}\n{self.logged()[-LOG_TAIL_CHARACTERS:]}")
+
+
+class RemotePeer(PeerProcess):
+    """A peer of the demo, with what the demo has to know of it."""
+
+    def __init__(self, index: int, name: str, folder: Path, key: str) -> None:
+        network, key_file = folder / "demo.network", folder / f"{key}.key"
+        super().__init__(name, network=network, key=key_file, store=folder / f"{name}.db")
+        self.index = index
+        self.keypair = gb.Keypair.load_or_create(self.key)
+        self.peer_id = self.keypair.peer_id
+        self.correct = True
+        self.frozen = False
+        self.address = ""
+        self.status: dict[str, Any] = {}
+        """Its latest status; empty while it is down."""
+        self.taken_back: tuple[set[TradeName], set[TradeName]] = set(), set()
+        """Own trades that it saw and lost again: before they were final, and after."""
+        self._final: set[TradeName] = set()
+        self._ready = False
+
+    def start(self, *options: str) -> None:
+        super().start(*options, "--listen", "127.0.0.1:0")
+
+    def meet(self) -> None:
+        """Wait until its prompt answers."""
+        self.address = self.ask("whoami")["address"]
+        self.statistics()
+
+    def kill(self) -> None:
+        super().kill()
+        self.status, self._ready = {}, False
+
+    def freeze(self) -> None:
+        """Stop it with SIGSTOP, and return once it has stopped. Raises ProcessFailed."""
+        self.statistics()
+        self.process.send_signal(signal.SIGSTOP)
+        if self.process.returncode is None:
+            _, status = os.waitpid(self.process.pid, os.WUNTRACED)
+            if not os.WIFSTOPPED(status):  # this wait has reaped it, so Popen cannot
+                self.process.returncode = os.waitstatus_to_exitcode(status)
+        if self.process.returncode is not None:
+            raise self._failure()
+        self.frozen = True
+
+    def thaw(self) -> None:
+        self.process.send_signal(signal.SIGCONT)
+        self.frozen = self._ready = False
+
+    @property
+    def alive(self) -> bool:
+        return bool(self.status)
+
+    @property
+    def _answers(self) -> bool:
+        return self.process.returncode is None and not self.frozen
+
+    @property
+    def can_submit(self) -> bool:
+        self._ready = self._ready or (self.statistics().can_sign and self.caught_up)
+        return self._ready and not self.frozen
+
+    @property
+    def caught_up(self) -> bool:
+        return bool(self.status["caught_up"])
+
+    @property
+    def entry_count(self) -> int:
+        return int(self.statistics().entries)
+
+    @property
+    def root(self) -> bytes:
+        return bytes.fromhex(self.statistics().root)
+
+    def statistics(self) -> Any:
+        """Its status as attributes, named as in ``PeerStatistics``."""
+        if self._answers:
+            self.status = self.ask("status")
+        return SimpleNamespace(**self.status)
+
+    def read_news(self) -> None:
+        """Note which of its own trades were taken back since the last call."""
+        for told in self.ask("news")["news"] if self._answers else ():
+            if told["kind"] not in ("busted", "final"):
+                continue
+            trade = tuple([told[key] for key in ("taker", "maker", "price", "quantity", "time")])
+            if told["kind"] == "final":
+                self._final.add(trade)
+            else:
+                self.taken_back[trade in self._final].add(trade)
+
+    def depth(self, market: str, levels: int) -> list[list[gb.PriceLevel]]:
+        """The best bids and asks."""
+        told = self.ask(f"book {levels} in {market}") if self._answers else {}
+        return [
+            [
+                gb.PriceLevel(Decimal(level["price"]), Decimal(level["quantity"]), level["orders"])
+                for level in told.get(side, ())
+            ]
+            for side in ("bids", "asks")
+        ]
+
+
+class Processes:
+    """A peer for each of the ``names``; the last joins later. Leaving the block ends all processes.
+
+    The stores are in ``keep``, or in a temporary folder, which is kept only if something went
+    wrong. ``watch`` is called often. Raises UsageError if the folder cannot be used.
+    """
+
+    sentences: Mapping[type[Fault], tuple[str, str]] = {
+        Partition: (
+            "{who} cut off: frozen with SIGSTOP; the connections stand, and nobody is told",
+            "{who} goes on with SIGCONT",
+        ),
+        Crash: ("{who} is killed with SIGKILL; its store stays", Crash.words[1]),
+        Equivocate: ("a backup of {who}'s store is started under the same key, beside {who}", ""),
+    }
+
+    def __init__(
+        self,
+        genesis: gb.Genesis,
+        names: Sequence[str],
+        *,
+        keep: Path | None,
+        watch: Callable[[], None],
+    ) -> None:
+        if not hasattr(signal, "SIGSTOP"):
+            raise gb.UsageError("this system cannot freeze a process; leave out --processes")
+        self.genesis = genesis
+        self.folder = make_folder(keep)
+        self.stays = keep is not None
+        self.peers: list[RemotePeer] = []
+        self.partitioned: frozenset[int] = frozenset()
+        self._names = names
+        self._watch = watch
+        self._backups: list[RemotePeer] = []
+        self._ended: list[dict[str, Any]] = []  # the last status of each process that was killed
+
+    def __enter__(self) -> Self:
+        files = [self.folder / f"{name}.key" for name in self._names[:-1]]
+        keys = [gb.Keypair.load_or_create(file).peer_id for file in files]
+        self.genesis = gb.Genesis(self.genesis.name, self.genesis.markets, witnesses=keys)
+        self.genesis.save(self.folder / "demo.network")
+        try:
+            self._add().meet()  # all others are told its address
+            for _ in self._names[1:-1]:
+                self._add()
+            for peer in self.peers[1:]:
+                peer.meet()
+        except BaseException:
+            self.__exit__()
+            raise
+        self._started_s = self._due_s = self._news_due_s = monotonic()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for peer in (*self.peers, *self._backups):
+            peer.kill()
+        if not self.stays:
+            shutil.rmtree(self.folder, ignore_errors=True)
+
+    def _add(self) -> RemotePeer:
+        name = self._names[len(self.peers)]
+        peer = RemotePeer(len(self.peers), name, self.folder, key=name)
+        peer.start("--alone", *self._contacts())
+        self.peers.append(peer)
+        return peer
+
+    def _contacts(self) -> list[str]:
+        return [f"--join={peer.address}" for peer in self.correct_peers if peer.address]
+
+    @property
+    def now(self) -> float:
+        return monotonic() - self._started_s
+
+    @property
+    def correct_peers(self) -> list[RemotePeer]:
+        return [peer for peer in self.peers if peer.alive and peer.correct]
+
+    @property
+    def counters(self) -> ClusterCounters:
+        """Counts from the latest status of each peer."""
+        told = [*self._ended, *(peer.status for peer in self.peers if peer.status)]
+        return ClusterCounters(
+            messages=sum(status["sent_messages"] for status in told),
+            message_bytes=sum(status["sent_bytes"] for status in told),
+            commands_undone=sum(status["undone_commands"] for status in self._ended),
+        )
+
+    def settled_roots(self) -> dict[int, bytes]:
+        """The root of each peer now. No order is placed while the peers are asked."""
+        return {peer.index: peer.root for peer in self.peers if peer.alive}
+
+    def run_for(self, seconds: float) -> None:
+        """Let time pass, less what the orders since the last call took."""
+        self._due_s = max(self._due_s + seconds, monotonic() - 1.0)
+        sleep(max(0.0, self._due_s - monotonic()))
+        if monotonic() >= self._news_due_s:
+            self._news_due_s = monotonic() + NEWS_S
+            self._read_news()
+        self._watch()
+
+    def _read_news(self) -> None:
+        for peer in self.peers:
+            peer.read_news()
+
+    def run_until_converged(self, deadline: float) -> None:
+        """Wait until the correct peers hold the fork proof, and one book, all of it final. Raises
+        NotConverged."""
+        deadline_s = monotonic() + deadline
+        while monotonic() < deadline_s:
+            told = [peer.statistics() for peer in self.correct_peers]
+            equal = len({(status.root, status.frontier_root) for status in told}) == 1
+            if equal and all(one.fork_proofs and one.all_final for one in told):
+                self._read_news()
+                return  # entries that are not sealed may still change places
+            self.run_for(POLL_S)
+        lines = [f"\n  {peer.name}: {peer.status}" for peer in self.correct_peers]
+        raise gb.NotConverged(f"not converged after {deadline} s:{''.join(lines)}")
+
+    def submit(self, index: int, command: gb.Command) -> Any:
+        """Returns an object with the ``order_id``. Raises UsageError if the prompt refuses it."""
+        answer = self.peers[index].ask(as_line(command))
+        order = answer["order"] if "order" in answer else answer["orders"][0]
+        return SimpleNamespace(order_id=gb.OrderId.parse(order["id"]))
+
+    def submit_nowait(self, index: int, command: gb.Command) -> None:
+        """Place an order without reading the answer: the process has to be killed next."""
+        self.peers[index].read_news()
+        self.peers[index].tell(as_line(command))
+
+    def partition(self, group: Sequence[int], *, one_way: bool = False) -> None:
+        self.partitioned = frozenset(group)
+        for index in group:
+            self.peers[index].freeze()
+
+    def heal(self) -> None:
+        for index in self.partitioned:
+            self.peers[index].thaw()
+        self.partitioned = frozenset()
+
+    def join(self) -> None:
+        self._add().meet()
+
+    def crash(self, index: int) -> None:
+        self._ended.append(self.peers[index].status)
+        self.peers[index].kill()
+
+    def restart(self, index: int, store: str = "kept") -> None:
+        self.peers[index].start(*self._contacts())
+        self.peers[index].meet()
+
+    def equivocate(self, index: int, branches: int = 2) -> None:
+        """Copy the store, let both the peer and the copy sign an order, and start the copy, too."""
+        original = self.peers[index]
+        backup = RemotePeer(index, f"{original.name}-backup", self.folder, key=original.name)
+        original.freeze()  # so that the files are of one moment, as in a snapshot of a disk
+        for suffix in ("", "-wal"):
+            with suppress(FileNotFoundError):
+                shutil.copyfile(f"{original.store}{suffix}", f"{backup.store}{suffix}")
+        original.thaw()
+        market = self.genesis.markets[0]
+        order = f"buy {market.lot_size:f} {market.tick_size:f}"
+        original.ask(f"{order} in {market.symbol}")
+        backup.start("--alone")
+        self._backups.append(backup)
+        with suppress(gb.UsageError):  # it met the others while it signed, and knows what it did
+            backup.ask(f"{order} post in {market.symbol}")
+        backup.leave()
+        original.correct = False
+        backup.start(*self._contacts())
+
+    def check_stores(self) -> None:
+        """End all peers, and open their stores. Raises AssertionError if a store differs from the
+        last status of its peer, or breaks a promise that the simulator's checkers know."""
+        for peer in (*self.peers, *self._backups):
+            peer.leave()
+        check_stores({peer: peer.status["root"] for peer in self.correct_peers})
+
+
+def check_stores(told_roots: Mapping[PeerProcess, str]) -> None:
+    """Read the stores of peers that have left, each with the root that it told last. Raises
+    AssertionError if a store differs, or breaks a promise that the simulator's checkers know."""
+    opened = []
+    for peer, told in told_roots.items():
+        stored = cast(Any, read_store(peer.store))
+        stored.index = peer.name  # by which the checkers name it
+        damage, found = stored.loaded.damage, stored.root.hex()
+        assert not damage, f"the store of {peer.name} is damaged: {damage[0]}"
+        assert found == told, f"{peer.name} left with root {told}, its store gives {found}"
+        opened.append(stored)
+    world = SimpleNamespace(genesis=opened[0].genesis, correct_peers=opened)
+    for check in (check_equal, check_proofs, check_books, check_replay):
+        check(cast(gb.sim.Cluster, world))
+
+
+def as_line(command: gb.Command) -> str:
+    """A command as it is typed at the prompt."""
+    match command:
+        case gb.CancelOrder():
+            return f"cancel {command.order_id}"
+        case gb.ReplaceOrder():
+            price, quantity, less = command.price, command.quantity, command.reduce_by
+            new = {"price": price, "quantity": quantity, "reduce": less}
+            changes = [f"{word} {value:f}" for word, value in new.items() if value is not None]
+            return f"replace {command.order_id} {' '.join(changes)}"
+        case gb.MarketOrder():
+            how = "market"
+        case _:
+            order_type = ORDER_TYPES[NUMBERS[command.time_in_force, command.post_only]]
+            how = f"{command.price:f} {order_type.name}"
+    return f"{command.side} {command.quantity:f} {how} in {command.market}"
+
+
+def make_folder(keep: Path | None) -> Path:
+    """The folder for the stores. Raises UsageError if it is not empty."""
+    if keep is None:
+        return Path(mkdtemp(prefix="gossipbook-demo-"))
+    try:
+        keep.mkdir(parents=True, exist_ok=True)
+        found = [path.name for path in keep.iterdir()]
+    except OSError as error:
+        raise gb.UsageError(f"the folder {keep} cannot be used: {error.strerror}") from error
+    if found:
+        raise gb.UsageError(f"{keep} holds {found[0]} already; name an empty or a new folder")
+    return keep

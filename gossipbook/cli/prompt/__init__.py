@@ -1,0 +1,1 @@
+"""The interactive prompt of `gossipbook peer`, which `gossipbook ask` also talks to."""

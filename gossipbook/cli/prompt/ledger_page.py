@@ -1,0 +1,56 @@
+"""The prompt's `ledger`: one page of a market's final trades."""
+
+from datetime import datetime
+
+import gossipbook as gb
+from gossipbook.cli.common.output import Answer, Line, Names, Tone, table
+from gossipbook.cli.common.settlement import buyer_and_seller, describe_beginning, trade_row
+from gossipbook.services.json_fields import exact
+
+HEADS = "time (UTC)", ">price", ">quantity", "buyer", "seller"
+
+
+async def tell_ledger(
+    peer: gb.Peer,
+    symbol: str,
+    count: int,
+    *,
+    start: int | None,
+    author: gb.PeerId | None,
+    after: datetime | None,
+    before: datetime | None,
+) -> Answer:
+    """Show up to ``count`` trades. Raises as ``Peer.ledger``."""
+    page = await peer.ledger(symbol, start, limit=count, author=author, after=after, before=before)
+    names, rows, tones = Names(peer), [], list[Tone]()
+    for trade in page:
+        sides = buyer_and_seller(trade)
+        time = f"{trade.time:%Y-%m-%d %H:%M:%S}"
+        rows.append((time, trade.price, trade.quantity, *map(names.peer, sides)))
+        tones.append("good" if peer.peer_id in sides else "plain")
+    lines = [Line(f"{symbol}: {len(page) or 'no'} final trade{'s' * (len(page) != 1)}")]
+    lines += table(HEADS, rows, tones) if rows else []
+    lines = with_page_hints(
+        lines, peer, symbol, page, count=count, is_first=start is None and after is None
+    )
+    trades = [trade_row(trade, peer.names)._asdict() for trade in page]
+    extent = {"next": page.next, "first": page.first, "begins": exact(page.begins)}
+    return Answer(lines, {"market": symbol, "trades": trades, **extent})
+
+
+def with_page_hints(
+    lines: list[Line],
+    peer: gb.Peer,
+    symbol: str,
+    page: gb.LedgerPage,
+    *,
+    count: int,
+    is_first: bool,
+) -> list[Line]:
+    """Return a page's lines, with where the ledger begins and how to get the next page."""
+    lines = [*lines]
+    if page.begins is not None and is_first:
+        lines.insert(0, Line(describe_beginning(symbol, page.first, page.begins), "dim"))
+    if len(page) == count and page.next < peer.replica.market(symbol).final_trade_count:
+        lines.append(Line(f"for the next page, repeat it with `from {page.next}`", "dim"))
+    return lines

@@ -1,0 +1,147 @@
+"""The prompt's `list`: approves a new market or a revision, and reports what came of it."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime
+
+import trio
+
+import gossipbook as gb
+from gossipbook.book.holdings import endowment_of
+from gossipbook.book.snapshot import decode_market
+from gossipbook.cli.common.output import Answer, Line
+from gossipbook.cli.common.terms import describe_changes, format_time, state_of, with_names
+from gossipbook.cli.prompt.members import (
+    NOT_FINAL_YET,
+    POLL_S,
+    SEALED_WITHIN_S,
+    as_command,
+    listing_id,
+    more_needed,
+    require_not_ended,
+    wait_until_sealed,
+)
+from gossipbook.genesis import TERMS
+from gossipbook.replica.listing import Listing
+
+
+def find_symbol(symbols: Sequence[str], text: str) -> str:
+    """Return the symbol that the text names, whatever its case; the text if it names none.
+
+    Raises UnknownMarket if it fits several symbols, and none exactly.
+    """
+    alike = [symbol for symbol in symbols if symbol.lower() == text.lower()]
+    if len(alike) > 1 and text not in alike:
+        raise gb.UnknownMarket(f"{text!r} is ambiguous; write {' or '.join(alike)}")
+    return alike[0] if len(alike) == 1 else text
+
+
+@dataclass(frozen=True, slots=True)
+class ListOptions:
+    """The options of a `list` line. None keeps the present value."""
+
+    tick: str | None = None
+    lot: str | None = None
+    policy: str | None = None
+    quantity: str | None = None
+    cash: str | None = None
+    member: gb.PeerId | None = None
+    opens: datetime | None = None
+    closes: datetime | None = None
+    clear: str | None = None
+    pending: str | None = None
+
+
+def read_listing(peer: gb.Peer, typed: str, options: ListOptions) -> gb.ListMarket:
+    """Return the listing that a `list` line means. Raises UsageError."""
+    genesis = peer.genesis
+    if options.pending is not None:
+        if options != ListOptions(pending=options.pending):
+            raise gb.UsageError("`pending ID` approves a listing as it is; remove the other words")
+        return gb.ListMarket(_find_pending(peer, typed, options.pending), clear=TERMS)
+    symbol = find_symbol([market.symbol for market in genesis.markets], typed)
+    clear = options.clear.lower().split(",") if options.clear else []
+    known = genesis.market(symbol) if genesis.lists(symbol) else gb.Market(symbol)
+    known = gb.ListMarket(known.without_terms(), clear=clear).applied_to(genesis)
+    opens, closes = options.opens or known.opens, options.closes or known.closes
+    if opens and closes and closes <= opens:
+        raise gb.UsageError(
+            f"{symbol} would not open before it closes (opens: {format_time(opens)}, closes: "
+            f"{format_time(closes)}); give both times, or add `clear opens` or `clear closes`"
+        )
+    units = options.tick or known.tick_size, options.lot or known.lot_size
+    policy, funds = options.policy or known.self_trade, _read_funds(peer, known, options)
+    market = gb.Market(symbol, *units, policy, funds=funds, opens=opens, closes=closes)
+    return gb.ListMarket(market, clear=clear)
+
+
+def _find_pending(peer: gb.Peer, typed: str, pending_id: str) -> gb.Market:
+    for market, _, _ in peer.listings:
+        if market.symbol.lower() == typed.lower() and listing_id(market) == pending_id.lower():
+            return market
+    raise gb.UsageError(
+        f"no listing {pending_id[:40]!r} of {typed[:40]} is pending at this peer; `members` shows "
+        "those that are, and `terms SYMBOL` whether it has taken effect"
+    )
+
+
+def _read_funds(
+    peer: gb.Peer, known: gb.Market, options: ListOptions
+) -> dict[gb.PeerId | None, gb.Funds] | None:
+    """Return the row of funds that the options set, in which an omitted amount keeps its value."""
+    member = options.member
+    if options.quantity is None and options.cash is None:
+        if member is not None:
+            raise gb.UsageError("`member` needs an amount; add `quantity AMOUNT` or `cash AMOUNT`")
+        return None
+    units = known.endowments.get(None, (0, 0))
+    if member is not None:
+        require_not_ended(peer, member)
+        if known.funds:  # a replacement key draws the endowment of the old one
+            carried = peer.replica.carried(peer.genesis.market_index(known.symbol))
+            units = endowment_of(member, known, decode_market(carried).holdings if carried else {})
+    kept = known.funds_from_units(*units)
+    return {member: gb.Funds(options.quantity or kept.quantity, options.cash or kept.cash)}
+
+
+async def approve_listing(peer: gb.Peer, change: gb.ListMarket) -> Answer:
+    """Approve a market, and report what it changes and what came of it.
+
+    Raises as ``Peer.approve``, and GossipbookError if a quorum has approved and it is blocked.
+    """
+    market = change.applied_to(peer.genesis)
+    command = as_command(gb.ListMarket(market), peer)
+    terms = describe_changes(peer.genesis, market, peer.names)
+    try:
+        await peer.approve(change)
+    except gb.UsageError as error:
+        error.args = (with_names(str(error), peer.names),)
+        raise
+    is_sealed = await wait_until_sealed(peer)
+    with trio.move_on_after(SEALED_WITHIN_S):
+        while is_sealed and _waits_for_upgrade(peer, market):
+            await trio.sleep(POLL_S)
+    listing = _pending(peer, market)
+    is_done = market in peer.replica.genesis.markets
+    if is_done:
+        state = state_of(peer, market)
+        text = f"approved, and done: {market.symbol} is {'traded' if state == 'open' else state}"
+    elif listing is None or not is_sealed:
+        text = NOT_FINAL_YET
+    elif listing.missing:
+        text = more_needed(listing.missing, command)
+    else:
+        text = f"approved, but still pending: {with_names(peer.why_pending(listing), peer.names)}"
+        if peer.replica.is_upgraded:
+            raise gb.GossipbookError(text)
+    fields = {"change": command, "done": is_done, **({"terms": terms} if terms else {})}
+    return Answer([Line(text), *[Line(f"  {term}") for term in terms]], fields)
+
+
+def _pending(peer: gb.Peer, market: gb.Market) -> Listing | None:
+    return next((listing for listing in peer.listings if listing.market == market), None)
+
+
+def _waits_for_upgrade(peer: gb.Peer, market: gb.Market) -> bool:
+    listing = _pending(peer, market)
+    return listing is not None and not listing.missing and not peer.replica.is_upgraded

@@ -1,0 +1,238 @@
+"""Members and witnesses: the list, and the changes that wait for approvals.
+
+A change is shown as the command that approves it, so that other witnesses can type the same.
+"""
+
+import re
+from typing import TypeAlias
+
+import trio
+
+import gossipbook as gb
+from gossipbook.cli.common.output import Answer, Line, Names, Tone, table
+from gossipbook.cli.common.terms import changes_terms, describe_changes, with_names
+from gossipbook.encoding import encode
+from gossipbook.gossip.interface import LAST_RESORT, can_recover, is_merely_unlinked
+from gossipbook.identity import is_valid_peer_id
+from gossipbook.merkle import hash_bytes
+from gossipbook.peer_view import PeerView
+from gossipbook.replica.listing import Listing
+from gossipbook.replica.membership import MemberChange, decode_change, encode_change, new_key
+from gossipbook.services.json_fields import Fields, pick, stall_fields
+
+SEALED_WITHIN_S = 3.0  # usually a fraction of a second
+POLL_S = 0.02
+
+NOT_FINAL_YET = "approved; it counts once it is final: see `members`"
+
+Change: TypeAlias = MemberChange | gb.ListMarket
+
+
+def tell_members(peer: PeerView) -> Answer:
+    """All members and witnesses, and the changes that wait for approvals."""
+    names, membership, linked = Names(peer), peer.membership, peer.peers()
+    writers, witnesses = membership.members, membership.witnesses
+    states = {witness.peer_id: witness for witness in peer.witnesses}
+    rows, members = [], list[Fields]()
+    for key in sorted({*(writers or ()), *witnesses}, key=lambda key: (names.peer(key), key)):
+        decides, is_linked, state = key in witnesses, key in linked, states.get(key)
+        link = "this peer" if key == peer.peer_id else "linked" if is_linked else ""
+        rows.append((names.peer(key), "yes" if decides else "", link, key.hex()))
+        who = {"peer_id": key.hex(), "name": peer.names.get(key)}
+        told = {"decides": decides, "linked": is_linked}
+        members.append({**who, **told, **(tell_witness(state) if state else {})})
+    write = "everybody may write"
+    if writers is not None:
+        write = f"{len(writers):,} member{'s' * (len(writers) != 1)} may write"
+    decide = "without witnesses nothing is final, and members never change"
+    if witnesses:
+        decide = f"{membership.quorum} of {len(witnesses)} witnesses decide what is final"
+    lines = [Line(f"{write}; {decide}")]
+    lines += table(("peer", "decides", "link", "key"), rows) if rows else []
+    lines += [
+        Line(f"{names.peer(witness.peer_id)} {witness.problem_in_words}", "dim")
+        for witness in states.values()
+        if is_merely_unlinked(witness)
+    ]
+    lines += [*not_voting(peer), *describe_stall(peer)]
+    changes = list[Fields]()
+    for change, approved_by, missing in pending(peer):
+        command, approving = as_command(change, peer), ", ".join(map(names.peer, approved_by))
+        text = f"`{command}`: approved by {approving}; {missing} more needed"
+        approved = [key.hex() for key in approved_by]
+        changes.append({"command": command, "approved_by": approved, "missing": missing})
+        terms = list[str]()
+        if isinstance(change, gb.ListMarket):
+            reason = peer.why_pending(Listing(change.market, approved_by, missing))
+            changes[-1]["reason"] = reason = with_names(reason, peer.names)
+            if terms := describe_changes(peer.genesis, change.market, peer.names):
+                changes[-1]["terms"] = terms
+            if not missing or missing + len(approved_by) != membership.quorum:
+                text = f"`{command}`: approved by {approving}; pending: {reason}"
+        lines += [Line(text), *[Line(f"  {term}") for term in terms]]
+    needed = membership.quorum if witnesses else None
+    fields: Fields = {"members": members, "everybody_writes": writers is None, "needed": needed}
+    fields["stall"] = stall_fields(peer)
+    return Answer(lines, {**fields, "can_recover": can_all_recover(peer), "changes": changes})
+
+
+def not_voting(peer: PeerView) -> list[Line]:
+    """Each witness that does not vote, and why; and what to do if waiting cannot help."""
+    names = Names(peer)
+    lines = [
+        Line(f"{names.peer(witness.peer_id)} {witness.problem_in_words}", "bad")
+        for witness in peer.witnesses
+        if witness.problem and not is_merely_unlinked(witness)
+    ]
+    return lines if can_all_recover(peer) else [*lines, Line(LAST_RESORT, "loud")]
+
+
+def describe_stall(peer: PeerView) -> list[Line]:
+    """Return the cause of a stall and its remedy, to follow ``not_voting``; nothing without one."""
+    if (stall := peer.stall) is None:
+        return []
+    names, lines = Names(peer), [Line(f"no trade becomes final: {stall.cause_in_words}", "bad")]
+    cut_off = [names.peer(witness.peer_id) for witness in stall.witnesses if witness.lacks_quorum]
+    if cut_off and stall.cause == "unreachable":
+        lines.append(Line(f"linked to too few witnesses: {', '.join(cut_off)}", "bad"))
+    return [*lines, Line(stall.remedy)] if stall.can_recover else lines
+
+
+def can_all_recover(peer: PeerView) -> bool:
+    """Whether trades become final once the witnesses are back and mended."""
+    return not peer.witnesses or can_recover(peer.witnesses, peer.membership.quorum)
+
+
+def tell_witness(witness: gb.WitnessStatus) -> Fields:
+    """Whether a witness votes, and why not."""
+    key, votes = witness.peer_id.hex(), witness.problem is None
+    state = pick(witness, "problem", "away_since", "absence", "lacks_quorum")
+    return {"peer_id": key, "votes": votes, "online": witness.is_online, **state}
+
+
+def tell_changes(peer: PeerView, before: gb.Membership) -> list[tuple[Line, Fields]]:
+    """The changes since ``before``: new and lost rights, and approvals by other witnesses."""
+    names, was, now = Names(peer), _parts(before), _parts(peer.membership)
+    told: list[tuple[Line, Fields]] = []
+    for key in sorted({key for part in now for key in was[part] ^ now[part]}):
+        own, gained = key == peer.peer_id, [part for part in now if key in now[part] - was[part]]
+        text = f"{' and '.join(gained)} from now on"
+        if not gained:
+            text = "never writes again, and its open orders are cancelled"
+        tone: Tone = ("good" if gained else "loud") if own else "plain"
+        line = Line(f"{'this peer' if own else names.peer(key)} {text}", tone)
+        told.append((line, {"peer_id": key.hex(), "admitted": bool(gained)}))
+    approved = {change: keys for change, keys, _ in before.proposals}
+    for change, keys, missing in peer.membership.proposals:
+        command = as_command(change, peer)
+        for key in keys:
+            if key not in approved.get(change, ()) and key != peer.peer_id:
+                text = f"{names.peer(key)} approves `{command}`; {missing} more needed"
+                told.append((Line(text), {"change": command, "missing": missing}))
+    return told
+
+
+def _parts(membership: gb.Membership) -> dict[str, frozenset[gb.PeerId]]:
+    """The keys that have each right."""
+    writers, witnesses = membership.members or (), membership.witnesses
+    return {"may write": frozenset(writers), "decides what is final": frozenset(witnesses)}
+
+
+def pending(peer: PeerView) -> list[tuple[Change, tuple[gb.PeerId, ...], int]]:
+    """The changes that too few witnesses have approved, with these, and how many are missing."""
+    listings = [(gb.ListMarket(market), keys, missing) for market, keys, missing in peer.listings]
+    return [*peer.membership.proposals, *listings]
+
+
+def as_command(change: Change, peer: PeerView) -> str:
+    """The command that approves this change."""
+    names, genesis = Names(peer), peer.genesis
+    match change:
+        case gb.Admit(key, witness):
+            return f"admit {names.key(key)} {'witness' if witness else 'no-witness'}"
+        case gb.Remove(key):
+            return f"remove {names.key(key)}"
+        case gb.Replace(old, new):
+            return f"replace-key {names.key(old)} {names.key(new)}"
+        case gb.ListMarket(market) if changes_terms(genesis, market):
+            return f"list {market.symbol} pending {listing_id(market)}"
+        case gb.ListMarket(market):
+            text = f"list {market.symbol} tick {market.tick_size:f} lot {market.lot_size:f}"
+            present = genesis.market(market.symbol) if genesis.lists(market.symbol) else market
+            is_default = market.self_trade == present.self_trade == "allow"
+            return text if is_default else f"{text} self-trade {market.self_trade}"
+
+
+def listing_id(market: gb.Market) -> str:
+    """Return the id by which witnesses approve a pending market. Its terms would not do: a table
+    of funds may exceed a line, and the names of members differ between peers."""
+    return hash_bytes(b"gossipbook/1 listing id", encode(market.fields()))[:12].hex()
+
+
+def known_keys(peer: PeerView) -> list[gb.PeerId]:
+    """All members and witnesses, and the keys that proposed changes would add."""
+    membership, logs = peer.membership, peer.replica.logs
+    writers = membership.members
+    if writers is None:
+        writers = tuple(author for author, log in logs.items() if not log.is_closed)
+    new = {key for change, _, _ in membership.proposals if (key := new_key(change))}
+    return sorted({*writers, *membership.witnesses, *new})
+
+
+def find_key(peer: PeerView, text: str) -> gb.PeerId:
+    """The key with this name, a known one by its first digits (8 or more), or any by all 64."""
+    typed, names = text.lower(), peer.names
+    found = [key for key, name in names.items() if name.lower() == typed]
+    if not found and re.fullmatch("[0-9a-f]{8,64}", typed):
+        found = [key for key in known_keys(peer) if key.hex().startswith(typed)]
+        if not found and len(typed) == 64 and is_valid_peer_id(key := bytes.fromhex(typed)):
+            found = [gb.PeerId(key)]
+    if len(found) == 1:
+        return found[0]
+    raise gb.UsageError(
+        f"{text[:64]!r} names no key here; write a name that `members` shows, or the 64 hex digits "
+        "that `gossipbook keygen FILE` printed"
+    )
+
+
+def require_not_ended(peer: PeerView, key: gb.PeerId) -> None:
+    """Raise UsageError for a key that has ended: after a replacement, its name still means it."""
+    if peer.replica.is_closed(key):
+        name = peer.names.get(key)
+        rename = f", or pass the name on with `name NEW-KEY {name}`" if name else ""
+        raise gb.UsageError(
+            f"the key of {Names(peer).peer(key)} has ended; if it was replaced, write the new key, "
+            f"which `members` shows{rename}"
+        )
+
+
+async def approve(peer: gb.Peer, change: MemberChange, *, force: bool = False) -> Answer:
+    """Approve a change, and say how many approvals are missing. Raises as ``Peer.approve``."""
+    change = decode_change(encode_change(change, peer.genesis))  # as all witnesses will read it
+    command = as_command(change, peer)
+    await peer.approve(change, force=force)
+    is_sealed = await wait_until_sealed(peer)
+    missing = sum(missing for same, _, missing in peer.membership.proposals if same == change)
+    text = "approved, and done"
+    if not is_sealed:
+        text = NOT_FINAL_YET
+    elif missing:
+        text = more_needed(missing, command)
+    return Answer([Line(text)], {"change": command, "done": is_sealed and not missing})
+
+
+def more_needed(missing: int, command: str) -> str:
+    """Return the answer to an approval that has no quorum yet."""
+    return f"approved; {missing} more needed, by witnesses who type `{command}`"
+
+
+async def wait_until_sealed(peer: gb.Peer) -> bool:
+    """Wait a few seconds for our own log to become final, and return whether it did."""
+    length = peer.replica.head(peer.peer_id).length
+    with trio.move_on_after(SEALED_WITHIN_S):
+        while True:
+            await trio.sleep(POLL_S)
+            log = peer.replica.logs[peer.peer_id]
+            if log.sealed_length >= length or log.is_closed:
+                return True
+    return False

@@ -1,0 +1,248 @@
+"""News for the user of a peer: own trades and orders, busted trades, links, forks.
+
+News repeats nothing that the answer to a command has said, except for busted trades.
+"""
+
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from typing import Any, NamedTuple
+
+import trio
+
+import gossipbook as gb
+from gossipbook.cli.common.output import Answer, Line, Names, Tone
+from gossipbook.cli.common.terms import describe_revisions, explain_rejection
+from gossipbook.cli.prompt.members import tell_changes, tell_witness
+from gossipbook.cli.prompt.missed_orders import MissedOrderWatch
+from gossipbook.services.json_fields import Fields
+
+BUFFER = 4_096
+LOOK_S = 0.25
+KEPT = 1_000  # for the command `news`; older ones are counted and forgotten
+MOST_AT_ONCE = 20  # an update with more brings old orders, as after a store was lost
+
+
+class Notice(NamedTuple):
+    kind: str
+    line: Line
+    fields: Fields
+
+
+class News:
+    """Watches a peer for its user, and calls ``tell`` with each notice."""
+
+    def __init__(self, peer: gb.Peer, names: Names, tell: Callable[[Notice], None]) -> None:
+        self._peer = peer
+        self._names = names
+        self._tell = tell
+        self._kept: deque[Notice] = deque(maxlen=KEPT)
+        self._lost = 0
+        self._answered: dict[gb.CommandId, gb.OrderId] = {}
+        self._membership = peer.membership
+        self._genesis = peer.genesis
+        self._missed = MissedOrderWatch(peer)
+        self.answering = trio.Lock()
+        """Held while a command is carried out, since its answer decides what is news."""
+
+    def note_answered(self, receipts: Iterable[gb.Receipt]) -> None:
+        """Leave the effects of these commands out of the news, unless they count only later."""
+        waiting = self._peer.replica.held_ids()
+        for receipt in receipts:
+            if receipt.entry_id not in waiting:
+                self._answered[receipt.command_id] = receipt.order_id
+
+    def take(self) -> Answer:
+        """The news since the last call."""
+        notices, lost = list(self._kept), self._lost
+        self._kept.clear()
+        self._lost = 0
+        lines = [notice.line for notice in notices] or [Line("nothing new", "dim")]
+        if lost:
+            lines.insert(0, Line(f"{lost:,} older pieces of news are lost", "bad"))
+        news = [{"kind": notice.kind, **notice.fields} for notice in notices]
+        return Answer(lines, {"lost": lost, "news": news})
+
+    async def watch(self) -> None:
+        """Hand out news until the peer is closed."""
+        self._genesis = self._peer.genesis  # `ask` begins to watch long after the start
+        updates = partial(self._peer.subscribe, history=False)
+        async with trio.open_nursery() as until_closed:
+            until_closed.start_soon(self._poll)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._watch, updates, self.of_market)
+                nursery.start_soon(self._watch, self._peer.events, self.of_peer)
+            until_closed.cancel_scope.cancel()
+
+    async def _poll(self) -> None:
+        """Look for approvals and recovered orders again and again: no event reports them."""
+        while True:
+            await trio.sleep(LOOK_S)
+            self._publish([*self._of_members(), *self._of_missed_orders()])
+
+    async def _watch(
+        self, subscribe: Callable[..., Any], news_of: Callable[[Any], list[Notice]]
+    ) -> None:
+        while True:
+            try:
+                async with subscribe(buffer=BUFFER) as events:
+                    async for event in events:
+                        async with self.answering:
+                            self._publish(news_of(event))
+                return
+            except gb.SubscriberLagged:
+                self._answered.clear()
+                text = "more happened at once than could be told; `orders` and `trades` have it all"
+                self._publish([Notice("lagged", Line(text, "bad"), {})])
+
+    def _publish(self, notices: Iterable[Notice]) -> None:
+        for notice in notices:
+            self._lost += len(self._kept) == KEPT
+            self._kept.append(notice)
+            self._tell(notice)
+
+    def of_market(self, update: gb.Update) -> list[Notice]:
+        """News of own orders in an update; a busted trade comes before the one in its place."""
+        self._missed.note(update)
+        return [*self._of_gap(update), *self._of_events(update)]
+
+    def _of_gap(self, update: gb.Update) -> list[Notice]:
+        if update.forgotten is None or not (trades := update.forgotten.trades):
+            return []
+        text = (
+            f"missed {len(trades):,} final trade{'s' * (len(trades) != 1)} in {update.market} "
+            f"while away; `ledger from {trades.start} in {update.market}` shows them"
+        )
+        fields = {"market": update.market, "start": trades.start, "count": len(trades)}
+        return [Notice("missed", Line(text, "bad"), fields)]
+
+    def _of_missed_orders(self) -> list[Notice]:
+        order_ids, notices = self._missed.take_known(), []
+        for order_id in order_ids[-MOST_AT_ONCE:]:
+            line, fields = self._names.tell_order(order_id)
+            notices.append(Notice("order", line._replace(text=f"while away: {line.text}"), fields))
+        if count := len(order_ids) - len(notices):
+            text = f"{count:,} more of your orders changed while away; `orders all` has them"
+            notices.append(Notice("missed-orders", Line(text, "dim"), {"count": count}))
+        return notices
+
+    def _of_events(self, update: gb.Update) -> list[Notice]:
+        busted = []
+        for event in update.undone:
+            if isinstance(event, gb.Trade) and self._names.own_part(event):
+                line, fields = self._names.tell_trade(event)
+                text = f"{line.text} in {event.market}"
+                if self._is_forgotten(event.command_id):
+                    line = Line(f"{text}: this peer was away too long to know if that holds", "bad")
+                    busted.append(Notice("unknown", line, fields))
+                    continue
+                why = "did not happen after all: an earlier order came in late"
+                busted.append(Notice("busted", Line(f"BUSTED: {text} {why}", "loud"), fields))
+        news = [*busted, *self._of_own_orders(update)]
+        for event in update.final:
+            if isinstance(event, gb.Trade) and self._names.own_part(event):
+                line, fields = self._names.tell_trade(event)
+                news.append(Notice("final", Line(f"final: {line.text}", "dim"), fields))
+        if len(news) <= MOST_AT_ONCE:
+            return news
+        text = f"{len(news) - len(busted):,} older events of your orders in {update.market} have "
+        text += "come in; `orders` and `trades` have them"
+        kinds = Counter(notice.kind for notice in news)
+        return [*busted, Notice("older", Line(text, "dim"), {"market": update.market, **kinds})]
+
+    def _is_forgotten(self, command_id: gb.CommandId) -> bool:
+        """Whether the command is older than the checkpoint that this peer continued from."""
+        applied = self._peer.replica.applied_length(command_id.author)
+        return command_id.seq < applied and self._peer.outcome(command_id) is None
+
+    def _of_own_orders(self, update: gb.Update) -> Iterator[Notice]:
+        names, peer = self._names, self._peer
+        trades = [event for event in update.events if isinstance(event, gb.Trade)]
+        last = {part[0]: trade for trade in trades if (part := names.own_part(trade))}
+        decided_anew = {event.command_id for event in update.undone}
+        for event in update.events:
+            order_id = getattr(event, "order_id", event.command_id)
+            answered = self._answered.get(event.command_id)
+            if answered and (answered == order_id or not isinstance(event, gb.Cancelled)):
+                continue  # but it is news if the command cancelled another own order
+            if isinstance(event, gb.Trade):
+                if part := names.own_part(event):
+                    line, fields = names.tell_trade(event)
+                    order = peer.order(part[0])
+                    if order and event is last[part[0]]:
+                        left = f"{order.remaining:f} left" if order.remaining else order.state
+                        line = line._replace(text=f"{line.text}; {left}")
+                    yield Notice("trade", line, fields)
+            elif event.command_id.author != peer.peer_id:
+                continue
+            elif isinstance(event, gb.Carried) or (
+                isinstance(event, gb.Accepted) and event.command_id not in decided_anew
+            ):
+                continue  # an order of another program, or an old one: only its trades are news
+            elif order := peer.order(order_id):
+                line, fields = names.tell_order(order_id)
+                more, details = explain_rejection(peer, update.market, order.reason)
+                yield Notice("order", line._replace(text=line.text + more), fields | details)
+            elif isinstance(event, gb.Rejected):
+                more, details = explain_rejection(peer, update.market, event.reason)
+                line = Line(f"a cancellation or replacement of yours was {event}{more}", "bad")
+                yield Notice("rejected", line, {"command": str(event.command_id), **details})
+        for event in update.events:
+            self._answered.pop(event.command_id, None)
+
+    def of_peer(self, event: gb.PeerEvent) -> list[Notice]:
+        """The notice of an event that is not about orders."""
+        if isinstance(event, gb.MembersChanged):
+            return self._of_members()
+        text = event.tell(self._names.peer)
+
+        def notice(kind: str, tone: Tone, **fields: object) -> list[Notice]:
+            return [Notice(kind, Line(text, tone), fields)]
+
+        match event:
+            case gb.PeerUp(peer_id):
+                return notice("peer-up", "dim", peer_id=peer_id.hex())
+            case gb.PeerDown(peer_id, reason):
+                return notice("peer-down", "dim", peer_id=peer_id.hex(), reason=reason)
+            case gb.DialRefused(address, reason):
+                return notice("dial-refused", "bad", address=address, reason=reason)
+            case gb.CaughtUp():
+                return notice("caught-up", "plain")
+            case gb.FellBehind(reason):
+                return notice("fell-behind", "bad", reason=reason)
+            case gb.FinalityStalled(_, _, witnesses):
+                tone: Tone = "bad" if event.can_recover else "loud"
+                told = [*map(tell_witness, witnesses)]
+                return notice(
+                    "finality",
+                    tone,
+                    witnesses=told,
+                    can_recover=event.can_recover,
+                    cause=event.cause,
+                )
+            case gb.FinalityResumed():
+                return notice("finality", "plain")
+            case gb.NetworkContinued(genesis):
+                before, self._genesis = self._genesis, genesis
+                revised = describe_revisions(self._peer, before, genesis)
+                terms = [Notice("terms", line, fields) for line, fields in revised]
+                if terms and len(before.markets) == len(genesis.markets):
+                    return terms
+                return notice("network", "plain", network_id=genesis.network_id.hex()) + terms
+            case gb.ForkProven(proof):
+                if proof.author == self._peer.peer_id:
+                    text = event.tell_author(self._names.peer)
+                    if any(market.funds for market in self._peer.genesis.markets):
+                        text += ". It gets this key's funds if witnesses type `replace-key OLD NEW`"
+                return notice("fork", "loud", author=proof.author.hex(), seq=proof.seq)
+            case gb.ClockSkew(offset_us, beyond_bound):
+                tone, offset_s = "loud" if beyond_bound else "plain", offset_us / 1e6
+                return notice("clock", tone, offset_s=offset_s, beyond_bound=beyond_bound)
+            case gb.Divergence(status, _, cut, market):
+                tone = "plain" if status == "claimed" else "loud"
+                return notice("divergence", tone, status=status, market=market, cut=cut)
+
+    def _of_members(self) -> list[Notice]:
+        before, self._membership = self._membership, self._peer.membership
+        told = [] if self._membership is before else tell_changes(self._peer, before)
+        return [Notice("members", line, fields) for line, fields in told]

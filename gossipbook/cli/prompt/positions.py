@@ -1,0 +1,63 @@
+"""The prompt's `position` and `fills`, with the same fields as the HTTP API."""
+
+from datetime import datetime
+
+import gossipbook as gb
+from gossipbook.cli.common.output import Answer, Line, Names, table
+from gossipbook.cli.prompt.ledger_page import with_page_hints
+from gossipbook.services.json_fields import fill_fields, position_fields
+
+POSITION_COLUMNS = {
+    "market": "market",
+    ">position": "quantity",
+    ">cash": "cash",
+    ">bought": "bought",
+    ">sold": "sold",
+}
+FILL_HEADS = "time (UTC)", "order", "side", ">price", ">quantity", "role", "counterparty"
+
+
+def answer_position(
+    peer: gb.Peer, symbol: str | None, author: gb.PeerId | None, *, final: bool
+) -> Answer:
+    """Return an author's position in one market, or in all. Raises as ``position_fields``."""
+    symbols = [market.symbol for market in peer.genesis.markets] if symbol is None else [symbol]
+    positions = [position_fields(peer, listed, author, final=final) for listed in symbols]
+    rows = [[position[key] for key in POSITION_COLUMNS.values()] for position in positions]
+    lines = table(list(POSITION_COLUMNS), rows)
+    return Answer(lines, {"positions": positions} if symbol is None else positions[0])
+
+
+async def answer_fills(
+    peer: gb.Peer,
+    symbol: str,
+    count: int,
+    *,
+    start: int | None,
+    author: gb.PeerId | None,
+    after: datetime | None,
+    before: datetime | None,
+) -> Answer:
+    """Return an author's fills in up to ``count`` final trades. Raises as ``Peer.ledger``."""
+    if not peer.genesis.witnesses:
+        raise gb.NoFinality(
+            f"{peer.genesis.name!r} has no witnesses, so no fill is final; `trades` and `position` "
+            "show the tentative ones"
+        )
+    author = author or peer.peer_id
+    page = await peer.ledger(symbol, start, limit=count, author=author, after=after, before=before)
+    names, fills, rows = Names(peer), [], []
+    for trade in page:
+        for fill in fill_fields(peer, trade, author):
+            is_taker = fill["role"] == "taker"
+            own, other = (trade.taker, trade.maker) if is_taker else (trade.maker, trade.taker)
+            terms = [fill[key] for key in ("side", "price", "quantity", "role")]
+            time = f"{trade.time:%Y-%m-%d %H:%M:%S}"
+            rows.append((time, names.order(own), *terms, names.peer(other.author)))
+            fills.append(fill)
+    lines = [Line(f"{symbol}: {len(fills) or 'no'} final fill{'s' * (len(fills) != 1)}")]
+    lines += table(FILL_HEADS, rows) if rows else []
+    lines = with_page_hints(
+        lines, peer, symbol, page, count=count, is_first=start is None and after is None
+    )
+    return Answer(lines, {"fills": fills, "next": page.next})

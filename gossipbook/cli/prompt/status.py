@@ -1,0 +1,98 @@
+"""The command `status`: counts and roots of this peer, and whether it can sign."""
+
+import gossipbook as gb
+from gossipbook.cli.common.output import Answer, Line
+from gossipbook.cli.prompt.members import can_all_recover, describe_stall, not_voting, tell_witness
+from gossipbook.cli.prompt.reachability import describe_address, describe_reached
+from gossipbook.cli.prompt.upgrading import describe_upgrade, upgrade_fields
+from gossipbook.genesis import time_at
+from gossipbook.services.json_fields import Fields, exact, pick, reachability_fields, stall_fields
+
+
+def tell_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
+    """The peer's state; ``store`` is the path of its file, "" in memory."""
+    counts = peer.statistics()
+    obstacle, roots = peer.submit_obstacle, (peer.root.hex(), peer.frontier_root.hex())
+    history, reach = tell_history(peer)
+    ledger, backfill = tell_backfill(peer)
+    lines = [
+        f"can sign       {f'no: {obstacle}' if obstacle else 'yes'}",
+        f"caught up      {'yes' if peer.caught_up else 'no: the books may lack orders'}",
+        f"links          {counts.links}",
+        f"advertises     {describe_address(peer.reachability)}",
+        f"reached        {describe_reached(peer.reachability)}",
+        *(f"relays         {text}" for text in describe_relay(counts)),
+        f"entries        {counts.entries:,} of {counts.authors:,} authors",
+        f"held back      {counts.held_back_entries:,} entries dated ahead of our clock",
+        f"trades         {counts.trades:,}, and {counts.busted_trades:,} busted",
+        f"final trades   {counts.final_trades:,} up to seal {counts.seals:,}"
+        if peer.finality
+        else "final trades   none: this network has no witnesses",
+        *(f"not voting     {line.text}" for line in not_voting(peer)),
+        *(f"stalled        {line.text}" for line in describe_stall(peer)),
+        f"checkpoint     {peer.checkpoint or 'none yet'}",
+        f"history        {history}",
+        *(f"ledger         {text}" for text in ledger),
+        *(f"upgrade        {text}" for text in describe_upgrade(peer)),
+        f"open orders    {open_orders:,}",
+        f"cheats proven  {counts.fork_proofs:,}",
+        f"store          {store or 'in memory'}",
+        f"book root      {roots[0]}",
+        f"frontier root  {roots[1]}",
+    ]
+    fields = {
+        "can_sign": obstacle is None,
+        **pick(counts, "caught_up", "links", "entries", "held_back_entries", "authors", "trades"),
+        **pick(counts, "busted_trades", "undone_commands", "queue_drops", "fork_proofs"),
+        **pick(counts, "seals", "unsealed_entries", "final_trades", "finality_stalled"),
+        "not_voting": [tell_witness(witness) for witness in peer.witnesses if witness.problem],
+        "stall": stall_fields(peer),
+        "reachability": reachability_fields(peer),
+        **pick(counts, "guests", "tunnels", "relayed_tunnels", "relayed_bytes"),
+        "can_recover": can_all_recover(peer),
+        "all_final": peer.finality is not None and peer.finality.complete,
+        "checkpoint": peer.checkpoint,
+        **reach,
+        "ledger": backfill,
+        "upgrade": upgrade_fields(peer),
+        "sent_messages": sum(counts.gossip.sent_count.values()),
+        "sent_bytes": counts.gossip.total_sent_bytes,
+        "open_orders": open_orders,
+        "store": store,
+        "root": roots[0],
+        "frontier_root": roots[1],
+    }
+    return Answer([Line(line) for line in lines], fields)
+
+
+def describe_relay(counts: gb.PeerStatistics) -> list[str]:
+    """Describe this peer's work as a relay; nothing if it has had none."""
+    count, size_bytes = counts.relayed_tunnels, counts.relayed_bytes
+    text = f"{count:,} tunnel{'s' * (count != 1)} between witnesses; {size_bytes:,} bytes so far"
+    return [text] if count or size_bytes else []
+
+
+def tell_backfill(peer: gb.Peer) -> tuple[list[str], Fields | None]:
+    """Describe how complete this peer's copy of the ledger is; nothing without witnesses."""
+    if not peer.finality:
+        return [], None
+    backfill, texts = peer.running.backfill, []
+    if backfill.is_running:
+        texts.append("being verified, and completed from other peers")
+    if backfill.missing_count:
+        texts.append(f"lacks up to {backfill.missing_count:,} trades that no linked peer has sent")
+    if not texts and peer.replica.is_upgraded:
+        texts.append("nothing to fetch")
+    return texts, {"backfilling": backfill.is_running, "missing_trades": backfill.missing_count}
+
+
+def tell_history(peer: gb.Peer) -> tuple[str, Fields]:
+    """The beginning of the history that this peer keeps: its first seal."""
+    markets = [peer.replica.market(market.symbol) for market in peer.genesis.markets]
+    forgotten = sum(market.forgotten_count for market in markets)
+    if not forgotten:
+        return "whole", {"history_since": None, "forgotten_commands": 0}
+    times_ms = [final.seal.time_ms for final in peer.final_seals[:1]]
+    since = time_at((times_ms or [peer.replica.sealed.time_ms])[0])
+    text = f"since {since:%Y-%m-%d %H:%M:%S} UTC; {forgotten:,} older commands are forgotten"
+    return text, {"history_since": exact(since), "forgotten_commands": forgotten}

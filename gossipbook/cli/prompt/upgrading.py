@@ -1,0 +1,55 @@
+"""The upgrade from 0.3 at the prompt: the command `upgrade`, and its lines in `status`."""
+
+from collections.abc import Iterable
+
+import trio
+
+import gossipbook as gb
+from gossipbook.cli.common.output import Answer, Line, Names
+from gossipbook.cli.prompt.members import POLL_S, SEALED_WITHIN_S
+from gossipbook.services.json_fields import Fields
+
+
+async def approve_upgrade(peer: gb.Peer) -> Answer:
+    """Approve the upgrade, and report who is ready. Raises as ``Peer.approve``."""
+    await peer.approve(gb.Upgrade())
+    with trio.move_on_after(SEALED_WITHIN_S):
+        while not peer.replica.is_upgraded:
+            await trio.sleep(POLL_S)
+    is_done = peer.replica.is_upgraded
+    text = "approved; it is activated once enough witnesses are ready, or type `upgrade`"
+    if is_done:
+        text = "approved, and done: the upgrade is active"
+    lines = [Line(line) for line in (text, *describe_upgrade(peer))]
+    return Answer(lines, {"change": "upgrade", "done": is_done, "upgrade": upgrade_fields(peer)})
+
+
+def describe_upgrade(peer: gb.Peer) -> list[str]:
+    """Return who is ready and who runs 0.3; nothing if there is nothing left to do."""
+    if (upgrade := peer.upgrade) is None:
+        return []
+    lines = []
+    is_new = peer.replica.sealed.number <= peer.genesis.first_seal  # its first seal activates it
+    if not upgrade.is_active and (upgrade.outdated or not is_new):
+        ready = f"{len(upgrade.ready)} of {peer.membership.quorum} witnesses needed are ready"
+        names = f": {_listed(peer, upgrade.ready)}" if upgrade.ready else ""
+        lines.append(f"not active yet; {ready}{names}")
+    if upgrade.outdated:
+        effect = "; no more seals reach these peers" if upgrade.is_active else ""
+        lines.append(f"still on 0.3: {_listed(peer, upgrade.outdated)}{effect}")
+    return lines
+
+
+def upgrade_fields(peer: gb.Peer) -> Fields | None:
+    """Return ``peer.upgrade`` for JSON."""
+    if (upgrade := peer.upgrade) is None:
+        return None
+    return {
+        "active": upgrade.is_active,
+        "ready": [key.hex() for key in upgrade.ready],
+        "outdated": [key.hex() for key in upgrade.outdated],
+    }
+
+
+def _listed(peer: gb.Peer, keys: Iterable[gb.PeerId]) -> str:
+    return ", ".join(sorted(map(Names(peer).peer, keys)))

@@ -1,0 +1,1 @@
+"""The file formats of `gossipbook replay`, and the code that runs them."""

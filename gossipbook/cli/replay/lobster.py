@@ -1,0 +1,163 @@
+"""Message files of LOBSTER (lobsterdata.com): a day of one Nasdaq share, order by order.
+
+A line is `time,type,order id,size,price,direction`; prices are in 1/10,000 dollar, the direction is
+1 for an order to buy and -1 for one to sell. Of an execution the file names the resting order only.
+The one that came in is made up: an ioc order of that size at that price, whose id is the number of
+the line, negated. In the end the trades must be those that the file tells of.
+"""
+
+import re
+from collections import Counter
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from gossipbook.cli.replay.cases import MAX_INTEGER, Amend, Cancel, Case, Expect, Limit, Step, Trade
+from gossipbook.cli.replay.table_columns import NAMES
+from gossipbook.cli.replay.table_rows import (
+    Column,
+    Row,
+    Warnings,
+    columns_named,
+    rows_from,
+    top_lines,
+    warn,
+    warn_of_ignored,
+    warn_of_title,
+)
+from gossipbook.cli.replay.table_words import is_side
+from gossipbook.errors import UsageError
+from gossipbook.genesis import Side
+from gossipbook.util.text import cells_of, separator_of
+
+UNPLACED = "messages about orders that the file does not place"
+SUBMISSION, PARTIAL_CANCELLATION, DELETION, EXECUTION, *_, HALT = range(1, 8)
+
+FIELDS = {
+    "type": ("type", "event type", "event", "message type", "msg type"),
+    "order id": ("order id", *NAMES["id"]),
+    "size": NAMES["quantity"],
+    "price": NAMES["price"],
+    "direction": ("direction", "side", "trade direction", "dir"),
+}
+"""The fields after the time, in LOBSTER's order, and their names in a header."""
+
+_STANDARD_COLUMNS = [Column(place, name) for place, name in enumerate(FIELDS, 1)]
+_INTEGER = re.compile(r"[+-]?\d{1,19}(\.0)?")  # a data frame may have made floats of them
+
+
+class Layout(NamedTuple):
+    start: int
+    """The index of the first message."""
+    separator: str
+    columns: list[Column]
+    """One for each of `FIELDS`."""
+    header: int | None = None
+    """The index of the line that names the columns."""
+
+
+def find_layout(lines: Sequence[str]) -> Layout | None:
+    """Return where the messages are; None if the file is not LOBSTER.
+
+    A header may have the names of a table of orders, so the first row decides: a message has
+    numbers for its type and direction.
+    """
+    above = None
+    for start in top_lines(lines):
+        separator = separator_of(lines[start])
+        cells = cells_of(lines[start], separator)
+        if any(map(is_side, cells)):
+            return None
+        if sum(bool(_INTEGER.fullmatch(cell)) for cell in cells) >= len(FIELDS) - 1:
+            if above is None:
+                return Layout(start, separator, _STANDARD_COLUMNS)
+            return _layout_below(lines, above, start, separator)
+        if cells:
+            above = start
+    return None
+
+
+def _layout_below(lines: Sequence[str], above: int, start: int, separator: str) -> Layout | None:
+    """Return the layout of messages below a header or a title; None if they are not messages."""
+    heads = cells_of(lines[above], separator)
+    named = {field: columns_named(heads, names) for field, names in FIELDS.items()}
+    if all(named.values()):
+        layout = Layout(start, separator, [columns[0] for columns in named.values()], above)
+    elif named["price"]:
+        return None
+    else:
+        layout = Layout(start, separator, _STANDARD_COLUMNS)
+    first = Row("", start + 1, cells_of(lines[start], separator))
+    kind, *_, direction = [column.text(first) for column in layout.columns]
+    return layout if _INTEGER.fullmatch(kind) and _INTEGER.fullmatch(direction) else None
+
+
+def read_messages(path: str, lines: Sequence[str], layout: Layout) -> Case:
+    """Return the file as one case. Raises UsageError, naming line, column and value.
+
+    Messages that say nothing about an order placed in the file are left out, and counted on stderr.
+    """
+    steps: list[tuple[str, Step]] = []
+    trades: list[Trade] = []
+    placed: set[int] = set()
+    left_out: Counter[str] = Counter()
+    where, warnings = str(path), Warnings(path)
+    warn_of_title(lines, layout.start if layout.header is None else layout.header, warnings)
+    if layout.header is not None:
+        columns = map(Column._make, enumerate(cells_of(lines[layout.header], layout.separator)))
+        warn_of_ignored(path, [column for column in columns if column not in layout.columns])
+    for row in rows_from(path, lines, layout.start, layout.separator, warnings):
+        where, number = row.where, row.line
+        kind, order, size, price, direction = _read_message(row, layout.columns)
+        side, other = _SIDES[direction]
+        if kind == SUBMISSION:
+            placed.add(order)
+        if kind > EXECUTION:
+            left_out["hidden executions, crosses and halts"] += 1
+        elif order not in placed:
+            left_out[UNPLACED] += 1
+        elif kind == SUBMISSION:
+            steps.append((where, Limit(order, side, price, size, "gtc")))
+        elif kind == PARTIAL_CANCELLATION:
+            steps.append((where, Amend(order, delta=-size)))
+        elif kind == DELETION:
+            steps.append((where, Cancel(order)))
+        else:
+            steps.append((where, Limit(-number, other, price, size, "ioc")))
+            trades.append((-number, order, price, size))
+    warnings.print()
+    for what, count in left_out.items():
+        warn(f"{path}: {count:,} {what}: left out")
+    steps.append((where, Expect(trades=trades)))
+    doubt = ""
+    if count := left_out[UNPLACED]:
+        doubt = f"the file was cut: {count:,} {UNPLACED} may have traded with others here"
+    return Case(str(path), Path(path).name, "both", steps, doubt, warns_of_rejections=True)
+
+
+def _read_message(row: Row, columns: Sequence[Column]) -> list[int]:
+    """Return the values of `FIELDS`. Raises UsageError."""
+
+    def error(column: Column, problem: str) -> UsageError:
+        fields = "time, type (1 to 7), order id, size, price, direction (1 or -1)"
+        line = ",".join(row.cells)[:100]
+        return column.error(row, f"{problem}; a line of LOBSTER is {fields}, not {line!r}")
+
+    values = []
+    for column in columns:
+        if not _INTEGER.fullmatch(text := column.text(row)):
+            raise error(column, "is not a whole number")
+        values.append(int(text.removesuffix(".0")))
+    kind, _, size, price, direction = values
+    if not SUBMISSION <= kind <= HALT:
+        raise error(columns[0], "is not a type of message")
+    for column, amount in zip(columns[2:4], (size, price), strict=True):
+        if kind <= EXECUTION and not 1 <= amount <= MAX_INTEGER:
+            raise error(column, "is not between 1 and 2^63-1")
+    if direction not in _SIDES:
+        raise error(columns[-1], "is not a direction")
+    return values
+
+
+_SIDES: dict[int, tuple[Side, Side]] = {1: ("buy", "sell"), -1: ("sell", "buy")}
+"""The side of the order that a line names, and the side that trades with it."""

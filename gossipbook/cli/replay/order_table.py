@@ -1,0 +1,229 @@
+"""Turns a table of orders, as spreadsheets and exchanges export it, into one case per symbol.
+
+Rows count in their order, whatever a column of times says. A case has whole numbers only: orders
+are numbered from 0, and amounts are in units of the smallest decimal of their symbol.
+"""
+
+from collections.abc import Iterator, Sequence
+from decimal import Decimal
+from typing import Any, NamedTuple, cast
+from unicodedata import normalize
+
+from gossipbook.book.order_types import OrderTypeName
+from gossipbook.cli.replay.cases import (
+    MAX_INTEGER,
+    Amend,
+    Cancel,
+    Case,
+    Command,
+    Expect,
+    Legend,
+    Limit,
+    Market,
+    Step,
+)
+from gossipbook.cli.replay.table_columns import Table, read_table
+from gossipbook.cli.replay.table_numbers import Numbers, decimals_of
+from gossipbook.cli.replay.table_rows import Column, Row, Warnings, warn
+from gossipbook.cli.replay.table_words import Traits, status_action, traits_of
+from gossipbook.genesis import Side
+from gossipbook.genesis.amounts import Unit
+
+
+class _Request(NamedTuple):
+    """A row that is played. `action` is "new", "cancel" or "amend"."""
+
+    row: Row
+    symbol: str
+    id: str
+    action: str
+    traits: Traits
+
+
+def read_orders(path: str, lines: Sequence[str]) -> list[Case]:
+    """Return a case for each symbol, and report on stderr what is not played.
+
+    Raises UsageError, naming line, column and value.
+    """
+    warnings = Warnings(path)
+    table = read_table(path, lines, warnings)
+    by_symbol: dict[str, list[_Request]] = {}
+    for request in _requests(table, warnings):
+        by_symbol.setdefault(request.symbol, []).append(request)
+    cells = (
+        (request.row, column)
+        for requests in by_symbol.values()
+        for request in requests
+        for column in _number_columns(table, request)
+    )
+    numbers = Numbers(cells, table.separator)
+    warnings.print()
+    return [
+        _case(path, f"{path}: {symbol}" if len(by_symbol) > 1 else path, table, requests, numbers)
+        for symbol, requests in (by_symbol or {"": []}).items()
+    ]
+
+
+def table_report(
+    legend: Legend, report: dict[str, Any], rejections: Sequence[tuple[int, int, str]]
+) -> dict[str, Any]:
+    """Return the outcome of a case with the table's own ids and decimals."""
+    ids = legend.ids
+
+    def amounts(ticks: Decimal, lots: Decimal) -> dict[str, str]:
+        price, quantity = legend.tick.decimal(int(ticks)), legend.lot.decimal(int(lots))
+        return {"price": f"{price:f}", "quantity": f"{quantity:f}"}
+
+    def orders(side: str) -> list[dict[str, str]]:
+        return [
+            {"id": ids[order], **amounts(ticks, lots)}
+            for ticks, queue in report[side]
+            for order, lots in queue
+        ]
+
+    trades = [
+        {"taker": ids[taker], "maker": ids[maker], **amounts(ticks, lots)}
+        for taker, maker, ticks, lots in report["trades"]
+    ]
+    return {
+        "symbol": legend.symbol,
+        "trades": trades,
+        "rejected": [{"line": line, "id": ids[at], "reason": why} for line, at, why in rejections],
+        "bids": orders("bids"),
+        "asks": orders("asks"),
+    }
+
+
+def _requests(table: Table, warnings: Warnings) -> Iterator[_Request]:
+    """Yield the rows that can be played, and warn of the others."""
+    symbols = _symbols(table, warnings)
+    distinct = set(symbols.values())
+    only_symbol = min(distinct) if len(distinct) == 1 else ""
+    placed: set[tuple[str, str]] = set()
+    symbol_of: dict[str, str] = {}  # a cancel may name its order by id alone
+    for row in table.rows:
+        traits, order_id = traits_of(row, table.words), _text(table.id, row)
+        symbol = symbols.get(row.line) or only_symbol or symbol_of.get(order_id, "")
+        is_placed = (symbol, order_id) in placed
+        action = traits.get("action", "new")
+        if table.status is not None:
+            action = _action_by_status(table.status.text(row), is_placed=is_placed)
+        if action == "fill":
+            warnings.add(row.line, "left out: reports a fill or a status, not a request")
+        elif action != "new" and not is_placed:
+            what = "a cancelled or amended order" if order_id else "a cancel or amendment"
+            why = "that no earlier row places" if order_id else "without an id"
+            warnings.add(row.line, f"left out: {what} {why}")
+        elif action == "new" and traits.get("type") == "unsupported":
+            warnings.add(row.line, "left out: stop, iceberg and auction orders are not supported")
+        else:
+            if action == "new" and "side" not in traits:
+                raise table.side.error(row, "is not a side; write buy or sell, or remove the row")
+            if table.symbol is not None and not symbol:
+                raise table.symbol.error(
+                    row, "is not a symbol; fill it in, as the file has several"
+                )
+            if order_id:
+                placed.add((symbol, order_id))
+                symbol_of[order_id] = symbol
+            yield _Request(row, symbol, order_id, action, traits)
+
+
+def _symbols(table: Table, warnings: Warnings) -> dict[int, str]:
+    """Return the symbol of each row that has one, by line, as the file first spells it."""
+    symbols: dict[int, str] = {}
+    spellings: dict[str, str] = {}
+    for row in table.rows:
+        if text := _text(table.symbol, row):
+            symbol = spellings.setdefault(normalize("NFKC", text).casefold(), text)
+            if symbol != text:
+                warnings.add(row.line, f"symbol {text[:40]!r} is read as {symbol[:40]!r}")
+            symbols[row.line] = symbol
+    return symbols
+
+
+def _action_by_status(status: str, *, is_placed: bool) -> str:
+    """Return the action of a row in an order history, whose first row for an order places it."""
+    action = status_action(status)
+    if action == "cancel":
+        return action
+    if not is_placed:
+        return "new"
+    return "amend" if action == "amend" else "fill"
+
+
+def _text(column: Column | None, row: Row) -> str:
+    return "" if column is None else column.text(row)
+
+
+def _number_columns(table: Table, request: _Request) -> list[Column]:
+    """Return the columns whose numbers a request uses."""
+    both = [table.price, table.quantity]
+    if request.action == "cancel":
+        return []
+    if request.action == "amend":
+        return [column for column in both if column.text(request.row)] or both
+    return [table.quantity] if request.traits.get("type") == "market" else both
+
+
+def _case(
+    path: str, name: str, table: Table, requests: Sequence[_Request], numbers: Numbers
+) -> Case:
+    tick, prices = _whole_units(table, table.price, requests, numbers)
+    lot, quantities = _whole_units(table, table.quantity, requests, numbers)
+    order_numbers: dict[str | int, int] = {}  # by id, or by line for a row without one
+    steps: list[tuple[str, Step]] = []
+    for request in requests:
+        row = request.row
+        order = order_numbers.setdefault(request.id or row.line, len(order_numbers))
+        command = _command(request, order, prices.get(row.line), quantities.get(row.line))
+        steps.append((row.where, command))
+    warn(
+        f"{name}: prices in units of 1/{10**tick.decimals}, quantities in units of "
+        f"1/{10**lot.decimals}"
+    )
+    ids = [key if isinstance(key, str) else f"line {key}" for key in order_numbers]
+    symbol = requests[0].symbol if requests else ""
+    legend = Legend(symbol or None, ids, tick, lot)
+    steps.append((path, Expect()))
+    return Case(path, name, "both", steps, warns_of_rejections=True, legend=legend)
+
+
+def _whole_units(
+    table: Table, column: Column, requests: Sequence[_Request], numbers: Numbers
+) -> tuple[Unit, dict[int, int]]:
+    """Return the unit of a column's numbers, and each of them in that unit, by line."""
+    values = []
+    for request in requests:
+        if column in _number_columns(table, request):
+            may_be_zero = request.action == "amend" and column == table.quantity
+            values.append((request.row, numbers.read(request.row, column, may_be_zero=may_be_zero)))
+    decimals, finest_line = max(
+        ((decimals_of(value), row.line) for row, value in values), default=(0, 0)
+    )
+    unit, counts = Unit(1, decimals), {}
+    for row, value in values:
+        numerator, denominator = value.as_integer_ratio()
+        counts[row.line] = numerator * 10**decimals // denominator
+        if counts[row.line] > MAX_INTEGER:
+            cause = f" beside the {decimals} decimals in line {finest_line}" if decimals else ""
+            remedy = "round the column" if decimals else "use a larger unit"
+            raise column.error(
+                row, f"is too large: the most is {unit.decimal(MAX_INTEGER):f}{cause}; {remedy}"
+            )
+    return unit, counts
+
+
+def _command(request: _Request, order: int, ticks: int | None, lots: int | None) -> Command:
+    if request.action == "cancel":
+        return Cancel(order)
+    if request.action == "amend":
+        return Amend(order, price=ticks, qty=lots)
+    assert lots is not None
+    side = cast(Side, request.traits["side"])
+    time_in_force = cast(OrderTypeName, request.traits.get("tif", "gtc"))
+    if ticks is not None:
+        return Limit(order, side, ticks, lots, time_in_force)
+    if time_in_force == "fok":  # the engine's market orders are all ioc
+        return Limit(order, side, MAX_INTEGER if side == "buy" else 1, lots, "fok")
+    return Market(order, side, lots)

@@ -1,0 +1,175 @@
+"""Finds the header of a table of orders, and the column for each field of an order."""
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from gossipbook.cli.replay.table_rows import (
+    Column,
+    Row,
+    Warnings,
+    columns_named,
+    rows_from,
+    top_lines,
+    warn_of_ignored,
+    warn_of_title,
+)
+from gossipbook.cli.replay.table_words import (
+    ACTION_NAMES,
+    SIDE_NAMES,
+    TYPE_NAMES,
+    WordColumn,
+    column_for,
+    find_word_columns,
+    status_action,
+)
+from gossipbook.errors import UsageError
+from gossipbook.util.text import SEPARATORS, is_comment, record_at
+
+NAMES = {
+    "side": (*SIDE_NAMES, *ACTION_NAMES, *TYPE_NAMES),
+    "price": ("price", "limit price", "limit", "rate", "order price", "px"),
+    "quantity": (
+        *("quantity", "qty", "size", "amount", "volume", "shares", "lots", "vol"),
+        *("order quantity", "order qty", "order size", "order amount", "orig qty"),
+    ),
+    "id": ("id", "order id", "order", "number", "order no", "order number", "client order id"),
+    "symbol": (
+        *("symbol", "ticker", "pair", "currency pair", "trading pair", "instrument"),
+        *("instrument id", "product id", "product", "security", "contract", "market"),
+        *("isin", "stock", "asset", "coin", "sym"),
+    ),
+    "status": ("status", "order status", "state"),
+}
+"""The names of each field's column. Of several that a table has, the first is used."""
+
+NEEDED = "side", "price", "quantity"
+
+
+class Table(NamedTuple):
+    rows: list[Row]
+    separator: str
+    words: list[WordColumn]
+    side: Column
+    price: Column
+    quantity: Column
+    id: Column | None
+    symbol: Column | None
+    status: Column | None
+
+
+class _Header(NamedTuple):
+    start: int
+    end: int
+    """The indexes of its first line, and of the line after it."""
+    separator: str
+    heads: list[str]
+
+    def column(self, field: str) -> Column | None:
+        return next(iter(columns_named(self.heads, NAMES[field])), None)
+
+    def missing(self) -> list[str]:
+        return [field for field in NEEDED if self.column(field) is None]
+
+
+def read_table(path: str, lines: Sequence[str], warnings: Warnings) -> Table:
+    """Return the rows and their columns, and report the ignored ones. Raises UsageError."""
+    header = _find_header(path, lines)
+    warn_of_title(lines, header.start, warnings)
+    rows = _read_rows(path, lines, header, warnings)
+    words = find_word_columns(header.heads, rows)
+    side = column_for("side", words) if rows else header.column("side")
+    price, quantity = header.column("price"), header.column("quantity")
+    assert price is not None and quantity is not None
+    if side is None:
+        candidate = header.column("side")
+        assert candidate is not None
+        raise candidate.error(rows[0], "is not a side; add a column 'side' with buy or sell")
+
+    def filled(names: Sequence[str]) -> Column | None:
+        named = columns_named(header.heads, names)
+        return next((column for column in named if any(map(column.text, rows))), None)
+
+    has_actions = column_for("action", words) is not None
+    status = None if has_actions else filled(NAMES["status"])
+    if status and not any(map(status_action, {status.text(row) for row in rows})):
+        status = None
+    # In a log of events, "id" beside "order id" numbers the events.
+    ids = filled(("order id", *NAMES["id"]) if has_actions or status else NAMES["id"])
+    symbol = filled(NAMES["symbol"])
+    table = Table(rows, header.separator, words, side, price, quantity, ids, symbol, status)
+    _refuse_split_numbers(table, len(header.heads))
+    warn_of_ignored(path, _ignored(table, header.heads))
+    return table
+
+
+def _find_header(path: str, lines: Sequence[str]) -> _Header:
+    nearest, fewest = _Header(0, 1, ",", []), (len(NEEDED), 0)
+    for header in _possible_headers(lines):
+        missing = header.missing()
+        if not missing:
+            return header
+        if (len(missing), -len(header.heads)) < fewest:
+            nearest, fewest = header, (len(missing), -len(header.heads))
+    field = nearest.missing()[0]
+    raise UsageError(
+        f"{path}:{nearest.start + 1}: there is no column {field!r} "
+        f"({', '.join(NAMES[field][:8])}) among {', '.join(nearest.heads)[:200]!r}; begin the "
+        "table with a header such as side,price,quantity"
+    )
+
+
+def _possible_headers(lines: Sequence[str]) -> Iterator[_Header]:
+    """Yield the first lines, split by each separator; last, a comment just above them, which is how
+    numpy writes a header."""
+    starts = top_lines(lines)
+    above = [index for index in range(starts[0] if starts else 0) if is_comment(lines[index])]
+    for start in starts + above[-1:]:
+        for separator in SEPARATORS:
+            with suppress(UsageError):  # a title may have a stray quote
+                heads, end = record_at(lines, start, separator)
+                yield _Header(start, end, separator, heads)
+
+
+def _read_rows(path: str, lines: Sequence[str], header: _Header, warnings: Warnings) -> list[Row]:
+    never_marked = [*NAMES["side"], *NAMES["price"], *NAMES["quantity"], *NAMES["symbol"]]
+    may_be_marked = not columns_named(header.heads[:1], never_marked)
+
+    def is_row(index: int) -> bool:
+        """Return whether a line's # belongs to its first cell, as in the id #1001."""
+        if may_be_marked and not re.match(r"\s*#+ ", lines[index]):
+            with suppress(UsageError):  # a comment may have a stray quote
+                return len(record_at(lines, index, header.separator)[0]) >= len(header.heads)
+        return False
+
+    rows = []
+    for row in rows_from(path, lines, header.end, header.separator, warnings, is_row):
+        if row.cells == header.heads:
+            warnings.add(row.line, "left out: repeats the header")
+        else:
+            rows.append(row)
+    return rows
+
+
+def _refuse_split_numbers(table: Table, width: int) -> None:
+    """Raise UsageError if a row is too long, and an unquoted 1,000 or 10,5 may be the cause."""
+    first, last = sorted([table.price, table.quantity])
+    for row in table.rows if table.separator == "," else ():
+        if any(row.cells[width:]) and row.cells[last.place + 1][:1].isdigit():
+            numbers = ",".join(row.cells[first.place : last.place + 2])
+            raise UsageError(
+                f"{row.where}: columns {first} and {last}: {numbers[:80]!r} is ambiguous, as the "
+                f"row has {len(row.cells)} cells and the header {width}; write numbers without "
+                "commas, or name every column"
+            )
+
+
+def _ignored(table: Table, heads: Sequence[str]) -> list[Column]:
+    """Return the columns that have a name or a value, and no effect."""
+    used = {table.side, table.price, table.quantity, table.id, table.symbol, table.status}
+    used |= {words.column for words in table.words}
+    places = {place for row in table.rows for place, cell in enumerate(row.cells) if cell}
+    places |= {place for place, head in enumerate(heads) if head}
+    columns = [Column(at, heads[at] if at < len(heads) else "") for at in sorted(places)]
+    return [column for column in columns if column not in used]

@@ -1,0 +1,135 @@
+"""Rows and columns of a CSV file, with errors and warnings that name their place in it."""
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
+from typing import NamedTuple
+
+import click
+
+from gossipbook.cli.common.output import printable
+from gossipbook.errors import UsageError
+from gossipbook.util.text import is_comment, record_at
+
+LONGEST_TITLE = 20
+"""The header is looked for in this many lines, not counting comments and empty lines."""
+
+LISTED_LINES = 10
+
+
+class Row(NamedTuple):
+    path: str
+    line: int
+    """The line on which it begins, from 1."""
+    cells: list[str]
+
+    @property
+    def where(self) -> str:
+        return f"{self.path}:{self.line}"
+
+
+class Column(NamedTuple):
+    place: int
+    head: str
+    """Its name as the file spells it; empty if it has none."""
+
+    def __str__(self) -> str:
+        return repr(self.head[:40]) if self.head else f"{self.place + 1} (unnamed)"
+
+    def text(self, row: Row) -> str:
+        """Return the row's cell in this column; empty if the row is shorter."""
+        return row.cells[self.place] if self.place < len(row.cells) else ""
+
+    def error(self, row: Row, problem: str) -> UsageError:
+        """Return an error that names line, column and value. `problem` continues the sentence."""
+        text = self.text(row)
+        value = repr(text if len(text) <= 80 else f"{text[:60]}...") if text else "an empty cell"
+        return UsageError(f"{row.where}: column {self}: {value} {problem}")
+
+
+class Warnings:
+    """Collects warnings about the lines of a file, and prints each once, with its first lines."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self._lines: dict[str, list[int]] = defaultdict(list)
+
+    def add(self, line: int, warning: str) -> None:
+        self._lines[warning].append(line)
+
+    def print(self) -> None:
+        for warning, lines in self._lines.items():
+            listed = ", ".join(map(str, lines[:LISTED_LINES]))
+            if len(lines) > LISTED_LINES:
+                listed += f" and {len(lines) - LISTED_LINES:,} more"
+            warn(f"{self._path}: {'line' if len(lines) == 1 else 'lines'} {listed}: {warning}")
+
+
+def warn(text: str) -> None:
+    click.echo(printable(text), err=True)
+
+
+def warn_of_ignored(path: str, columns: Sequence[object]) -> None:
+    if columns:
+        warn(f"{path}: ignored columns: {', '.join(map(str, columns))}")
+
+
+def warn_of_title(lines: Sequence[str], end: int, warnings: Warnings) -> None:
+    """Report the lines above this index, where the header or the first row is."""
+    for index in range(end):
+        if is_comment(lines[index]):
+            warnings.add(index + 1, "left out: comment")
+        elif re.search(r"\w", lines[index]):
+            warnings.add(index + 1, "left out: above the table")
+
+
+def top_lines(lines: Sequence[str]) -> list[int]:
+    """Return the indexes of the first lines that are neither empty nor comments."""
+    filled = (index for index, line in enumerate(lines) if line.strip() and not is_comment(line))
+    return list(islice(filled, LONGEST_TITLE))
+
+
+def rows_from(
+    path: str,
+    lines: Sequence[str],
+    start: int,
+    separator: str,
+    warnings: Warnings,
+    is_row: Callable[[int], bool] = lambda index: False,
+) -> Iterator[Row]:
+    """Yield the rows from an index on. A line that begins with # is a comment, unless `is_row`."""
+    while start < len(lines):
+        line = start + 1
+        if is_comment(lines[start]):
+            if not is_row(start):
+                warnings.add(line, "left out: comment")
+                start += 1
+                continue
+            warnings.add(line, "read as a row; for a comment, put a space after the #")
+        try:
+            cells, start = record_at(lines, start, separator)
+        except UsageError as error:
+            raise UsageError(f"{path}:{line}: {error}") from None
+        if cells:
+            yield Row(path, line, cells)
+
+
+def spelling(text: str) -> str:
+    """Return a name without case, spaces and punctuation: "Order_ID" is "orderid"."""
+    return re.sub(r"[\W_]", "", text.lower())
+
+
+def columns_named(heads: Sequence[str], names: Sequence[str]) -> list[Column]:
+    """Return the columns with one of these names, in the order of the names. Those that add a unit
+    in brackets, as in "Price (USD)", come last."""
+    exact = [spelling(head) for head in heads]
+    bare = [spelling(re.split(r"[(\[]", head)[0]) for head in heads]
+    places = [
+        place
+        for spelt in (exact, bare)
+        for name in map(spelling, names)
+        for place, head in enumerate(spelt)
+        if head == name
+    ]
+    return [Column(place, heads[place]) for place in dict.fromkeys(places)]

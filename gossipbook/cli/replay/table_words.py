@@ -1,0 +1,177 @@
+"""The words in a table of orders: sides, actions, order types and times in force.
+
+Exports disagree on names: "type" may hold buy and sell, limit and market, or new and cancel. So a
+name only makes a column a candidate, and its values decide what it means.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple, TypeAlias
+
+from gossipbook.cli.replay.table_rows import Column, Row, columns_named, spelling
+
+Traits: TypeAlias = Mapping[str, str]
+"""The meaning of a cell: values of "side", "action", "type" and "tif" (time in force)."""
+
+
+def _meaning(words: str, **traits: str) -> dict[str, Traits]:
+    return {spelling(word): traits for word in words.split(",")}
+
+
+_WORDS = {
+    **_meaning("buy, bid, buy to open, buy to close, buy to cover", side="buy"),
+    **_meaning("sell, ask, offer, sell to open, sell to close, sell short", side="sell"),
+    **_meaning("new, add, added, create, created, place, placed", action="new"),
+    **_meaning("submit, submitted, insert", action="new"),
+    **_meaning("cancel, cancelled, canceled, cancellation, cxl", action="cancel"),
+    **_meaning("delete, deleted, remove, removed, expire, expired", action="cancel"),
+    **_meaning("amend, amended, modify, modified, change, changed", action="amend"),
+    **_meaning("replace, replaced, cancel replace, update, updated", action="amend"),
+    **_meaning("trade, fill, filled, partial fill, partially filled", action="fill"),
+    **_meaning("execute, executed, execution, match, matched", action="fill"),
+    **_meaning("limit, lmt", type="limit"),
+    **_meaning("market, mkt", type="market"),
+    **_meaning("stp, stp lmt, sl, slm, iceberg, peg, pegged, oco, aon", type="unsupported"),
+    **_meaning("moc, loc, moo, loo, opg, cls, mit, lit", type="unsupported"),
+    **_meaning("gtc, good till cancel, good till cancelled, good till canceled", tif="gtc"),
+    **_meaning("good til cancelled, good til canceled", tif="gtc"),
+    **_meaning("day, gfd, good for day, gtd, good till date, gtt", tif="gtc"),
+    **_meaning("ioc, immediate or cancel, fak, fill and kill", tif="ioc"),
+    **_meaning("fok, fill or kill", tif="fok"),
+    **_meaning("post, post only, po, gtx, alo, limit maker, maker only", tif="post"),
+}
+_CONDITIONAL = re.compile("stop|trail|takeprofit")
+_FILLERS = "order", "exchange"  # "limit order", "exchange limit"
+_BLANKS = "", "na", "nan", "none", "null"
+_DEFAULTS = "new", "limit", "gtc"
+"""Another column may override these: exports show gtc beside a post-only order."""
+
+# Codes mean different things in different columns, and count only if all values are known.
+_SIDE_CODES = _meaning("b", side="buy") | _meaning("s", side="sell")
+_ASK_CODE = _meaning("a", side="sell")
+_ACTION_CODES = {
+    **_meaning("a, n", action="new"),
+    **_meaning("c, d, x", action="cancel"),
+    **_meaning("m, u", action="amend"),
+    **_meaning("e, f, t", action="fill"),
+}
+_TYPE_CODES = _meaning("l", type="limit") | _meaning("m", type="market")
+_POST_ONLY_CODES = _meaning("true, yes, y, 1", tif="post") | _meaning("false, no, n, 0", tif="gtc")
+
+SIDE_NAMES = "side", "direction", "buy/sell", "b/s", "order side", "bid/ask"
+ACTION_NAMES = "action", "event", "event type", "operation", "op", "command", "message type"
+TYPE_NAMES = "type", "order type", "ord type", "kind", "transaction type", "trade type"
+_CANDIDATES: Sequence[tuple[Sequence[str], dict[str, Traits]]] = (
+    (SIDE_NAMES, _ASK_CODE),
+    (ACTION_NAMES, _ACTION_CODES),
+    (TYPE_NAMES, _TYPE_CODES),
+    (("time in force", "tif", "duration", "validity"), {}),
+    (("post only",), _POST_ONLY_CODES),
+)
+
+_EXAMPLES = {
+    "side": "buy, sell",
+    "action": "new, cancel, amend",
+    "type": "limit, market",
+    "tif": "gtc, ioc, fok, post",
+}
+
+
+class WordColumn(NamedTuple):
+    column: Column
+    meanings: dict[str, Traits | None]
+    """The meaning of each value in the column; None if it is unknown."""
+    roles: set[str]
+    """The traits that its values have."""
+
+
+def find_word_columns(heads: Sequence[str], rows: Sequence[Row]) -> list[WordColumn]:
+    """Return the columns whose values say something about the orders."""
+    found: list[WordColumn] = []
+    for names, codes in _CANDIDATES:
+        for column in columns_named(heads, names):
+            has_side = column_for("side", found) is not None
+            words = _interpret(column, rows, codes if has_side else _SIDE_CODES | codes)
+            if _roles_shown(words) - ({"side"} if has_side else set()):
+                found.append(words)
+    if column_for("side", found) is None:
+        # A new order with an unknown side then fails with its value; a cancel needs no side.
+        for column in columns_named(heads, SIDE_NAMES)[:1]:
+            words = _interpret(column, rows, _SIDE_CODES | _ASK_CODE)
+            found.insert(0, words._replace(roles={"side"}))
+    return found
+
+
+def column_for(role: str, columns: Sequence[WordColumn]) -> Column | None:
+    return next((words.column for words in columns if role in words.roles), None)
+
+
+def traits_of(row: Row, columns: Sequence[WordColumn]) -> Traits:
+    """Return what a row's words say. Raises UsageError for unknown and contradictory ones."""
+    traits: dict[str, str] = {}
+    for column, meanings, _ in columns:
+        for role, value in (meanings[column.text(row)] or {}).items():
+            earlier = traits.setdefault(role, value)
+            if earlier in _DEFAULTS:
+                traits[role] = value
+            elif role != "side" and value not in (earlier, *_DEFAULTS):
+                raise column.error(row, f"contradicts {earlier} in another column; correct one")
+            if traits.get("type") == "market" and traits.get("tif") == "post":
+                raise column.error(row, "makes a post-only market order; use a limit order")
+    if traits.get("action", "new") == "new":  # other rows need only their id and numbers
+        for column, meanings, roles in columns:
+            if meanings[column.text(row)] is None:
+                known = ", ".join(words for role, words in _EXAMPLES.items() if role in roles)
+                remedy = "" if "side" in roles else ", or rename the column to have it ignored"
+                raise column.error(row, f"is not known; write one of {known}{remedy}")
+    return traits
+
+
+def status_action(text: str) -> str | None:
+    """Return the action that an order's status implies; None if it only reports progress."""
+    word = spelling(text)
+    if re.search("cancel|expired|rejected|deleted", word) and not word.startswith("pending"):
+        return "cancel"
+    if word in ("replaced", "modified", "amended"):
+        return "amend"
+    return "new" if word in ("new", "open", "created", "placed", "submitted", "working") else None
+
+
+def is_side(text: str) -> bool:
+    return "side" in (_parse(text, _SIDE_CODES) or {})
+
+
+def _interpret(column: Column, rows: Sequence[Row], codes: Mapping[str, Traits]) -> WordColumn:
+    meanings = {text: _parse(text, codes) for text in dict.fromkeys(map(column.text, rows))}
+    roles = {role for traits in meanings.values() for role in traits or ()}
+    return WordColumn(column, meanings, roles)
+
+
+def _roles_shown(words: WordColumn) -> set[str]:
+    """Return the roles for which a column's values are evidence. Codes among unknown values are
+    not, nor is "trade", with which a list of fills labels every row."""
+    meanings = list(words.meanings.values())
+    if None in meanings:
+        meanings = [_parse(text, {}) for text in words.meanings]
+    return {
+        role for traits in meanings for role, value in (traits or {}).items() if value != "fill"
+    }
+
+
+def _parse(text: str, codes: Mapping[str, Traits]) -> Traits | None:
+    """Return the meaning of a word, or of several ("limit buy"); None if it is unknown."""
+    word = spelling(text)
+    if word in _BLANKS:
+        return {}
+    if traits := codes.get(word) or _WORDS.get(word.removesuffix("order")):
+        return traits
+    if _CONDITIONAL.search(word):
+        return {"type": "unsupported"}
+    merged: dict[str, str] = {}
+    for part in re.findall(r"[^\W_]+", text.lower()):
+        if part not in _WORDS and part not in _FILLERS:
+            return None
+        for role, value in _WORDS.get(part, {}).items():
+            if merged.setdefault(role, value) != value:
+                return None
+    return merged or None

@@ -1,0 +1,165 @@
+"""The upgrade from 0.3: decides when witnesses finalize the upgrade seal.
+
+0.3 cannot follow that seal, so a witness is *ready* for it only if one of these holds:
+
+- It has had no link to a 0.3 peer for ten minutes, or since it started in a new network.
+- Every member is linked to it, and is upgraded.
+- Its operator has approved ``Upgrade``, or a listing has a quorum.
+
+Pings announce readiness. A leader proposes the upgrade seal once a quorum is ready. If that fails,
+it proposes plain seals for a while, so a witness that lies about its readiness cannot stall
+finality, unless it and the witnesses that still run 0.3 exceed the tolerated faults together.
+Safety depends on none of this: to consensus the upgrade seal is a value like any other.
+
+Until then each witness repeats the approvals that checkpoints drop (``replica/own_approvals.py``).
+"""
+
+from dataclasses import dataclass
+
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.interface import Submit, UpgradeStatus
+from gossipbook.gossip.peering import LinkedPart
+from gossipbook.identity import PeerId
+from gossipbook.log.seal import Seal, UpgradeSeal
+from gossipbook.replica.own_approvals import OwnApprovals
+from gossipbook.signing.own_log import OwnLog
+
+CALM_US = 600_000_000
+"""Long enough for a 0.3 peer that is merely being restarted to come back."""
+
+RETRY_US = 5_000_000
+LONGEST_RETRY_US = 600_000_000
+"""The pause before a leader proposes the upgrade seal again. It doubles, because each failure costs
+finality a view timeout."""
+
+
+@dataclass(eq=False, repr=False)
+class Activation(LinkedPart):
+    """This witness's readiness for the upgrade seal, and that of the others."""
+
+    _own: OwnLog
+    is_ready: bool = False
+    _calm_us: int | None = None  # from when on no 0.3 peer has been seen for long enough
+    _proposed_number: int = 0  # the seal for which we last proposed the upgrade
+    _pause_us: int = 0
+    _retry_us: int = 0
+    _repeated_at: tuple[int, int] | None = None  # the latest seal and checkpoint
+
+    def __post_init__(self) -> None:
+        self._approvals = OwnApprovals(self._replica, self._own_id)
+
+    def look(self) -> None:
+        """At the end of each step: announce a change of readiness, and repeat dropped approvals."""
+        replica = self._replica
+        self._approvals.read_log()
+        position = replica.sealed.number, replica.checkpoints[-1].number
+        if position != self._repeated_at and self._may_sign:
+            self._repeated_at = position
+            self._repeat_approvals()
+        is_ready = not replica.is_upgraded and self._judge_readiness()
+        if is_ready != self.is_ready:
+            self.is_ready = is_ready
+            self._peering.announce(Capability.READY, is_ready, at_once=not replica.is_upgraded)
+
+    def status(self) -> UpgradeStatus:
+        """Return the state of the upgrade as this peer sees it."""
+        links = self._peering.by_peer
+        outdated = tuple(sorted(key for key, link in links.items() if link.is_outdated))
+        ready = () if self._replica.is_upgraded else self._ready_witnesses()
+        return UpgradeStatus(self._replica.is_upgraded, outdated, ready)
+
+    # ---------------------------------------------------------------- for consensus
+
+    @property
+    def is_due(self) -> bool:
+        """Whether an upgrade seal should be finalized now, even an empty one."""
+        if not self._may_propose:
+            return False
+        if self._is_new_network and not self._approvals.requests_upgrade:
+            return False  # its first seal will do
+        return len(self._ready_witnesses()) >= self._replica.sealed.membership.quorum
+
+    def upgraded(self, seal: Seal, view: int) -> Seal:
+        """Return the seal to propose in this view: the draft, or its upgrade."""
+        membership = self._replica.sealed.membership
+        # One of the first f + 1 leaders is correct. If it has failed, so would the later ones.
+        is_early = view <= len(membership.witnesses) - membership.quorum
+        if (self._may_propose and self._is_new_network) or (self.is_due and is_early):
+            return UpgradeSeal.of(seal, self._replica.genesis.network_id, *self._sums())
+        return seal
+
+    def note_proposal(self, seal: UpgradeSeal) -> None:
+        """Begin the pause that follows if this proposal of ours fails."""
+        self._proposed_number = seal.number
+        self._pause_us = min(2 * self._pause_us or RETRY_US, LONGEST_RETRY_US)
+        self._retry_us = self._outbox.now_us + self._pause_us
+
+    def accepts(self, seal: UpgradeSeal) -> bool:
+        """Return whether this witness would vote for this upgrade seal."""
+        return self.is_ready and (seal.sums_since, seal.sums_digest) == self._sums()
+
+    @property
+    def _may_propose(self) -> bool:
+        return (
+            self.is_ready
+            and self._outbox.now_us >= self._retry_us
+            and self._replica.sealed.number >= self._proposed_number
+        )
+
+    def _sums(self) -> tuple[int, bytes]:
+        self._settling.settle_for_seal()  # a checkpoint may be due
+        return self._replica.past.digest_at(self._replica.checkpoints[-1].number)
+
+    # ---------------------------------------------------------------- readiness
+
+    @property
+    def _is_new_network(self) -> bool:
+        return self._replica.sealed.number <= self._replica.genesis.first_seal
+
+    def _judge_readiness(self) -> bool:
+        replica, now_us = self._replica, self._outbox.now_us
+        if self._calm_us is None:
+            self._calm_us = now_us if self._is_new_network else now_us + CALM_US
+        if any(link.is_outdated for link in self._peering.links.values()):
+            self._calm_us = now_us + CALM_US
+        membership = replica.sealed.membership
+        if self._own_id not in membership.witnesses or replica.sealed.listed:
+            return False
+        if not (replica.has_begun and replica.past.is_agreed):
+            return False
+        return (
+            now_us >= self._calm_us
+            or self._approvals.requests_upgrade
+            or self._are_all_upgraded()
+            or any(not listing.missing for listing in replica.table.pending(membership.quorum))
+        )
+
+    def _are_all_upgraded(self) -> bool:
+        members, links = self._replica.sealed.membership.members, self._peering.by_peer
+        return members is not None and all(
+            key == self._own_id or (key in links and links[key].has(Capability.LEDGER))
+            for key in members
+        )
+
+    def _ready_witnesses(self) -> tuple[PeerId, ...]:
+        links = self._peering.by_peer
+        return tuple(
+            key
+            for key in self._replica.sealed.membership.witnesses
+            if (key == self._own_id and self.is_ready)
+            or (key in links and links[key].has(Capability.READY))
+        )
+
+    # ---------------------------------------------------------------- repeating approvals
+
+    @property
+    def _may_sign(self) -> bool:
+        return self._own.is_recovered and self._own.permission.is_granted
+
+    def _repeat_approvals(self) -> None:
+        if self._own_id not in self._replica.sealed.membership.witnesses:
+            return
+        for payload in self._approvals.dropped():
+            if payload not in self._own.waiting_approvals:
+                token = -self._outbox.next_token()  # no caller waits for the answer
+                self._own.submit(Submit(token, (), payload), self._outbox.now_us)

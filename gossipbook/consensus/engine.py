@@ -1,0 +1,781 @@
+"""Brings votes and seals to the disk and to the others, and takes in what is final.
+
+``sealing`` has the rules of the agreement. A vote is on the disk, with all that it rests on, before
+it leaves and before it counts here. Witnesses send their votes to all witnesses; everybody else
+gets each seal with its certificate. A peer that has missed something learns of it by the next vote,
+or by the seal number that every ``Compare`` carries. Nothing is sent while nothing waits.
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, NamedTuple
+
+from gossipbook.consensus.activation import Activation
+from gossipbook.consensus.seal_fetching import SEALS_AT_ONCE, EarlySeal, SealFetching
+from gossipbook.consensus.stalls import StallReports
+from gossipbook.consensus.timeouts import seal_timeouts
+from gossipbook.consensus.voting import Sealing
+from gossipbook.consensus.witness_status import Attendance
+from gossipbook.continuation.last_word import SAID
+from gossipbook.errors import BadSignature, ProtocolViolation, RemoteError
+from gossipbook.gossip.apply_scheduler import LONGEST_HOLD_US
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.decoding import read_bytes, read_int, require
+from gossipbook.gossip.fetching import Fetching, GetEntries
+from gossipbook.gossip.interface import (
+    Finality,
+    FinalityResumed,
+    MembersChanged,
+)
+from gossipbook.gossip.link import Link
+from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.seal_pace import SealPace
+from gossipbook.gossip.tunnels import Tunnels
+from gossipbook.identity import Keypair, PeerId
+from gossipbook.log.entry import MAX_RUN_ENTRIES, Entry
+from gossipbook.log.seal import (
+    ACCEPT,
+    FINAL,
+    MAX_SEAL_BYTES,
+    SKIP,
+    STATE,
+    VOTE_BYTES,
+    FinalSeal,
+    Seal,
+    UpgradeSeal,
+    Vote,
+    pack_votes,
+    unpack_votes,
+)
+from gossipbook.randomness import random_subset
+from gossipbook.replica.membership import MemberChange, Membership
+from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS, NextSeal
+from gossipbook.replica.stored import NEVER, StoredState, Write
+from gossipbook.signing.guard import Permission
+from gossipbook.sync.state_sync import Joining
+from gossipbook.sync.trade_totals import AgreedSums
+
+MAX_VOTES = 900
+"""127 kB: fits a frame together with the largest seal."""
+VOTES_A_TOKEN = 16
+"""A link may make us check so many signatures for one question of its budget: 0.2 s of each second
+at most."""
+FIRST_RESENDS = 3
+"""The first resend in a view goes to this many witnesses of the mesh; their answers usually fill
+the gap. Later ones go to all."""
+
+
+class Votes(NamedTuple):
+    """Votes, and the seals that they are about, if the receiver may not know them."""
+
+    votes: tuple[Vote, ...]
+    seals: tuple[bytes, ...] = ()
+
+    def fields(self) -> Iterable[Any]:
+        return (pack_votes(self.votes), *self.seals)
+
+    @classmethod
+    def read(cls, votes: Any, *seals: Any) -> "Votes":
+        read = unpack_votes(read_bytes(votes))
+        require(0 < len(read) <= MAX_VOTES, f"1 to {MAX_VOTES} votes a message")
+        require(all(vote.kind != STATE for vote in read), "votes on seals")
+        require(len(seals) <= SEALS_AT_ONCE, f"at most {SEALS_AT_ONCE} seals a message")
+        return cls(read, tuple(read_bytes(seal) for seal in seals))
+
+
+class Seals(NamedTuple):
+    """Final seals in their order: (seal, certificate), encoded."""
+
+    seals: tuple[tuple[bytes, bytes], ...]
+
+    def fields(self) -> Iterable[Any]:
+        return [field for pair in self.seals for field in pair]
+
+    @classmethod
+    def read(cls, *fields: Any) -> "Seals":
+        require(len(fields) % 2 == 0 and 0 < len(fields) <= 2 * SEALS_AT_ONCE, "seals in pairs")
+        pairs = zip(fields[::2], fields[1::2], strict=True)
+        return cls(tuple((read_bytes(seal), read_bytes(votes)) for seal, votes in pairs))
+
+
+class GetSeals(NamedTuple):
+    """The sender's latest seal; asks for what comes after it.
+
+    ``has_forgotten``: the sender lost its votes, and votes again two seals later.
+    """
+
+    number: int
+    has_forgotten: bool = False
+
+    def fields(self) -> Iterable[Any]:
+        return (self.number, int(self.has_forgotten))
+
+    @classmethod
+    def read(cls, number: Any, has_forgotten: Any) -> "GetSeals":
+        require(has_forgotten in (0, 1), "a flag is 0 or 1")
+        return cls(read_int(number), bool(has_forgotten))
+
+
+@dataclass(eq=False, repr=False)
+class Witnessing(LinkedPart):
+    """The agreement under way, and the seals that are final."""
+
+    _keypair: Keypair
+    _permission: Permission
+    _fetching: Fetching
+    _joining: Joining
+    _activation: Activation
+    _agreed_sums: AgreedSums
+    _tunnels: Tunnels
+    _pace: SealPace
+    is_stalled: bool = False
+    _has_news: bool = False
+    _seen_changes: int = 0
+    _not_before_us: int = 0  # the next seal begins no earlier
+    _told_us: int = 0  # when all votes were last told
+    _fetched_us: int = -NEVER  # when entries of a seal were last asked for
+    _hurry_until: int = 0  # seals up to this number may be empty
+    _ask: Link | None = None  # it knows of a seal or a vote that we have not seen
+    _highest_voted: int = 0  # the highest seal number in the votes of the link to ask
+    _progress_us: int = 0
+    _membership: Membership | None = None  # as we knew it last
+    _began_us: int = NEVER  # when this life did
+
+    def __post_init__(self) -> None:
+        self._next_seal = NextSeal(self._replica)
+        self.timeouts = seal_timeouts(self._config, (), 0)
+        self.sealing = Sealing(self._own_id, self, self.timeouts.view_us)
+        common = (self._own_id, self._replica, self._config, self._outbox, self._random)
+        linked = (*common, self._saver, self._settling, self._peering)
+        self.attendance = Attendance(*linked, self._permission, self.sealing, self._tunnels)
+        self._stall_reports = StallReports(self._config.seal_stalled_us)
+        self._backlog = SealFetching(*linked)
+        self._outbox.add_timer("seal", self.go_on)
+        self._outbox.add_timer("seal an end", self.go_on)
+        self._outbox.add_timer("seal fetch", self.go_on)
+        self._outbox.add_timer("ask seals", self._ask_seals)
+        self._outbox.add_timer("stalled", self._look_for_progress)
+
+    @property
+    def witnesses(self) -> tuple[PeerId, ...]:
+        """The witnesses that decide on the next seal."""
+        return self._replica.sealed.membership.witnesses
+
+    @property
+    def quorum(self) -> int:
+        """The number of them that is enough."""
+        return self._replica.sealed.membership.quorum
+
+    def begin(self, *, after_seal: bool = False) -> None:
+        """On to the next seal: after one, or after a checkpoint that we took over."""
+        latest = self._replica.sealed.number
+        self.sealing.begin(latest + 1, self.witnesses, self.quorum)
+        self._adapt_timeouts()
+        self._has_news = True
+        before, self._membership = self._membership, self._replica.sealed.membership
+        if before is not None:
+            self._look_at_members(before, after_seal=after_seal)
+        ahead = [link for link in self._peering.links.values() if link.seal_number > latest]
+        if ahead and self._ask is None:
+            source = self._backlog.source
+            self._ask_soon(source if source and source in ahead else self._random.choice(ahead))
+
+    def _adapt_timeouts(self) -> None:
+        """Follow the nearest quorum. Once every leader has failed, follow the slowest witness: a
+        near one may answer pings and withhold its votes."""
+        has_rotated = self.sealing.view >= len(self.witnesses)
+        needed = len(self.witnesses) if has_rotated else self.quorum - 1
+        round_trips_us = [link.round_trip_us for link in self._witness_links()]
+        self.timeouts = seal_timeouts(self._config, round_trips_us, needed)
+        self.sealing.patience_us = self.timeouts.view_us
+
+    # ---------------------------------------------------------------- the start
+
+    def restore(self, stored: StoredState, *, is_new: bool) -> None:
+        """Take the votes of the store; its seals have been taken in. ``is_new``: nobody has seen
+        our key yet, so we cannot have voted."""
+        self.begin()
+        number = self.sealing.number
+        self.sealing.seals = {seal.id: seal for seal in stored.seals if seal.number >= number}
+        votes = [vote for vote in stored.votes if vote.number >= number]
+        for vote in votes:
+            if vote.witness == self._own_id:
+                self.sealing.signed[vote.number, vote.view, vote.kind] = vote.value
+        for seal in self.sealing.seals.values():
+            if isinstance(seal, UpgradeSeal):
+                self._agreed_sums.pin(seal)
+        self.sealing.count(votes)
+        self.sealing.votes_from = stored.votes_from
+        if is_new and stored.votes_from == NEVER and self._replica.has_witnesses:
+            self._vote_from(1)
+
+    def forget(self) -> None:
+        """Our store is an old one: we may have voted, and do not know how."""
+        self._vote_from(NEVER)
+
+    def _vote_from(self, number: int) -> None:
+        """Vote on this seal and later ones; the store remembers it over restarts. After its last
+        word a witness never votes."""
+        if self.sealing.votes_from != number and self.sealing.votes_from < SAID:
+            self.sealing.votes_from = number
+            self._saver.add_write(Write(votes_from=number))
+            self._has_news = True
+
+    # ---------------------------------------------------------------- what the logs say
+
+    def draft(self) -> Seal | None:
+        if self._outbox.now_us < self._not_before_us:
+            return None
+        may_be_empty = self._hurries or self._seals_an_end
+        if not may_be_empty and self._replica.oldest_unsealed_ms() is None:
+            return None
+        seal = self._next_seal.draft(
+            self._outbox.local_ms, may_be_empty=may_be_empty, min_age_ms=self._pace.min_age_ms()
+        )
+        if seal is None or self._replica.is_upgraded:
+            return seal
+        return self._activation.upgraded(seal, self.sealing.view)
+
+    def might_propose(self, seal: Seal) -> bool:
+        may_be_empty = self._hurries or self._next_seal.ends_order_by(seal.time_ms)
+        if isinstance(seal, UpgradeSeal):
+            if self._replica.is_upgraded or not self._activation.accepts(seal):
+                return False
+            may_be_empty = True
+        objection = self._next_seal.objection(
+            seal,
+            self._outbox.local_ms,
+            may_be_empty=may_be_empty,
+            max_age_ms=self.timeouts.max_age_ms,
+        )
+        return objection is None
+
+    def is_outdated(self, seal: Seal) -> bool:
+        return seal.time_ms < self._outbox.local_ms - self.timeouts.max_age_ms
+
+    @property
+    def _hurries(self) -> bool:
+        return self._replica.sealed.number < self._hurry_until
+
+    @property
+    def _seals_an_end(self) -> bool:
+        """Whether nothing waits but an order whose time is over: an empty seal makes that final.
+
+        If too few others are linked, the end waits for the next entry: an agreement that cannot end
+        would only hold that up.
+        """
+        agreeing = self._present
+        return (
+            agreeing >= self.quorum
+            and self._replica.oldest_unsealed_ms() is None
+            and self._next_seal.ends_order_by(self._outbox.local_ms)
+        )
+
+    # ---------------------------------------------------------------- going on
+
+    def look(self) -> None:
+        """At the end of each step: entries or votes may have come that the agreement waited for."""
+        replica = self._replica
+        if not replica.has_witnesses or self._peering.has_left:
+            return
+        if self._began_us == NEVER:
+            self._began_us = self._outbox.now_us
+            self.attendance.restart_timers()
+        if not self._hurries and not replica.is_upgraded and self._activation.is_due:
+            self._hurry_until, self._has_news = replica.sealed.number + 1, True
+        if replica.change_count != self._seen_changes:
+            self._seen_changes = replica.change_count
+            self._has_news |= self.sealing.since_us is not None or bool(self.sealing.votes)
+            if self._outbox.due_us("seal") is None:
+                self._schedule(is_first=True)
+            if self._outbox.due_us("stalled") is None:
+                self._progress_us = self._outbox.now_us
+                self._outbox.after("stalled", self._config.seal_stalled_us)
+        if self.sealing.votes_from == NEVER and self._own_id in self.witnesses:
+            self._remember_by_others()
+        if self._has_news:
+            self.go_on()
+
+    def go_on(self) -> None:
+        """Sign what may be signed, and take in what is final."""
+        self._has_news = False
+        now_us = self._outbox.now_us
+        if self.sealing.since_us is None or self.timeouts.view_us > self._config.seal_patience_us:
+            self._adapt_timeouts()
+        while True:
+            if self._take_decided() or self._count_early_seal():
+                continue
+            knows_itself = self._permission.is_confirmed or self._permission.is_forked
+            vote = self.sealing.next_vote(now_us) if knows_itself else None
+            if vote is None:
+                break
+            self._sign(vote)
+        since_us = self.sealing.since_us
+        if since_us is not None and now_us >= self._tell_again_us(since_us):
+            self._resend_votes(is_first=self._told_us <= since_us)
+        self._fetch_proposed()
+        self._schedule()
+
+    def _resend_votes(self, *, is_first: bool) -> None:
+        """Send all votes of this view again, since some may have been lost. Witnesses outside our
+        mesh always get them: we may be their only path to the others."""
+        self._told_us = self._outbox.now_us
+        self._adapt_timeouts()
+        links = self._witness_links()
+        if is_first:
+            inside = [link for link in links if self._peering.is_in_mesh(link)]
+            outside = [link for link in links if not self._peering.is_in_mesh(link)]
+            links = outside + random_subset(inside, FIRST_RESENDS, self._random)
+        for link in links:
+            self._tell_votes(link)
+
+    def _fetch_proposed(self) -> None:
+        """Request the entries that keep us from accepting a proposal. Whoever accepted it holds
+        them, and their pushes should have arrived before it."""
+        if self._outbox.now_us < self._fetched_us + self.timeouts.fetch_us:
+            return
+        for seal in self.sealing.pending_proposals():
+            holders = self.sealing.voters(ACCEPT, seal.id)
+            links = [link for link in self._witness_links() if link.peer_id in holders]
+            for author, length, _ in seal.logs:
+                is_other = author != self._own_id and self._replica.may_write(author)
+                if is_other and links and self._fetching.length(author) < length:
+                    self._fetching.expect(links, author, length)
+                    self._fetched_us = self._outbox.now_us
+                    self._outbox.after("seal fetch", self.timeouts.fetch_us)
+
+    def _schedule(self, *, is_first: bool = False) -> None:
+        """Choose the time to look again if nothing comes. ``is_first``: no draft has been tried
+        with the new entries, which on a long line are old enough when they arrive."""
+        now_us, since_us = self._outbox.now_us, self.sealing.since_us
+        if since_us is not None:
+            at_us = self._tell_again_us(since_us)
+            late_us = self.sealing.late_at_us()
+            if late_us is not None and late_us > now_us:
+                at_us = min(at_us, late_us)
+            if self.timeouts.view_us > self._config.seal_patience_us:  # the links may recover
+                at_us = min(at_us, now_us + self._config.ping_us)
+        elif self._own_id not in self.witnesses:
+            return  # others begin
+        else:
+            oldest_ms = self._replica.oldest_unsealed_ms()
+            if oldest_ms is None and not self._hurries:
+                self._outbox.reset("seal", None)
+                self._schedule_end()
+                return
+            age_ms = self._outbox.local_ms - (oldest_ms or 0)
+            wait_us = max(0, self._pace.min_age_ms() + 1 - age_ms) * 1_000
+            at_us = max(now_us + wait_us, self._not_before_us)
+            if at_us <= now_us and not is_first:  # it is old enough, and still cannot be sealed
+                at_us = now_us + self.timeouts.resend_us
+        self._outbox.reset("seal", max(at_us, now_us + 1_000))
+
+    def _schedule_end(self) -> None:
+        """Nothing waits. When will an order have ended so long ago that a seal makes it final?"""
+        replica, outbox = self._replica, self._outbox
+        due_ms = self._next_seal.next_end_due_ms()
+        if replica.needs_settling:  # the books may show such an order then
+            outbox.reset("seal an end", outbox.now_us + 2 * self._config.seal_gap_us)
+        elif due_ms is None:
+            outbox.reset("seal an end", None)
+        else:
+            wait_us = (due_ms - outbox.local_ms) * 1_000
+            if wait_us <= 0:  # too few witnesses are here
+                wait_us = self.timeouts.resend_us
+            outbox.reset("seal an end", outbox.now_us + min(wait_us, LONGEST_HOLD_US))
+
+    def _tell_again_us(self, since_us: int) -> int:
+        """Twice as long after the begin of the view each time."""
+        told_us = max(since_us, self._told_us)
+        return told_us + max(self.timeouts.resend_us, told_us - since_us)
+
+    def _sign(self, vote: Vote) -> None:
+        """Write a vote with all that it rests on; then send it."""
+        signed = vote.signed_by(self._keypair, self._replica.genesis.network_id)
+        seal = self.sealing.seals.get(vote.value)
+        if isinstance(seal, UpgradeSeal):
+            self._agreed_sums.pin(seal)
+            if vote.kind == ACCEPT and self.sealing.leader(vote.view) == self._own_id:
+                self._activation.note_proposal(seal)
+        rests_on: list[Vote] = []
+        if vote.kind == FINAL:
+            accepted = self.sealing.votes[vote.number][vote.view, ACCEPT, vote.value]
+            rests_on = list(accepted.values())
+        write = Write(
+            asides=[] if seal is None else self._asides(seal),
+            seals=[] if seal is None else [seal],
+            votes=[signed, *rests_on],
+        )
+        self._saver.save_now(write, partial(self._send, signed))
+
+    def _asides(self, seal: Seal) -> list[Entry]:
+        """The entries that a seal covers on branches that do not count."""
+        asides: list[Entry] = []
+        for author, length, head_id in seal.logs:
+            log = self._replica.logs.get(author)
+            if log is not None and log.id_at(length - 1) != head_id:
+                asides += log.run_to(length, head_id) or ()
+        return asides
+
+    def _send(self, vote: Vote) -> None:
+        """The vote is on the disk."""
+        self.sealing.count([vote])
+        self._has_news = True
+        seal = self.sealing.seals.get(vote.value)
+        proposes = vote.kind == ACCEPT and self.sealing.leader(vote.view) == self._own_id
+        seals = (seal.encode(),) if proposes and seal is not None else ()
+        if vote.number == self.sealing.number:
+            for link in self._witness_links():
+                self._outbox.send(link.id, Votes((vote,), seals if _can_read(link, seal) else ()))
+
+    def _witness_links(self) -> list[Link]:
+        by_peer = self._peering.by_peer
+        return [by_peer[witness] for witness in self.witnesses if witness in by_peer]
+
+    # ---------------------------------------------------------------- what is final
+
+    def _take_decided(self) -> bool:
+        """Take in the next seal, if it is final and all that it covers is here."""
+        decided = self.sealing.decided()
+        if decided is None:
+            return False
+        value, certificate = decided
+        seal = self.sealing.seals.get(value)
+        if seal is None:
+            return False  # ``_ask_seals`` gets it
+        if seal.parent != self._replica.sealed.id:
+            return False  # too many witnesses lie: we keep the history that was final first
+        if not self._replica.holds(seal):
+            self._fetch(seal)
+            return False
+        self._settling.settle_for_seal()
+        if isinstance(seal, UpgradeSeal) and not self._agreed_sums.obtain(seal):
+            return False
+        asides, began_us = self._asides(seal), self.sealing.since_us
+        self._replica.seal(seal, certificate)
+        self._saver.add_write(Write(asides=asides, seals=[seal], votes=certificate))
+        self.begin(after_seal=True)
+        now_us = self._outbox.now_us
+        self._not_before_us = (began_us or now_us) + self._pace.gap_us()
+        self._progress_us, self._fetched_us = now_us, -NEVER
+        self.attendance.restart_timers()
+        if self.is_stalled:
+            self.is_stalled = False
+            self._outbox.emit(FinalityResumed())
+        self._settling.schedule()
+        if self._replica.watched:
+            self._settling.end_orders()  # the seal may have made the end of an order final
+        for link in list(self._peering.links.values()):
+            has_voted = link.peer_id in self._replica.sealed.deciders
+            if not has_voted and link.seal_number == seal.number - 1:
+                self._show_seals(link)
+        return True
+
+    def _is_admitted_now(self, after_seal: bool) -> bool:
+        """Whether the latest seal, which admits us, is younger than this life of ours: we cannot
+        have voted in an earlier one. Our clock may have been corrected since."""
+        seal_age_ms = self._outbox.local_ms - self._replica.sealed.time_ms
+        life_ms = (self._outbox.now_us - self._began_us) // 1_000
+        return after_seal and seal_age_ms + MAX_CLOCK_ERROR_MS < life_ms
+
+    def _look_at_members(self, before: Membership, *, after_seal: bool) -> None:
+        """Has it changed who may write or decide?"""
+        members, witnesses = before.members, before.witnesses
+        after = self._replica.sealed.membership
+        if (after.members, after.witnesses) == (members, witnesses):
+            return
+        if self._own_id not in witnesses and self._is_admitted_now(after_seal):
+            self._vote_from(1)  # we have just been admitted, and never voted
+        elif witnesses != after.witnesses and self.sealing.number < self.sealing.votes_from:
+            self.forget()  # others must say now what we may have voted for
+        if witnesses != after.witnesses and self._replica.sealed.checkpoint_is_due:
+            self._peering.still_need(witnesses)
+        self._outbox.emit(MembersChanged(after.members, after.witnesses))
+        self._outbox.after("dial", 0)
+        self._peering.part_with_strangers()
+
+    def _fetch(self, seal: Seal) -> None:
+        """Ask for what a final seal covers and is not here, on the branch that it names."""
+        now_us = self._outbox.now_us
+        links = [
+            link for link in self._peering.links.values() if link.seal_number >= seal.number
+        ] or self._witness_links()
+        if now_us < self._fetched_us + self.timeouts.fetch_us or not links:
+            return
+        self._fetched_us = now_us
+        self._outbox.after("seal fetch", self.timeouts.fetch_us)
+        wanted: list[tuple[PeerId, int, int]] = []
+        for author, length, head_id in seal.logs:
+            log = self._replica.logs.get(author)
+            if log is None or log.run_to(length, head_id) is None:
+                first = 0 if log is None else log.sealed_length
+                self._replica.wanted[author] = length
+                is_prefix = log is None or (log.length < length and log.forked_at is None)
+                if is_prefix and self._fetching.hurry(author):
+                    continue
+                wanted += [
+                    (author, at, min(MAX_RUN_ENTRIES, length - at))
+                    for at in range(first, length, MAX_RUN_ENTRIES)
+                ]
+        if wanted:
+            self._outbox.send(self._random.choice(links).id, GetEntries(tuple(wanted[:64])))
+
+    # ---------------------------------------------------------------- votes and seals of others
+
+    def on_votes(self, link: Link, message: Votes) -> None:
+        if not self._replica.has_witnesses:
+            raise ProtocolViolation("there are no witnesses in this network")
+        if self._joining.trusted is not None:
+            return  # our user wants us to go on from a certain checkpoint
+        sealing, network_id = self.sealing, self._replica.genesis.network_id
+        wanted = sealing.wanted(message.votes)
+        if not self._peering.may_ask(link, 1 + len(wanted) // VOTES_A_TOKEN):
+            return
+        if not all(vote.is_good(network_id) for vote in wanted):
+            raise BadSignature("it sent a vote that its witness did not sign")
+        news = sealing.count(wanted)
+        self._has_news |= bool(news)
+        for data in message.seals:
+            seal = Seal.decode(data, network_id)
+            if seal.id not in sealing.seals and sealing.is_named(seal):
+                sealing.seals[seal.id] = seal
+                self._has_news = True
+        latest = max(vote.number for vote in message.votes)
+        if latest < sealing.number:
+            if not (_is_straggler(message) and self._peering.is_in_mesh(link)):
+                self._help_lagging(link, message, latest)
+        elif latest > sealing.number or any(
+            vote.kind != SKIP and vote.value not in sealing.seals for vote in news
+        ):
+            self._ask_soon(link, latest)
+
+    def _help_lagging(self, link: Link, message: Votes, number: int) -> None:
+        """Send the seal to a witness that still votes on it. It gets no later ones: its votes may
+        have waited in a queue, and if it is further behind, it asks."""
+        if any(vote.kind != FINAL for vote in message.votes):  # else it has it in a moment
+            link.seal_number = number - 1
+            self._show_seals(link, most=1)
+
+    def _ask_soon(self, link: Link, voted_number: int = 0) -> None:
+        """It knows more than we do, which may clear up by itself."""
+        self._highest_voted = max(voted_number, self._highest_voted if self._ask else 0)
+        self._ask = link
+        self._outbox.after("ask seals", self._config.seal_ask_us)
+
+    def _ask_seals(self) -> None:
+        """Something odd did not clear up by itself: we have missed a word."""
+        link, self._ask = self._ask, None
+        if link is None or link.id not in self._peering.links:
+            return
+        number = self.sealing.number
+        is_behind = link.seal_number >= number or self._highest_voted > number
+        if is_behind or self.sealing.lacks_named_seal():
+            self._request_seals(link)
+
+    @property
+    def _has_next_seal(self) -> bool:
+        """Whether the next seal is certified and here; it may wait for its entries."""
+        decided = self.sealing.decided()
+        return decided is not None and decided[0] in self.sealing.seals
+
+    def _request_seals(self, link: Link) -> None:
+        ours, has_next = self._replica.sealed.number, self._has_next_seal
+        if link.seal_number <= ours:
+            if not has_next:
+                self._outbox.send(link.id, GetSeals(ours))
+        elif ours >= self._joining.history_begins[link]:  # else ``joining`` fetches a checkpoint
+            for number in self._backlog.plan(link, has_next=has_next):
+                self._outbox.send(link.id, GetSeals(number))
+
+    def on_number(self, link: Link, number: int, view: int) -> None:
+        """The link tells which seal is its latest, and in which view it votes on the next."""
+        ours = self._replica.sealed.number
+        link.seal_number = number
+        if number < ours:
+            is_far = self._replica.checkpoints[0].number <= number < ours - SEALS_AT_ONCE
+            if is_far and link.has(Capability.LEDGER):
+                link.seal_number = ours - 1  # it requests the rest, which may be on its way
+            self._show_seals(link)
+        elif number > ours >= self._joining.history_begins[link]:
+            self._request_seals(link)
+        elif link.peer_id in self.witnesses:  # it may have been cut off until now
+            self._tell_votes(link, view)
+
+    def on_get_seals(self, link: Link, question: GetSeals) -> None:
+        ours = self._replica.sealed.number
+        link.seal_number = question.number
+        if question.has_forgotten and link.peer_id in self.witnesses:
+            self._hurry_until = max(self._hurry_until, min(question.number, ours) + 2)
+            self.attendance.forgot(link.peer_id, question.number + 3)
+            self._has_news = True
+        if question.number < ours:
+            self._show_seals(link)
+        elif question.number == ours:
+            self._tell_votes(link)
+
+    def _show_seals(self, link: Link, *, most: int = SEALS_AT_ONCE) -> None:
+        """The seals that the link lacks, some at a time; it asks for more."""
+        seals = self._replica.seals
+        held = self._replica.sealed.number - len(seals)  # the last that is not here
+        if link.seal_number < held:
+            return  # it goes on from a checkpoint
+        first = link.seal_number - held
+        lacking = seals[first : first + most]
+        shown: list[tuple[bytes, bytes]] = []
+        size_bytes = 0
+        for seal, certificate in lacking:
+            if not _can_read(link, seal):
+                break
+            data, votes = seal.encode(), pack_votes(certificate)
+            size_bytes += len(data) + len(votes)
+            if shown and size_bytes > self._config.reply_bytes:
+                break
+            shown.append((data, votes))
+        if shown and link.serving.take(size_bytes, self._outbox.now_us):
+            link.seal_number += len(shown)
+            self._outbox.send(link.id, Seals(tuple(shown)))
+
+    def on_seals(self, link: Link, message: Seals) -> int:
+        """Apply or buffer final seals. Return the size of those that have become final here."""
+        if not self._replica.has_witnesses:
+            raise ProtocolViolation("there are no witnesses in this network")
+        if self._joining.trusted is not None:
+            return 0
+        network_id, before = self._replica.genesis.network_id, self._replica.sealed.number
+        seals = {
+            Seal.decode(pair[0], network_id).number: EarlySeal(*pair) for pair in message.seals
+        }
+        self._backlog.add(link, seals)
+        while self._count_early_seal():
+            self._take_decided()
+        link.seal_number = max(link.seal_number, *seals)
+        self._has_news = True
+        ours = self._replica.sealed.number
+        if link.id in self._peering.links and (
+            link.seal_number > ours + 1 or (len(seals) > 1 and max(seals) == ours)
+        ):
+            self._request_seals(link)
+        return sum(seal.size_bytes for number, seal in seals.items() if before < number <= ours)
+
+    def _count_early_seal(self) -> bool:
+        """Verify a buffered candidate for the next seal. Return whether there was one."""
+        if self._has_next_seal or (early := self._backlog.take_next()) is None:
+            return False
+        (link, (data, votes)), network_id = early, self._replica.genesis.network_id
+        try:
+            seal, certificate = Seal.decode(data, network_id), unpack_votes(votes)
+            if not FinalSeal(seal, certificate).is_certified(
+                self.witnesses, self.quorum, network_id
+            ):
+                raise ProtocolViolation(f"seal {seal.number} without a quorum's votes")
+        except RemoteError as error:
+            self._peering.punish(link, str(error))
+        else:
+            self.sealing.seals[seal.id] = seal
+            self.sealing.count(certificate)
+        return True
+
+    def _tell_votes(self, link: Link, view: int | None = None) -> None:
+        """Tell a witness in this view where the agreement stands; by default, in the one before
+        ours.
+
+        The seals that we voted for come first: liars may have named large ones, to fill the frame.
+        """
+        sealing = self.sealing
+        known = sealing.lacking(sealing.view - 1 if view is None else view)[:MAX_VOTES]
+        values, ours = {vote.value for vote in known}, set(sealing.signed.values())
+        named = [
+            seal for seal in sealing.seals.values() if seal.id in values and _can_read(link, seal)
+        ]
+        seals: list[bytes] = []
+        size_bytes = 0
+        for seal in sorted(named, key=lambda seal: seal.id not in ours):
+            data = seal.encode()
+            size_bytes += len(data)
+            if len(seals) == SEALS_AT_ONCE or size_bytes > MAX_SEAL_BYTES:
+                break
+            seals.append(data)
+        size_bytes += VOTE_BYTES * len(known)
+        if known and link.serving.take(size_bytes, self._outbox.now_us):
+            self._outbox.send(link.id, Votes(tuple(known), tuple(seals)))
+
+    # ---------------------------------------------------------------- lost votes
+
+    def _remember_by_others(self) -> None:
+        """Our store is empty, and our key may have voted: find out on which seals.
+
+        To vote on a seal we had the one before, for which a quorum had said "final". Of a quorum of
+        others one is honest and among these, and it had the one before that.
+        """
+        if not self._replica.has_begun:
+            return
+        ours = self._replica.sealed.number
+        has_seals = ours > self._replica.genesis.first_seal
+        if len(self.witnesses) == 1:  # no other peer voted, and all seals come from us
+            links = self._peering.links.values()
+            if links and all(0 <= link.seal_number <= ours for link in links):
+                self._vote_from(ours + 1)
+            return
+        told = [link for link in self._witness_links() if 0 <= link.seal_number <= ours]
+        needed = min(self.quorum, len(self.witnesses) - 1) if has_seals else self.quorum - 1
+        if len(told) >= needed:
+            self._vote_from(ours + 3 if has_seals else 1)  # 1: the network begins
+            for link in self._witness_links() if has_seals else ():
+                self._outbox.send(link.id, GetSeals(ours, has_forgotten=True))
+
+    # ---------------------------------------------------------------- is it going on?
+
+    def _look_for_progress(self) -> None:
+        """Tell the user when nothing becomes final for long although there is something."""
+        if self._replica.oldest_unsealed_ms() is None:
+            return
+        now_us, limit_us = self._outbox.now_us, self.timeouts.stalled_us
+        if now_us >= self._progress_us + limit_us:
+            stall = self.attendance.diagnose()
+            if self._stall_reports.is_news(stall, now_us, is_first=not self.is_stalled):
+                self.is_stalled = True
+                self._outbox.emit(stall)
+        self._outbox.after(
+            "stalled", max(1_000, self._progress_us + limit_us - now_us, limit_us // 4)
+        )
+
+    @property
+    def _present(self) -> int:
+        return self._count_present(self.witnesses)
+
+    def _count_present(self, witnesses: Sequence[PeerId]) -> int:
+        """Count ourselves and the linked ones. After the upgrade seal, 0.3 peers cannot vote."""
+        links = map(self._peering.by_peer.get, witnesses)
+        is_upgraded = self._replica.is_upgraded
+        linked = sum(not (is_upgraded and link.is_outdated) for link in links if link is not None)
+        return linked + (self._own_id in witnesses)
+
+    def would_stall(self, change: MemberChange) -> bool:
+        """Whether too few witnesses were here to decide if this change held."""
+        after = self._replica.sealed.membership.changed(change)
+        return self._count_present(after.witnesses) < after.quorum
+
+    def status(self) -> Finality | None:
+        """The state of finality; None if there are no witnesses."""
+        if not self.witnesses:
+            return None
+        return Finality(
+            seal=self._replica.sealed.number,
+            complete=self._replica.oldest_unsealed_ms() is None,
+            stalled=self.is_stalled,
+            present=self._present,
+            needed=self.quorum,
+            witnesses=len(self.witnesses),
+        )
+
+
+def _is_straggler(message: Votes) -> bool:
+    """Return whether this is one fresh vote for a seal, which the quorum did not wait for. The
+    votes that decided it are then on their way to the sender, too."""
+    return len(message.votes) == 1 and not message.seals and message.votes[0].kind != SKIP
+
+
+def _can_read(link: Link, seal: Seal | None) -> bool:
+    """Return whether the link may be sent this seal. 0.3 would ban us for an upgrade seal."""
+    return not isinstance(seal, UpgradeSeal) or link.has(Capability.LEDGER)

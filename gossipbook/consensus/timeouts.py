@@ -1,0 +1,39 @@
+"""The timeouts of consensus, which follow the round trips to the other witnesses."""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
+
+LONGEST_ROUND_TRIP_US = 10_000_000
+"""Bounds what Byzantine witnesses gain by delaying their pongs."""
+
+
+class SealTimeouts(NamedTuple):
+    """The configured timeouts, extended as far as slow links require."""
+
+    view_us: int
+    """For the first view of a seal."""
+    resend_us: int
+    fetch_us: int
+    stalled_us: int
+    max_age_ms: int
+    """The age beyond which a new proposal is refused."""
+
+
+def seal_timeouts(config: GossipConfig, round_trips_us: Iterable[int], needed: int) -> SealTimeouts:
+    """Return the timeouts for a peer that must hear from the ``needed`` nearest of these links.
+
+    Witnesses beyond that number cannot extend them, however slowly they answer.
+    """
+    nearest_us = sorted(round_trips_us)[:needed]
+    trip_us = min(max(nearest_us, default=0), LONGEST_ROUND_TRIP_US)
+    # An entry reaches the leader, a witness fetches it, and the proposal is accepted: 2.5 trips.
+    return SealTimeouts(
+        view_us=max(config.seal_patience_us, 3 * trip_us),
+        resend_us=max(config.seal_resend_us, 2 * trip_us),
+        fetch_us=max(config.quick_fetch_us, trip_us),
+        stalled_us=max(config.seal_stalled_us, 5 * trip_us),
+        max_age_ms=max(MAX_CLOCK_ERROR_MS, 3 * trip_us // 1_000),
+    )

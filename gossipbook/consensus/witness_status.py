@@ -1,0 +1,259 @@
+"""Witness status: which witnesses vote, why the others do not, and whether a quorum is left.
+
+A peer sees for itself that a witness is not linked, or that its clock is off. What only the witness
+knows, it sends with each ping (``CannotVote``, and the flag ``NO_QUORUM``). A witness without a
+link counts as online while its signature is on a recent ``Seeking`` or seal. All this is for
+operators, and decides nothing.
+"""
+
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import NamedTuple
+
+from gossipbook.consensus.stalls import Evidence, diagnose
+from gossipbook.consensus.voting import Sealing
+from gossipbook.genesis import time_at
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.interface import Absence, FinalityStalled, WitnessProblem, WitnessStatus
+from gossipbook.gossip.link import Link
+from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.tunnels import Tunnels
+from gossipbook.identity import PeerId
+from gossipbook.log.clock import MAX_CORRECTION_US
+from gossipbook.replica.stored import NEVER
+from gossipbook.signing.guard import Permission
+
+TOLD: tuple[WitnessProblem, ...] = (
+    "unknown",
+    "lost votes",
+    "disk",
+    "unconfirmed",
+    "last word",
+    "new store",
+)
+"""A problem's place here is its number on the wire. Numbers of later versions read as the first."""
+
+SAID_FOR_PINGS = 3
+"""For so many pings a problem counts after it was told: some messages are lost."""
+
+ONLINE_US = 15_000_000
+"""A signature proves for this long that a witness is online. One that lacks a quorum seeks every
+5 s at most, and the others answer at least every second time."""
+
+IN_FLIGHT_MS = 1_000
+"""A signature that arrives this soon after a link was lost may be older than the loss."""
+
+RECENT_SEALS = 32
+
+LINKING_US = 3_000_000
+"""Links and tunnels take this long to form, so a witness reports their lack only afterwards."""
+
+NO_QUORUM_US = 10_000_000
+"""A witness that has lacked a quorum for this long is unhealthy, even if nothing waits."""
+
+
+class CannotVote(NamedTuple):
+    """The sender, a witness, casts no votes now; told with each ping while that is so."""
+
+    reason: int
+
+
+@dataclass(eq=False, repr=False)
+class Attendance(LinkedPart):
+    """The state of each witness, as far as this peer knows."""
+
+    _permission: Permission
+    _sealing: Sealing
+    _tunnels: Tunnels
+    _linked_us: int = 0  # when enough witnesses were last linked
+    _quorum_us: int = 0  # when enough of them last voted, too
+    _checked_us: int = -1
+    _lost_ms: dict[PeerId, int] = field(default_factory=dict)  # when the last link was lost
+    _told: dict[PeerId, tuple[WitnessProblem, int]] = field(default_factory=dict)  # until when
+    _votes_from: dict[PeerId, int] = field(default_factory=dict)  # of those that lost their votes
+
+    def __post_init__(self) -> None:
+        self._peering.when_lost.append(self._note_lost)
+        self._peering.when_pinged.append(self._tell)
+
+    @property
+    def _witnesses(self) -> tuple[PeerId, ...]:
+        return self._replica.sealed.membership.witnesses
+
+    @property
+    def _quorum(self) -> int:
+        return self._replica.sealed.membership.quorum
+
+    def witnesses(self) -> tuple[WitnessStatus, ...]:
+        """Every witness, in the order of their keys."""
+        return tuple(map(self._status, self._witnesses))
+
+    def _status(self, witness: PeerId) -> WitnessStatus:
+        if witness == self._own_id:
+            return WitnessStatus(witness, self._own_problem(), lacks_quorum=self._lacks_links)
+        link = self._peering.by_peer.get(witness)
+        if link is not None:
+            lacks_quorum = link.has(Capability.NO_QUORUM)
+            return WitnessStatus(witness, self._problem_of(link), lacks_quorum=lacks_quorum)
+        # A witness that forgot its votes and went away again has still forgotten them.
+        problem: WitnessProblem = "lost votes" if self._has_forgotten(witness) else "away"
+        return WitnessStatus(witness, problem, self._away_since(witness), self._absence(witness))
+
+    def _away_since(self, witness: PeerId) -> datetime | None:
+        lost_ms = self._lost_ms.get(witness)
+        return None if lost_ms is None else time_at(lost_ms)
+
+    def _own_problem(self) -> WitnessProblem | None:
+        if self._sealing.votes_from > NEVER:
+            return "last word"
+        has_seals = self._replica.sealed.number > self._replica.genesis.first_seal
+        if has_seals and not self._sealing.may_vote:
+            return "lost votes"
+        if self._saver.is_failing:
+            return "disk"
+        if not (self._permission.is_confirmed or self._permission.is_forked):
+            return "unconfirmed"
+        if self._outbox.clock.out_of_bounds:
+            return "clock"
+        is_overdue = self._outbox.now_us >= self._linked_us + LINKING_US
+        return "new store" if is_overdue and not self._sealing.may_vote else None
+
+    def _problem_of(self, link: Link) -> WitnessProblem | None:
+        problem, until_us = self._told.get(link.peer_id, ("unknown", 0))
+        if self._outbox.now_us < until_us:
+            return problem
+        if link.is_outdated and self._replica.is_upgraded:
+            return "unknown"
+        offset_us = link.clock.offset_us
+        if offset_us is None:
+            return None
+        is_off = abs(offset_us - self._outbox.clock.median_us) > MAX_CORRECTION_US
+        return "clock" if is_off else None
+
+    def _has_forgotten(self, witness: PeerId) -> bool:
+        return self._sealing.number < self._votes_from.get(witness, 0)
+
+    # ---------------------------------------------------------------- witnesses without a link
+
+    def _absence(self, witness: PeerId) -> Absence:
+        is_online = self._is_seeking(witness) or self._has_signed_lately(witness)
+        if self._own_id in self._witnesses:
+            return "unreachable" if is_online and self._peering.links else "offline"
+        if not self._peering.links:
+            return "offline"
+        if is_online:
+            return "indirect"
+        is_sought = any(link.has(Capability.NO_QUORUM) for link in self._witness_links())
+        is_gone = witness in self._lost_ms and self._peering.address_book.has_failed(witness)
+        return "offline" if is_sought or is_gone else "unknown"
+
+    def _is_seeking(self, witness: PeerId) -> bool:
+        heard_us = self._tunnels.heard_us(witness)
+        if heard_us is None:
+            return False
+        age_ms = (self._outbox.now_us - heard_us) // 1_000
+        return self._outbox.local_ms - age_ms > self._proofs_expire_ms(witness)
+
+    def _has_signed_lately(self, witness: PeerId) -> bool:
+        expired_ms = self._proofs_expire_ms(witness)
+        return any(
+            seal.time_ms > expired_ms and any(vote.witness == witness for vote in certificate)
+            for seal, certificate in self._replica.seals[-RECENT_SEALS:]
+        )
+
+    def _proofs_expire_ms(self, witness: PeerId) -> int:
+        """Return the time up to which a signature does not prove that the witness is online now."""
+        lost_ms = self._lost_ms.get(witness, 0)
+        return max(self._outbox.local_ms - ONLINE_US // 1_000, lost_ms + IN_FLIGHT_MS)
+
+    # ---------------------------------------------------------------- the quorum
+
+    def restart_timers(self) -> None:
+        """Count the lack of a quorum from now: the peer has started, or a seal has proven one."""
+        self._linked_us = self._quorum_us = self._outbox.now_us
+
+    @property
+    def lacks_quorum(self) -> bool:
+        """Whether this peer is a witness, and has not seen a quorum vote for ``NO_QUORUM_US``."""
+        return self._outbox.now_us >= self._quorum_us + NO_QUORUM_US and not self._has_quorum()
+
+    @property
+    def _lacks_links(self) -> bool:
+        return self._outbox.now_us >= self._linked_us + LINKING_US and not self._has_links()
+
+    def _has_links(self) -> bool:
+        return self._own_id not in self._witnesses or 1 + len(self._witness_links()) >= self._quorum
+
+    def _has_quorum(self) -> bool:
+        if self._own_id not in self._witnesses:
+            return True
+        problems = [self._own_problem(), *map(self._problem_of, self._witness_links())]
+        return problems.count(None) >= self._quorum
+
+    def _check_quorum(self) -> None:
+        now_us = self._checked_us = self._outbox.now_us
+        if self._has_links() and self._witness_links():
+            self._linked_us = now_us
+        if self._has_quorum():
+            self._quorum_us = now_us
+        self._peering.announce(Capability.NO_QUORUM, self._lacks_links, at_once=False)
+
+    def _witness_links(self) -> list[Link]:
+        by_peer = self._peering.by_peer
+        return [by_peer[witness] for witness in self._witnesses if witness in by_peer]
+
+    def diagnose(self) -> FinalityStalled:
+        """Return the most likely reason why nothing becomes final."""
+        links, witness_links = self._peering.links.values(), self._witness_links()
+        is_witness, is_upgraded = self._own_id in self._witnesses, self._replica.is_upgraded
+        unlinked = [key for key in self._witnesses if key not in self._peering.by_peer]
+        outdated = [link.peer_id for link in witness_links if link.is_outdated and is_upgraded]
+        evidence = Evidence(
+            witnesses=self.witnesses(),
+            needed=self._quorum,
+            present=len(witness_links) - len(outdated) + is_witness,
+            has_links=bool(links),
+            is_behind=any(link.seal_number > self._replica.sealed.number for link in links),
+            outdated=outdated,
+            seeking=[*filter(self._is_seeking, unlinked)],
+            round_trip_us=self._round_trip_us(witness_links or [*links], self._quorum - is_witness),
+        )
+        return diagnose(evidence)
+
+    def _round_trip_us(self, links: list[Link], count: int) -> int:
+        """Return the time in which this many of the links answer. A link that has never answered
+        takes at least as long as it has stood."""
+        trips_us = [
+            link.round_trip_us
+            if link.clock.offset_us is not None
+            else self._outbox.now_us - link.opened_us
+            for link in links
+        ]
+        return max(sorted(trips_us)[:count], default=0)
+
+    # ---------------------------------------------------------------- what links tell
+
+    def _tell(self, link: Link) -> None:
+        if self._checked_us != self._outbox.now_us:  # once for each round of pings
+            self._check_quorum()
+        if self._own_id not in self._witnesses:
+            return
+        problem = self._own_problem()
+        if problem in TOLD:
+            self._outbox.send(link.id, CannotVote(TOLD.index(problem)))
+
+    def on_cannot_vote(self, link: Link, message: CannotVote) -> None:
+        if link.peer_id in self._witnesses:
+            problem = TOLD[message.reason] if message.reason < len(TOLD) else TOLD[0]
+            until_us = self._outbox.now_us + SAID_FOR_PINGS * self._config.ping_us
+            self._told[link.peer_id] = problem, until_us
+            if problem == "lost votes":
+                self.forgot(link.peer_id, self._sealing.number + 1)
+
+    def forgot(self, witness: PeerId, votes_from: int) -> None:
+        """The witness lost its votes, and votes again from this seal on."""
+        self._votes_from[witness] = votes_from
+
+    def _note_lost(self, link: Link) -> None:
+        if link.peer_id in self._witnesses:
+            self._lost_ms[link.peer_id] = self._outbox.local_ms

@@ -1,0 +1,382 @@
+"""The memory of forgotten history: the sums that each author traded, and how own orders ended.
+
+Both are kept for each of its checkpoints, and stored with it (``Checkpoint.beside``). From one
+checkpoint to the next they follow from what happened in between. After state sync to a checkpoint
+of 0.3, which lacks the sums, they are unknown until they are adopted (``sync/trade_totals.py``).
+"""
+
+from collections.abc import Iterable, Sequence
+from decimal import Decimal
+from heapq import merge
+from itertools import islice, repeat
+from typing import Any, Final, NamedTuple, get_args
+
+from gossipbook.book.accounts import Sums
+from gossipbook.book.commands import SIDES, CommandId
+from gossipbook.book.events import OrderState, OrderStatus
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.snapshot import decode_market
+from gossipbook.encoding import Encodable, decode, encode
+from gossipbook.errors import EncodingError, RemoteError
+from gossipbook.genesis import Genesis, Market, ms_at, time_at
+from gossipbook.identity import PeerId
+from gossipbook.ledger.rows import Rows
+from gossipbook.ledger.tree import Reference, pack_references, unpack_references
+from gossipbook.log.author_log import LogBegin
+from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.missed_orders import MissedOrders
+from gossipbook.replica.trade_sums import NOTHING, SumsByAuthor, TradeSums, digest_of
+
+MAX_CLOSED: Final = 1_000
+"""Own orders that are remembered after they ended: about 100 kB in the store."""
+
+MAX_RECOVERED: Final = 10_000
+"""Older own orders that are remembered besides, because they closed during an absence."""
+
+MAX_GAPS: Final = 4_096
+"""Gaps, one for each market and state sync, whose closed orders may wait for the ledger."""
+
+MAX_ANCHORS: Final = 256
+"""Of one market. A state sync adds one for each binary digit of its number of blocks."""
+
+_STATES: Final[tuple[OrderState, ...]] = get_args(OrderState)
+
+
+class _Remembered(NamedTuple):
+    """The past as it is known at a checkpoint."""
+
+    sums: TradeSums
+    closed: tuple[OrderStatus, ...]
+    markets: Sequence[Market]
+    """The markets at the checkpoint, in whose units the sums are."""
+
+
+class Late(NamedTuple):
+    """An own entry that the network before this one did not seal: it is signed again here, in the
+    same place, so that its orders keep their ids."""
+
+    seq: int
+    kind: int
+    payload: bytes
+
+
+class Past:
+    """The sums of all authors and the newest closed orders of ``owner``, by checkpoint."""
+
+    def __init__(self, genesis: Genesis, owner: PeerId | None) -> None:
+        self._genesis = genesis
+        self.owner = owner
+        self._at: dict[int, _Remembered] = {}
+        self.is_agreed = True
+        """Whether the sums are those that all peers have. If not, only their growth is right."""
+        self.late: Sequence[Late] = ()
+        """In the order of our log."""
+        self.missed: list[MissedOrders] = []
+        """Own orders that closed during an absence, until the ledger has shown how."""
+        self.anchors: dict[str, list[Reference]] = {}
+        """By symbol: the roots of the ledger before state syncs, until backfill is complete."""
+        self._digest: tuple[TradeSums, bytes] | None = None
+        self._first: TradeSums | None = None
+        """Counting begins with a checkpoint that is still to be made again."""
+        self._untold: Sequence[SumsByAuthor] | None = None
+
+    def begin(self, checkpoint: Checkpoint, time_ms: int) -> None:
+        """History begins with this checkpoint, made at ``time_ms``. What it says beside its state
+        counts; after a jump, the orders that had ended before are still known."""
+        self._first = None
+        self._genesis = genesis = checkpoint.network(self._genesis)
+        number, known, before = checkpoint.number, self._read(checkpoint), self._at
+        if known is not None and known.sums.since > number:
+            self._first, self.is_agreed = known.sums, False
+            sums = TradeSums.beginning(genesis, number, time_ms)
+            known = known._replace(sums=sums)
+        if known is None and checkpoint.extension is not None:
+            closed = before.get(number, before[max(before)]).closed if before else ()
+            sums, self.is_agreed = TradeSums.decode(checkpoint.extension.sums, genesis), True
+            known = _Remembered(sums, self._that_stay_closed(closed, checkpoint), genesis.markets)
+        if known is None:
+            sums = TradeSums.beginning(genesis, number, time_ms)
+            closed = before[max(before)].closed if before else ()
+            known = _Remembered(sums, self._that_stay_closed(closed, checkpoint), genesis.markets)
+            counted = before.get(number)  # which may still be right
+            self.is_agreed &= counted is not None and counted.sums.adds_up_to(checkpoint.traded)
+            if counted is not None and self.is_agreed:
+                known = counted
+            self.is_agreed |= number == 0 and genesis.continues is None
+        self._at = {number: known}
+        if number in before:
+            self._untold = known.sums.growth_since(before[number].sums)
+
+    def _that_stay_closed(
+        self, closed: tuple[OrderStatus, ...], checkpoint: Checkpoint
+    ) -> tuple[OrderStatus, ...]:
+        """Without those that only seemed to have ended: they rest at this checkpoint, or come after
+        it."""
+        if all(order.final for order in closed) or self.owner is None:
+            return closed
+        length = checkpoint.begins.get(self.owner, LogBegin()).length
+        resting = {
+            key[1:]
+            for part in filter(None, checkpoint.market_parts)
+            for side in decode_market(part).dump
+            for key, *_ in side
+            if key[0] == self.owner
+        }
+        return tuple(
+            order
+            for order in closed
+            if order.final or (order.order_id.seq < length and order.order_id[2:] not in resting)
+        )
+
+    def end(
+        self,
+        number: int,
+        engines: Sequence[MatchingEngine],
+        markets: Sequence[Market],
+        *,
+        keeps_tentative: bool = False,
+    ) -> TradeSums:
+        """Prepare for state sync to this checkpoint, which has these markets. Of what came before
+        it, only what is final in these engines stays known; with ``keeps_tentative`` also which
+        orders seemed to have ended. Returns the sums of that."""
+        closed = [order for order in self._closed_in(engines) if order.final or keeps_tentative]
+        self._at[number] = self._next(engines, closed, markets)
+        return self._at[number].sums
+
+    def go_on(self, number: int, engines: Sequence[MatchingEngine], genesis: Genesis) -> None:
+        """The next checkpoint is made, with the markets of ``genesis``. These engines have matched
+        what came since the last."""
+        self._genesis = genesis
+        self._at[number] = self._next(engines, self._newest_closed(engines), genesis.markets)
+        if self._first is not None and self._first.since == number:
+            self.take_over(number, self._first)
+
+    def _next(
+        self,
+        engines: Sequence[MatchingEngine],
+        closed: Iterable[OrderStatus],
+        markets: Sequence[Market],
+    ) -> _Remembered:
+        latest = self._at[max(self._at)]
+        sums = latest.sums.plus([engine.final_sums() for engine in engines])
+        sums = sums.revised([engine.market for engine in engines], markets)
+        return _Remembered(sums, _retained(latest.closed, closed), markets)
+
+    def _closed_in(self, engines: Iterable[MatchingEngine]) -> Iterable[OrderStatus]:
+        if self.owner is not None:
+            for engine in engines:
+                yield from engine.closed_by(self.owner, MAX_CLOSED)
+
+    def _newest_closed(self, engines: Sequence[MatchingEngine]) -> list[OrderStatus]:
+        """Return the owner's ``MAX_CLOSED`` newest closed orders in all these retired engines."""
+        if self.owner is None:
+            return []
+        by_market = [
+            zip(engine.closed_keys(self.owner), repeat(index))
+            for index, engine in enumerate(engines)
+        ]
+        chosen = islice(merge(*by_market, reverse=True), MAX_CLOSED)
+        return [status for key, index in chosen if (status := engines[index].order(key))]
+
+    def forget_before(self, number: int) -> None:
+        """History begins with this checkpoint now."""
+        self._at = {at: known for at, known in self._at.items() if at >= number}
+
+    # ---------------------------------------------------------------- what is known
+
+    def sums_at(self, number: int) -> TradeSums | None:
+        """The sums at a checkpoint that is kept."""
+        known = self._at.get(number)
+        return None if known is None else known.sums
+
+    def traded(self, market: int, author: PeerId) -> Sums:
+        """The sum of an author's trades up to the latest checkpoint."""
+        tables = self._at[max(self._at)].sums.markets
+        return tables[market].get(author, NOTHING) if market < len(tables) else NOTHING
+
+    def markets_at(self, number: int) -> Sequence[Market]:
+        """The markets at a checkpoint that is kept."""
+        return self._at[number].markets
+
+    def digest_at(self, number: int) -> tuple[int, bytes]:
+        """Return since when the sums at a kept checkpoint count, and their digest."""
+        sums = self._at[number].sums
+        if self._digest is None or self._digest[0] is not sums:
+            self._digest = sums, digest_of(self._genesis, number, sums.encode())
+        return sums.since, self._digest[1]
+
+    @property
+    def since_ms(self) -> int:
+        """The time at which counting began, in milliseconds since 1970."""
+        return self._at[max(self._at)].sums.since_ms
+
+    def closed(self, before: int) -> tuple[OrderStatus, ...]:
+        """The owner's newest orders that had ended at a checkpoint, oldest first."""
+        return self._at[before].closed
+
+    def take_over(self, number: int, agreed: TradeSums) -> None:
+        """These are the sums at a checkpoint that is kept; the others follow."""
+        ours = self._at[number].sums
+        self._untold = agreed.growth_since(ours)
+        self._at = {
+            at: known._replace(sums=agreed.plus(known.sums.growth_since(ours)))
+            for at, known in self._at.items()
+        }
+        self.is_agreed = True
+        self._first = None
+
+    def take_untold(self) -> Sequence[SumsByAuthor] | None:
+        """By how much the sums at the checkpoints have changed since this was asked last, other
+        than by going on; None if they have not."""
+        untold, self._untold = self._untold, None
+        return untold
+
+    # ---------------------------------------------------------------- orders closed in a gap
+
+    def add_missed(self, missed: Iterable[MissedOrders]) -> None:
+        """Remember the own orders that closed in the history which state sync has skipped."""
+        self.missed = [*self.missed, *[gap for gap in missed if gap.orders]][-MAX_GAPS:]
+        self._close_missed()
+
+    def add_anchors(self, symbol: str, roots: Iterable[Reference]) -> None:
+        """Remember a market's roots before state sync replaces them."""
+        if anchors := [*dict.fromkeys([*self.anchors.get(symbol, ()), *roots])]:
+            self.anchors[symbol] = anchors[-MAX_ANCHORS:]
+
+    def note_trades(self, rows: Rows) -> bool:
+        """Take a block of the ledger. Returns whether that completed the outcome of any order."""
+        for missed in self.missed:
+            missed.note(rows)
+        return self._close_missed()
+
+    def _close_missed(self) -> bool:
+        complete = [gap for gap in self.missed if gap.is_complete]
+        if complete:
+            orders = [order for gap in complete for order in gap.statuses()]
+            self.missed = [gap for gap in self.missed if gap not in complete]
+            self._at = {
+                at: known._replace(closed=_retained(known.closed, orders, is_recovered=True))
+                for at, known in self._at.items()
+            }
+        return bool(complete)
+
+    # ---------------------------------------------------------------- in the next network
+
+    def moved(self, genesis: Genesis, sums: TradeSums, *, at: int, is_agreed: bool) -> "Past":
+        """The memory at checkpoint ``at`` of a network that goes on from this one: these
+        sums, and the orders that ended here."""
+        past = Past(genesis, self.owner)
+        past._at[at] = _Remembered(sums, self._at[max(self._at)].closed, genesis.markets)
+        past.is_agreed = is_agreed
+        past.late, past.missed, past.anchors = self.late, self.missed, self.anchors
+        return past
+
+    def next_late(self, own_length: int) -> "Late | None":
+        """The late orders that our next entry has to name again, if our log is so long."""
+        if self.late:
+            self.late = [late for late in self.late if late.seq >= own_length]
+        return self.late[0] if self.late and self.late[0].seq == own_length else None
+
+    # ---------------------------------------------------------------- in the store
+
+    def beside(self, number: int, *, has_sums: bool = False) -> bytes:
+        """The bytes to store with a checkpoint, without the sums if it ``has_sums`` itself."""
+        sums, closed, _ = self._at[number]
+        is_agreed = self.is_agreed or self._first is not None
+        if self._first is not None or sums.since > number:
+            sums = (self._first or sums).not_begun()
+        late: list[Encodable] = [list(of) for of in self.late]
+        encoded = b"" if has_sums else sums.encode()
+        return encode(
+            [int(is_agreed), encoded, *map(self._packed, closed), *late, *self._packed_gaps()]
+        )
+
+    def _packed_gaps(self) -> list[bytes]:
+        missed: list[Encodable] = [gap.encode() for gap in self.missed]
+        anchors: list[Encodable] = [
+            [symbol.encode(), pack_references([anchor])]
+            for symbol, references in self.anchors.items()
+            for anchor in references
+        ]
+        return [encode([missed, anchors])] if missed or anchors else []
+
+    def _read_gaps(self, data: bytes) -> None:
+        fields: Any = decode(data, max_size=len(data))
+        missed, anchors = fields
+        if owner := self.owner:
+            self.missed = [MissedOrders.decode(gap, owner) for gap in missed]
+        for symbol, packed in anchors:
+            self.add_anchors(symbol.decode(), unpack_references(packed))
+
+    def _read(self, checkpoint: Checkpoint) -> _Remembered | None:
+        """The memory stored with it; None if nothing was, or nothing that can be read."""
+        data = checkpoint.beside
+        try:
+            fields: Any = decode(data, max_size=len(data)) if data else None
+            match fields:
+                case [int(is_agreed), bytes(sums), *items]:
+                    own = [item for item in items if type(item) is not bytes]
+                    if checkpoint.extension is not None:
+                        sums, is_agreed = checkpoint.extension.sums, True
+                    known = TradeSums.decode(sums, self._genesis)
+                    closed = [fields for fields in own if len(fields) > len(Late._fields)]
+                    orders = tuple(map(self._unpacked, closed)) if self.owner else ()
+                    self.late = [Late(*fields) for fields in own[len(closed) :]]
+                    self.is_agreed = bool(is_agreed)
+                    for gaps in items[len(own) :]:
+                        self._read_gaps(gaps)
+                    return _Remembered(known, orders, self._genesis.markets)
+        except (RemoteError, TypeError, ValueError, IndexError, ArithmeticError, AttributeError):
+            pass
+        return None
+
+    def _packed(self, order: OrderStatus) -> list[Encodable]:
+        order_id = order.order_id
+        return [
+            self._genesis.market_index(order_id.market),
+            order_id.seq,
+            order_id.index,
+            _STATES.index(order.state) + (0 if order.final else len(_STATES)),
+            SIDES.index(order.side),
+            b"" if order.price is None else str(order.price).encode(),
+            str(order.quantity).encode(),
+            str(order.filled).encode(),
+            (order.reason or "").encode(),
+            ms_at(order.time),
+        ]
+
+    def _unpacked(self, fields: Any) -> OrderStatus:
+        market, seq, index, state, side, *texts, time_ms = fields
+        price, quantity, filled, reason = (text.decode() for text in texts)
+        if self.owner is None:
+            raise EncodingError("closed orders have an owner")
+        return OrderStatus(
+            order_id=CommandId(self._genesis.markets[market].symbol, self.owner, seq, index),
+            state=_STATES[state % len(_STATES)],
+            side=SIDES[side],
+            price=Decimal(price) if price else None,
+            quantity=Decimal(quantity),
+            remaining=Decimal(0),
+            filled=Decimal(filled),
+            reason=reason or None,
+            time=time_at(time_ms),
+            final=state < len(_STATES),
+        )
+
+
+def _retained(
+    known: Sequence[OrderStatus], closed: Iterable[OrderStatus], *, is_recovered: bool = False
+) -> tuple[OrderStatus, ...]:
+    """Return the newest closed orders, after the older ones that were recovered from a gap. Their
+    owner never saw those close, so newer orders must not evict them."""
+    closed = list(closed)
+    recovered, recent = known[:-MAX_CLOSED], newest([*known[-MAX_CLOSED:], *closed], MAX_CLOSED)
+    if is_recovered:
+        recovered = newest({*recovered, *closed} - {*recent}, MAX_RECOVERED)
+    return (*recovered, *recent)
+
+
+def newest(orders: Iterable[OrderStatus], last: int | None) -> tuple[OrderStatus, ...]:
+    """The newest of one author's orders, in the order in which they were placed; all if None."""
+    placed = sorted(orders, key=lambda order: (order.order_id.seq, order.order_id.index))
+    return tuple(placed[0 if last is None else max(0, len(placed) - last) :])

@@ -1,0 +1,83 @@
+"""Conversion of a market to finer units, at a revision or in a continued network."""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from gossipbook.book.commands import CommandId
+from gossipbook.book.order_book import DumpedOrder
+from gossipbook.book.snapshot import CarriedMarket
+from gossipbook.encoding import MAX_INTEGER
+from gossipbook.errors import UsageError
+from gossipbook.genesis import Genesis, Market
+
+MAX_TOTAL_LOTS = 1 << 112
+"""Totals have 128 bits for lots and 256 for their value. The rest is room for later trades."""
+MAX_NOTIONAL = 1 << 240
+
+
+class Units(NamedTuple):
+    """The ticks and lots of a new market that make one of the old."""
+
+    ticks: int
+    lots: int
+
+    @staticmethod
+    def between(old: Market, new: Market) -> "Units":
+        """Raises UsageError if the new sizes do not divide the old ones."""
+        counts = []
+        for what in ("tick_size", "lot_size"):
+            (a, b), (c, d) = (getattr(of, what).as_integer_ratio() for of in (old, new))
+            count, rest = divmod(a * d, b * c)
+            if rest:
+                raise UsageError(
+                    f"{what}={getattr(new, what):f} for {new.symbol}: orders rest at multiples of "
+                    f"{getattr(old, what):f}; give a size that divides this"
+                )
+            counts.append(count)
+        return Units(*counts)
+
+
+def units_between(old: Genesis, new: Iterable[Market]) -> tuple[Units, ...]:
+    """For each market of a network, how its units count in the new ones. Raises UsageError if there
+    is none for it any more."""
+    markets = {market.symbol: market for market in new}
+    if missing := [market.symbol for market in old.markets if market.symbol not in markets]:
+        raise UsageError(
+            f"{', '.join(missing)} is missing: orders rest there; list every market of {old.name!r}"
+        )
+    return tuple(Units.between(market, markets[market.symbol]) for market in old.markets)
+
+
+def converted(state: CarriedMarket, units: Units, market: Market) -> CarriedMarket:
+    """Return a market's state in finer units. Raises UsageError on overflow."""
+    ticks, lots = units
+    if ticks == lots == 1:
+        return state
+    totals = state.totals._replace(
+        lots=state.totals.lots * lots,
+        cancelled=state.totals.cancelled * lots,
+        notional=state.totals.notional * lots * ticks,
+    )
+    holdings = {
+        author: holding._replace(cash=holding.cash * ticks * lots, lots=holding.lots * lots)
+        for author, holding in state.holdings.items()
+    }
+    amounts = [abs(amount) for _, *gained in holdings.values() for amount in gained]
+    if (
+        max(totals.lots, totals.cancelled) > MAX_TOTAL_LOTS
+        or max([totals.notional, *amounts]) > MAX_NOTIONAL
+    ):
+        raise UsageError(f"the totals of {market.symbol} would overflow; give larger sizes")
+    bids, asks = (tuple([_in_units(of, units, market) for of in orders]) for orders in state.dump)
+    return state._replace(totals=totals, dump=(bids, asks), holdings=holdings)
+
+
+def _in_units(order: DumpedOrder, units: Units, market: Market) -> DumpedOrder:
+    key, price, quantity, remaining, ticket, order_type, expires_ms = order
+    price, remaining = price * units.ticks, remaining * units.lots
+    if max(price, remaining) > MAX_INTEGER:
+        raise UsageError(
+            f"an order in {market.symbol} would have more than 2^63 ticks or lots: "
+            f"{CommandId(market.symbol, *key)}; give larger sizes, or have it cancelled first"
+        )
+    return key, price, quantity * units.lots, remaining, ticket, order_type, expires_ms

@@ -1,0 +1,90 @@
+"""Backpressure: keeps an author from signing orders faster than they become final.
+
+Without it, a producer that outruns its links or the witnesses builds a backlog without bound, and
+every new order waits behind it. So the author's unsealed entries must fit a window::
+
+    window = the size of its entries that were sealed within the horizon, or ``backlog_bytes``
+
+By Little's law the backlog then drains within about the horizon: one second, or on slow links three
+times the shortest time to finality. While entries are sealed sooner, the window grows with every
+seal.
+
+Trading must remain possible without finality. So nothing waits while the peer is cut off, lacks a
+quorum, or sees its backlog stall, and ``own_log`` never holds back cancels or approvals.
+"""
+
+from collections import deque
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from gossipbook.consensus.engine import Witnessing
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.peering import LinkedPart
+from gossipbook.log.entry import Entry
+
+MIN_HORIZON_US = 1_000_000
+MAX_HORIZON_US = 20_000_000
+
+
+class _Sample(NamedTuple):
+    """An own entry, and when it was persisted or sealed."""
+
+    seq: int
+    size_bytes: int
+    at_us: int
+
+
+@dataclass(eq=False, repr=False)
+class Backpressure(LinkedPart):
+    """The backlog of entries that this process has signed, and the rate at which it drains."""
+
+    _witnessing: Witnessing
+    _backlog: deque[_Sample] = field(default_factory=deque)
+    _backlog_bytes: int = 0
+    _drained: deque[_Sample] = field(default_factory=deque)
+    _drained_bytes: int = 0
+    _progress_us: int = 0  # when the backlog began, or last shrank
+    _horizon_us: int = MIN_HORIZON_US
+
+    def add(self, entry: Entry) -> None:
+        """Count an own entry that has been persisted."""
+        if not self._replica.has_witnesses:
+            return
+        if not self._backlog:  # this entry meets no queue of ours, so it measures the path afresh
+            self._progress_us, self._horizon_us = self._outbox.now_us, MAX_HORIZON_US
+        self._backlog.append(_Sample(entry.seq, entry.size_bytes, self._outbox.now_us))
+        self._backlog_bytes += entry.size_bytes
+
+    def look(self) -> None:
+        """Move what has been sealed from the backlog to the window, and let the window slide."""
+        now_us, log = self._outbox.now_us, self._replica.logs.get(self._own_id)
+        while self._backlog and log is not None and self._backlog[0].seq < log.sealed_length:
+            sealed = self._backlog.popleft()
+            self._backlog_bytes -= sealed.size_bytes
+            self._drained.append(sealed._replace(at_us=now_us))
+            self._drained_bytes += sealed.size_bytes
+            self._progress_us = now_us
+            took_us = now_us - sealed.at_us
+            self._horizon_us = max(MIN_HORIZON_US, min(self._horizon_us, 3 * took_us))
+        while self._drained and self._drained[0].at_us < now_us - self._horizon_us:
+            self._drained_bytes -= self._drained.popleft().size_bytes
+
+    @property
+    def is_applied(self) -> bool:
+        """Whether new orders must wait for a seal."""
+        is_full = self._backlog_bytes > max(self._config.backlog_bytes, self._drained_bytes)
+        return is_full and self._is_draining() and self._can_reach_quorum()
+
+    def _is_draining(self) -> bool:
+        """Seals that leave out our entries are not progress: waiting for them would never end."""
+        stalls_us = self._progress_us + self._witnessing.timeouts.stalled_us
+        return self._outbox.now_us < stalls_us and not self._witnessing.is_stalled
+
+    def _can_reach_quorum(self) -> bool:
+        """A witness counts its live links. Other peers rely on what linked witnesses announce."""
+        now_us, membership = self._outbox.now_us, self._replica.sealed.membership
+        live = [link for link in self._peering.by_peer.values() if link.is_heard(now_us)]
+        witnesses = [link for link in live if link.peer_id in membership.witnesses]
+        if self._own_id in membership.witnesses:
+            return 1 + len(witnesses) >= membership.quorum
+        return any(not link.has(Capability.NO_QUORUM) for link in witnesses or live)

@@ -1,0 +1,293 @@
+"""Our own log: the entries made of submits.
+
+    submits --> queue --batch--> signed, in flight --Persisted--> counts, is pushed
+                                        '--PersistFailed--> refused; the number is free
+
+One entry is in flight at a time. ``may_sign`` tells whether the next one may be signed.
+"""
+
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from gossipbook.book.payload import (
+    MAX_COMMANDS,
+    MAX_PAYLOAD_BYTES,
+    Cancellation,
+    Instruction,
+    dated,
+    encode_payload,
+)
+from gossipbook.errors import GossipbookError, UsageError, WriteRolledBack
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.interface import Submit, Submitted
+from gossipbook.identity import Keypair
+from gossipbook.log.clock import Instant, NetworkClock, hlc_milliseconds
+from gossipbook.log.entry import KIND_APPROVAL, KIND_COMMANDS, NO_ENTRY, Entry, sign_entry
+from gossipbook.replica.pruned import Late
+from gossipbook.replica.replica import Replica
+from gossipbook.signing.guard import Permission
+from gossipbook.signing.idempotency import OwnCalls
+
+
+class _Queued(NamedTuple):
+    commands: tuple[Instruction, ...]
+    deadline_us: int  # by which our head must be confirmed
+    approval: bytes
+    client_id: int
+    is_urgent: bool
+    """Whether it is exempt from backpressure, as cancels and approvals are."""
+
+    @property
+    def is_query(self) -> bool:
+        """Whether it only asks what our log holds."""
+        return not (self.commands or self.approval)
+
+
+@dataclass(slots=True)
+class InFlight:
+    """The one entry that is being written, and the submits in it: (token, first index)."""
+
+    entry: Entry
+    submits: list[tuple[int, int]]
+
+
+Refusal = tuple[int, GossipbookError]
+
+
+@dataclass(eq=False, repr=False)
+class OwnLog:
+    """The queue of submits, and the entry in flight."""
+
+    _keypair: Keypair
+    _replica: Replica
+    _clock: NetworkClock
+    _config: GossipConfig
+    permission: Permission
+    in_flight: InFlight | None = None
+    _queue: dict[int, _Queued] = field(default_factory=dict)
+    calls: OwnCalls = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.calls = OwnCalls(self._replica, self._keypair.peer_id)
+
+    @property
+    def queued_count(self) -> int:
+        return len(self._queue)
+
+    @property
+    def has_work(self) -> bool:
+        """Whether there is something to sign."""
+        return len(self._queue) > 0 or self.has_late_entries
+
+    @property
+    def is_recovered(self) -> bool:
+        """Whether our log here holds all that this key has submitted: a peer has confirmed it, and
+        nothing of an earlier network waits to be signed again."""
+        return self.permission.is_log_known and not self.has_late_entries
+
+    @property
+    def has_late_entries(self) -> bool:
+        """Whether entries that an earlier network did not seal wait to be signed again."""
+        return self._late() is not None
+
+    def _late(self) -> Late | None:
+        """An entry of ours that the network before this one did not seal."""
+        return self._replica.past.next_late(self._replica.head(self._keypair.peer_id).length)
+
+    @property
+    def waiting_approvals(self) -> list[bytes]:
+        """The approvals that were submitted and are not in our log yet."""
+        approvals = [queued.approval for queued in self._queue.values() if queued.approval]
+        if self.in_flight is not None and self.in_flight.entry.kind == KIND_APPROVAL:
+            approvals.append(self.in_flight.entry.payload)
+        return approvals
+
+    def submit(self, submit: Submit, now_us: int) -> None:
+        token, commands, approval, client_id, is_urgent = submit
+        assert len(commands) <= MAX_COMMANDS, "submits are checked before"
+        deadline_us = now_us + self._config.confirm_timeout_us
+        is_urgent |= bool(approval) or any(type(command) is Cancellation for command in commands)
+        self._queue[token] = _Queued(commands, deadline_us, approval, client_id, is_urgent)
+
+    def is_queued(self, token: int) -> bool:
+        """Whether a submit still waits to be taken into an entry."""
+        return token in self._queue
+
+    def withdraw(self, token: int) -> None:
+        self._queue.pop(token, None)
+
+    def next_deadline_us(self) -> int | None:
+        """The time at which the first submit gives up waiting to be confirmed or admitted."""
+        if self.permission.is_granted or not self._queue:
+            return None
+        return min(queued.deadline_us for queued in self._queue.values())
+
+    def expired(self, now_us: int) -> list[int]:
+        """The submits that waited too long for that; they leave the queue."""
+        if self.permission.is_granted:
+            return []
+        late = [token for token, queued in self._queue.items() if queued.deadline_us <= now_us]
+        for token in late:
+            del self._queue[token]
+        return late
+
+    def take_repeated(self) -> tuple[list[Submitted], list[Refusal]]:
+        """The answers to queries, and to calls with an id that are in our log already; and the
+        submits refused on the way. Nothing until our log is recovered."""
+        found: list[Submitted] = []
+        refusals: list[Refusal] = []
+        if self.is_recovered and self.in_flight is None:
+            for token, queued in list(self._queue.items()):
+                if not (queued.client_id or queued.is_query):
+                    continue
+                try:
+                    answer = self._repeated(token, queued)
+                except GossipbookError as error:
+                    refusals.append((token, error))
+                else:
+                    if answer is None:
+                        continue
+                    found.append(answer)
+                del self._queue[token]
+        return found, refusals
+
+    def _repeated(self, token: int, queued: _Queued) -> Submitted | None:
+        call = self.calls.find(queued.client_id) if queued.client_id else None
+        if call is None:
+            return None if queued.commands else Submitted(token, NO_ENTRY, 0, 0)
+        if queued.commands and not self.calls.is_same(call, queued.commands):
+            raise UsageError(
+                f"client_id={call.client_id} stands for other commands, which were placed before; "
+                "give each call an id of its own, higher than those before it"
+            )
+        entry_id = self._replica.logs[call.author].id_at(call.seq) or NO_ENTRY
+        return Submitted(token, entry_id, call.seq, call.first)
+
+    def take_batch(
+        self, now: Instant, *, only_urgent: bool = False
+    ) -> tuple[InFlight | None, list[Refusal]]:
+        """Sign the next entry, if one may be signed now; and the submits refused on the way.
+        With ``only_urgent``, orders stay in the queue."""
+        permission = self.permission
+        if (error := permission.undecided_error()) is not None:
+            return None, self.refuse_all(error)
+        if not self.has_work or self.in_flight is not None:
+            return None, []
+        if (refusal := permission.refusal()) is not None:
+            return None, self.refuse_all(refusal)
+        if not permission.is_granted:
+            return None, []
+        clock_error = permission.clock_error(now)
+        if clock_error is not None:
+            return None, [] if self._can_wait(now) else self.refuse_all(clock_error)
+        tokens = self._urgent_tokens() if only_urgent else list(self._queue)
+        if not tokens and not self.has_late_entries:
+            return None, []
+        hlc = permission.next_hlc(now)
+        if (late := self._late()) is not None:
+            kind, payload, submits = late.kind, late.payload, list[tuple[int, int]]()
+        else:
+            kind, payload, submits = self._take_payload(tokens, hlc_milliseconds(hlc))
+        head = self._replica.head(self._keypair.peer_id)
+        entry = sign_entry(
+            self._keypair,
+            network_id=self._replica.genesis.network_id,
+            seq=head.length,
+            prev=head.head_id,
+            hlc=hlc,
+            payload=payload,
+            names=self._replica.names(self._keypair.peer_id),
+            kind=kind,
+        )
+        self._replica.clock.observe(hlc)
+        self.in_flight = InFlight(entry, submits)
+        return self.in_flight, []
+
+    def _urgent_tokens(self) -> list[int]:
+        """Return the urgent submits. Client ids must rise along the log, so one with an id takes
+        the earlier submits with ids along."""
+        tokens: list[int] = []
+        takes_ids = False
+        for token, queued in reversed(self._queue.items()):
+            if queued.is_urgent or (takes_ids and queued.client_id):
+                tokens.append(token)
+                takes_ids |= queued.client_id > 0
+        return tokens[::-1]
+
+    def _can_wait(self, now: Instant) -> bool:
+        """Whether the time will let us sign before the first submit loses its patience."""
+        if not self._queue:
+            return True
+        if self._clock.uncorrected_lag_us and not self._clock.jump_us:
+            return False
+        patience_us = min(queued.deadline_us for queued in self._queue.values()) - now.monotonic_us
+        return patience_us > (0 if self._clock.jump_us else self.permission.early_ms(now) * 1_000)
+
+    def _take_payload(
+        self, tokens: list[int], time_ms: int
+    ) -> tuple[int, bytes, list[tuple[int, int]]]:
+        """Kind and payload of the next entry: the commands of as many submits as fit, or one
+        approval. And the submits: (token, first index)."""
+        commands: list[Instruction] = []
+        client_ids: list[int] = []
+        submits: list[tuple[int, int]] = []
+        size_bytes = 0
+        for token in tokens:
+            queued = self._queue[token]
+            if queued.client_id and queued.client_id in client_ids:
+                continue  # the same call again: it is answered once this entry has landed
+            more_bytes = 82 * len(queued.commands)  # no command takes more
+            if submits and (
+                queued.approval
+                or len(commands) + len(queued.commands) > MAX_COMMANDS
+                or size_bytes + more_bytes > MAX_PAYLOAD_BYTES
+            ):
+                break
+            submits.append((token, len(commands)))
+            commands += dated(queued.commands, time_ms)
+            client_ids += [queued.client_id] * len(queued.commands)
+            size_bytes += more_bytes
+            del self._queue[token]
+            if queued.approval:
+                return KIND_APPROVAL, queued.approval, submits
+        payload = encode_payload(commands, client_ids if any(client_ids) else None)
+        return KIND_COMMANDS, payload, submits
+
+    def landed(self) -> InFlight:
+        """The entry in flight is on disk."""
+        self.permission.landed()
+        return self._decide()
+
+    def _decide(self) -> InFlight:
+        batch = self.in_flight
+        assert batch is not None, "something was persisted that was not in flight"
+        self.in_flight = None
+        self.permission.write_decided()
+        return batch
+
+    def failed(self, reason: str) -> list[Refusal]:
+        """The write was rolled back: its submits are refused, and the seq is free."""
+        error = WriteRolledBack(f"the store could not write the order, nothing was sent: {reason}")
+        return [(token, error) for token, _ in self._decide().submits]
+
+    def undecided(self, reason: str) -> list[Refusal]:
+        """It is not known whether the entry in flight is on disk: its submits are refused, and all
+        others until it is known. It keeps its seq, and counts if it turns out to be there."""
+        self.permission.write_undecided(reason)
+        submits: list[tuple[int, int]] = []
+        if self.in_flight is not None:
+            submits, self.in_flight.submits = self.in_flight.submits, []
+        error = self.permission.undecided_error()
+        assert error is not None
+        return [(token, error) for token, _ in submits] + self.refuse_all(error)
+
+    def decided(self) -> None:
+        """It is known again what the store holds, with nothing of ours in flight."""
+        if self.in_flight is None:
+            self.permission.write_decided()
+
+    def refuse_all(self, error: GossipbookError) -> list[Refusal]:
+        """Empty the queue, and return a refusal for each submit in it."""
+        tokens = list(self._queue)
+        self._queue.clear()
+        return [(token, error) for token in tokens]

@@ -1,0 +1,178 @@
+"""Brings what is signed to the store, and then to the others.
+
+Nothing leaves before the store has it::
+
+    submit --> may we sign? --> is there room? --> sign --> store --> count it, push it, answer
+               may_sign         backpressure       own_log
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from gossipbook.gossip.fetching import Fetching
+from gossipbook.gossip.flow_control import slowest_round_trip_us
+from gossipbook.gossip.forks import Forks
+from gossipbook.gossip.interface import (
+    FellBehind,
+    Persisted,
+    PersistFailed,
+    PersistUndecided,
+    Refused,
+    Submit,
+    Submitted,
+)
+from gossipbook.gossip.link import Link
+from gossipbook.gossip.peering import KeyInUse, LinkedPart
+from gossipbook.gossip.relay import PUSH, PUSH_TO_ALL, Relay
+from gossipbook.gossip.seal_pace import SealPace
+from gossipbook.log.clock import hlc_milliseconds
+from gossipbook.replica.stored import Write
+from gossipbook.signing.backpressure import Backpressure
+from gossipbook.signing.guard import IN_USE, Confirmation, YourHead
+from gossipbook.signing.own_log import OwnLog, Refusal
+
+CONFIRM_TRIPS = 4
+"""The round trips that a submit waits beyond ``confirm_timeout_us``: one for the confirmation, and
+three for objections."""
+
+
+@dataclass(eq=False, repr=False)
+class Signing(LinkedPart):
+    """Takes submits to the store and to the others, once our log is confirmed."""
+
+    own: OwnLog
+    _confirmation: Confirmation
+    _fetching: Fetching
+    _forks: Forks
+    _relay: Relay
+    _pace: SealPace
+    _backpressure: Backpressure
+    _has_told_in_use: bool = False
+
+    def __post_init__(self) -> None:
+        self._fetching.trust_own_claims(not self.own.permission.is_confirmed)
+        self._outbox.add_timer("confirm", self.check_may_sign)
+
+    # ---------------------------------------------------------------- may we sign?
+
+    def on_your_head(self, link: Link, message: YourHead) -> None:
+        """The link tells what it holds of our own log."""
+        self._confirmation.on_your_head(link, message)
+        self.check_may_sign()
+
+    def on_key_in_use(self, link: Link, message: KeyInUse) -> None:
+        """The link knows another process with our key."""
+        self._confirmation.on_key_in_use(link, message)
+        self.check_may_sign()
+        if not (self.own.permission.is_confirmed or self._has_told_in_use):
+            self._has_told_in_use = True
+            self._outbox.emit(FellBehind(f"{IN_USE}; stop one of the two"))
+
+    def came_back(self, link: Link | None, length_before: int) -> None:
+        """Entries of our own came from a peer."""
+        self._confirmation.came_back(link, length_before)
+        self.check_may_sign()
+
+    def look(self) -> None:
+        """At the end of each step: links or proofs may have changed what we may do."""
+        if self._peering.take_changes():
+            self.check_may_sign()
+        if self.own.has_work and self.own.in_flight is None:
+            self._next_batch()  # we may have been admitted, or its time has come
+        self._fetching.trust_own_claims(not self.own.permission.is_confirmed)
+
+    def resume(self) -> None:
+        """After consensus has had its turn in a step: a seal may have made room."""
+        was_applied = self._backpressure.is_applied
+        self._backpressure.look()
+        if was_applied and self.own.in_flight is None:
+            self._next_batch()
+
+    def check_may_sign(self) -> None:
+        """Sign if the links confirm our log by now; refuse the submits that waited too long."""
+        slack_us = CONFIRM_TRIPS * slowest_round_trip_us(self._peering.links.values())
+        expired = self.own.expired(self._outbox.now_us - slack_us)
+        error = self._confirmation.obstacle() if expired else None
+        if error is not None:
+            self._refuse([(token, error) for token in expired])
+        if self.own.permission.is_confirmed:
+            if (deadline_us := self.own.next_deadline_us()) is not None:
+                self._outbox.at("confirm", deadline_us + slack_us)  # we are no member yet
+            return
+        if self._confirmation.await_objections():
+            self.own.permission.confirm()
+            self._has_told_in_use = False
+            self._outbox.reset("confirm", None)
+            self._next_batch()
+            return
+        deadline_us = self.own.next_deadline_us()
+        if deadline_us is not None:
+            now_us, retry_us = self._outbox.now_us, self._config.confirm_retry_us
+            self._confirmation.ask_again()
+            self._outbox.at("confirm", min(deadline_us + slack_us, now_us + retry_us))
+
+    # ---------------------------------------------------------------- what becomes of a submit
+
+    def on_submit(self, submit: Submit) -> None:
+        self.own.submit(submit, self._outbox.now_us)
+        self._next_batch()
+        if self.own.next_deadline_us() is not None:
+            self.check_may_sign()
+
+    def _next_batch(self) -> None:
+        repeated, refusals = self.own.take_repeated()
+        for submitted in repeated:
+            self._outbox.put(submitted)
+        self._refuse(refusals)
+        if self._saver.is_failing and self.own.has_late_entries:
+            # They come first, and signing them again at once would loop until the disk has room.
+            if (error := self._confirmation.obstacle()) is not None:
+                self._refuse(self.own.refuse_all(error))
+            return
+        batch, refusals = self.own.take_batch(
+            self._outbox.now, only_urgent=self._backpressure.is_applied
+        )
+        self._refuse(refusals)
+        if batch is not None:
+            high_water = self._replica.clock.high_water
+            write = Write((batch.entry,), clock_high_water=high_water, signed=True)
+            self._saver.save_own(write)
+
+    def on_persisted(self, persisted: Persisted) -> None:
+        if not self._saver.saved(persisted.token):
+            self.own.decided()
+            return
+        batch = self.own.landed()
+        # An acknowledged order is never held back here, even if our clock was set back since.
+        local_ms = max(self._outbox.local_ms, hlc_milliseconds(batch.entry.hlc) + 1)
+        added = self._replica.add((batch.entry,), local_ms=local_ms)
+        self._saver.add(proofs=added.proofs)
+        self._forks.announce(added.proofs)
+        if self._replica.logs[self._own_id].holds(batch.entry):
+            entry = batch.entry
+            for token, first_index in batch.submits:
+                self._outbox.put(Submitted(token, entry.id, entry.seq, first_index))
+            self._backpressure.add(entry)
+            self._pace.measure(entry)
+            to_all = self._peering.is_linked_to_everyone
+            self._relay.spread(self._own_id, PUSH_TO_ALL if to_all else PUSH)
+        else:
+            error = self._confirmation.obstacle()
+            assert error is not None, "our own entry does not count, yet nothing proves a fork"
+            self._refuse([(token, error) for token, _ in batch.submits])
+        self._settling.schedule()
+        self._settling.schedule_release()
+        self._next_batch()
+
+    def on_persist_failed(self, failed: PersistFailed) -> None:
+        self.own.decided()
+        if self._saver.failed(failed.token):
+            self._refuse(self.own.failed(failed.reason))
+            self._next_batch()
+
+    def on_persist_undecided(self, undecided: PersistUndecided) -> None:
+        self._refuse(self.own.undecided(undecided.reason))
+
+    def _refuse(self, refusals: Iterable[Refusal]) -> None:
+        for token, error in refusals:
+            self._outbox.put(Refused(token, error))

@@ -1,0 +1,251 @@
+"""Archives: the rows before a store's checkpoint, and the files that belong to them.
+
+Archived rows can be replayed only from the state that precedes them. That is the genesis, or else a
+checkpoint, which the store replaces as it advances. So an archive that does not reach back to the
+genesis keeps that checkpoint in a base file, which is a store without logs::
+
+    a.db                    seals 59 to 900; a peer starts from the checkpoint at 880
+    a.db.base-58-4c8e2d8f   the checkpoint at seal 58 of network 4c8e2d8f...
+    a.db.until-58           a copy of the store from before it began anew
+"""
+
+import re
+import sqlite3
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from itertools import chain, count, pairwise
+from pathlib import Path
+from typing import NamedTuple
+
+from gossipbook.errors import RemoteError, StoreError
+from gossipbook.genesis import Genesis
+from gossipbook.identity import PeerId
+from gossipbook.log.author_log import LogBegin
+from gossipbook.log.entry import restore_entry
+from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.storage.sqlite.files import READ_ERRORS, WAL_VERSIONS, connect_exclusively
+from gossipbook.storage.sqlite.reader import Reader
+from gossipbook.storage.sqlite.salvage import Row, salvage_entries, salvage_rows
+from gossipbook.storage.sqlite.schema import (
+    ASIDE,
+    SEAL,
+    AuthorRow,
+    entry_checksum,
+    is_entry_row,
+    is_valid,
+)
+
+_COPY_SUFFIX = re.compile(r"(\.(until|damaged)-\d+(-\d+)?)+$")
+
+
+# ---------------------------------------------------------------- files
+
+
+def base_path(store: Path, genesis: Genesis, number: int) -> Path:
+    """Return the path of the base file for the checkpoint at seal ``number``."""
+    return Path(f"{_original(store)}.base-{number}-{genesis.network_id.hex()[:8]}")
+
+
+def read_bases(store: Path, genesis: Genesis, peer_id: PeerId) -> list[Checkpoint]:
+    """Return the checkpoints in the store's valid base files, oldest first."""
+    bases = []
+    for _, path in _beside(store, rf"\.base-(\d+)-{genesis.network_id.hex()[:8]}"):
+        with suppress(StoreError, *READ_ERRORS), closing(connect_exclusively(path)) as connection:
+            loaded = Reader(connection, path, genesis, peer_id).read_all(WAL_VERSIONS)
+            if loaded.checkpoint is not None:
+                bases.append(loaded.checkpoint)
+    return bases
+
+
+def earlier_copies(store: Path, number: int) -> list[Path]:
+    """Return the copies of the store that end at seal ``number`` or before, oldest first."""
+    copies = _beside(store, r"\.until-(\d+)(?:-\d+)?")
+    return [path for last, path in copies if last <= number and path != store]
+
+
+def copy_path(store: Path, connection: sqlite3.Connection, number: int) -> Path:
+    """Return the path for a copy of the store up to seal ``number``.
+
+    An existing file is chosen only if the store has all its history, as after an interrupted
+    attempt. Another network, or the logs before a state sync, can end at the same number.
+    """
+    first = Path(f"{store}.until-{number}")
+    paths = chain([first], (Path(f"{first}-{attempt}") for attempt in count(2)))
+    return next(path for path in paths if not path.exists() or _is_contained(path, connection))
+
+
+def _is_contained(copy: Path, connection: sqlite3.Connection) -> bool:
+    lookups = {
+        "SELECT encoded FROM genesis": "SELECT 1 FROM genesis WHERE encoded = ?",
+        "SELECT id FROM sealing": "SELECT 1 FROM sealing WHERE id = ?",
+        "SELECT author, seq, checksum FROM entries": (
+            "SELECT 1 FROM entries WHERE author = ? AND seq = ? AND checksum = ?"
+        ),
+    }
+    try:
+        with closing(connect_exclusively(copy)) as earlier:
+            return all(
+                connection.execute(lookup, row).fetchall()
+                for query, lookup in lookups.items()
+                for row in earlier.execute(query)
+            )
+    except READ_ERRORS:
+        return False
+
+
+def _original(store: Path) -> Path:
+    """Return the store that a file is a copy of: copies share its base files."""
+    return store.parent / _COPY_SUFFIX.sub("", store.name)
+
+
+def _beside(store: Path, suffix: str) -> list[tuple[int, Path]]:
+    """Return the store's files with this suffix, sorted by the number that the pattern captures."""
+    pattern = re.compile(re.escape(_original(store).name) + suffix)
+    try:
+        paths = list(store.parent.iterdir())
+    except OSError:
+        return []
+    return sorted(
+        (int(found[1]), path) for path in paths if (found := pattern.fullmatch(path.name))
+    )
+
+
+# ---------------------------------------------------------------- rows
+
+
+class Survey(NamedTuple):
+    """The extent of the archive in a store."""
+
+    oldest_seal: int | None
+    """The lowest number of a valid seal or vote; None if none is archived."""
+    entry_count: int
+    corrupt_count: int
+    """Rows of ``sealing`` whose checksum differs."""
+
+
+def survey(connection: sqlite3.Connection, checkpoint: Checkpoint) -> Survey:
+    """Measure what a store holds before its checkpoint. Reads the whole file."""
+    oldest, corrupt_count = None, 0
+    for row in salvage_rows(connection, "sealing"):
+        if not is_valid(*row):
+            corrupt_count += 1
+        elif row[1] != ASIDE and row[2] <= checkpoint.number:
+            oldest = row[2] if oldest is None else min(oldest, row[2])
+    ends = _archived_seqs(_valid_authors(connection), checkpoint)
+    entry_count = sum(_is_archived(row, ends) for row in salvage_entries(connection, {}))
+    return Survey(oldest, entry_count, corrupt_count)
+
+
+def holds_seal_of(connection: sqlite3.Connection, genesis: Genesis, checkpoint: Checkpoint) -> bool:
+    """Return whether the checkpoint's own seal is archived. Pruning and state sync delete it."""
+    seal_id = checkpoint.state(genesis).seal_id
+    rows = connection.execute("SELECT * FROM sealing WHERE id = ?", (seal_id,))
+    return any(is_valid(*row) and row[1] == SEAL for row in rows)
+
+
+# ---------------------------------------------------------------- repair
+
+
+def copy_archive(
+    *,
+    source: sqlite3.Connection,
+    target: sqlite3.Connection,
+    genesis: Genesis,
+    checkpoint: Checkpoint,
+    authors: Mapping[PeerId, AuthorRow],
+    bases: Sequence[Checkpoint],
+) -> bool:
+    """Copy the rows before ``checkpoint`` from a damaged file into its replacement, whose logs are
+    ``authors``. Returns whether there are archived entries, and the archive has a gap.
+
+    Entries are copied unverified: a checksum depends on the entry before, so the valid entries
+    after a corrupt one cannot be told from corrupt ones here. Reading the archive verifies them.
+    """
+    starts = [Checkpoint.of(genesis), *bases]
+    owners = _identify_authors(source, genesis, checkpoint, starts)
+    target.execute("BEGIN IMMEDIATE")
+    target.executemany(
+        "INSERT OR REPLACE INTO sealing VALUES (?, ?, ?, ?, ?)",
+        (row for row in salvage_rows(source, "sealing") if is_valid(*row)),
+    )
+    ends = _archived_seqs(owners, checkpoint)
+    rows = (row for row in salvage_entries(source, ends) if _is_archived(row, ends))
+    for row, following in pairwise(chain(rows, [(None, None)])):
+        # A corrupt seq can collide with a valid row, which is the one that its successor follows.
+        conflict = "REPLACE" if following[:2] == (row[0], row[1] + 1) else "IGNORE"
+        target.execute(
+            f"INSERT OR {conflict} INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
+            (authors[owners[row[0]]].number, *row[1:]),
+        )
+    target.execute("COMMIT")
+    return _has_gap(source, target, checkpoint, authors, starts)
+
+
+def _has_gap(
+    source: sqlite3.Connection,
+    target: sqlite3.Connection,
+    checkpoint: Checkpoint,
+    authors: Mapping[PeerId, AuthorRow],
+    starts: Sequence[Checkpoint],
+) -> bool:
+    query = "SELECT count(*) FROM entries WHERE author = ? AND seq < ?"
+    archived = sum(
+        target.execute(query, (authors[author].number, begin.length)).fetchone()[0]
+        for author, begin in checkpoint.begins.items()
+        if author in authors
+    )
+    if not archived:
+        return False
+    if all(_entry_count(start) + archived != _entry_count(checkpoint) for start in starts):
+        return True
+    query = "SELECT count(checksum) FROM sealing"
+    try:
+        return source.execute(query).fetchall() != target.execute(query).fetchall()
+    except READ_ERRORS:
+        return True
+
+
+def _entry_count(checkpoint: Checkpoint) -> int:
+    return sum(begin.length for begin in checkpoint.begins.values())
+
+
+def _identify_authors(
+    connection: sqlite3.Connection,
+    genesis: Genesis,
+    checkpoint: Checkpoint,
+    starts: Sequence[Checkpoint],
+) -> dict[int, PeerId]:
+    """Return the authors by number. One whose row is corrupt is recognized by the checksum of an
+    entry that follows a known head."""
+    owners = _valid_authors(connection)
+    heads: dict[int, list[tuple[PeerId, LogBegin]]] = {}
+    for author in checkpoint.begins.keys() - owners.values():
+        for start in (*starts, checkpoint):
+            begin = start.begins.get(author, LogBegin())
+            heads.setdefault(begin.length, []).append((author, begin))
+    if not heads:
+        return owners
+    for row in filter(is_entry_row, salvage_entries(connection, {})):
+        number, seq, *parts, checksum = row
+        for author, begin in () if number in owners else heads.get(seq, ()):
+            with suppress(RemoteError):
+                entry = restore_entry(genesis.network_id, author, seq, begin.head_id, *parts)
+                if entry_checksum(entry) == checksum:
+                    owners[number] = author
+                    break
+    return owners
+
+
+def _valid_authors(connection: sqlite3.Connection) -> dict[int, PeerId]:
+    return {row[0]: row[1] for row in salvage_rows(connection, "authors") if is_valid(*row)}
+
+
+def _archived_seqs(owners: Mapping[int, PeerId], checkpoint: Checkpoint) -> dict[int, range]:
+    return {
+        number: range(checkpoint.begins.get(author, LogBegin()).length)
+        for number, author in owners.items()
+    }
+
+
+def _is_archived(row: Row, seqs: Mapping[int, range]) -> bool:
+    return is_entry_row(row) and row[1] in seqs.get(row[0], ())

@@ -1,0 +1,274 @@
+"""Store files: SQLite connections, locking, and crash-safe renaming and copying."""
+
+import ctypes
+import errno
+import os
+import shutil
+import sqlite3
+import sys
+from contextlib import ExitStack, suppress
+from io import FileIO
+from pathlib import Path
+from typing import Any, Literal
+from weakref import WeakSet
+
+from gossipbook.errors import StoreError
+from gossipbook.storage.sqlite.schema import (
+    APPLICATION_ID,
+    OLDEST_VERSION,
+    SCHEMA_VERSION,
+)
+from gossipbook.util.descriptors import FORK_GUARD, close_on_fork
+from gossipbook.util.disk import sync_descriptor, sync_folder
+
+try:
+    import fcntl
+except ImportError:  # Windows: SQLite's own lock has to do
+    fcntl = None  # type: ignore[assignment]
+
+
+READ_ERRORS = (sqlite3.DatabaseError, UnicodeDecodeError)
+"""SQLite quotes a damaged schema in its error, and Python takes that for UTF-8."""
+
+AUTOCOMMIT: dict[str, Any] = (
+    {"autocommit": True} if sys.version_info >= (3, 12) else {"isolation_level": None}
+)
+"""Each statement is a transaction, unless BEGIN says otherwise. A later Python has another default.
+"""
+
+
+TRANSIENT_ERRNOS = (
+    errno.EWOULDBLOCK,
+    errno.ENOSPC,
+    errno.EDQUOT,
+    errno.ENOMEM,
+    errno.ENFILE,
+)
+TRANSIENT_CODES = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_FULL)
+
+WAL_VERSIONS = b"\x02\x02"
+"""Bytes 18 and 19 of the header: written and read through a write-ahead log."""
+
+
+class _Connection(sqlite3.Connection):
+    """A connection that only the process that opened it can close.
+
+    Closing it in a forked child would checkpoint and delete the write-ahead log that the parent is
+    still writing to.
+    """
+
+    is_inherited = False
+
+    def close(self) -> None:
+        if not self.is_inherited:
+            super().close()
+
+
+_connections: WeakSet[_Connection] = WeakSet()
+
+
+def _abandon_connections() -> None:
+    """Leak the inherited connections of a forked child: finalizing one would close it."""
+    for connection in _connections:
+        connection.is_inherited = True
+        # A reference from Python would not do: the interpreter drops those when it exits.
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(connection))
+    _connections.clear()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_abandon_connections)
+
+
+def absolute(path: Path) -> Path:
+    """Return the path of a store file, independent of the working directory.
+
+    A symbolic link is followed, since SQLite keeps the write-ahead log beside its target.
+    """
+    try:
+        return Path(os.path.realpath(path)) if path.is_symlink() else path.absolute()
+    except OSError as error:
+        raise StoreError(f"the store {path} cannot be opened: {error}") from error
+
+
+def connect(
+    path: Path | Literal["", ":memory:"], *, check_same_thread: bool = True
+) -> sqlite3.Connection:
+    """A connection that begins no transaction by itself, waits for no lock, needs no folder for
+    temporary files, and syncs for good on macOS, too."""
+    # SQLite reads a relative name such as "file:a.db" or ":memory:" as a URI or a special name.
+    name = path.absolute() if isinstance(path, Path) else path
+    connection = _Connection(name, timeout=0, check_same_thread=check_same_thread, **AUTOCOMMIT)
+    _connections.add(connection)
+    try:
+        for setting in ("temp_store = MEMORY", "fullfsync = ON", "checkpoint_fullfsync = ON"):
+            connection.execute(f"PRAGMA {setting}")
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+def connect_exclusively(
+    path: Path, *, check_kind: bool = False, malformed: bool = False
+) -> sqlite3.Connection:
+    """A connection that has the file to itself. Raises sqlite3.Error."""
+    connection = connect(path, check_same_thread=False)
+    try:
+        connection.text_factory = bytes  # a damaged type byte must not become a decoding error
+        connection.execute("PRAGMA locking_mode = EXCLUSIVE")
+        if malformed:  # lets SQLite read a file with a broken schema or missing pages
+            connection.execute("PRAGMA writable_schema = ON")
+        if check_kind:
+            _check_kind(connection, path)
+        (mode,) = connection.execute("PRAGMA journal_mode = WAL").fetchone()
+        if mode != b"wal":
+            raise sqlite3.OperationalError("no write-ahead log can be used here")
+        connection.execute("PRAGMA synchronous = FULL")
+        connection.execute("PRAGMA trusted_schema = OFF")
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+def _check_kind(connection: sqlite3.Connection, path: Path) -> None:
+    """Raises StoreError if the file is not ours, or of an unknown format. Changes nothing."""
+    (application,) = connection.execute("PRAGMA application_id").fetchone()
+    (version,) = connection.execute("PRAGMA user_version").fetchone()
+    if application != APPLICATION_ID:
+        if path.stat().st_size < 512:
+            raise StoreError(
+                f"{path} is empty. If it was this peer's store, something cut it off: move it "
+                "away and start without; peers give back what they hold"
+            )
+        raise StoreError(f"{path} is an SQLite database of another program; name another file")
+    if not OLDEST_VERSION <= version <= SCHEMA_VERSION:
+        raise StoreError(
+            f"{path} was written by another version of gossipbook (format {version}, this one "
+            f"knows {OLDEST_VERSION} to {SCHEMA_VERSION}); open it with that version, or start a "
+            "new store"
+        )
+
+
+def lock(path: Path) -> FileIO | None:
+    """Keep other peers and tools out, also those that only copy the file. Raises StoreError.
+
+    The lock ends with ``unlock`` or with this process: forked children do not inherit it.
+    """
+    if fcntl is None:
+        return None
+    try:
+        with FORK_GUARD:
+            descriptor = os.open(f"{path}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            file = FileIO(descriptor, "r+")
+            close_on_fork(file)
+    except OSError as error:
+        raise StoreError(f"the store {path} cannot be opened: {error}") from error
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as error:
+        with file:
+            holder = os.pread(descriptor, 32, 0).decode(errors="replace").strip() or "unknown"
+        raise StoreError(
+            f"the store {path} is in use by another peer (process {holder}); stop that one first, "
+            "or give this peer a store and a key of its own"
+        ) from error
+    with suppress(OSError):  # only for the message above
+        os.ftruncate(descriptor, 0)
+        os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
+    return file
+
+
+def unlock(held: FileIO | None) -> None:
+    """Release the lock that ``lock`` returned."""
+    if held is not None:
+        # Closing is not enough while a child that was just forked still shares the descriptor.
+        with held, suppress(OSError):
+            fcntl.flock(held, fcntl.LOCK_UN)
+
+
+def header_versions(path: Path) -> bytes:
+    """Return the header's write and read versions; see ``WAL_VERSIONS``."""
+    with open(path, "rb") as file:
+        return file.read(20)[18:]
+
+
+def rename(complete: Path, path: Path) -> None:
+    """Give a complete file its name, for good. Nothing of an older one may be left that SQLite
+    would take for its write-ahead log."""
+    for suffix in ("-wal", "-shm"):
+        Path(f"{path}{suffix}").unlink(missing_ok=True)
+    os.replace(complete, path)
+    sync_folder(path.parent)
+
+
+def remove(path: Path) -> None:
+    """Delete a database with its write-ahead log."""
+    for suffix in ("", "-wal", "-shm"):
+        Path(f"{path}{suffix}").unlink(missing_ok=True)
+
+
+def set_aside(path: Path, connection: sqlite3.Connection | None = None) -> Path:
+    """Copy a damaged file as it was found, close its connection, and return the copy's path."""
+    number = 1
+    while Path(f"{path}.damaged-{number}").exists():
+        number += 1
+    copy = Path(f"{path}.damaged-{number}")
+    with ExitStack() as originals:
+        try:
+            for suffix in ("", "-wal"):
+                if os.path.exists(f"{path}{suffix}"):
+                    original = originals.enter_context(open(f"{path}{suffix}", "rb"))
+                    with open(f"{copy}{suffix}", "wb") as file:
+                        shutil.copyfileobj(original, file)
+                        file.flush()
+                        sync_descriptor(file.fileno())
+            sync_folder(path.parent)
+        except OSError:
+            remove(copy)  # half a copy is none
+            raise
+        finally:  # before the originals: closing these drops the locks that SQLite has on them
+            if connection is not None:
+                connection.close()
+    return copy
+
+
+def cannot_open(path: Path, error: Exception) -> StoreError:
+    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+    if code in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED):
+        return StoreError(f"the store {path} is in use by another process; stop that one first")
+    if code in (sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CORRUPT):
+        return StoreError(
+            f"{path} is no store of gossipbook, or its very beginning is damaged ({error}). If it "
+            "was this peer's store, move it away (keep it) and start without: peers give back what "
+            "they hold, and nothing is signed before they have"
+        )
+    return StoreError(f"the store {path} cannot be opened: {error}")
+
+
+def is_transient(error: BaseException) -> bool:
+    """Return whether a store error was caused by a lock, a full disk or another shortage, which may
+    end without any change to the store."""
+    if isinstance(error, OSError):
+        return error.errno in TRANSIENT_ERRNOS
+    if isinstance(error, sqlite3.Error):
+        return getattr(error, "sqlite_errorcode", 0) & 0xFF in TRANSIENT_CODES
+    return error.__cause__ is not None and is_transient(error.__cause__)
+
+
+def is_not_a_database(error: Exception) -> bool:
+    return getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_NOTADB
+
+
+def is_damage(error: Exception) -> bool:
+    if isinstance(error, UnicodeDecodeError):
+        return True
+    code = getattr(error, "sqlite_errorcode", 0)
+    return code == sqlite3.SQLITE_IOERR_SHORT_READ or code & 0xFF in (
+        sqlite3.SQLITE_CORRUPT,
+        sqlite3.SQLITE_NOTADB,
+        sqlite3.SQLITE_FORMAT,
+        sqlite3.SQLITE_TOOBIG,
+        sqlite3.SQLITE_ERROR,  # a table or column that is gone
+    )

@@ -1,0 +1,375 @@
+"""Store reader: loads and verifies the rows of a store file, and salvages a malformed one.
+
+An entry counts if its checksum holds (over header, payload and signature) and it connects to the
+one before it. Its signature was checked before it was written and is not checked again
+(``gossipbook audit`` does). A damaged log is cut before the damage, and peers send the rest again.
+If our own log is damaged, we still know its least length, and sign nothing until peers have
+returned it.
+
+Rows before the checkpoint (an archive) are skipped without computing their checksums. Corruption
+must not be able to pass off a live row as one of them:
+
+- A skipped entry leaves a gap in its log, or the log ends before its row in ``authors`` says.
+- A seal or vote is skipped only if its column and its data both give an archived number.
+"""
+
+import sqlite3
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, suppress
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from gossipbook.errors import RemoteError, StoreError
+from gossipbook.genesis import Genesis
+from gossipbook.identity import PeerId, short
+from gossipbook.log.author_log import LogBegin
+from gossipbook.log.entry import (
+    NO_ENTRY,
+    EntryId,
+    decode_run,
+    restore_entry,
+)
+from gossipbook.log.fork import ForkProof
+from gossipbook.log.seal import Seal, unpack_votes
+from gossipbook.replica.checkpoint import Checkpoint, Vouched
+from gossipbook.replica.stored import StoredState
+from gossipbook.storage.sqlite.files import (
+    READ_ERRORS,
+    WAL_VERSIONS,
+    cannot_open,
+    connect,
+    connect_exclusively,
+)
+from gossipbook.storage.sqlite.salvage import Row, salvage_entries, salvage_rows
+from gossipbook.storage.sqlite.schema import (
+    ASIDE,
+    SCHEMA,
+    SEAL,
+    SEALED_BEFORE,
+    AuthorRow,
+    entry_checksum,
+    is_entry_row,
+    is_valid,
+    sealed_before,
+    verified,
+)
+
+
+class OtherNetwork(StoreError):
+    """The file belongs to another network: ``held``, if that can be read."""
+
+    def __init__(self, path: Path, genesis: Genesis, held: Genesis | None) -> None:
+        name = "another network" if held is None else repr(held.name)
+        super().__init__(
+            f"the store {path} holds the logs of {name}, not of {genesis.name!r} as this genesis "
+            "describes it; open it with the genesis it was made with, or name another file"
+        )
+        self.held = held
+
+
+class Reader:
+    """One pass over a store file. Afterwards ``authors`` holds the end of each valid log."""
+
+    def __init__(
+        self,
+        connection: sqlite3.Connection,
+        path: Path,
+        genesis: Genesis,
+        peer_id: PeerId,
+        start: Checkpoint | None = None,
+    ) -> None:
+        """``start``: read from this checkpoint instead of the one in the file."""
+        self._start = start
+        self._connection = connection
+        self._path = path
+        self._genesis = genesis
+        self._peer_id = peer_id
+        self.authors: dict[PeerId, AuthorRow] = {}
+
+    def read_all(self, versions: bytes) -> StoredState:
+        """Read a file that SQLite can traverse. ``versions``: see ``header_versions``."""
+        loaded = StoredState(damage=self._misbuilt(versions))
+        self._read_meta(loaded)
+        self._read_genesis(loaded)
+        self._read_beginning(loaded)
+        authors = self._connection.execute("SELECT * FROM authors ORDER BY number").fetchall()
+        entries = self._entry_rows(authors, loaded.begins)
+        written, cut = self._read_logs(authors, entries, loaded)
+        for author in written.values():
+            kept = self.authors.get(author.author)
+            length, head = (kept.length, kept.head) if kept else (0, NO_ENTRY)
+            if (length, head) != (author.length, author.head) and author.number not in cut:
+                loaded.damage.append(
+                    f"log of {short(author.author)}: {length} entries are left of {author.length}"
+                )
+        self._read_proofs(loaded)
+        self._read_peers(loaded)
+        self._read_vouched(self._connection.execute("SELECT * FROM vouched"), loaded)
+        self._read_sealing(self._live_sealing(loaded), loaded)
+        own = self.authors.get(self._peer_id)
+        loaded.own_length = max(loaded.own_length, own.length if own else 0)
+        return loaded
+
+    def _read_beginning(self, loaded: StoredState) -> None:
+        if self._start is not None:
+            loaded.checkpoint = self._start if self._start.number else None
+            return
+        for _, *row in self._connection.execute("SELECT * FROM beginning"):
+            with _report(loaded, "the checkpoint with which the logs begin"):
+                checkpoint = Checkpoint.decode(verified(row)[0])
+                checkpoint.check(self._genesis)
+                loaded.checkpoint = checkpoint
+
+    def _entry_rows(
+        self, authors: Sequence[Sequence[Any]], begins: Mapping[PeerId, LogBegin]
+    ) -> Iterable[Sequence[Any]]:
+        """All entries after the checkpoint with which the logs begin; an archive holds earlier
+        ones, too."""
+        firsts = [(row[0], begins[row[1]].length) for row in authors if row[1] in begins]
+        self._connection.execute("CREATE TEMP TABLE IF NOT EXISTS firsts (author, seq)")
+        self._connection.execute("DELETE FROM firsts")
+        self._connection.executemany("INSERT INTO firsts VALUES (?, ?)", firsts)
+        return self._connection.execute(
+            "SELECT entries.* FROM entries LEFT JOIN firsts USING (author) "
+            "WHERE entries.seq >= ifnull(firsts.seq, 0) ORDER BY entries.author, entries.seq"
+        )
+
+    def _misbuilt(self, versions: bytes) -> list[str]:
+        """Damage to the file around its rows: a cell that vanished from a page, an index that leads
+        nowhere, a header that makes the file read-only. This takes a fiftieth of the time to read
+        all rows."""
+        if versions != WAL_VERSIONS:
+            return [f"the header says format {versions.hex()}, not {WAL_VERSIONS.hex()}"]
+        found = self._connection.execute("SELECT name, sql FROM sqlite_master").fetchall()
+        altered = sorted(set(_tables()) - set(found))
+        if altered:
+            return [f"the definition of table {altered[0][0].decode()} is damaged"]
+        ((found,),) = self._connection.execute("PRAGMA integrity_check(1)").fetchall()
+        return [] if found == b"ok" else [f"the file is misbuilt: {found.decode(errors='replace')}"]
+
+    def _read_meta(self, loaded: StoredState) -> None:
+        rows = self._connection.execute("SELECT * FROM meta").fetchall()
+        if len(rows) != 1 or not is_valid(*rows[0][1:]):
+            loaded.damage.append("the row that names network, peer and clock is damaged")
+            loaded.own_suspect = True
+            return
+        _, network_id, peer_id, loaded.clock_high_water, loaded.own_length, *rest = rows[0]
+        suspect, loaded.votes_from, _ = rest
+        loaded.own_suspect |= bool(suspect)
+        if network_id != self._genesis.network_id:
+            raise OtherNetwork(self._path, self._genesis, self._held_genesis())
+        if peer_id != self._peer_id:
+            raise StoreError(
+                f"the store {self._path} belongs to peer {short(peer_id)}, not to "
+                f"{short(self._peer_id)}; open it with its own key. If that key is lost, give the "
+                "new one a new store, and have the witnesses put it in the place of the old one: "
+                f"`replace-key {short(peer_id)} {self._peer_id.hex()}`"
+            )
+
+    def _read_genesis(self, loaded: StoredState) -> None:
+        if _stored_genesis(self._connection) != self._genesis.encode():
+            loaded.damage.append("the genesis is damaged")
+
+    def _held_genesis(self) -> Genesis | None:
+        """The network that the file belongs to, if that can be read."""
+        try:
+            return Genesis.decode(_stored_genesis(self._connection))
+        except (RemoteError, *READ_ERRORS):
+            return None
+
+    def _read_logs(
+        self,
+        authors: Iterable[Sequence[Any]],
+        entries: Iterable[Sequence[Any]],
+        loaded: StoredState,
+    ) -> tuple[dict[int, AuthorRow], dict[int, None]]:
+        """Read all logs, each up to the first damage. Returns by number the authors as they were
+        written, and the ones whose log was cut."""
+        written: dict[int, AuthorRow] = {}
+        for row in authors:
+            if not is_valid(*row):
+                loaded.damage.append(f"author {row[0]}: its row is damaged, its log is dropped")
+                continue
+            number, author, length, head, _ = row
+            written[number] = AuthorRow(number, PeerId(author), length, EntryId(head))
+            if author == self._peer_id:
+                loaded.own_length = max(loaded.own_length, length)
+        self.authors = {
+            of.author: AuthorRow(of.number, of.author, begin.length, begin.head_id)
+            for of in written.values()
+            if (begin := loaded.begins.get(of.author)) is not None
+        }
+        cut: dict[int, None] = {}
+        for row in entries:
+            self._read_entry(row, written, cut, loaded)
+        return written, cut
+
+    def _read_entry(
+        self,
+        row: Sequence[Any],
+        written: dict[int, AuthorRow],
+        cut: dict[int, None],
+        loaded: StoredState,
+    ) -> None:
+        """Load the row if it continues its log. A stray row is reported, and costs no other."""
+        number, seq, *parts, checksum = row
+        if number not in written:
+            if number not in cut:
+                loaded.damage.append(
+                    f"there are entries of an author {number!r}, and no such author"
+                )
+            cut[number] = None
+            return
+        author = written[number].author
+        log = self.authors.setdefault(author, AuthorRow(number, author))
+        problem = ""
+        if seq != log.length:
+            problem = f"entry {log.length} is missing before entry {seq!r}"
+        else:
+            try:
+                entry = restore_entry(
+                    self._genesis.network_id, author, log.length, log.head, *parts
+                )
+                if checksum != entry_checksum(entry):
+                    problem = f"entry {seq}: its checksum differs"
+            except (RemoteError, TypeError, ValueError) as error:
+                problem = f"entry {seq}: {error}"
+        if problem:
+            if number not in cut:
+                loaded.damage.append(f"log of {short(author)}: {problem}")
+            cut[number] = None
+            return
+        log.length, log.head = log.length + 1, entry.id
+        loaded.entries.append(entry)
+
+    def _read_proofs(self, loaded: StoredState) -> None:
+        for author, *row in self._connection.execute("SELECT * FROM proofs"):
+            name = short(author) if isinstance(author, bytes) else repr(author)
+            with _report(loaded, f"fork proof of {name}"):
+                proof = ForkProof.decode(verified(row)[0], self._genesis.network_id)
+                loaded.proofs.append(proof)
+                if author != proof.author:  # no checksum covers the key
+                    loaded.damage.append(
+                        f"the fork proof against {short(proof.author)} has key {name}"
+                    )
+
+    def _read_peers(self, loaded: StoredState) -> None:
+        for peer_id, address, checksum in self._connection.execute("SELECT * FROM peers"):
+            if is_valid(peer_id, address, checksum):
+                loaded.peers[PeerId(peer_id)] = address
+            else:
+                loaded.damage.append("the address of a peer is damaged")
+
+    def _read_vouched(self, rows: Iterable[Row], loaded: StoredState) -> None:
+        for number, *row in rows:
+            with _report(loaded, "the proof of a checkpoint"):
+                vouched = Vouched.decode(verified(row)[0])
+                loaded.vouched.append(vouched)
+                if number != vouched.number:  # no checksum covers the key
+                    loaded.damage.append(
+                        f"the certificate of checkpoint {vouched.number} has key {number!r}"
+                    )
+        loaded.vouched = sorted(set(loaded.vouched))
+
+    def _live_sealing(self, loaded: StoredState) -> Iterable[Row]:
+        query = f"SELECT * FROM sealing WHERE ({SEALED_BEFORE}) IS NOT 1"
+        return self._connection.execute(query, sealed_before(_first_live_seal(loaded)))
+
+    def _read_sealing(self, rows: Iterable[Row], loaded: StoredState) -> None:
+        network_id, first = self._genesis.network_id, _first_live_seal(loaded)
+        seen: set[bytes] = set()
+        for row in rows:
+            with _report(loaded, "a vote or a seal"):
+                row_id, kind, number, data, _ = verified(row)
+                if number < first or row_id in seen:
+                    continue
+                seen.add(row_id)
+                if kind == ASIDE:
+                    loaded.asides += decode_run(data, network_id)
+                elif kind == SEAL:
+                    loaded.seals.append(Seal.decode(data, network_id))
+                else:
+                    loaded.votes += unpack_votes(data)
+
+    # ---------------------------------------------------------------- damage
+
+    def salvage(self, error: Exception) -> StoredState:
+        """Read a file that SQLite cannot walk through, as far as its rows can be reached."""
+        loaded = StoredState(damage=[f"the file is malformed: {error}"])
+        try:
+            self._read_meta(loaded)
+        except READ_ERRORS:
+            loaded.own_suspect = True
+        with suppress(*READ_ERRORS):
+            self._read_beginning(loaded)
+        authors = list(dict.fromkeys(salvage_rows(self._connection, "authors")))
+        self._read_logs(authors, self._salvage_entries(authors, loaded.begins), loaded)
+        self._read_vouched(salvage_rows(self._connection, "vouched"), loaded)
+        self._read_sealing(salvage_rows(self._connection, "sealing"), loaded)
+        for read in (self._read_genesis, self._read_proofs, self._read_peers):
+            with suppress(*READ_ERRORS):
+                read(loaded)
+        loaded.damage = list(dict.fromkeys(loaded.damage))
+        return loaded
+
+    def _salvage_entries(
+        self, authors: Iterable[Row], begins: Mapping[PeerId, LogBegin]
+    ) -> list[Row]:
+        """Return the readable entries after the checkpoint, in order."""
+        live = {
+            number: range(begins.get(author, LogBegin()).length, length)
+            for number, author, length, _, _ in filter(lambda row: is_valid(*row), authors)
+        }
+        rows = dict.fromkeys(
+            row
+            for row in salvage_entries(self._connection, live)
+            if is_entry_row(row) and row[0] in live and row[1] >= live[row[0]].start
+        )
+        return sorted(rows, key=lambda row: (row[0], row[1]))
+
+
+def _first_live_seal(loaded: StoredState) -> int:
+    return 0 if loaded.checkpoint is None else loaded.checkpoint.number + 1
+
+
+def owner_of(path: Path) -> tuple[Genesis, PeerId]:
+    """The network and the peer that a store names as its own. Raises StoreError."""
+    try:
+        with closing(connect_exclusively(path)) as connection:
+            rows = connection.execute("SELECT * FROM meta").fetchall()
+            encoded = _stored_genesis(connection)
+    except (sqlite3.Error, UnicodeDecodeError) as error:
+        raise cannot_open(path, error) from error
+    if len(rows) == 1 and is_valid(*rows[0][1:]):
+        _, network_id, peer_id, *_ = rows[0]
+        with suppress(RemoteError):
+            genesis = Genesis.decode(encoded)
+            if genesis.network_id == network_id:
+                return genesis, PeerId(peer_id)
+    raise StoreError(f"{path} does not say any more whose it is: the rows that did are damaged")
+
+
+def _stored_genesis(connection: sqlite3.Connection) -> bytes:
+    """The encoded genesis; other bytes if damage changed it, took it away or doubled it."""
+    rows = connection.execute("SELECT encoded FROM genesis").fetchall()
+    return b"".join(encoded for (encoded,) in rows if isinstance(encoded, bytes))
+
+
+@cache
+def _tables() -> list[tuple[bytes, bytes]]:
+    """The name and the definition of each table in the schema."""
+    with closing(connect(":memory:")) as connection:
+        connection.text_factory = bytes
+        connection.executescript(SCHEMA)
+        query = "SELECT name, sql FROM sqlite_master WHERE type = 'table'"
+        return connection.execute(query).fetchall()
+
+
+@contextmanager
+def _report(loaded: StoredState, what: str) -> Iterator[None]:
+    """Note a row that cannot be read as damage to this."""
+    try:
+        yield
+    except (RemoteError, TypeError) as error:
+        loaded.damage.append(f"{what}: {error}")

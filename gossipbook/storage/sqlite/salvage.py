@@ -1,0 +1,61 @@
+"""Salvage: the rows that can still be read from a table that SQLite finds malformed.
+
+A scan stops at the first damaged page. So a table is scanned from both ends, and the rows between
+two damaged pages are looked up by key. Rows are unverified, and may come more than once.
+"""
+
+import sqlite3
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from gossipbook.storage.sqlite.files import READ_ERRORS, is_damage
+
+Row = Sequence[Any]
+
+ROWS_PER_PAGE = 40
+"""An upper bound for ``sealing``: a page has 4,096 bytes, and a row more than 100."""
+
+
+def salvage_rows(connection: sqlite3.Connection, table: str) -> Iterator[Row]:
+    """Yield the readable rows of a table that has row ids."""
+    last = 0
+    try:
+        for row in connection.execute(f"SELECT rowid, * FROM {table} ORDER BY rowid"):
+            last = row[0]
+            yield row[1:]
+        return
+    except READ_ERRORS as error:
+        _require_damage(error)
+    yield from _until_damage(connection, f"SELECT * FROM {table} ORDER BY rowid DESC")
+    pages = sum(count for (count,) in _until_damage(connection, "PRAGMA page_count"))
+    for rowid in range(last + 1, min(last + pages * ROWS_PER_PAGE, 1 << 63)):
+        yield from _until_damage(connection, f"SELECT * FROM {table} WHERE rowid = ?", rowid)
+
+
+def salvage_entries(connection: sqlite3.Connection, expected: Mapping[int, range]) -> Iterator[Row]:
+    """Yield the readable rows of ``entries``. ``expected``: the seqs to look up, by author."""
+    try:
+        yield from connection.execute("SELECT * FROM entries")
+        return
+    except READ_ERRORS as error:
+        _require_damage(error)
+    yield from _until_damage(connection, "SELECT * FROM entries ORDER BY author DESC, seq DESC")
+    # A row in an interior page is reached through the page to its left, or the one to its right.
+    from_left = "SELECT * FROM entries WHERE author = ? AND seq = ?"
+    from_right = "SELECT * FROM entries WHERE author = ? AND seq <= ? ORDER BY seq DESC LIMIT 1"
+    for number, seqs in expected.items():
+        for seq in seqs:
+            rows = list(_until_damage(connection, from_left, number, seq))
+            yield from rows or _until_damage(connection, from_right, number, seq)
+
+
+def _until_damage(connection: sqlite3.Connection, query: str, *values: int) -> Iterator[Row]:
+    with suppress(*READ_ERRORS):
+        yield from connection.execute(query, values)
+
+
+def _require_damage(error: Exception) -> None:
+    """Re-raise an error of the disk: the rows may be readable later, so none may be given up."""
+    if not is_damage(error):
+        raise error

@@ -1,0 +1,192 @@
+"""Backfill: completes this peer's copy of the ledger in the background, and loads blocks for
+readers.
+
+A *pass* walks from the roots in the oldest checkpoint through every block, newest first. It reads
+each block from the store, which also finds corrupt ones, and fetches those that are missing. There
+is one after each start, state sync and repair. It runs only while the peer has caught up, and
+holds a few references in memory however long the ledger is.
+
+The pass also finds the trades of own orders that closed while the peer was offline
+(``replica/missed_orders.py``).
+"""
+
+from dataclasses import dataclass, field
+from functools import partial
+from heapq import heappop, heappush
+from typing import NamedTuple
+
+from gossipbook.gossip.interface import BlockLoaded, LoadBlock
+from gossipbook.gossip.outbox import Part
+from gossipbook.ledger.rows import Rows
+from gossipbook.ledger.tree import LedgerBlock, Reference, anchors_within, decode_block
+from gossipbook.sync.block_exchange import PACE_US, BlockExchange
+from gossipbook.sync.checkpoints import Checkpoints
+from gossipbook.sync.local_blocks import LocalBlocks, OnBlock
+from gossipbook.sync.progress import CatchingUp
+
+BLOCKS_AT_ONCE = 4
+
+RETRY_US = 5_000_000
+LONGEST_RETRY_US = 600_000_000
+"""Blocks that no link has are asked for again, at intervals that double, and after a new link."""
+
+
+class _Visit(NamedTuple):
+    """A block to look for. The least is the newest."""
+
+    minus_time_ms: int
+    symbol: str
+    reference: Reference
+
+
+@dataclass(eq=False)
+class _Pass:
+    queue: list[_Visit] = field(default_factory=list)  # a heap
+    loading: int = 0
+    seen_bytes: int = 0
+    gaps: dict[_Visit, int] = field(default_factory=dict)  # with the trades that each hides
+    anchored: set[Reference] = field(default_factory=set)
+
+    def add(self, symbol: str, reference: Reference) -> None:
+        heappush(self.queue, _Visit(-reference.span.latest_ms, symbol, reference))
+
+
+@dataclass(eq=False, repr=False)
+class Backfill(Part):
+    """The pass in progress."""
+
+    _local: LocalBlocks
+    _exchange: BlockExchange
+    _checkpoints: Checkpoints
+    _catching_up: CatchingUp
+    _max_bytes: int | None
+    """For a ledger in bounded memory: a pass ends after so many bytes."""
+    _pass: _Pass = field(default_factory=_Pass)
+    _retry_us: int = RETRY_US
+    _step_us: int = 0  # the earliest time of the next step
+
+    def __post_init__(self) -> None:
+        self._outbox.add_timer("backfill", self._step)
+        self._outbox.add_timer("retry gaps", self._retry_gaps)
+        self.restart()
+
+    @property
+    def is_running(self) -> bool:
+        """Whether there are blocks that have yet to be looked for."""
+        return bool(self._pass.queue or self._pass.loading)
+
+    @property
+    def missing_count(self) -> int:
+        """The number of trades in blocks that no linked peer could send."""
+        return sum(self._pass.gaps.values())
+
+    def restart(self) -> None:
+        """Begin a new pass. Blocks after the oldest checkpoint are made from the logs."""
+        self._pass, extension = _Pass(), self._replica.checkpoints[0].extension
+        ledgers = extension.ledgers if extension else ()
+        for market, ledger in zip(self._replica.genesis.markets, ledgers, strict=False):
+            for root in ledger.roots:
+                self._pass.add(market.symbol, root)
+
+    def on_load(self, load: LoadBlock) -> None:
+        """Load a block for a reader, whatever the pass is doing."""
+        reference = load.reference
+        self._load(reference, lambda data: self._outbox.put(BlockLoaded(reference.id, data)))
+
+    def on_link_up(self) -> None:
+        if self._pass.gaps:
+            self._retry_us = RETRY_US
+            self._outbox.after("retry gaps", RETRY_US)
+
+    def look(self) -> None:
+        """At the end of each step: schedule the next block."""
+        if self._may_step:
+            self._outbox.at("backfill", max(self._step_us, self._outbox.now_us + 1))
+
+    @property
+    def _may_step(self) -> bool:
+        return (
+            bool(self._pass.queue)
+            and self._pass.loading < BLOCKS_AT_ONCE
+            and self._catching_up.is_done
+            and not self._local.is_backlogged
+        )
+
+    def _step(self) -> None:
+        if not self._may_step:
+            return
+        current = self._pass
+        visit = heappop(current.queue)
+        if self._is_wanted(visit):
+            self._step_us = self._outbox.now_us + PACE_US // 2
+            current.loading += 1
+            self._load(visit.reference, partial(self._visit, current, visit))
+        else:
+            current.gaps.pop(visit, None)
+            self._drop_anchors_if_complete()
+
+    def _is_wanted(self, visit: _Visit) -> bool:
+        """Return whether this peer keeps the block, or needs it for the outcome of its orders."""
+        span = visit.reference.span
+        has_room = self._max_bytes is None or self._pass.seen_bytes < self._max_bytes
+        return (has_room and span.latest_ms >= self._local.horizon_ms) or any(
+            missed.market.symbol == visit.symbol and missed.gap.first < span.end
+            for missed in self._replica.past.missed
+        )
+
+    def _load(self, reference: Reference, then: OnBlock) -> None:
+        def on_fetched(data: bytes | None) -> None:
+            if data is not None:
+                self._local.keep(LedgerBlock(reference.id, reference.span.latest_ms, data))
+            then(data)
+
+        def on_read(data: bytes | None) -> None:
+            if data is None:
+                self._exchange.fetch(reference.id, on_fetched)
+            else:
+                then(data)
+
+        self._local.read(reference.id, on_read)
+
+    def _visit(self, current: _Pass, visit: _Visit, data: bytes | None) -> None:
+        current.loading -= 1
+        if data is None and not self._catching_up.is_done:
+            heappush(current.queue, visit)  # the peers that have it may be among those lost
+            return
+        if data is None:
+            self._note_gap(current, visit)
+            return
+        current.gaps.pop(visit, None)
+        current.seen_bytes += len(data)
+        children, rows = decode_block(data)
+        for child in children:
+            current.add(visit.symbol, child)
+        past = self._replica.past
+        if past.missed and past.note_trades(Rows.decode(rows)):
+            self._checkpoints.save_beginning()
+        self._drop_anchors_if_complete()
+
+    def _note_gap(self, current: _Pass, visit: _Visit) -> None:
+        span = visit.reference.span
+        anchors = anchors_within(self._replica.past.anchors.get(visit.symbol, ()), visit.reference)
+        anchored_count = sum(anchor.span.end - anchor.span.first for anchor in anchors)
+        current.gaps[visit] = span.end - span.first - anchored_count
+        for anchor in anchors:
+            if anchor not in current.anchored:
+                current.anchored.add(anchor)
+                current.add(visit.symbol, anchor)
+        self._outbox.after("retry gaps", self._retry_us)
+
+    def _drop_anchors_if_complete(self) -> None:
+        past = self._replica.past
+        if past.anchors and not (self.is_running or self._pass.gaps):
+            past.anchors.clear()
+            self._checkpoints.save_beginning()
+
+    def _retry_gaps(self) -> None:
+        if self.is_running:
+            self._outbox.after("retry gaps", self._retry_us)
+            return
+        self._retry_us = min(2 * self._retry_us, LONGEST_RETRY_US)
+        for visit in self._pass.gaps:
+            heappush(self._pass.queue, visit)

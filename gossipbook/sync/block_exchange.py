@@ -1,0 +1,196 @@
+"""Fetches ledger blocks from linked peers, and serves ours::
+
+    a peer                                  any peer with the capability
+       | -- GetBlock: the hash ---------------> |
+       | <-- Block: its bytes, or none -------- |   the hash is the whole proof
+
+A link carries one request at a time, so a vote waits behind one block at most, and requests have a
+budget of their own, so they use up none of that of votes. A fetch fails when every link has denied
+the block, or at its deadline.
+"""
+
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from gossipbook.errors import ProtocolViolation
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.decoding import read_bytes, require
+from gossipbook.gossip.flow_control import (
+    TRANSFER_TIMEOUT_US,
+    is_lost,
+    slowest_round_trip_us,
+    timeout_us,
+)
+from gossipbook.gossip.interface import LinkId
+from gossipbook.gossip.link import Link, PerLink
+from gossipbook.gossip.peering import LinkedPart
+from gossipbook.ledger.tree import MAX_BLOCK_BYTES, block_id
+from gossipbook.sync.local_blocks import LocalBlocks, OnBlock
+from gossipbook.util.limits import TokenBucket
+
+PACE_US = 5_000
+"""The least time between two requests on one link: at most some 3 MB/s."""
+
+ANSWER_TIMEOUT_US = 1_000_000
+"""After this time, plus two round trips, the next link is asked. A late answer still counts."""
+
+LINK_WAIT_US = 5_000_000
+"""The time for which a fetch waits for links that may be about to form."""
+
+DEADLINE_US = 20_000_000
+"""Plus two round trips. The time in which a fetch queues behind other blocks does not count."""
+
+LOOK_US = 250_000
+MAX_READS_PER_LINK = 4
+
+
+class GetBlock(NamedTuple):
+    """Asks for the ledger block with this hash."""
+
+    id: bytes
+
+    @classmethod
+    def read(cls, id: Any) -> "GetBlock":
+        return cls(read_bytes(id, 32))
+
+
+class Block(NamedTuple):
+    """Answers ``GetBlock``. ``data`` is empty if the sender lacks the block."""
+
+    id: bytes
+    data: bytes
+
+    @classmethod
+    def read(cls, id: Any, data: Any) -> "Block":
+        require(
+            len(read_bytes(data)) <= MAX_BLOCK_BYTES, f"a block has up to {MAX_BLOCK_BYTES} bytes"
+        )
+        return cls(read_bytes(id, 32), data)
+
+
+@dataclass(eq=False)
+class _Fetch:
+    began_us: int
+    waiting: list[tuple[int, OnBlock]] = field(default_factory=list)  # each since when
+    asked: dict[LinkId, int] = field(default_factory=dict)  # how often
+    denied: set[LinkId] = field(default_factory=set)
+    next_us: int = 0  # when to ask another link
+
+
+@dataclass(eq=False)
+class _LinkState:
+    budget: TokenBucket = field(default_factory=lambda: TokenBucket(2 * 1_000_000 // PACE_US))
+    reads: int = 0  # for its requests
+    asked_us: int = 0
+    is_awaited: bool = False
+    free_us: int = 0  # when it may be asked again
+
+
+@dataclass(eq=False, repr=False)
+class BlockExchange(LinkedPart):
+    """The blocks that are being fetched."""
+
+    _local: LocalBlocks
+    _fetches: dict[bytes, _Fetch] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self._states = PerLink(lambda _: _LinkState())
+        self._outbox.add_timer("fetch blocks", self._advance)
+
+    def fetch(self, id: bytes, then: OnBlock) -> None:
+        """Ask the links for a block, one after another."""
+        self._wait_for(id, self._outbox.now_us, then)
+
+    def _wait_for(self, id: bytes, since_us: int, then: OnBlock) -> None:
+        self._fetches.setdefault(id, _Fetch(since_us)).waiting.append((since_us, then))
+        self._outbox.after("fetch blocks", 0)
+
+    def _advance(self) -> None:
+        now_us = self._outbox.now_us
+        limit_us = DEADLINE_US + 2 * slowest_round_trip_us(self._peering.links.values())
+        for id, fetch in list(self._fetches.items()):
+            links = [
+                link
+                for link in self._peering.links.values()
+                if link.id not in fetch.denied and not link.is_outdated
+            ]
+            if now_us >= fetch.began_us + limit_us or not (links or self._may_link(fetch)):
+                self._finish(id, None)
+            elif now_us >= fetch.next_us:
+                self._ask(id, fetch, [link for link in links if link.has(Capability.LEDGER)])
+        if self._fetches:
+            self._outbox.after("fetch blocks", LOOK_US)
+
+    def _may_link(self, fetch: _Fetch) -> bool:
+        is_linking = not self._peering.links or bool(self._peering.dialling)
+        return is_linking and self._outbox.now_us < fetch.began_us + LINK_WAIT_US
+
+    def _ask(self, id: bytes, fetch: _Fetch, links: list[Link]) -> None:
+        """Ask a free link among those that were asked least."""
+        if not links:
+            return
+        now_us, attempts = self._outbox.now_us, min(fetch.asked.get(link.id, 0) for link in links)
+        links = [link for link in links if fetch.asked.get(link.id, 0) == attempts]
+        free = [link for link in links if self._is_free(link)]
+        if not free:
+            free_us = min(self._states[link].free_us for link in links)
+            if free_us > now_us:
+                self._outbox.at("fetch blocks", free_us)
+            return
+        link = self._random.choice(free)
+        state = self._states[link]
+        wait_us = timeout_us(link, ANSWER_TIMEOUT_US) * (1 + attempts // 2)
+        fetch.asked[link.id] = attempts + 1
+        state.asked_us, state.is_awaited = now_us, True
+        state.free_us = fetch.next_us = now_us + wait_us
+        link.expect_bulk(now_us)
+        self._outbox.send(link.id, GetBlock(id))
+
+    def _is_free(self, link: Link) -> bool:
+        """Return whether the link may be asked: no large block can still be on its way."""
+        state, now_us = self._states[link], self._outbox.now_us
+        is_overdue = now_us >= state.asked_us + timeout_us(link, TRANSFER_TIMEOUT_US)
+        is_idle = not state.is_awaited or is_lost(link, state.asked_us) or is_overdue
+        return is_idle and state.free_us <= now_us
+
+    def on_block(self, link: Link, block: Block) -> None:
+        fetch, state = self._fetches.get(block.id), self._states[link]
+        state.is_awaited = False
+        if fetch is None or link.id not in fetch.asked:
+            return
+        if not block.data:
+            fetch.denied.add(link.id)
+            fetch.next_us = 0
+        elif block_id(block.data) != block.id:
+            fetch.next_us = 0
+            raise ProtocolViolation("a ledger block that does not have the requested hash")
+        else:
+            for queued in self._fetches.values():
+                if not queued.asked:
+                    queued.began_us = self._outbox.now_us
+            self._finish(block.id, block.data)
+        state.free_us = state.asked_us + PACE_US
+        self._outbox.after("fetch blocks", 0)
+
+    def _finish(self, id: bytes, data: bytes | None) -> None:
+        """Callers that joined a failed fetch get their own: its denials may predate them."""
+        fetch = self._fetches.pop(id)
+        for since_us, then in fetch.waiting:
+            if data is None and since_us > fetch.began_us:
+                self._wait_for(id, since_us, then)
+            else:
+                then(data)
+
+    def on_get_block(self, link: Link, request: GetBlock) -> None:
+        state = self._states[link]
+        if state.reads >= MAX_READS_PER_LINK or not state.budget.take(1, self._outbox.now_us):
+            self._outbox.statistics.throttled_requests += 1
+            return
+
+        def answer(data: bytes | None) -> None:
+            state.reads -= 1
+            if link.id in self._peering.links:
+                self._outbox.send(link.id, Block(request.id, data or b""), droppable=True)
+
+        state.reads += 1
+        self._local.read(request.id, answer)

@@ -1,0 +1,96 @@
+"""This peer's copy of the ledger: reads blocks, writes new ones, and applies retention.
+
+The peer's own blocks are written once their checkpoint is certified, and history is pruned only
+after that write. So after a crash every block is on disk, or can be made again from the logs. These
+writes bypass the write queue of entries and votes, and never delay it.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import TypeAlias
+
+from gossipbook.gossip.interface import BlockRead, BlocksWritten, ReadBlock, WriteBlocks
+from gossipbook.gossip.outbox import Part
+from gossipbook.ledger.tree import LedgerBlock
+from gossipbook.sync.checkpoints import Checkpoints
+from gossipbook.util.limits import drop_oldest
+
+OnBlock: TypeAlias = Callable[[bytes | None], None]
+"""Receives a verified block, or None if it is unavailable."""
+
+MAX_UNWRITTEN = 32
+"""Backfill pauses while so many fetched blocks wait for the disk."""
+
+
+@dataclass(eq=False, repr=False)
+class LocalBlocks(Part):
+    """The reads and the one write in flight."""
+
+    _checkpoints: Checkpoints
+    _keep_ms: int | None
+    """The retention period; None keeps everything."""
+    _fetched: dict[bytes, LedgerBlock] = field(default_factory=dict)  # until they are written
+    _reading: dict[bytes, list[OnBlock]] = field(default_factory=dict)
+    _writing: WriteBlocks | None = None
+    is_failing: bool = False
+    """Whether the latest write has failed. Nothing is pruned until one succeeds."""
+    _retry_us: int = 0
+    _retention_applied: int = 0  # at this checkpoint
+
+    def __post_init__(self) -> None:
+        self._outbox.add_timer("write blocks", self.look)
+
+    @property
+    def horizon_ms(self) -> int:
+        """Blocks with an earlier time are not kept. It follows the seals, not the local clock."""
+        return 0 if self._keep_ms is None else max(0, self._replica.sealed.time_ms - self._keep_ms)
+
+    @property
+    def is_backlogged(self) -> bool:
+        return len(self._fetched) >= MAX_UNWRITTEN
+
+    def read(self, block_id: bytes, then: OnBlock) -> None:
+        """Look for a block in memory and in the store."""
+        block = self._fetched.get(block_id) or self._replica.unwritten.get(block_id)
+        if block is not None:
+            then(block.data)
+            return
+        if block_id not in self._reading:
+            self._outbox.put(ReadBlock(block_id))
+        self._reading.setdefault(block_id, []).append(then)
+
+    def on_read(self, read: BlockRead) -> None:
+        for then in self._reading.pop(read.id, ()):
+            then(read.data)
+
+    def keep(self, block: LedgerBlock) -> None:
+        """Write a block that another peer has sent, unless retention excludes it."""
+        if block.time_ms >= self.horizon_ms:
+            self._fetched[block.id] = block
+            drop_oldest(self._fetched, 2 * MAX_UNWRITTEN)  # readers fetch on while the disk fails
+
+    def look(self) -> None:
+        """At the end of each step: start the next write."""
+        if self._writing is not None or self._outbox.now_us < self._retry_us:
+            return
+        if not (self._fetched or self._replica.unwritten or self._keep_ms is not None):
+            return
+        certified = self._checkpoints.number
+        blocks = (*self._replica.unwritten.until(certified), *self._fetched.values())
+        if blocks or (self._keep_ms is not None and certified != self._retention_applied):
+            self._retention_applied = certified
+            self._writing = WriteBlocks(blocks, self.horizon_ms)
+            self._outbox.put(self._writing)
+
+    def on_written(self, written: BlocksWritten) -> None:
+        write, self._writing = self._writing, None
+        assert write is not None, "no blocks were being written"
+        self.is_failing = not written.is_durable
+        if self.is_failing:
+            self._retry_us = self._outbox.now_us + self._config.persist_retry_us
+            self._outbox.at("write blocks", self._retry_us)
+            return
+        for block in write.blocks:
+            self._fetched.pop(block.id, None)
+            self._replica.unwritten.remove(block.id)
+        self._checkpoints.prune()

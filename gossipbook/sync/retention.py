@@ -1,0 +1,71 @@
+"""State sync, server side: postpones pruning while a peer fetches a checkpoint and what follows it.
+
+A *pin* starts at the checkpoint that a peer was offered or is fetching, and follows the seal number
+that the peer announces. It ends when the peer has reached our latest checkpoint, has been idle for
+a minute, or is too far behind.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from gossipbook.identity import PeerId
+from gossipbook.util.limits import drop_oldest
+
+MAX_PINNED_INTERVALS = 32
+"""No peer can pin more checkpoint intervals than this."""
+
+PIN_US = 60_000_000
+"""A pin outlasts its link, so that the peer can reconnect and resume."""
+
+MAX_PINS = 1_024
+
+
+class _Pin(NamedTuple):
+    number: int
+    until_us: int
+
+
+class Pins:
+    """The seal after which each syncing peer needs our history."""
+
+    def __init__(self) -> None:
+        self._pins: dict[PeerId, _Pin] = {}
+
+    def pin(self, peer_id: PeerId, number: int, now_us: int) -> None:
+        """Keep this checkpoint for the peer."""
+        self._pins.pop(peer_id, None)
+        self._pins[peer_id] = _Pin(number, now_us + PIN_US)
+        drop_oldest(self._pins, MAX_PINS)
+
+    def offer(self, peer_id: PeerId, number: int, now_us: int) -> None:
+        """Keep this checkpoint, unless the peer is fetching another."""
+        if self._live(peer_id, now_us) is None:
+            self.pin(peer_id, number, now_us)
+
+    def renew(self, peer_id: PeerId, now_us: int) -> None:
+        """Extend the peer's pin, if it has one."""
+        if pin := self._live(peer_id, now_us):
+            self.pin(peer_id, pin.number, now_us)
+
+    def advance(self, peer_id: PeerId, number: int, now_us: int, *, latest: int) -> bool:
+        """Move the peer's pin to its latest seal, or release it at our ``latest`` checkpoint.
+        Return whether the pin has changed."""
+        pin = self._live(peer_id, now_us)
+        if pin is None or number <= pin.number < latest or number < pin.number:
+            return False
+        if number >= latest:
+            del self._pins[peer_id]
+        else:
+            self.pin(peer_id, number, now_us)
+        return True
+
+    def oldest_needed(self, checkpoints: Sequence[int], now_us: int) -> int | None:
+        """Return the oldest of these consecutive checkpoints that must stay, if any."""
+        self._pins = {peer: pin for peer, pin in self._pins.items() if now_us < pin.until_us}
+        allowed = checkpoints[-1 - MAX_PINNED_INTERVALS :]
+        pinned = [pin.number for pin in self._pins.values() if pin.number >= allowed[0]]
+        return max(number for number in allowed if number <= min(pinned)) if pinned else None
+
+    def _live(self, peer_id: PeerId, now_us: int) -> _Pin | None:
+        pin = self._pins.get(peer_id)
+        return pin if pin is not None and now_us < pin.until_us else None

@@ -1,0 +1,120 @@
+"""A market that is carried by value goes on exactly as the one that it came from."""
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from reference.matching import NaiveMarket, random_commands
+from support.flipped_bits import count_refused
+
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.order_types import GTC, POST_ONLY
+from gossipbook.book.outcomes import Totals
+from gossipbook.book.payload import Cancellation, Placement
+from gossipbook.book.snapshot import CarriedMarket, decode_market
+from gossipbook.encoding import encode
+from gossipbook.errors import EncodingError
+from gossipbook.genesis import SELF_TRADE_POLICIES, Market
+from gossipbook.identity import PeerId
+from gossipbook.randomness import SeededRandom
+
+A, B = PeerId(b"a" * 32), PeerId(b"b" * 32)
+SIGNED_MS = 1_767_225_600_000
+
+
+def market(self_trade: str = "allow") -> Market:
+    return Market("X-Y", tick_size="0.5", lot_size="0.1", self_trade=self_trade)  # type: ignore[arg-type]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("policy", SELF_TRADE_POLICIES)
+@settings(max_examples=25)
+@given(seed=st.integers(0, 1 << 32), places=st.lists(st.integers(1, 120), max_size=3))
+def test_an_engine_that_begins_with_it_does_what_the_twin_does(
+    policy: str, seed: int, places: list[int]
+) -> None:
+    """The twin never stops; all that it forgets is how orders ended."""
+    engine, twin = MatchingEngine(market(policy)), NaiveMarket(market(policy))
+    for place, (key, command) in enumerate(
+        random_commands(SeededRandom(seed), 120, ending_from_ms=SIGNED_MS)
+    ):
+        if place in places:
+            engine = MatchingEngine(market(policy), begin=engine.carried())
+            twin.forget()
+        expected = twin.apply(key, command, SIGNED_MS + place)
+        engine.apply(key, command, SIGNED_MS + place)
+        assert list(engine.events(engine.position - 1)) == expected
+    engine.check()
+    orders = [
+        (order.order_id, order.side, order.price, order.quantity) for order in engine.book().orders
+    ]
+    assert orders == twin.orders()
+    assert tuple(engine.totals) == twin.totals()
+    assert engine.digest().root == twin.root()
+    for order_id, *_ in orders:
+        assert engine.order(order_id[1:]) == twin.statuses[order_id[1:]]
+
+
+def test_equal_markets_are_equal_bytes_whatever_was_done_and_undone() -> None:
+    """It may be taken from an engine that began with another, and that went back."""
+    commands = random_commands(SeededRandom(3), 200, ending_from_ms=0)
+    straight, winding = MatchingEngine(market()), MatchingEngine(market())
+    for place, (key, command) in enumerate(commands):
+        straight.apply(key, command, place)
+    for place, (key, command) in enumerate(commands[:150]):
+        winding.apply(key, command, place)
+    for key, command in random_commands(SeededRandom(4), 20):
+        winding.apply((B, *key[1:]), command, 0)
+    winding.rewind(150)
+    winding = MatchingEngine(market(), begin=winding.carried())
+    for place, (key, command) in enumerate(commands[150:], 150):
+        winding.apply(key, command, place)
+    assert winding.carried() == straight.carried()
+
+
+def test_what_rests_and_the_sums_are_carried_and_nothing_else() -> None:
+    engine = MatchingEngine(market())
+    engine.apply((A, 0, 0), Placement(0, 1, 100, 5, 0), 1_000)
+    engine.apply((A, 1, 0), Placement(0, 1, 101, 4, 3, 9_000), 2_000)
+    engine.apply((B, 0, 0), Placement(0, 0, 100, 2, 0), 3_000)
+    engine.apply((A, 1, 1), Placement(0, 0, 90, 1, 0), 4_000)
+    engine.apply((A, 2, 0), Cancellation(0, 1, 1), 5_000)
+    asks = ((A, 0, 0), 100, 5, 3, 0, GTC, 0), ((A, 1, 0), 101, 4, 4, 1, POST_ONLY, 9_000)
+    totals = Totals(commands=5, trades=1, rejections=0, lots=2, notional=200, cancelled=1)
+    data = engine.carried()
+    assert decode_market(data) == CarriedMarket(totals, 3, ((), asks), ((), (1_000, 2_000)), {})
+
+
+def test_an_order_that_was_filled_more_than_64_bits_can_count_is_carried() -> None:
+    """Replacing it again and again adds to what it was filled."""
+    order = (A, 7, 1), 100, (1 << 70) + 3, 3, 9, GTC, 0
+    dump, totals = ((order,), ()), Totals(1, 2, 3, 1 << 100, 1 << 200, 1 << 100)
+    market = CarriedMarket(totals, 10, dump, ((50,), ()), {})
+    assert decode_market(market.encode()) == market
+
+
+SUMS = bytes(88)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        [SUMS, 0, b""],
+        [SUMS[:-1], 0, b"", b""],
+        [SUMS, b"", b"", b""],
+        [SUMS, 0, bytes(98), b""],
+        [SUMS, 0, b"", bytes(100)],
+        7,
+    ],
+)
+def test_what_is_no_market_is_refused(fields: object) -> None:
+    with pytest.raises(EncodingError, match="a market is"):
+        decode_market(encode(fields))  # type: ignore[arg-type]
+
+
+def test_no_flipped_bit_raises_anything_else() -> None:
+    engine = MatchingEngine(market())
+    for key, command in random_commands(SeededRandom(1), 12, resting=True):
+        engine.apply(key, command)
+    data = engine.carried()
+    assert engine.resting_count > 3
+    assert count_refused(decode_market, data, EncodingError)

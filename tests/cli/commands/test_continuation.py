@@ -1,0 +1,96 @@
+"""`last-word` and `continue`, as two operators type them one after the other."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+import gossipbook as gb
+from gossipbook.cli.app import gossipbook
+from gossipbook.replica.stored import Write
+from gossipbook.storage.sqlite.database import LogFile
+
+KEYS = [gb.Keypair.from_seed(bytes([number]) * 32) for number in range(4)]
+MEMBERS = {f"p{number}": key.peer_id for number, key in enumerate(KEYS)}
+CLUB = gb.Genesis("club", [gb.Market("TEA")], MEMBERS)
+
+
+def run(*arguments: object) -> Result:
+    return CliRunner().invoke(gossipbook, [str(one) for one in arguments])
+
+
+@pytest.fixture
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Keys and stores of witnesses that have agreed on nothing yet; k0 and 0.db are the first's."""
+    monkeypatch.chdir(tmp_path)
+    CLUB.save("club.network")
+    for number, key in enumerate(KEYS):
+        key.save(f"k{number}")
+        file = LogFile(Path(f"{number}.db"), CLUB, key.peer_id)
+        file.append(Write(votes_from=1))
+        file.close()
+    return tmp_path
+
+
+def test_two_operators_make_the_next_network(folder: Path) -> None:
+    said = run("last-word", "1.db", "--key", "k1")
+    assert said.exit_code == 0 and len(said.stdout.strip()) == 232
+    assert "never votes in this network again" in said.stderr
+    made = run("continue", "0.db", "club.network", "--word", said.stdout)
+    assert made.exit_code == 0, made.output
+    network = gb.Genesis.load("next.network")
+    assert made.stdout.strip() == network.network_id.hex()
+    assert "Start the peer of 0.db first, with --network next.network" in made.stderr
+    assert network.follows(CLUB.network_id) and network.names == CLUB.names
+    assert Path("0.db.until-0").exists()
+    again = run("continue", "0.db", "club.network", "--word", said.stdout)
+    assert (again.exit_code, again.stdout) == (0, made.stdout)
+    assert "network 2" in Path("next.network").read_text()
+
+
+def test_a_toml_has_the_new_terms(folder: Path) -> None:
+    markets = "\n".join(f'[[markets]]\nsymbol = "{symbol}"' for symbol in ("TEA", "SOL"))
+    members = "\n".join(f'{name} = "{key.hex()}"' for name, key in MEMBERS.items())
+    Path("terms.toml").write_text(f'name = "club"\n{markets}\n[members]\n{members}')
+    word = run("last-word", "1.db", "--key", "k1").stdout
+    assert run("continue", "0.db", "terms.toml", "--word", word).exit_code == 0
+    network = gb.Genesis.load("terms.network")
+    assert [market.symbol for market in network.markets] == ["TEA", "SOL"]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["last-word", "1.db", "--key", "k0"], "this is the key of"),
+        (["continue", "0.db"], "more last words are needed"),
+        (["continue", "0.db", "--word", "x"], "copy the whole line of 232 characters"),
+        (["continue", "0.db", "club.toml"], "there is no file 'club.toml'"),
+        (["continue", "none.db"], "does not exist"),
+    ],
+)
+def test_a_refused_call_changes_no_file(folder: Path, arguments: list[str], message: str) -> None:
+    before = {path.name for path in folder.iterdir()}
+    result = run(*arguments)
+    assert result.exit_code == 2 and message in result.stderr
+    assert {path.name for path in folder.iterdir()} == before
+
+
+def test_funds_and_hours_that_a_toml_omits_are_kept(folder: Path) -> None:
+    first, second = KEYS[0].peer_id, KEYS[1].peer_id
+    tea = gb.Market("TEA", funds={None: gb.Funds(5, 50), first: gb.Funds(1)}, closes=gb.HALTED)
+    file = LogFile(Path("funded.db"), CLUB.changed(markets=[tea], witnesses=[first]), first)
+    file.append(Write(votes_from=1))
+    file.close()
+    members = "\n".join(f'{name} = "{key.hex()}"' for name, key in MEMBERS.items())
+    market = '[[markets]]\nsymbol = "TEA"\nmember_funds.p1.cash = 7'
+    Path("terms.toml").write_text(f'name = "club"\n{market}\n[members]\n{members}')
+    made = run("continue", "funded.db", "terms.toml")
+    assert "TEA changes funds of p1: not set -> quantity 0, cash 7\nTEA is halted" in made.stderr
+    funds = {None: gb.Funds(5, 50), first: gb.Funds(1), second: gb.Funds(0, 7)}
+    assert gb.Genesis.load("terms.network").markets == (
+        gb.Market("TEA", funds=funds, closes=gb.HALTED),
+    )
+    again = run("continue", "funded.db", "terms.toml")
+    assert (again.exit_code, again.stdout) == (0, made.stdout)

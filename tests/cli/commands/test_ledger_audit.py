@@ -1,0 +1,220 @@
+"""`audit` verifies the ledger; `record` and `replay` follow listings and mark tentative trades."""
+
+from __future__ import annotations
+
+import csv
+import json
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from cli.ledgers import (
+    CO_OP,
+    CORRUPT,
+    DELETE,
+    FORMULA,
+    change_block,
+    contents,
+    copy_store,
+    deal,
+    in_virtual_time,
+    pass_checkpoints,
+    rows_of,
+    run,
+    write_store,
+    write_store_with_anchors,
+)
+from released.stores import HERE, unpack
+from support.trio_peers import keypair
+
+import gossipbook as gb
+from gossipbook.cli.commands.ledger_audit import audit_ledger
+from gossipbook.ledger.query import Snapshot
+from gossipbook.ledger.tree import Reference
+from gossipbook.storage.offline_peer import open_ledger
+
+
+@pytest.fixture(scope="module")
+def archive(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    store = tmp_path_factory.mktemp("store") / "me.db"
+    write_store(store, keep="all")
+    return store
+
+
+@pytest.fixture
+def store(archive: Path, tmp_path: Path) -> Path:
+    return copy_store(archive, tmp_path)
+
+
+def audited(store: Path) -> tuple[int, dict[str, Any], str]:
+    """Return the status, the ledger of the first market in JSON, and the text."""
+    before = contents(store.parent)
+    as_json, text = run("audit", store, "--json"), run("audit", store)
+    report = json.loads(as_json.stdout)
+    assert contents(store.parent) == before
+    assert as_json.exit_code == text.exit_code
+    assert report["sound"] == report["ledger"]["sound"] == (text.exit_code == 0)
+    return text.exit_code, report["ledger"]["markets"][0], text.stdout
+
+
+def test_complete_ledger_adds_up_across_finer_units(store: Path) -> None:
+    status, tea, text = audited(store)
+    assert status == 0 and "ledger: 6 final trades verified; they add up to the positions" in text
+    assert tea == {
+        "market": "TEA",
+        "first": 0,
+        "begins": None,
+        "blocks": 4,
+        "trades": 5,
+        "absent": [],
+        "corrupt": [],
+        "positions_match": True,
+    }
+
+
+def test_ledger_outlasts_a_continuation_with_other_markets(store: Path) -> None:
+    async def main() -> None:
+        await trio.sleep(60)  # past the time at which the store was written
+        async with gb.open_peer(continued, keypair(1), store=store, alone=True) as peer:
+            await deal(peer, peer, "buy", "1.0001", "1")
+            await pass_checkpoints(peer)
+
+    markets = [gb.Market("TEA", "0.0001", "0.5"), gb.Market("JAM"), gb.Market("IDLE"), FORMULA]
+    words = [gb.last_word(store, keypair(1))]
+    terms = CO_OP.changed(markets=markets)
+    continued = gb.continue_network(store, store.with_name("next.network"), terms, words)
+    assert audited(store)[1]["positions_match"]
+    in_virtual_time(main)
+    status, tea, _ = audited(store)
+    assert (status, tea["trades"], tea["positions_match"]) == (0, 6, True)
+    assert len(rows_of(run("trades", store))) == 7
+
+
+def test_absent_blocks_are_reported_and_are_not_damage(store: Path) -> None:
+    change_block(store, 1, DELETE)  # the parent of block 0
+    change_block(store, 2, DELETE)
+    status, tea, text = audited(store)
+    assert (status, tea["absent"], tea["corrupt"]) == (0, [[0, 2]], [])
+    assert (tea["trades"], tea["positions_match"]) == (2, None)
+    assert "lacks trades 0 to 2 (" in text and "dropped by retention, or not fetched yet" in text
+    assert "they add up" not in text
+
+
+def test_corrupt_block_is_damage_and_does_not_stop_record(store: Path) -> None:
+    change_block(store, 2, CORRUPT)
+    status, tea, text = audited(store)
+    assert (status, tea["absent"], tea["corrupt"]) == (1, [], [[2, 2]])
+    assert "is corrupt: the ledger of TEA lacks trades 2 to 2" in text
+    assert "The ledger is damaged" in text and "The store is" not in text
+    assert run("record", store).exit_code == 0
+
+
+def test_malformed_ledger_file_is_damage(store: Path) -> None:
+    Path(f"{store}.ledger").write_bytes(b"not a database" * 100)
+    status, tea, text = audited(store)
+    assert (status, tea["corrupt"]) == (1, [[0, 3]]) and "me.db.ledger is corrupt" in text
+
+
+def test_interrupted_ledger_write_is_not_rolled_back_on_disk(store: Path, tmp_path: Path) -> None:
+    with closing(sqlite3.connect(f"{store}.ledger")) as connection:
+        connection.execute("PRAGMA cache_size = 1")  # so that changed pages reach the file
+        connection.execute("UPDATE blocks SET data = zeroblob(50000)")
+        killed = copy_store(store, tmp_path.with_name(f"{tmp_path.name}-killed"))
+    assert Path(f"{killed}.ledger-journal").exists()
+    status, tea, _ = audited(killed)
+    assert (status, tea["positions_match"]) == (0, True)
+
+
+def test_blocks_behind_a_gap_are_verified_through_anchors(tmp_path: Path) -> None:
+    status, tea, _ = audited(write_store_with_anchors(tmp_path))
+    assert (status, tea["blocks"], tea["absent"]) == (0, 1, [[1, 1]])
+
+
+def test_store_of_0_3_is_sound_and_says_where_its_ledger_begins(tmp_path: Path) -> None:
+    status, market, text = audited(unpack(HERE / "0339918" / "witness.db.gz", tmp_path))
+    assert (status, market["positions_match"]) == (0, None) and market["first"] > 0
+    assert f"begins at {market['begins']}, with trade {market['first']}" in text
+
+
+def respanned(**fields: int) -> Callable[[Reference], Reference]:
+    return lambda root: root._replace(span=root.span._replace(**fields))
+
+
+@pytest.mark.parametrize(
+    ("forge", "words"),
+    [
+        (respanned(first=1), "does not hold exactly trades 1 to 3"),
+        (respanned(end=5), "ends after 5 trades, but checkpoint"),
+        (respanned(latest_ms=1), "lie outside its span"),
+        (respanned(end_position=1), "lie outside its span"),
+        (lambda root: root._replace(rank=1), "do not fit its rank"),
+    ],
+)
+def test_reference_that_misdescribes_its_block_is_found(
+    store: Path, forge: Callable[[Reference], Reference], words: str
+) -> None:
+    with open_ledger(store) as ledger:
+        replica = ledger.peer.replica
+        honest = replica.ledger
+
+        def forged(symbol: str) -> Snapshot:
+            snapshot = honest(symbol)
+            is_tea = symbol == "TEA"
+            return snapshot._replace(roots=(forge(snapshot.roots[0]),)) if is_tea else snapshot
+
+        replica.ledger = forged  # type: ignore[method-assign]
+        audit = audit_ledger(ledger)
+    assert words in "; ".join(audit.problems) and "contradicts its checkpoint" in audit.verdict()
+
+
+def test_positions_that_the_trades_do_not_add_up_to_are_found(store: Path) -> None:
+    with open_ledger(store) as ledger:
+        past = ledger.peer.replica.past
+        sums = past.sums_at(ledger.peer.replica.checkpoints[-1].number)
+        assert sums is not None
+        tea, *others = sums.markets
+        swapped = dict(zip(tea, reversed([*tea.values()]), strict=True))
+        past.sums_at = lambda number: replace(sums, markets=(swapped, *others))  # type: ignore[method-assign]
+        (problem,) = audit_ledger(ledger).problems
+    assert problem.startswith("the ledger of TEA does not add up to the positions in checkpoint")
+
+
+# ------------------------------------------------------------------ tapes
+
+
+def replay_trades(store: Path, *options: str) -> tuple[list[str], str]:
+    """Return the prices in the CSV of a store's tape, and stderr."""
+    tape, file = Path(f"{store}.tape"), store.with_name("trades.csv")
+    assert tape.exists() or run("record", store).exit_code == 0
+    result = run("replay", tape, "--trades", file, *options)
+    assert result.exit_code == 0 and "the root is the one on the tape" in result.stdout
+    return [row["price"] for row in csv.DictReader(file.read_text().splitlines())], result.stderr
+
+
+def test_archive_replays_from_the_network_s_beginning_across_listings(store: Path) -> None:
+    assert json.loads(run("audit", store, "--json").stdout)["complete"]
+    assert replay_trades(store) == (["2.50", "2.40", "2.505", "3.000", "7", "2.001"], "")
+
+
+def test_replay_warns_of_tentative_trades_and_final_only_leaves_them_out(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with gb.open_peer(CO_OP, keypair(2), store=store, alone=True) as bob:
+            for side in ("buy", "sell"):
+                await bob.submit(gb.LimitOrder("TEA", side, price=1, quantity=1))
+
+    store = tmp_path / "me.db"
+    in_virtual_time(main)
+    prices, warning = replay_trades(store)
+    assert prices == ["1.00"] and "includes 1 tentative trade " in warning
+    assert replay_trades(store, "--final-only") == (
+        [],
+        "left out 1 tentative trade (not covered by a seal)\n",
+    )
+    assert json.loads(run("replay", f"{store}.tape", "--json").stdout)["tentative_trades"] == 1
+    refused = run("replay", f"{store}.tape", "--final-only")
+    assert refused.exit_code == 2 and "add --trades FILE" in refused.stderr

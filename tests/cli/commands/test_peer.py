@@ -1,0 +1,446 @@
+"""`gossipbook peer`: its options, start and end, its pipe, and two processes that trade."""
+
+from __future__ import annotations
+
+import gc
+import json
+import logging
+import os
+import signal
+import sys
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Sequence
+from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from click.testing import CliRunner, Result
+from support.trio_peers import keypair, until
+from support.virtual_time import real_time, virtual_time
+
+import gossipbook as gb
+from gossipbook.cli.app import gossipbook
+from gossipbook.cli.commands.ask import exchange
+from gossipbook.cli.commands.peer import Pipe, peer, read_lines, run_peer
+from gossipbook.cli.common.bot import trade_randomly
+from gossipbook.cli.demo.processes import PeerProcess
+from gossipbook.cli.prompt.commands import Session, prompt
+
+ROOT = Path(__file__).parents[3]
+GENESIS = gb.Genesis("machines", [gb.Market("BTC-USD", tick_size="0.01")])
+SOON_S = 20.0
+_LOG = logging.getLogger("gossipbook")
+
+
+@pytest.fixture(autouse=True)
+def _process_as_it_was() -> Iterator[None]:
+    """The command has a process for itself: it sets up the log, and how garbage is collected."""
+    log, thresholds, interval_s = _LOG.handlers, gc.get_threshold(), sys.getswitchinterval()
+    yield
+    _LOG.handlers = log
+    _LOG.setLevel(logging.NOTSET)
+    gc.unfreeze()
+    gc.set_threshold(*thresholds)
+    sys.setswitchinterval(interval_s)
+
+
+@dataclass
+class Files:
+    """The options of `gossipbook peer` with a new network file and key."""
+
+    folder: Path
+    network: Path
+    key: Path
+
+    def run(self, *arguments: str) -> Result:
+        store = str(self.folder / "one.db")
+        given = ["--network", str(self.network), "--key", str(self.key), "--store", store]
+        return CliRunner().invoke(gossipbook, ["peer", *given, *arguments])
+
+
+@pytest.fixture
+def files(tmp_path: Path) -> Files:
+    network, key = tmp_path / "m.network", tmp_path / "one.key"
+    GENESIS.save(network)
+    keypair(1).save(key)
+    return Files(tmp_path, network, key)
+
+
+# ------------------------------------------------------------------ options
+
+
+@pytest.mark.parametrize(
+    ("arguments", "words"),
+    [
+        (["--key", "nowhere.key"], "make one with `gossipbook keygen nowhere.key`"),
+        (["--network", "nowhere"], "there is no network file 'nowhere'"),
+        (["--rate", "5"], "--rate and --bot-seed are for --bot random"),
+        (["10.0.0.1:7000"], "are these peers to --join?"),
+        (["--join", "10.0.0.1"], "'10.0.0.1' is not HOST:PORT"),
+        (["--join", "a:1", "b"], "'b' is not HOST:PORT"),
+        (["--listen", "7000"], "'7000' is not HOST:PORT"),
+        (["--metrics", "nonsense"], "'nonsense' is not HOST:PORT"),
+        (["--web-host", "market.test"], "need --web HOST:PORT"),
+        (["--web-origin", "http://localhost:5173"], "need --web HOST:PORT"),
+        (["--web-private"], "need --web HOST:PORT"),
+        (["--advertise", "a:1"], "without listen"),
+        (["--log-file", "no/such/folder/log"], "cannot be written"),
+        (["--keep", "some"], "'some' is not one of 'recent', 'all'"),
+        (["--keep-trades", "90"], "'90' is no length of time; write 30s, 10m, 2h or 1d"),
+        (["--checkpoint", "latest"], "checkpoint='latest'; give what another peer's `checkpoint`"),
+        (["--log-level", "loud"], "'loud' is not one of 'debug', 'info', 'warning', 'error'"),
+    ],
+)
+def test_a_wrong_call_exits_with_2_and_the_remedy(
+    files: Files, arguments: list[str], words: str
+) -> None:
+    result = files.run(*arguments)
+    assert result.exit_code == 2, result.output
+    assert words in " ".join(result.stderr.split())
+
+
+def test_a_missing_package_is_named_with_its_extra(
+    files: Files, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delitem(sys.modules, "gossipbook.services.lan", raising=False)
+    monkeypatch.setitem(sys.modules, "zeroconf", None)
+    result = files.run("--lan")
+    assert result.exit_code == 2 and "zeroconf" in result.stderr and "'.[lan]'" in result.stderr
+
+
+def test_a_peer_that_is_no_member_names_its_id(files: Files) -> None:
+    club = gb.Genesis("club", GENESIS.markets, members=[keypair(2).peer_id], witnesses=[])
+    club.save(files.network, replace=True)
+    result = files.run()
+    assert result.exit_code == 2 and keypair(1).peer_id.hex() in result.stderr
+
+
+# ------------------------------------------------------------------ start and end
+
+
+def opening(**options: Any) -> Any:
+    return gb.open_peer(GENESIS, keypair(1), transport=gb.MemoryNetwork().transport(), **options)
+
+
+@real_time
+async def test_a_hangup_ends_a_user_and_not_a_service() -> None:
+    async def talk(peer: gb.Peer, remarks: Sequence[str]) -> None:
+        for _ in range(2):
+            os.kill(os.getpid(), signal.SIGHUP)
+            await trio.sleep(0.05)
+
+    heard: list[str] = []
+    with trio.fail_after(10):
+        assert await run_peer(opening(), talk) == signal.SIGHUP
+        assert await run_peer(opening(), talk, on_hangup=lambda: heard.append("moved")) == 0
+    assert heard == ["moved", "moved"]
+
+
+@virtual_time
+async def test_the_bot_trades_beside_the_user() -> None:
+    async def talk(peer: gb.Peer, remarks: Sequence[str]) -> None:
+        await trio.sleep(4)
+        counts.append(peer.entry_count)
+
+    counts: list[int] = []
+    bot = partial(trade_randomly, rate_per_s=20.0, seed=3)
+    assert await run_peer(opening(), talk, bot=bot) == 0
+    assert 40 < counts[0] < 130
+
+
+@virtual_time
+async def test_the_user_is_told_what_orders_wait_for_and_where_the_metrics_are() -> None:
+    @asynccontextmanager
+    async def metrics(peer: gb.Peer) -> AsyncIterator[str]:
+        yield "metrics  http://127.0.0.1:9/metrics"
+
+    async def talk(peer: gb.Peer, remarks: Sequence[str]) -> None:
+        told.extend(remarks)
+
+    told: list[str] = []
+    await run_peer(opening(bootstrap=["nobody"]), talk, [metrics])
+    assert told[0] == "metrics  http://127.0.0.1:9/metrics"
+    assert told[1].startswith("orders wait until another peer has confirmed")
+
+
+@virtual_time
+async def test_a_newcomer_names_the_command_that_witnesses_have_to_type(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    members, network = {"alice": keypair(2).peer_id}, gb.MemoryNetwork()
+    club = gb.Genesis("club", GENESIS.markets, members=members)
+    alice_opens = gb.open_peer(club, keypair(2), transport=network.transport("alice"), alone=True)
+    newcomer = gb.open_peer(
+        club, keypair(1), transport=network.transport("new"), bootstrap=["alice"]
+    )
+    told: list[str] = []
+
+    async def talk(peer: gb.Peer, remarks: Sequence[str]) -> None:
+        told.extend(remarks)
+        await alice.approve(gb.Admit(peer.peer_id, witness=False))
+        await peer.wait_until_caught_up()
+        await trio.sleep(1)
+
+    with caplog.at_level(logging.INFO, "gossipbook.peer"):
+        async with alice_opens as alice:
+            await run_peer(newcomer, talk)
+    assert [f"`admit {keypair(1).peer_id.hex()}`" in remark for remark in told] == [True]
+    assert "this peer was admitted: it may write now" in caplog.messages
+
+
+@virtual_time
+async def test_old_garbage_is_not_looked_at_again() -> None:
+    async def talk(peer: gb.Peer, remarks: Sequence[str]) -> None:
+        assert gc.isenabled() and gc.get_threshold() == (50_000, 20, 100)
+        assert gc.get_freeze_count() > 0
+
+    CliRunner().invoke(gossipbook, ["peer", "--help"])  # the command sets the thresholds
+    await run_peer(opening(), talk)
+
+
+# ------------------------------------------------------------------ commands from a pipe
+
+
+async def each(lines: Iterable[str]) -> AsyncGenerator[str, None]:
+    for line in lines:
+        await trio.lowlevel.checkpoint()
+        yield line
+
+
+async def piped(lines: Iterable[str], **options: Any) -> Pipe:
+    pipe = Pipe(None, **options)
+    async with gb.open_peer(GENESIS, keypair(1)) as peer, aclosing(each(lines)) as incoming:
+        await pipe.answer(Session(peer), incoming)
+    return pipe
+
+
+@virtual_time
+async def test_every_line_has_its_answer_and_a_wrong_one_its_number(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    pipe = await piped(
+        ["# a script", "", "buy 1 50", "buy 1 50.001", "byu", "buy 1 5 fok", "orders"]
+    )
+    written, complained = capsys.readouterr()
+    first, rejected, *_, last = written.splitlines()
+    assert "REJECTED" in rejected, "an answer, and no failure"
+    assert first == "#1 buy 1 at 50.00 in BTC-USD: resting" and last.startswith("#1")
+    assert [one.partition(":")[0] for one in complained.splitlines()] == ["line 4", "line 5"]
+    assert pipe.failures == 2
+
+
+@virtual_time
+async def test_json_gives_one_object_for_each_command(capsys: pytest.CaptureFixture[str]) -> None:
+    lines = ["# a script", "buy 1 50", "byu", "", "sell 1 50", "quit", "status"]
+    pipe = await piped(lines, as_json=True)
+    written, complained = capsys.readouterr()
+    objects = [json.loads(line) for line in written.splitlines()]
+    assert [(one["line"], one.get("command")) for one in objects] == [
+        (2, "buy"),
+        (3, None),
+        (5, "sell"),
+    ]
+    assert "error" in objects[1] and len(complained.splitlines()) == pipe.failures == 1
+    assert objects[2]["order"]["state"] == "filled"
+    assert [one["price"] for one in objects[2]["trades"]] == ["50.00"]
+
+
+@real_time
+async def test_lines_come_as_they_are_written_however_they_are_cut() -> None:
+    reader, writer = os.pipe()
+    lines: list[str] = []
+
+    async def read() -> None:
+        async with aclosing(read_lines(reader)) as incoming:
+            async for line in incoming:
+                lines.append(line)  # noqa: PERF401  # one by one: the test looks meanwhile
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(read)
+        for piece in (b"bu", b"y 1 50\nsel", b"l 1", b" 60\n\nboo", b"k"):
+            os.write(writer, piece)
+            await trio.sleep(0.01)
+        await until(lambda: len(lines) == 3, "the whole lines are read")
+        assert lines == ["buy 1 50", "sell 1 60", ""]
+        os.close(writer)
+    os.close(reader)
+    assert lines == ["buy 1 50", "sell 1 60", "", "book"]
+
+
+@real_time
+async def test_a_line_without_end_takes_no_memory_without_end() -> None:
+    reader, writer = os.pipe()
+
+    async def write() -> None:
+        for _ in range(40):
+            await trio.to_thread.run_sync(os.write, writer, b"x" * 60_000)
+        os.close(writer)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(write)
+        lines = [line async for line in read_lines(reader)]
+    os.close(reader)
+    assert lines == [None], "it is refused"
+
+
+# ------------------------------------------------------------------ two processes
+
+
+@contextmanager
+def process(files: Files, name: str, number: int, *more: str) -> Iterator[PeerProcess]:
+    key, store = files.folder / f"{name}.key", files.folder / f"{name}.db"
+    keypair(number).save(key)
+    started = PeerProcess(name, network=files.network, key=key, store=store)
+    started.start(*more)
+    with started.process:
+        try:
+            yield started
+        finally:
+            started.process.kill()
+
+
+def status_after(number: int, started: PeerProcess) -> int:
+    """The exit status after a signal."""
+    started.process.send_signal(number)
+    return started.process.wait(SOON_S)
+
+
+@pytest.mark.long
+def test_a_newcomer_is_admitted_and_goes_on_from_a_checkpoint(files: Files) -> None:
+    witnesses = [keypair(1).peer_id]
+    members = [*witnesses, keypair(3).peer_id]
+    club = gb.Genesis("club", GENESIS.markets, members, witnesses=witnesses, checkpoint_every=10)
+    club.save(files.network, replace=True)
+    listening = "--listen", "127.0.0.1:0"
+    with process(files, "alice", 1, *listening, "--keep", "all", "--alone") as alice:
+        address = alice.ask("whoami")["address"]
+        for _ in range(4):
+            for _ in range(10):
+                alice.ask("buy 1 50")
+            alice.ask("wait seconds 0.3")
+        checkpoint = alice.ask("status")["checkpoint"]
+        trusted = ["--join", address, "--checkpoint", checkpoint]
+        with process(files, "dave", 2, *trusted) as dave:
+            assert alice.ask(f"admit {keypair(2).peer_id.hex()}")["done"]
+            assert dave.ask("wait equal")["command"] == "wait"
+            assert dave.ask("sell 40 50")["order"]["state"] == "filled"
+            assert dave.ask("status")["forgotten_commands"] >= 20
+            assert [member["linked"] for member in dave.ask("members")["members"]].count(True) == 1
+
+
+def test_two_processes_trade_through_pipes_and_agree(files: Files) -> None:
+    with ExitStack() as stack:
+        alice = stack.enter_context(process(files, "alice", 1, "--listen", "127.0.0.1:0"))
+        address = alice.ask("whoami")["address"]
+        bob = stack.enter_context(process(files, "bob", 2, "--join", address, "--serve"))
+        assert alice.ask("sell 10 50")["order"]["state"] == "open"
+        assert bob.ask("wait entries 1")["command"] == "wait"
+        bought = bob.ask("buy 4 51")
+        assert [(one["price"], one["quantity"]) for one in bought["trades"]] == [("50.00", "4")]
+        assert alice.ask("wait trades 1")["command"] == "wait"
+        assert alice.ask("orders")["orders"][0]["remaining"] == "6"
+        with pytest.raises(gb.UsageError, match="is not a multiple"):
+            alice.ask("sell 1 0.001")
+        for one in (alice, bob):
+            assert one.ask("wait equal")["command"] == "wait"
+        assert alice.ask("status")["root"] == bob.ask("status")["root"]
+
+        bob.process.stdin.close()  # it serves on, until it is told to end
+        assert alice.ask("wait seconds 0.3") and bob.process.poll() is None
+        began_s = time.monotonic()
+        assert status_after(signal.SIGTERM, bob) == 0
+        assert time.monotonic() - began_s < 5
+        assert [one["kind"] for one in alice.ask("news")["news"]] == [
+            "peer-up",
+            "trade",
+            "peer-down",
+        ]
+        alice.leave()
+        assert alice.process.returncode == 1 and "line 5: price 0.001" in alice.logged()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("number", "status"), [(signal.SIGTERM, 143), (signal.SIGINT, 130)])
+def test_the_exit_status_names_the_signal_that_came_before_the_end_of_the_pipe(
+    files: Files, number: int, status: int
+) -> None:
+    with process(files, "alice", 1) as alice:
+        assert alice.ask("status")["command"] == "status"
+        assert status_after(number, alice) == status
+
+
+@pytest.mark.long
+def test_a_peer_ends_if_its_answers_are_not_read(files: Files) -> None:
+    with process(files, "alice", 1) as alice:
+        alice.process.stdout.close()
+        alice.tell("help\nbuy 1 50")
+        assert alice.process.wait(SOON_S) == 1
+
+
+def wait_for(file: Path) -> None:
+    deadline_s = time.monotonic() + SOON_S
+    while not file.exists():
+        assert time.monotonic() < deadline_s, f"no {file.name}"
+        time.sleep(0.01)
+
+
+@pytest.fixture
+def without_nohup() -> Iterator[None]:
+    """Children inherit an ignored SIGHUP, and a peer leaves it ignored."""
+    before = signal.signal(signal.SIGHUP, signal.SIG_DFL)
+    yield
+    signal.signal(signal.SIGHUP, before)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("without_nohup")
+def test_a_service_runs_without_a_terminal_and_is_asked(files: Files) -> None:
+    """As service managers start it: nothing to read, and the log in a file that is moved away."""
+    store, log = files.folder / "alice.db", files.folder / "log"
+    with process(files, "alice", 1, "--serve", "--log-file", str(log)) as alice:
+        alice.process.stdin.close()
+        wait_for(Path(f"{store}.socket"))
+        log.rename(files.folder / "log.1")
+        alice.process.send_signal(signal.SIGHUP)
+        assert exchange(str(store), "health")["fields"]["healthy"]
+        wait_for(log)
+        assert status_after(signal.SIGTERM, alice) == 0
+    assert "is closed" in log.read_text()
+    with pytest.raises(gb.UsageError, match="no peer answers"):
+        exchange(str(store), "health")
+
+
+@real_time
+async def test_an_empty_stdin_is_told_with_the_option_that_stays(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    with open(os.devnull) as nothing:
+        assert await run_peer(opening(), Pipe(nothing).talk) == 0
+    assert "with --serve it stays" in caplog.text
+
+
+def test_keep_trades_is_passed_to_the_peer(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*arguments: object, keep_trades: object, **options: object) -> None:
+        raise gb.UsageError(f"keeps {keep_trades}")
+
+    monkeypatch.setattr(gb, "open_peer", refuse)
+    assert "keeps 90 days, 0:00:00" in files.run("--keep-trades", "90d").stderr
+    assert "keeps None" in files.run().stderr
+
+
+# ------------------------------------------------------------------ the page
+
+
+def test_the_page_names_every_command_and_every_option() -> None:
+    page = (ROOT / "docs/guides/command_line.md").read_text()
+    for name in prompt.commands:
+        assert f"`{name}" in page, f"docs/guides/command_line.md says nothing of {name}"
+    for option in peer.params:
+        if option.opts[0].startswith("--"):
+            assert f"`{option.opts[0]}" in page, (
+                f"docs/guides/command_line.md lacks {option.opts[0]}"
+            )

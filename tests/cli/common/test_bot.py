@@ -1,0 +1,131 @@
+"""The bot keeps its rate, waits out what waiting cures, and ends with a word."""
+
+from __future__ import annotations
+
+import logging
+from contextlib import AbstractAsyncContextManager
+from dataclasses import replace
+from itertools import pairwise
+from typing import Any
+
+import pytest
+import trio
+from support.scenario import GENESIS
+from support.trio_peers import at_address, keypair
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.cli.common.bot import trade_randomly
+
+pytestmark = virtual_time
+
+
+@pytest.fixture(autouse=True)
+def told(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
+    """What the bot logs."""
+    caplog.set_level(logging.INFO, "gossipbook.bot")
+    return caplog
+
+
+def open_alone(genesis: gb.Genesis = GENESIS) -> AbstractAsyncContextManager[gb.Peer]:
+    return gb.open_peer(genesis, keypair(1), alone=True)
+
+
+async def trade_for(seconds: float, peer: gb.Peer, **options: Any) -> bool:
+    """Whether the bot still trades by then."""
+    with trio.move_on_after(seconds) as scope:
+        await trade_randomly(peer, **options)
+    return scope.cancelled_caught
+
+
+async def test_the_rate_is_kept_in_the_mean_with_pauses_of_all_lengths() -> None:
+    async with open_alone() as peer:
+        assert await trade_for(200, peer, rate_per_s=5, seed=1)
+        assert 900 < peer.entry_count < 1_100
+        placed_at = [entry.time_ms / 1000 for entry in peer.replica.merged_entries()]
+        pauses_s = [after - before for before, after in pairwise(placed_at)]
+        shorter = sum(pause_s < 0.1 for pause_s in pauses_s) / len(pauses_s)
+        longer = sum(pause_s > 0.4 for pause_s in pauses_s) / len(pauses_s)
+        assert 0.33 < shorter < 0.46  # 1 - e^-0.5 = 0.39 in a Poisson process
+        assert 0.09 < longer < 0.18  # e^-2 = 0.135
+        assert min(len(peer.commands(market)) for market in ("ONE", "TWO")) > 300
+        assert peer.trades("ONE"), "it trades with itself"
+
+
+async def test_the_seed_decides_the_orders_and_no_seed_another_one_each_time() -> None:
+    histories = []
+    for seed in (7, 7, None, None):
+        async with open_alone() as peer:
+            await trade_for(10, peer, rate_per_s=10, seed=seed)
+            records = peer.commands("ONE") + peer.commands("TWO")
+            histories.append([undated(record.command) for record in records])
+    first, second, third, fourth = histories
+    assert first == second != third != fourth
+    assert len(first) > 50
+
+
+def undated(command: Any) -> gb.Command:
+    """Without when it ends, which follows from when it was signed."""
+    return replace(command, expires=None) if isinstance(command, gb.LimitOrder) else command
+
+
+async def test_it_waits_while_nobody_confirms_its_log_and_tells_once(
+    told: pytest.LogCaptureFixture,
+) -> None:
+    network = gb.MemoryNetwork()
+    async with at_address(network, 1, "bot", "late") as peer, trio.open_nursery() as nursery:
+        nursery.start_soon(lambda: trade_randomly(peer, rate_per_s=10, seed=1))
+        await trio.sleep(60)
+        assert peer.entry_count == 0
+        async with at_address(network, 2, "late"):
+            with trio.fail_after(120):
+                while peer.entry_count < 5:
+                    await trio.sleep(0.1)
+        nursery.cancel_scope.cancel()
+    records = [record for record in told.records if record.name == "gossipbook.bot"]
+    assert [record.getMessage().split(":")[0] for record in records] == [
+        "the bot trades at 10 orders a second (seed 1)",
+        "the bot waits until the peer has caught up",
+        "the bot trades again",
+    ]
+
+
+async def test_the_bot_waits_until_its_key_is_a_member(told: pytest.LogCaptureFixture) -> None:
+    club = gb.Genesis("club", GENESIS.markets, members=[keypair(2).peer_id])
+    async with open_alone(club) as peer:
+        assert await trade_for(60, peer, rate_per_s=5, seed=1, alone=True)
+    assert sum("is not a member of 'club'" in message for message in told.messages) == 1
+
+
+async def test_a_store_that_fails_is_waited_for(
+    told: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with open_alone() as peer:
+        submit, calls = peer.submit, []
+
+        async def failing(command: gb.Command) -> gb.Receipt:
+            calls.append(trio.current_time())
+            if len(calls) in (3, 4):
+                raise gb.WriteRolledBack("disk full")
+            return await submit(command)
+
+        monkeypatch.setattr(peer, "submit", failing)
+        await trade_for(60, peer, rate_per_s=2, seed=3)
+        assert calls[3] - calls[2] >= 1 and calls[4] - calls[3] >= 1
+        assert peer.entry_count == len(calls) - 2 > 90
+    assert sum("waits: disk full" in message for message in told.messages) == 1
+
+
+async def test_it_ends_when_its_key_is_forked_and_when_its_peer_is_closed(
+    told: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def forked(command: gb.Command) -> None:
+        raise gb.IdentityForked("this key signed two histories")
+
+    async with open_alone() as peer:
+        with monkeypatch.context() as patch:
+            patch.setattr(peer, "submit", forked)
+            assert not await trade_for(60, peer, rate_per_s=5, seed=1)
+    assert not await trade_for(60, peer, rate_per_s=5, seed=1)
+    ends = [record.getMessage() for record in told.records if record.levelname == "WARNING"]
+    assert ["two histories" in ends[0], "closed" in ends[1]] == [True, True]

@@ -1,0 +1,198 @@
+"""A peer that cannot start: its one sentence, its exit status, and its messages to systemd."""
+
+from __future__ import annotations
+
+import errno
+import gc
+import logging
+import os
+import socket
+import sqlite3
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+from support.trio_peers import keypair
+
+import gossipbook as gb
+from gossipbook.cli.app import gossipbook
+from gossipbook.cli.commands.peer import Pipe
+from gossipbook.services import lan, systemd
+from gossipbook.storage.sqlite import database, files
+
+pytestmark = pytest.mark.skipif(os.name != "posix", reason="needs flock and Unix sockets")
+
+Start = Callable[..., Result]
+LISTENERS = ["--listen", "--web", "--metrics"]
+
+
+@pytest.fixture
+def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Start]:
+    """Run `gossipbook peer` in this process. If the peer starts, it exits at once."""
+
+    async def leave(*arguments: object) -> None:
+        pass
+
+    monkeypatch.setattr(Pipe, "talk", leave)
+    monkeypatch.chdir(tmp_path)
+    gb.Genesis("tea", [gb.Market("TEA")]).save("tea.network")
+    keypair(1).save("me.key")
+    call = ["peer", "--network", "tea.network", "--key", "me.key", "--store", "me.db"]
+    call += ["--log-level", "error"]
+
+    log = logging.getLogger("gossipbook")
+    handlers, thresholds, interval_s = log.handlers, gc.get_threshold(), sys.getswitchinterval()
+    monkeypatch.setattr(gc, "collect", lambda: 0)  # slow in a process full of tests
+    yield lambda *options: CliRunner().invoke(gossipbook, [*call, *options], catch_exceptions=False)
+    log.handlers = handlers
+    log.setLevel(logging.NOTSET)
+    gc.unfreeze()
+    gc.set_threshold(*thresholds)
+    sys.setswitchinterval(interval_s)
+
+
+@pytest.fixture
+def taken_port() -> Iterator[int]:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        yield server.getsockname()[1]
+
+
+@pytest.fixture
+def notified(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The messages to systemd."""
+    sent: list[str] = []
+    monkeypatch.setenv("NOTIFY_SOCKET", "unused")
+    monkeypatch.setattr(systemd, "send", sent.append)
+    return sent
+
+
+def assert_fails(result: Result, status: int, words: str) -> None:
+    assert result.exit_code == status, result.output
+    (sentence,) = result.stderr.splitlines()
+    assert words in sentence
+
+
+@pytest.mark.parametrize("option", LISTENERS)
+def test_taken_port_gives_one_sentence_and_no_ready(
+    start: Start, option: str, taken_port: int, notified: list[str]
+) -> None:
+    result = start(option, f"127.0.0.1:{taken_port}")
+    assert_fails(result, 2, f"127.0.0.1:{taken_port}: another program listens there")
+    assert notified == []
+    assert not Path("me.db.socket").exists()
+
+
+@pytest.mark.parametrize("option", LISTENERS)
+def test_invalid_host_gives_one_sentence(start: Start, option: str) -> None:
+    assert_fails(start(option, "a..b:7000"), 2, "a..b")
+
+
+@pytest.mark.parametrize("option", [*LISTENERS, "--join"])
+def test_address_that_is_not_unicode_is_refused(start: Start, option: str) -> None:
+    result = start(option, os.fsdecode(b"\xff:7000"))
+    assert result.exit_code == 2 and "is not HOST:PORT" in result.stderr
+
+
+@pytest.mark.parametrize(
+    "error", [OSError(errno.EADDRINUSE, "Address in use"), RuntimeError("No interfaces")]
+)
+def test_unavailable_multicast_gives_one_sentence_and_no_ready(
+    start: Start, error: Exception, notified: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(interfaces: object) -> None:
+        raise error
+
+    monkeypatch.setattr(lan, "Zeroconf", refuse)
+    assert_fails(start("--lan"), 2, f"no multicast ({error})")
+    assert notified == []
+
+
+def test_every_listener_accepts_connections_at_ready(
+    start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    probes = [socket.create_server(("127.0.0.1", 0)) for _ in LISTENERS]
+    ports = [probe.getsockname()[1] for probe in probes]
+    reached: list[int] = []
+
+    def connect_at_ready(state: str) -> None:
+        if state == "READY=1":
+            assert Path("me.db.socket").is_socket()
+            for port in ports:
+                with socket.create_connection(("127.0.0.1", port)):
+                    reached.append(port)
+
+    monkeypatch.setenv("NOTIFY_SOCKET", "unused")
+    monkeypatch.setattr(systemd, "send", connect_at_ready)
+    for probe in probes:
+        probe.close()
+    options = [f"{name}=127.0.0.1:{port}" for name, port in zip(LISTENERS, ports, strict=True)]
+    assert start(*options).exit_code == 0
+    assert reached == ports
+
+
+def test_locked_store_exits_with_75_until_it_is_unlocked(start: Start) -> None:
+    held = files.lock(Path("me.db"))
+    try:
+        assert_fails(start(), 75, f"in use by another peer (process {os.getpid()})")
+    finally:
+        files.unlock(held)
+    assert start().exit_code == 0
+
+
+def test_store_locked_by_sqlite_exits_with_75(start: Start) -> None:
+    assert start().exit_code == 0
+    with closing(sqlite3.connect("me.db", isolation_level=None)) as other:
+        other.execute("BEGIN EXCLUSIVE")
+        assert_fails(start(), 75, "in use by another process")
+
+
+@pytest.mark.parametrize(("number", "status"), [(errno.ENOSPC, 75), (errno.EACCES, 2)])
+def test_full_disk_is_transient_and_missing_permission_is_not(
+    start: Start, number: int, status: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(file: object) -> None:
+        raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(database.LogFile, "_create_file", fail)
+    assert_fails(start(), status, os.strerror(number))
+
+
+def test_file_that_is_not_a_store_exits_with_2(start: Start) -> None:
+    assert_fails(start("--store", "tea.network"), 2, "tea.network")
+
+
+@pytest.mark.parametrize(
+    ("option", "value"), [("--web-host", "http://market.test/"), ("--web-origin", "no origin")]
+)
+def test_invalid_web_host_or_origin_gives_one_sentence(
+    start: Start, option: str, value: str
+) -> None:
+    assert_fails(start("--web", "127.0.0.1:0", option, value), 2, value)
+
+
+def test_web_options_reach_the_server(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
+    given: dict[str, object] = {}
+
+    def serve(*arguments: object, token: str, **options: object) -> None:
+        given.update(options)
+        raise gb.UsageError("stop here")
+
+    monkeypatch.setattr("gossipbook.services.web.serve", serve)
+    hosts = ["--web-host", "a.test", "--web-host", "b.test"]
+    start("--web", "127.0.0.1:0", *hosts, "--web-origin", "https://c.test", "--web-private")
+    assert given == {
+        "allowed_hosts": ("a.test", "b.test"),
+        "allowed_origins": ("https://c.test",),
+        "private": True,
+    }
+    start("--web", "127.0.0.1:0")
+    assert given == {"allowed_hosts": (), "allowed_origins": (), "private": False}
+
+
+def test_demo_with_a_taken_port_gives_one_sentence(taken_port: int) -> None:
+    call = ["demo", "--web", "--peers", "5", "--loss", "0", "--latency", "0", "0"]
+    result = CliRunner().invoke(gossipbook, [*call, "--web-port", str(taken_port)])
+    assert_fails(result, 2, f"127.0.0.1:{taken_port}: another program listens there")

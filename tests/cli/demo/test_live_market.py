@@ -1,0 +1,162 @@
+"""`gossipbook demo --web`: a market that goes on until it is stopped, with two pages."""
+
+import errno
+import json
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from urllib.request import urlopen
+
+import pytest
+from click.testing import CliRunner
+
+import gossipbook as gb
+from gossipbook.cli.app import gossipbook
+from gossipbook.cli.commands.demo import MARKETS, NAMES
+from gossipbook.cli.demo import live_market
+
+DEADLINE_S = 120
+
+
+def run(*options):
+    return CliRunner().invoke(gossipbook, ["demo", "--web", *options])
+
+
+def read(page, path):
+    with urlopen(page.partition("#")[0] + path, timeout=DEADLINE_S) as answer:
+        return answer.read()
+
+
+pytestmark = pytest.mark.skipif(os.name != "posix", reason="signals as POSIX has them")
+
+
+@pytest.fixture
+def started():
+    """The command in a process of its own, and the two links that it prints."""
+    command = [sys.executable, "-m", "gossipbook", "demo", "--web", "--markets", "1"]
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+    ) as process:
+        assert "alice, bob, carol, dave, erin and frank trade BTC-USD" in process.stdout.readline()
+        lines = [process.stdout.readline() for _ in range(2)]
+        yield process, [re.search(r"http://\S+", line)[0] for line in lines]
+        process.kill()
+
+
+@pytest.mark.long
+def test_two_pages_show_one_market_until_an_interrupt(started):
+    process, pages = started
+    assert all(re.fullmatch(r"http://127\.0\.0\.1:\d+/#token=[\w-]+", page) for page in pages)
+    assert len(set(pages)) == 2
+    peers = [json.loads(read(page, "api/peer")) for page in pages]
+    assert [peer["name"] for peer in peers] == ["alice", "bob"]
+    assert all(b"<title>gossipbook</title>" in read(page, "") for page in pages)
+    deadline_s = time.monotonic() + DEADLINE_S
+    final = [[], []]
+    while not all(final):
+        assert time.monotonic() < deadline_s, "no trade became final"
+        final = [
+            json.loads(read(page, "api/trades?market=BTC-USD&last=1000&final=true"))
+            for page in pages
+        ]
+    assert json.dumps(final[0][0]) == json.dumps(final[1][0])
+    process.send_signal(signal.SIGINT)
+    _, errors = process.communicate(timeout=DEADLINE_S)
+    assert process.returncode == 130
+    assert errors == "gossipbook demo: interrupted\n"
+
+
+@pytest.mark.long
+def test_a_signal_that_ends_it_is_what_it_dies_of(started):
+    process, _ = started
+    process.send_signal(signal.SIGTERM)
+    _, errors = process.communicate(timeout=DEADLINE_S)
+    assert process.returncode == -signal.SIGTERM
+    assert errors == ""
+
+
+def two_free_ports():
+    """Return a free port whose successor is free, too."""
+    while True:
+        with socket.create_server(("127.0.0.1", 0)) as first, suppress(OSError, OverflowError):
+            port = first.getsockname()[1]
+            socket.create_server(("127.0.0.1", port + 1)).close()
+            return port
+
+
+@pytest.mark.long
+def test_pages_are_served_at_the_given_port_and_the_next():
+    port, said = two_free_ports(), []
+
+    def tell(at_s, sentence):
+        said.append(sentence)
+        if "Ctrl-C" in sentence:
+            signal.raise_signal(signal.SIGINT)
+
+    live_market.LiveMarket(MARKETS[:1], NAMES[:5], gb.Link(), 1, tell, opens=False, port=port).run()
+    assert said[1].startswith(f"alice's page: http://127.0.0.1:{port}/#token=")
+    assert said[2].startswith(f"bob's page: http://127.0.0.1:{port + 1}/#token=")
+
+
+def test_a_closed_pipe_ends_it_with_the_error_that_click_knows():
+    def tell(at_s, sentence):
+        raise BrokenPipeError(errno.EPIPE, "closed")
+
+    market = live_market.LiveMarket(
+        markets=MARKETS[:1], names=NAMES[:5], link=gb.Link(), seed=1, tell=tell, opens=False
+    )
+    with pytest.raises(BrokenPipeError):
+        market.run()
+
+
+@pytest.mark.long
+def test_trades_at_the_second_peer_are_decided_once_the_network_is_whole_again(monkeypatch):
+    """Real time passes, a few seconds: the pages are served by a thread."""
+    monkeypatch.setattr(live_market, "TOGETHER_S", 1.0)
+    monkeypatch.setattr(live_market, "APART_S", 2.0)
+    monkeypatch.setattr(live_market, "ORDERS_A_SECOND", 60.0)
+    said = []
+
+    def tell(at_s, sentence):
+        said.append(sentence)
+        if "are decided" in sentence:
+            signal.raise_signal(signal.SIGINT)
+
+    market = live_market.LiveMarket(
+        markets=MARKETS[:1], names=NAMES[:5], link=gb.Link(), seed=1, tell=tell, opens=False
+    )
+    assert market.run() == signal.SIGINT
+    assert said[4].startswith("bob and carol cut off from the rest for 2 s")
+    assert said[5] == "the partition heals"
+    seen, final, gone = map(int, re.findall(r"\d+", said[6]))
+    assert seen == final + gone > 0
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        (("--page", "story.html"), "--web has none"),
+        (("--processes", "5"), "leave out --processes"),
+        (("--orders", "50"), "leave out --orders"),
+        (("--json",), "--web has no end"),
+        (("--keep", "folder"), "--web keeps nothing"),
+        (("--peers", "4"), "--web needs 5 peers or more, not 4"),
+    ],
+)
+def test_options_that_mean_nothing_for_it_are_errors(options, words):
+    result = run(*options)
+    assert result.exit_code == 2
+    assert words in " ".join(result.stderr.split())
+
+
+def test_without_the_extra_the_error_names_the_command_that_helps(monkeypatch):
+    monkeypatch.delitem(sys.modules, "gossipbook.services.web", raising=False)
+    monkeypatch.setitem(sys.modules, "uvicorn", None)
+    result = run()
+    assert result.exit_code == 2
+    assert "pip install '.[web]'" in " ".join(result.stderr.split())

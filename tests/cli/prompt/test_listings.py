@@ -1,0 +1,142 @@
+"""`list`, `upgrade` and `network` at the prompt."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+from cli.desks import ALICE, BOB, CAROL, GENESIS, MARKETS, MEMBERS, SHORT_WAY, desk, linked
+from released.stores import HERE, load_store
+from support.co_op import announce_no_capabilities
+from support.trio_peers import until
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.cli.prompt.commands import Session
+from gossipbook.consensus.activation import Activation
+
+pytestmark = virtual_time
+
+ALICE_DECIDES = gb.Genesis("one witness", MARKETS, MEMBERS, witnesses=[ALICE.peer_id])
+ABSURD_OFFER = "sell 1 99999999999999999"
+
+
+async def test_list_means_the_existing_symbol_in_any_case_and_keeps_its_terms() -> None:
+    async with desk(ALICE, ALICE_DECIDES) as alice:
+        assert await alice.says("list ETH-USD lot 0.5") == ["approved, and done: eth-usd is traded"]
+        assert alice.peer.genesis.markets == (
+            MARKETS[0],
+            gb.Market("eth-usd", "1", "0.5", "cancel-resting"),
+        )
+
+
+async def test_symbol_that_fits_two_markets_is_refused() -> None:
+    genesis = gb.Genesis("alike", [gb.Market("TEA"), gb.Market("Tea")], [ALICE.peer_id])
+    async with desk(ALICE, genesis) as alice:
+        with pytest.raises(gb.UsageError, match="'tea' is ambiguous; write TEA or Tea"):
+            await alice.do("list tea tick 0.1")
+        assert (await alice.do("list Tea tick 0.1")).fields["change"] == "list Tea tick 0.1 lot 1"
+
+
+async def test_printed_command_approves_the_same_return_to_self_trade_allow() -> None:
+    async with linked(ALICE, BOB, CAROL) as (alice, *others):
+        command = (await alice.do("list eth-usd self-trade allow")).fields["change"]
+        done = [(await other.do(command)).fields["done"] for other in others]
+        assert done == [False, True]
+
+
+async def test_units_that_a_resting_order_would_overflow_are_refused() -> None:
+    async with desk(ALICE, ALICE_DECIDES) as alice:
+        await alice.do(ABSURD_OFFER)
+        await trio.sleep(1)
+        with pytest.raises(gb.UsageError, match="BTC-USD"):
+            await alice.do("list btc-usd tick 0.001")
+        assert alice.peer.listings == []
+
+
+async def test_listing_that_loses_a_race_fails_with_the_reason_and_stays_visible() -> None:
+    async with desk(ALICE, ALICE_DECIDES) as alice:
+        await alice.do(ABSURD_OFFER)
+        with pytest.raises(gb.GossipbookError, match="approved, but still pending: "):
+            await alice.do("list btc-usd tick 0.001")
+        reason = alice.peer.why_pending(*alice.peer.listings)
+        members = await alice.do("members")
+        assert members.lines[-1].text == (
+            f"`list BTC-USD tick 0.001 lot 0.1`: approved by alice; pending: {reason}"
+        )
+        assert members.fields["changes"][0]["reason"] == reason
+        await alice.do("cancel all")
+        await trio.sleep(1)
+        assert (await alice.do("list btc-usd tick 0.001")).fields["done"]
+
+
+@pytest.mark.parametrize("file", ["original", "written"])
+async def test_newcomer_trades_a_listed_market_with_either_network_file(
+    tmp_path: Path, file: str
+) -> None:
+    network = gb.MemoryNetwork(link=SHORT_WAY)
+    ALICE_DECIDES.save(tmp_path / "original")
+    async with linked(ALICE, genesis=ALICE_DECIDES, network=network) as (alice,):
+        for line in ("list SOL", "list sol tick 0.1", "sell 1 2.5 in sol"):
+            await alice.do(line)
+        await alice.do(f"network {tmp_path / 'written'}")
+        options = {"transport": network.transport("bob"), "bootstrap": ["alice"]}
+        async with desk(BOB, gb.Genesis.load(tmp_path / file), **options) as bob:
+            await bob.do("wait caught-up")
+            assert (await bob.says("buy 1 2.5 in sol"))[0] == "#1 bought 1 at 2.5 from alice"
+
+
+# ------------------------------------------------------------------ the upgrade from 0.3
+
+
+def upgrade_lines(lines: list[str]) -> list[str]:
+    return [line.removeprefix("upgrade").strip() for line in lines if line.startswith("upgrade")]
+
+
+async def test_new_network_has_no_upgrade_to_show_or_approve() -> None:
+    async with desk(ALICE, ALICE_DECIDES) as alice:
+        assert upgrade_lines(await alice.says("status")) == []
+        await alice.peer.place(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
+        assert upgrade_lines(await alice.says("status")) == []
+        with pytest.raises(gb.UsageError, match="upgraded already"):
+            await alice.do("upgrade")
+
+
+async def test_upgrade_says_who_is_ready_until_a_quorum_is(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Activation, "_is_new_network", False)  # as if 0.3 had begun it
+    genesis = GENESIS.changed(witnesses=[ALICE.peer_id, BOB.peer_id])
+    async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
+        await alice.peer.place(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
+        await trio.sleep(1)
+        assert upgrade_lines(await bob.says("status")) == [
+            "not active yet; 0 of 2 witnesses needed are ready"
+        ]
+        first = await alice.do("upgrade")
+        assert first.lines[1].text == "not active yet; 1 of 2 witnesses needed are ready: alice"
+        assert first.fields["upgrade"] == {
+            "active": False,
+            "ready": [ALICE.peer_id.hex()],
+            "outdated": [],
+        }
+        assert await bob.says("upgrade") == ["approved, and done: the upgrade is active"]
+
+
+async def test_status_of_a_store_of_0_3_shows_the_pending_upgrade(tmp_path: Path) -> None:
+    async with load_store(HERE / "0339918" / "witness.db.gz", tmp_path).opening() as peer:
+        status = await Session(peer).answer("status")
+        ledger = await Session(peer).answer("ledger")
+    assert upgrade_lines([line.text for line in status.lines])[0].startswith("not active yet; ")
+    assert "before the network's upgrade from 0.3" in ledger.lines[0].text
+
+
+async def test_status_and_health_name_a_peer_that_runs_0_3() -> None:
+    async with linked(ALICE, BOB, genesis=ALICE_DECIDES) as (alice, bob):
+        await alice.peer.place(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
+        announce_no_capabilities(bob.peer)
+        await until(lambda: bool(alice.peer.upgrade.outdated), "bob counts as outdated")
+        assert upgrade_lines(await alice.says("status")) == [
+            "still on 0.3: bob; no more seals reach these peers"
+        ]
+        well, warning = await alice.says("health")
+        assert well == "well" and "run 0.3 and must be upgraded: bob" in warning

@@ -1,0 +1,183 @@
+"""News: own trades and orders, and events that an operator has to know; nothing twice."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from datetime import timedelta
+from decimal import Decimal as D
+
+import pytest
+import trio
+from support.trio_peers import keypair
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.cli.common.output import Names
+from gossipbook.cli.prompt.notifications import News
+from gossipbook.genesis import EPOCH
+
+pytestmark = virtual_time
+
+ME, ALICE, STRANGER = (keypair(number).peer_id for number in (1, 2, 3))
+GENESIS = gb.Genesis("news", [gb.Market("ONE")], members={"me": ME, "alice": ALICE})
+OPEN, FILLED, REJECTED, CANCEL = (gb.OrderId("ONE", ME, seq, 0) for seq in range(4))
+HERS, HIS = gb.OrderId("ONE", ALICE, 5, 0), gb.OrderId("ONE", STRANGER, 6, 0)
+
+
+@asynccontextmanager
+async def my_news() -> AsyncIterator[tuple[News, list[gb.Receipt]]]:
+    """Of a peer with three orders: #1 has 6 of 10 left, #2 is filled, #3 was rejected."""
+    async with gb.open_peer(GENESIS, keypair(1)) as peer:
+        receipts = [
+            await peer.submit(gb.LimitOrder("ONE", "buy", price=50, quantity=10)),
+            await peer.submit(gb.LimitOrder("ONE", "sell", price=50, quantity=4)),
+            await peer.submit(gb.LimitOrder("ONE", "sell", price=50, quantity=1, post_only=True)),
+        ]
+        yield News(peer, Names(peer), lambda notice: None), receipts
+
+
+def trade(taker: gb.OrderId, maker: gb.OrderId, quantity: int = 1) -> gb.Trade:
+    return gb.Trade(taker, taker, maker, D(50), D(quantity), "buy", "ONE", D(50), EPOCH)
+
+
+def accepted(order: gb.OrderId) -> gb.Accepted:
+    return gb.Accepted(order, order, "buy", D(50), D(10))
+
+
+def update(undone: list[gb.Event], events: list[gb.Event]) -> gb.Update:
+    return gb.Update("ONE", 0, tuple(undone), tuple(events))
+
+
+# ------------------------------------------------------------------ the markets
+
+BUSTED = "did not happen after all: an earlier order came in late"
+TOO_LATE = gb.Rejected(CANCEL, "already-filled")
+
+
+@pytest.mark.parametrize(
+    ("undone", "events", "told"),
+    [
+        ([trade(HIS, HERS)], [trade(HERS, HIS), accepted(HERS)], []),  # others'
+        (
+            [],
+            [trade(HIS, OPEN, 1), trade(HERS, OPEN, 3)],
+            ["#1 sold 1 at 50 to ed4928c6", "#1 sold 3 at 50 to alice; 6 left"],
+        ),
+        (
+            [trade(HERS, OPEN)],
+            [trade(HIS, OPEN)],
+            [
+                f"BUSTED: #1 sold 1 at 50 to alice in ONE {BUSTED}",
+                "#1 sold 1 at 50 to ed4928c6; 6 left",
+            ],
+        ),
+        ([], [accepted(OPEN)], []),  # another program placed it; its trades tell
+        ([], [accepted(FILLED), trade(FILLED, HERS)], ["#2 bought 1 at 50 from alice; filled"]),
+        (
+            [accepted(REJECTED)],
+            [gb.Rejected(REJECTED, "post-only-would-trade")],
+            ["#3 sell 1 at 50 in ONE: REJECTED, it would have traded at once, and post only rests"],
+        ),
+        (
+            [gb.Rejected(OPEN, "fok-unfillable")],
+            [accepted(OPEN)],
+            ["#1 buy 10 at 50 in ONE: 6 resting, 4 filled"],
+        ),
+        (
+            [],
+            [TOO_LATE],
+            ["a cancellation or replacement of yours was rejected: the order was filled already"],
+        ),
+        (
+            [],
+            [gb.Replaced(CANCEL, OPEN, D(51), D(6), D(10), False, "buy", D(50))],
+            ["#1 buy 10 at 50 in ONE: 6 resting, 4 filled"],
+        ),
+    ],
+)
+async def test_an_update_of_own_orders_is_told(
+    undone: list[gb.Event], events: list[gb.Event], told: list[str]
+) -> None:
+    async with my_news() as (news, _):
+        assert [notice.line.text for notice in news.of_market(update(undone, events))] == told
+
+
+async def test_an_answered_trade_is_news_only_if_it_is_busted() -> None:
+    async with my_news() as (news, receipts):
+        events = [
+            accepted(OPEN),
+            trade(OPEN, HERS),
+            gb.Cancelled(OPEN, OPEN, D(9), "ioc-remainder", "buy", D(50)),
+        ]
+        news.note_answered(receipts)
+        assert news.of_market(update([], events)) == []
+        (busted,) = news.of_market(update([trade(OPEN, HERS)], []))
+        assert (busted.kind, busted.line.tone) == ("busted", "loud")
+        assert busted.fields["taker"] == str(OPEN)
+
+
+async def test_the_end_of_an_own_quote_is_told_once_although_nobody_trades() -> None:
+    told: list[str] = []
+    async with gb.open_peer(GENESIS, keypair(1)) as peer, trio.open_nursery() as nursery:
+        news = News(
+            peer,
+            Names(peer),
+            lambda notice: told.append(notice.line.text) if notice.kind == "order" else None,
+        )
+        nursery.start_soon(news.watch)
+        await trio.sleep(1)
+        quote = gb.LimitOrder("ONE", "buy", price=50, quantity=10, expires=timedelta(seconds=10))
+        await peer.submit(quote)
+        await trio.sleep(11)
+        assert told == ["#1 buy 10 at 50 in ONE: cancelled, its time was over"]
+        await peer.submit(gb.LimitOrder("ONE", "buy", price=50, quantity=1))
+        await trio.sleep(11)
+        assert len(told) == 1
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_flood_of_old_events_is_told_in_one_line_besides_busted_trades() -> None:
+    async with my_news() as (news, _):
+        old = [trade(gb.OrderId("ONE", ALICE, seq, 0), OPEN) for seq in range(30)]
+        busted, older = news.of_market(update([trade(HIS, OPEN)], old))
+        assert (busted.kind, older.kind) == ("busted", "older")
+        assert older.line.text.startswith("30 older events of your orders in ONE")
+
+
+# ------------------------------------------------------------------ the peer
+
+
+def diverged(status: str, detail: str = "") -> gb.PeerEvent:
+    return gb.Divergence(status, ALICE, 5, "ONE", "buy", 42, b"", b"", detail)  # type: ignore[arg-type]
+
+
+def forked(author: gb.PeerId) -> gb.PeerEvent:
+    return gb.ForkProven(gb.ForkProof(author, 4, None, None))  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(
+    ("event", "kind", "tone", "said"),
+    [
+        (gb.PeerUp(ALICE), "peer-up", "dim", "alice is linked"),
+        (gb.PeerDown(STRANGER, "silent"), "peer-down", "dim", "ed4928c6 is no longer linked: sil"),
+        (gb.FellBehind("no link is left"), "fell-behind", "bad", "not caught up"),
+        (gb.DialRefused("a:1", "another net"), "dial-refused", "bad", "no link: another net (a:1)"),
+        (gb.ClockSkew(90_000_000, True), "clock", "loud", "is 90.0 s behind the other peers'"),
+        (gb.ClockSkew(-90_000_000, True), "clock", "loud", "is 90.0 s ahead of the other peers'"),
+        (gb.ClockSkew(0, False), "clock", "plain", "near the other peers' again"),
+        (diverged("claimed"), "divergence", "plain", "alice holds the same entries and other boo"),
+        (diverged("healed"), "divergence", "loud", "mended: ONE, buy side, price 42 ticks"),
+        (diverged("healed", "KeyError: 7"), "divergence", "loud", "42 ticks (KeyError: 7)"),
+        (diverged("unresolved"), "divergence", "loud", "ours were checked and are right"),
+        (forked(ALICE), "fork", "loud", "alice signed two histories; its orders from number 5 on"),
+        (forked(ME), "fork", "loud", "YOUR KEY IS FORKED: me signed two histories"),
+    ],
+)
+async def test_events_of_the_peer_are_told(
+    event: gb.PeerEvent, kind: str, tone: str, said: str
+) -> None:
+    async with my_news() as (news, _):
+        (notice,) = news.of_peer(event)
+        assert (notice.kind, notice.line.tone) == (kind, tone)
+        assert said in notice.line.text

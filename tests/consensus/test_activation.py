@@ -1,0 +1,390 @@
+"""The upgrade seal: when witnesses finalize it, and what peers do that lack its positions.
+
+A peer stands in for 0.3 by announcing no capability. ``tests/upgrade/`` runs the released code.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from reference.authors import TestAuthor, at, buy, sell
+from support.repetition import repeated
+from support.scenario import limit
+
+import gossipbook as gb
+from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.fetching import News
+from gossipbook.gossip.interface import Send
+from gossipbook.log.entry import encode_run
+from gossipbook.log.seal import UpgradeSeal
+from gossipbook.protocol.messages import decode_message, encode_message
+from gossipbook.replica.trade_sums import TradeSums, digest_of
+from gossipbook.sim import Cluster, SentMessage, SimulatedPeer
+from gossipbook.sim.checkers import SealsAgree, check_all
+from gossipbook.sync import trade_totals
+from gossipbook.sync.trade_totals import GetSums, SumsPart
+
+GENESIS = gb.Genesis("late", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=24)
+FILLER = [gb.MarketOrder("TWO", "buy", quantity=1)] * GENESIS.checkpoint_every
+NEW, FINER = gb.Market("NEW"), gb.Market("ONE", tick_size="0.5")
+OUTDATED = 4
+
+
+class LateCluster(Cluster):
+    """Four witnesses, and peer ``OUTDATED``, which keeps them from activating by themselves. Peer 0
+    has sold 5 lots to peer 1, and that trade is pruned."""
+
+    def __init__(self, genesis: gb.Genesis = GENESIS, **options: Any) -> None:
+        self.lost_kinds: set[str] = set()
+        self.sent: Counter[tuple[int, str]] = Counter()
+        super().__init__(genesis, peers=5, witnesses=4, **options)
+        self.on_step(SealsAgree())
+        self.run_for(1)
+        self.sold = 0
+        self.trade(5)
+        self.pass_checkpoints(3)
+        assert not self.active
+
+    def _start(self, peer: SimulatedPeer, contacts: list[int], **options: Any) -> None:
+        super()._start(peer, contacts, **options)
+        if peer.index == OUTDATED:
+            peer.running._peering.announce(Capability.LEDGER, False, at_once=False)
+
+    def _transmit(self, peer: SimulatedPeer, send: Send) -> None:
+        kind = SentMessage(0, 0, 0, (), send.data).kind
+        self.sent[peer.index, kind] += 1
+        if kind not in self.lost_kinds:
+            super()._transmit(peer, send)
+
+    @property
+    def upgraded_peers(self) -> list[SimulatedPeer]:
+        return [peer for peer in self.correct_peers if peer.index != OUTDATED]
+
+    @property
+    def active(self) -> list[int]:
+        return [peer.index for peer in self.upgraded_peers if peer.replica.is_upgraded]
+
+    def trade(self, lots: int = 1) -> None:
+        self.peers[0].place(limit("sell", 10, lots))
+        self.peers[1].place(limit("buy", 10, lots))
+        self.sold += lots
+
+    def pass_checkpoints(self, count: int) -> None:
+        for _ in range(count):
+            self.peers[0].place(FILLER)
+        self.run_for(0.5)
+
+    def request_upgrade(self, witnesses: Iterable[int]) -> None:
+        for index in witnesses:
+            self.approve(index, gb.Upgrade())
+
+    def run_until(self, condition: Callable[[], object], within_s: float = 10) -> None:
+        until_s = self.now + within_s
+        while not condition():
+            assert self.now < until_s, f"not within {within_s} s"
+            self.run_for(0.05)
+
+    def run_until_active(self, within_s: float = 10) -> None:
+        self.run_until(lambda: len(self.active) == len(self.upgraded_peers), within_s)
+
+    def check_settlement(self) -> None:
+        """Trade across extended checkpoints. All must have the same ledger, and whole positions."""
+        self.leave(OUTDATED)
+        self.run_until(lambda: all(peer.can_submit for peer in self.correct_peers))
+        self.trade(2)
+        self.pass_checkpoints(3)
+        replicas = [peer.replica for peer in self.correct_peers]
+        self.run_until(lambda: all(replica.checkpoints[0].extension for replica in replicas), 90)
+        self.run_until_converged()
+        check_all(self)
+        seller, buyer = self.peers[0].peer_id, self.peers[1].peer_id
+        for peer in self.correct_peers:
+            assert peer.position("ONE", seller).sold == self.sold
+            assert peer.position("ONE", buyer).bought == self.sold
+            page = peer.ledger("ONE")
+            assert (page.first, page[-1].quantity) == (1, 2)
+            assert sum(trade.quantity for trade in page) == self.sold - 5
+            assert not [event for event in peer.events if "broke a rule" in str(event)]
+
+
+def falsify_positions(peer: SimulatedPeer) -> None:
+    """Swap the buyer and the seller of the pruned trade, so that the sums still add up."""
+    past, number = peer.replica.past, peer.replica.checkpoints[-1].number
+    sums = past.sums_at(number)
+    swapped = dict(zip(sums.markets[0], reversed(sums.markets[0].values()), strict=True))
+    past.take_over(number, replace(sums, markets=(swapped, *sums.markets[1:])))
+    peer.running.checkpoints.save_beginning()
+
+
+def seconds_for_trades(cluster: LateCluster, count: int) -> float:
+    began_s = cluster.now
+    for _ in range(count):
+        cluster.trade()
+    return cluster.now - began_s
+
+
+# ---------------------------------------------------------------- readiness
+
+
+def test_new_network_activates_with_its_first_seal() -> None:
+    cluster = Cluster(GENESIS, peers=4, witnesses=4)
+    cluster.run_for(2)
+    assert cluster.peers[0].finality.seal == 0, "an idle network needs no seal"
+    cluster.peers[0].place([limit("buy"), limit("sell")])
+    cluster.peers[0].place(limit("buy"))
+    kinds = [type(final.seal) is UpgradeSeal for final in cluster.peers[0].final_seals]
+    assert kinds == [True, False]
+    with pytest.raises(gb.UsageError, match="upgraded already"):
+        cluster.approve(0, gb.Upgrade())
+
+
+@pytest.mark.long
+def test_witness_waits_ten_minutes_after_the_last_outdated_link() -> None:
+    cluster = Cluster(GENESIS, peers=2, witnesses=1)
+    witness, outdated = cluster.peers
+    outdated.running._peering.announce(Capability.LEDGER, False, at_once=False)
+    cluster.run_for(1)
+    witness.place(limit())
+    cluster.run_for(610)
+    assert witness.upgrade == gb.UpgradeStatus(False, (outdated.peer_id,), ())
+    cluster.leave(1)
+    cluster.run_for(595)
+    assert not witness.upgrade.is_active
+    cluster.run_for(10)
+    assert witness.upgrade == gb.UpgradeStatus(True, (), ())
+
+
+def test_upgrade_needs_the_requests_of_a_quorum() -> None:
+    cluster = LateCluster()
+    cluster.request_upgrade([0, 1])
+    cluster.trade()
+    assert not cluster.active
+    assert set(cluster.peers[2].upgrade.ready) == {peer.peer_id for peer in cluster.peers[:2]}
+    cluster.request_upgrade([2])
+    cluster.run_until_active(3)
+    cluster.check_settlement()
+
+
+# ---------------------------------------------------------------- dropped approvals
+
+
+def test_approvals_of_an_offline_witness_survive_state_sync() -> None:
+    cluster = LateCluster()
+    cluster.approve(3, gb.ListMarket(NEW))
+    cluster.request_upgrade([3])
+    cluster.trade()
+    cluster.leave(3)
+    cluster.pass_checkpoints(4)
+    assert not cluster.peers[0].listings
+    cluster.restart(3)
+    key = cluster.peers[3].peer_id
+    cluster.run_until(lambda: list(cluster.peers[0].listings) == [(NEW, (key,), 2)])
+    cluster.leave(3)
+    cluster.restart(3)
+    cluster.run_until(lambda: cluster.peers[0].upgrade.ready == (key,))
+
+
+@pytest.mark.long
+def test_approval_dropped_before_activation_is_repeated_once_after_it() -> None:
+    cluster = LateCluster()
+    witness = cluster.peers[3]
+    cluster.approve(3, gb.ListMarket(FINER))
+    cluster.trade()
+    cluster.leave(3)
+    cluster.pass_checkpoints(1)
+    cluster.request_upgrade(range(3))
+    cluster.run_until_active()
+    cluster.pass_checkpoints(4)
+    cluster.restart(3)
+    cluster.run_until(lambda: list(cluster.peers[0].listings) == [(FINER, (witness.peer_id,), 2)])
+    cluster.pass_checkpoints(1)
+    cluster.leave(3)
+    cluster.restart(3)
+    cluster.pass_checkpoints(2)
+    assert witness.replica.head(witness.peer_id).length == 2
+
+
+# ---------------------------------------------------------------- Byzantine witnesses
+
+
+@pytest.mark.long
+def test_witness_that_lies_about_readiness_delays_few_seals() -> None:
+    """With its claim a quorum seems ready, but it refuses every upgrade seal."""
+    cluster = LateCluster()
+    usual_s = seconds_for_trades(cluster, 10)
+    liar = cluster.peers[3].running
+    liar._peering.announce(Capability.READY, True, at_once=True)
+    cluster.request_upgrade([0, 1])
+    assert seconds_for_trades(cluster, 30) < 3 * usual_s + 8, "simulated seconds"
+    assert not cluster.active
+    cluster.request_upgrade([2])
+    cluster.run_until_active(30)
+
+
+@pytest.mark.parametrize("liar", repeated(range(4)))
+def test_false_digest_is_refused_and_a_correct_leader_activates(liar: int) -> None:
+    cluster = LateCluster()
+    cluster.peers[liar].running.activation._sums = lambda: (0, bytes(32))
+    cluster.request_upgrade(range(4))
+    cluster.run_until_active(5)
+    cluster.check_settlement()
+
+
+def test_witness_cannot_make_the_others_count_positions_anew() -> None:
+    """The sums since the latest checkpoint are true, too, but would erase all positions."""
+    cluster = LateCluster()
+    liar = cluster.peers[0]
+    genesis, latest = liar.genesis, liar.replica.checkpoints[-1]
+    nothing = TradeSums.beginning(genesis, latest.number, latest.state(genesis).time_ms)
+    digest = digest_of(genesis, latest.number, nothing.encode())
+    liar.running.activation._sums = lambda: (latest.number, digest)
+    cluster.request_upgrade([0, 1, 2])
+    for _ in range(4):  # each witness leads
+        cluster.trade()
+    assert not cluster.active
+    cluster.request_upgrade([3])
+    cluster.run_until_active(30)
+    assert cluster.peers[3].position("ONE", liar.peer_id).sold == cluster.sold
+
+
+def test_first_seal_does_not_wait_for_witnesses_to_agree_on_positions() -> None:
+    """As in a network that 0.3 continued with a listing, whose genesis names no positions."""
+    cluster = Cluster(GENESIS, peers=2, witnesses=2)
+    cluster.peers[1].running.activation._sums = lambda: (0, bytes(32))
+    cluster.run_for(1)
+    assert cluster.peers[0].place(limit(), deadline=10).state == "open"
+    assert not cluster.peers[0].upgrade.is_active
+
+
+# ---------------------------------------------------------------- missing and wrong positions
+
+
+@pytest.mark.parametrize("index", repeated([3, 5]))
+def test_peer_with_wrong_positions_adopts_those_of_the_upgrade_seal(index: int) -> None:
+    cluster = LateCluster()
+    cluster.join()
+    cluster.run_for(2)
+    cluster.lost_kinds = {"SumVotes"}
+    falsify_positions(cluster.peers[index])
+    cluster.request_upgrade(range(4))
+    cluster.run_until_active()
+    healed = [event for event in cluster.peers[index].events if isinstance(event, gb.Divergence)]
+    assert [event.status for event in healed] == ["healed"]
+    cluster.crash(index)
+    cluster.restart(index)
+    cluster.check_settlement()
+
+
+def test_newcomer_between_upgrade_seal_and_next_checkpoint_downloads_the_positions() -> None:
+    cluster = LateCluster()
+    cluster.request_upgrade(range(3))
+    cluster.run_until_active()
+    cluster.lost_kinds = {"SumVotes", "SumsPart"}
+    newcomer = cluster.peers[cluster.join()]
+    cluster.run_for(2)
+    assert cluster.sent[newcomer.index, "GetSums"] and not newcomer.upgrade.is_active
+    with pytest.raises(gb.PositionUnknown):
+        newcomer.position("ONE")
+    cluster.lost_kinds = {"SumVotes"}
+    cluster.run_until_active()
+    cluster.check_settlement()
+
+
+@pytest.mark.long
+def test_peer_that_never_gets_the_positions_installs_an_extended_checkpoint() -> None:
+    cluster = LateCluster()
+    cluster.lost_kinds = {"SumVotes", "SumsPart"}
+    cluster.join()
+    cluster.run_for(1)
+    cluster.request_upgrade(range(3))
+    cluster.run_for(2)
+    assert cluster.active == [0, 1, 2, 3]
+    cluster.check_settlement()
+
+
+@pytest.mark.long
+def test_link_that_repeats_one_part_cannot_hold_up_the_download(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(trade_totals, "PART_BYTES", 200)
+    cluster = LateCluster()
+    cluster.request_upgrade(range(3))
+    cluster.run_until_active()
+    cluster.lost_kinds = {"SumVotes", "SumsPart"}
+    newcomer, asked = cluster.peers[cluster.join()], list[SentMessage]()
+    cluster.on_message(lambda message: message.kind == "GetSums" and asked.append(message))
+    cluster.run_until(lambda: asked)
+    liar, question = asked[0].receiver, decode_message(asked[0].data, max_size=1_000)
+    assert isinstance(question, GetSums)
+    cluster.run_for(0.2)
+    cluster.lost_kinds = {"SumVotes"}
+    cluster.peers[liar].running.agreed_sums._encode = lambda *_: (b"", b"")  # serves nothing
+    (link,) = [link for link, other in cluster.links_of(liar) if other == newcomer.index]
+    for _ in range(12):
+        cluster.send_raw(liar, link, encode_message(SumsPart(question.digest, 0, 2, b"x")))
+        cluster.run_for(1)
+    assert newcomer.upgrade.is_active
+
+
+# ---------------------------------------------------------------- restarts
+
+
+@pytest.mark.parametrize("steps", repeated(range(0, 130, 20)))
+def test_power_loss_around_the_upgrade_seal_loses_nothing(steps: int) -> None:
+    """All witnesses crash, so many steps after the first proposal. Witness 3 has wrong sums."""
+    cluster = LateCluster(seed=steps)
+    cluster.lost_kinds = {"SumVotes"}
+    falsify_positions(cluster.peers[3])
+    cluster.request_upgrade(range(3))
+    sealings = [peer.running.witnessing.sealing for peer in cluster.peers[:3]]
+    while not any(type(seal) is UpgradeSeal for of in sealings for seal in of.seals.values()):
+        cluster.step()
+    for _ in range(steps):
+        cluster.step()
+    for index in range(4):
+        cluster.crash(index)
+    for index in range(4):
+        cluster.restart(index)
+    cluster.run_until_active(20)
+    cluster.check_settlement()
+
+
+# ---------------------------------------------------------------- scale
+
+
+@pytest.mark.long
+def test_activation_with_ten_thousand_author_market_pairs() -> None:
+    """The positions take 1.3 MB, ten times the largest seal. Authors 2n and 2n + 1 trade n + 1 lots
+    in each market."""
+    symbols = [f"M{number:02}" for number in range(100)]
+    markets = [*map(gb.Market, symbols), *GENESIS.markets]
+    cluster = LateCluster(GENESIS.changed(markets=markets))
+    authors = [TestAuthor(number, cluster.genesis) for number in range(100)]
+    indexes = [cluster.genesis.market_index(symbol) for symbol in symbols]
+    link = next(link for link, other in cluster.links_of(OUTDATED) if other == 0)
+    for number, author in enumerate(authors):
+        orders = [(buy, sell)[number % 2](7, number // 2 + 1, index) for index in indexes]
+        entry = author.write(*orders, hlc=at(round(cluster.now * 1_000), number))
+        cluster.send_raw(OUTDATED, link, encode_message(News((encode_run([entry]),))))
+    cluster.run_until(lambda: cluster.peers[0].statistics().final_trades == 1 + 5_000)
+    cluster.pass_checkpoints(2)
+
+    cluster.lost_kinds = {"SumVotes"}
+    downloader = cluster.peers[cluster.join()]
+    cluster.run_for(2)
+    assert not downloader.replica.past.is_agreed
+    cluster.request_upgrade(range(3))
+    cluster.run_until_active()
+    assert cluster.sent[downloader.index, "GetSums"] >= 10_000 * 128 // trade_totals.PART_BYTES
+    cluster.check_settlement()
+    newcomer = cluster.peers[cluster.join()]
+    cluster.run_until_converged()
+    for peer in (downloader, newcomer):
+        for number, author in enumerate(authors):
+            positions = [peer.position(symbol, author.author) for symbol in symbols]
+            lots = {(position.bought, position.sold)[number % 2] for position in positions}
+            assert lots == {number // 2 + 1}

@@ -1,0 +1,37 @@
+"""State sync while the linked peers have certified different checkpoints."""
+
+from __future__ import annotations
+
+import pytest
+
+import gossipbook as gb
+from gossipbook.protocol.messages import encode_message
+from gossipbook.sim import SentMessage
+from gossipbook.sync.state_sync import Handovers
+
+GENESIS = gb.Genesis("stale", [gb.Market("ONE")], checkpoint_every=8)
+FILLER = [gb.MarketOrder("ONE", "buy", quantity=1)] * GENESIS.checkpoint_every
+
+
+@pytest.mark.parametrize("is_forged", [False, True])
+def test_older_checkpoint_is_ignored_unless_its_contents_are_forged(is_forged: bool) -> None:
+    """The newcomer is already downloading a later one."""
+    cluster = gb.sim.Cluster(GENESIS, peers=1, witnesses=1)
+    witness = cluster.peers[0]
+    witness.place(FILLER)
+    cluster.run_for(1)
+    older = witness.replica.checkpoints[-1]
+    vouched = witness.running.checkpoints.vouched[older.number]
+    for _ in range(3):
+        witness.place(FILLER)
+    cluster.run_for(1)
+    witness.outgoing = lambda data: SentMessage(0, 0, 0, (), data).kind != "Chunk"
+    newcomer = cluster.peers[cluster.join()]
+    cluster.run_for(1)
+    assert max(newcomer.running.checkpoints.vouched) > older.number > newcomer.finality.seal
+
+    ((link, _),) = cluster.links_of(0)
+    contents = older.contents.encode() + b"\0" * is_forged
+    cluster.send_raw(0, link, encode_message(Handovers(contents, (vouched,))))
+    cluster.run_for(0.1)
+    assert newcomer.peers() == ([] if is_forged else [witness.peer_id])

@@ -1,0 +1,85 @@
+"""Consensus timeouts follow the round trips of the nearest quorum."""
+
+import pytest
+from support.homes import group_of
+from support.scenario import cluster_of, limit
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.consensus.timeouts import seal_timeouts
+from gossipbook.sim import SentMessage
+
+CONFIG = gb.GossipConfig()
+DEFAULTS = seal_timeouts(CONFIG, (), 0)
+
+
+def test_fast_links_keep_the_configured_timeouts():
+    assert seal_timeouts(CONFIG, [50_000] * 3, 2) == DEFAULTS
+    assert (DEFAULTS.view_us, DEFAULTS.max_age_ms) == (CONFIG.seal_patience_us, 1_000)
+
+
+def test_witness_outside_the_nearest_quorum_extends_nothing():
+    assert seal_timeouts(CONFIG, [9_000_000, 50_000, 50_000], 2) == DEFAULTS
+
+
+def test_needed_witness_extends_the_timeouts_up_to_a_bound():
+    assert seal_timeouts(CONFIG, [2_000_000, 50_000, 3_000_000], 2).view_us == 6_000_000
+    assert seal_timeouts(CONFIG, [3_600_000_000], 1).max_age_ms == 30_000
+
+
+@virtual_time
+@pytest.mark.parametrize("round_trip_s", [0.3, 1.1, 2.2, 4])
+async def test_distant_witnesses_link_and_seal(round_trip_s):
+    async with group_of(["a", "b"], latency_s=round_trip_s / 2) as group:
+        await group.start("a", alone=True)
+        await group.start("b", "a")
+        await group.until_meshed(["a", "b"])
+        await group["a"].wait_until_caught_up()
+        await group.final_after("a")
+        assert await group.final_after("a") <= 2 * round_trip_s + 0.06
+        assert group["a"].links()[0].round_trip_s == pytest.approx(round_trip_s, rel=0.05)
+
+
+@virtual_time
+async def test_distant_witnesses_seal_through_a_tunnel():
+    async with group_of(["server", "home1", "home2"], latency_s=0.55) as group:
+        await group.start("server", alone=True)
+        await group.start("home1", "server")
+        await group.start("home2", "server")
+        await group.until_meshed(["home1", "home2"], within_s=30)
+        await group.final_after("home1")
+        assert await group.final_after("home1") <= 2 * 2.2 + 0.06
+
+
+@pytest.mark.long
+def test_near_witness_that_withholds_its_votes_does_not_shut_out_a_distant_one():
+    cluster = cluster_of(4, witnesses=4)
+    near, far = gb.Link(latency=(0.01, 0.01)), gb.Link(latency=(1.5, 1.5))
+    cluster.set_link(lambda sender, receiver: far if 3 in (sender, receiver) else near)
+    cluster.run_for(30)
+    transmit = cluster._transmit
+
+    def without_votes(peer, send):
+        if peer.index != 2 or SentMessage(0, 0, 0, (), send.data).kind != "Votes":
+            transmit(peer, send)
+
+    cluster._transmit = without_votes
+    for _ in range(3):
+        cluster.submit(0, limit("buy", 1))
+        cluster.run_for(60)
+        assert cluster.peers[0].finality.complete
+
+
+def test_view_timeout_shrinks_when_the_links_recover():
+    cluster = cluster_of(4, witnesses=4)
+    cluster.set_link(gb.Link(latency=(2, 2)))
+    cluster.run_for(30)
+    sealing = cluster.peers[0].running.witnessing.sealing
+    leader = next(peer for peer in cluster.peers if peer.peer_id == sealing.leader(0))
+    cluster.crash(leader.index)
+    author = next(peer for peer in cluster.peers if peer is not leader)
+    cluster.submit(author.index, limit("buy", 1))
+    cluster.run_for(0.2)
+    cluster.set_link(gb.Link(latency=(0.01, 0.01)))
+    cluster.run_for(7)
+    assert author.finality.complete, "the first view began with a timeout of 12 s"

@@ -1,0 +1,118 @@
+"""Every peer knows which witness does not vote, and why."""
+
+from datetime import timedelta
+
+import pytest
+from support.scenario import cluster_of, events_of, limit, trade
+
+import gossipbook as gb
+from gossipbook.genesis import EPOCH
+from gossipbook.gossip.interface import LAST_RESORT, can_recover
+
+
+def problems(cluster: gb.sim.Cluster, at: int) -> list[str | None]:
+    return [
+        next(each.problem for each in cluster.peers[at].witnesses if each.peer_id == peer.peer_id)
+        for peer in cluster.peers[: len(cluster.genesis.witnesses)]
+    ]
+
+
+def lose_stores(cluster: gb.sim.Cluster, *lost: int) -> None:
+    for index in lost:
+        cluster.crash(index)
+    for index in lost:
+        cluster.restart(index, store="lost")
+
+
+def test_two_lost_stores_of_five_are_named_with_the_only_way_out() -> None:
+    cluster = cluster_of(6, witnesses=5, settled_s=3)  # the last one is no witness
+    trade(cluster, 10, at=[0, 1, 2, 3, 4, 5])
+    cluster.run_for(1)
+    lose_stores(cluster, 3, 4)
+    cluster.run_for(3)
+    trade(cluster, 5, at=[0, 5])
+    cluster.run_for(20)
+    for index in range(6):
+        assert problems(cluster, index) == [None] * 3 + ["lost votes"] * 2, index
+        (stalled,) = events_of(cluster, index, gb.FinalityStalled)[-1:]
+        assert isinstance(stalled, gb.FinalityStalled) and not stalled.can_recover
+        assert LAST_RESORT in str(stalled)
+        assert cluster.peers[3].peer_id.hex()[:8] in str(stalled)
+        assert (stalled.present, stalled.needed) == (5, 4)
+
+
+def test_one_lost_store_of_five_heals_by_itself() -> None:
+    cluster = cluster_of(5, witnesses=5, settled_s=3)
+    trade(cluster, 10, at=[0, 1, 2, 3, 4])
+    cluster.run_for(1)
+    lose_stores(cluster, 4)
+    seen = []
+    for _ in range(100):
+        cluster.run_for(0.1)
+        seen.append(problems(cluster, 0)[4])
+    assert seen[-1] is None
+    assert can_recover(cluster.peers[0].witnesses, 4)
+
+
+def test_a_witness_that_is_away_is_named_with_the_time_since_when() -> None:
+    cluster = cluster_of(4, witnesses=4, settled_s=3)
+    cluster.leave(2)
+    left_at = EPOCH + timedelta(microseconds=cluster.epoch_us + cluster.now_us)
+    cluster.run_for(60)
+    away = cluster.peers[0].witnesses
+    (status,) = [each for each in away if each.problem]
+    assert status.peer_id == cluster.peers[2].peer_id and status.problem == "away"
+    assert status.away_since is not None
+    assert abs(status.away_since - left_at) < timedelta(seconds=1)
+    cluster.crash(0)
+    cluster.restart(0)
+    cluster.run_for(3)
+    (status,) = [each for each in cluster.peers[0].witnesses if each.problem]
+    assert status.away_since is None, "it was not there since this peer was started"
+    cluster.restart(2)
+    cluster.run_for(5)
+    assert problems(cluster, 0) == [None] * 4
+
+
+def test_a_full_disk_and_a_wrong_clock_are_named_and_mended() -> None:
+    cluster = cluster_of(5, witnesses=5, settled_s=3)
+    cluster.set_store_failing(1, True)
+    cluster.set_clock_offset(2, 7_200)
+    trade(cluster, 3, at=[0])
+    cluster.run_for(20)
+    for index in range(5):
+        assert problems(cluster, index) == [None, "disk", "clock", None, None], index
+    (stalled,) = events_of(cluster, 0, gb.FinalityStalled)
+    assert isinstance(stalled, gb.FinalityStalled) and stalled.can_recover
+    cluster.set_store_failing(1, False)
+    cluster.set_clock_offset(2, 0)
+    cluster.run_for(10)
+    assert problems(cluster, 0) == [None] * 5
+    assert events_of(cluster, 0, gb.FinalityResumed)
+
+
+def test_it_is_told_again_once_waiting_turns_out_not_to_help() -> None:
+    cluster = cluster_of(4, witnesses=4, settled_s=3)
+    trade(cluster, 10, at=[0, 1, 2, 3])
+    cluster.run_for(1)
+    cluster.crash(2)
+    cluster.crash(3)
+    cluster.submit(0, limit())
+    cluster.run_for(30)
+    cluster.restart(2, store="lost")
+    cluster.restart(3, store="lost")
+    cluster.run_for(30)
+    told = events_of(cluster, 0, gb.FinalityStalled)
+    assert [event.can_recover for event in told if isinstance(event, gb.FinalityStalled)] == [
+        True,
+        False,
+    ]
+
+
+@pytest.mark.parametrize("witnesses", [1, 2, 3, 4])
+def test_at_the_start_of_a_network_and_while_all_is_well_nobody_is_named(witnesses: int) -> None:
+    cluster = cluster_of(witnesses, witnesses=witnesses, settled_s=3)
+    assert problems(cluster, 0) == [None] * witnesses
+    trade(cluster, 10, at=range(witnesses))
+    cluster.run_for(1)
+    assert problems(cluster, 0) == [None] * witnesses

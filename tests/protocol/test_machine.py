@@ -1,0 +1,564 @@
+"""The state machine by hand: inputs in, outputs out, no simulator between."""
+
+import pytest
+from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh
+from support.by_hand import CONFIG, Peer, key, of, said
+
+from gossipbook.book.payload import encode_payload
+from gossipbook.encoding import encode
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.fetching import MAX_OBJECTIONS
+from gossipbook.gossip.interface import (
+    Dial,
+    DropLink,
+    Emit,
+    Learn,
+    Leave,
+    LinkId,
+    LinkUp,
+    Output,
+    PeerUp,
+    Persist,
+    Persisted,
+    Received,
+    SetTimer,
+    Submit,
+    TimerFired,
+    Verified,
+    Verify,
+)
+from gossipbook.log.clock import Instant
+from gossipbook.log.entry import (
+    MAX_SEQ,
+    NO_ENTRY,
+    Entry,
+    EntryId,
+    SignedHeader,
+    decode_run,
+    encode_run,
+    signed_header,
+)
+from gossipbook.log.fork import prove_fork
+from gossipbook.log.frontier import Head
+from gossipbook.log.verification import Verifier
+from gossipbook.protocol.messages import (
+    AllHeads,
+    Compare,
+    ForkProofs,
+    GetEntries,
+    GetIds,
+    Goodbye,
+    KeyInUse,
+    Message,
+    News,
+    Ping,
+    Pong,
+    YourHead,
+)
+
+
+def forged(entry: Entry) -> Entry:
+    copy = fresh(entry)
+    copy.signature = bytes(64)
+    return copy
+
+
+def test_a_new_link_is_greeted_with_what_we_hold_of_its_log() -> None:
+    peer = Peer()
+    outputs = peer.link(1, 2, b"two", dialled=True)
+    (head,) = said(outputs, YourHead)
+    assert isinstance(head, YourHead) and head.head == Head(key(2).peer_id, 0, head.head.head_id)
+    assert [emit.event for emit in of(outputs, Emit)] == [PeerUp(key(2).peer_id)]
+
+
+def test_the_address_an_inbound_link_claims_displaces_nobody() -> None:
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+    peer.link(2, 3, b"two", dialled=False)  # peer 3 claims the address of peer 2
+    book = peer.protocol.address_book
+    assert book.address_of(key(2).peer_id) == b"two"
+    assert book.address_of(key(3).peer_id) is None
+    peer.link(3, 4, b"four", dialled=False)  # nobody else claims it: worth a try
+    assert book.address_of(key(4).peer_id) == b"four"
+
+
+def test_dialling_oneself_backs_off() -> None:
+    peer = Peer(b"me")
+    assert [dial.address for dial in of(peer.outputs, Dial)] == [b"me"]
+    refused = peer.give(LinkUp(1, key(1).peer_id, b"me", dialled=True))
+    assert [drop.link for drop in of(refused, DropLink)] == [1]
+    dials = of(peer.wait(2_000_000), Dial)
+    assert len(dials) <= 1
+
+
+def test_a_second_dial_to_a_linked_peer_is_dropped_and_not_repeated() -> None:
+    peer = Peer(b"two", b"two again")
+    peer.link(1, 2, b"two", dialled=True)
+    outputs = peer.give(LinkUp(2, key(2).peer_id, b"two again", dialled=True))
+    assert [drop.link for drop in of(outputs, DropLink)] == [1]  # its dialler gave the old one up
+    assert not of(peer.wait(3_000_000), Dial)
+
+
+def test_some_links_are_of_our_own_choice_however_many_others_dial_us() -> None:
+    peer = Peer()
+    for number in range(2, 18):
+        peer.give(LinkUp(number, key(number).peer_id, None, dialled=False))
+    assert len(peer.protocol.links) == 16
+    dials = of(peer.give(Learn(b"known to me")), Dial)
+    assert [dial.address for dial in dials] == [b"known to me"]
+    outputs = peer.give(LinkUp(99, key(99).peer_id, b"known to me", dialled=True))
+    assert not of(outputs, DropLink)
+
+
+def test_a_full_peer_makes_room_now_and_then_for_peers_it_turned_away() -> None:
+    peer = Peer(config=GossipConfig(crowd_limit=16))
+    for number in range(2, 18):
+        peer.give(LinkUp(number, key(number).peer_id, None, dialled=False))
+    assert of(peer.give(LinkUp(98, key(98).peer_id, None, dialled=False)), DropLink)
+    dropped: list[Output] = []
+    for _ in range(50):
+        for number in range(2, 18):
+            peer.hear(number, Ping(1, 0))
+        dropped += of(peer.wait(1_000_000), DropLink)
+    assert [drop.reason for drop in dropped if isinstance(drop, DropLink)] == [
+        "making room for another peer"
+    ]
+
+
+def chat(peer: Peer, link: LinkId, seconds: int) -> list[Output]:
+    """The link says a word every half second."""
+    outputs: list[Output] = []
+    for token in range(2 * seconds):
+        outputs += peer.wait(500_000)
+        outputs += peer.hear(link, Ping(token, 0))
+    return outputs
+
+
+@pytest.mark.long
+def test_a_silent_link_is_given_up_within_five_seconds() -> None:
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=False)
+    assert not of(chat(peer, 1, 60), DropLink)
+    assert not of(peer.wait(3_000_000), DropLink)
+    (drop,) = of(peer.wait(2_000_000), DropLink)
+    assert isinstance(drop, DropLink) and drop.reason == "it has been silent for too long"
+
+
+def test_a_peer_that_slept_does_not_take_the_others_for_dead() -> None:
+    """A machine that was suspended, or a process that was stopped: what came meanwhile waits."""
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=False)
+    chat(peer, 1, 60)
+    peer.now_us += 60_000_000
+    outputs = peer.give(TimerFired())
+    outputs += peer.hear(1, Ping(1_000, 0))
+    assert not of(outputs + chat(peer, 1, 5), DropLink)
+    peer.now_us += 60_000_000
+    peer.give(TimerFired())
+    assert of(peer.wait(2_000_000), DropLink), "and yet nothing came"
+
+
+def test_an_own_entry_leaves_after_the_disk_has_it_and_does_not_wait_for_a_round() -> None:
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+    author = TestAuthor(9)
+    entry = author.write(hlc=at(10))
+    verify = of(peer.hear(1, News((encode_run([entry]),))), Verify)[0]
+    assert isinstance(verify, Verify)
+    peer.link(2, 3, b"three", dialled=True)
+    outputs = peer.give(Verified(verify.token, list(Verifier().check(verify.entries))))
+    assert said(outputs, News, link=2)  # the round of others' entries
+    outputs = peer.give(Submit(1, (buy(5),)))
+    assert not said(outputs, News)
+    others, persist = of(outputs, Persist)  # what came before it stands before it on the disk
+    assert isinstance(others, Persist) and [one.id for one in others.write.entries] == [entry.id]
+    assert isinstance(persist, Persist) and not said(peer.wait(5_000), News)
+    pushed = said(peer.give(Persisted(persist.token)), News)
+    assert len(pushed) == 2  # at once, although a round of others' entries has just gone
+
+
+def test_links_may_come_while_another_thread_counts_who_holds_an_entry() -> None:
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+
+    class Seq(int):
+        """Whenever a link is compared with it, the peer's own thread has a turn."""
+
+        def __lt__(self, held: int) -> bool:
+            peer.link(2, 3, b"three", dialled=True)
+            return int(self) < held
+
+    assert peer.protocol.seen_by(Seq(0)) == 0
+    assert len(peer.protocol.links) == 2
+
+
+def test_others_entries_gather_while_rounds_are_close() -> None:
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+    peer.link(2, 3, b"three", dialled=True)
+    author = TestAuthor(9)
+    frames = 0
+    for number in range(20):
+        entry = author.write(hlc=at(10 + number))
+        verify = of(peer.hear(1, News((encode_run([entry]),))), Verify)[0]
+        assert isinstance(verify, Verify)
+        outputs = peer.give(Verified(verify.token, list(Verifier().check(verify.entries))))
+        frames += len(said(outputs + peer.wait(2_000), News, link=2))
+    assert frames <= 40_000 // CONFIG.frame_gap_us + 1
+
+
+def test_own_entries_gather_while_timers_come_late() -> None:
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+
+    def submit() -> list[Message]:
+        persist = of(peer.give(Submit(1, (buy(5),))), Persist)[-1]
+        assert isinstance(persist, Persist)
+        return said(peer.give(Persisted(persist.token)), News)
+
+    def wake_late(late_us: int) -> list[Message]:
+        peer.now_us += CONFIG.coalesce_us + late_us
+        return said(peer.give(TimerFired()), News)
+
+    peer.wait(100_000)
+    assert submit(), "after a pause an entry leaves at once"
+    assert not submit()
+    assert wake_late(3_000)
+    assert not submit()
+    assert not said(peer.wait(CONFIG.coalesce_us), News)
+    assert not submit()
+    (gathered,) = said(peer.wait(CONFIG.gather_factor * 3_000), News)
+    assert isinstance(gathered, News)
+    assert [len(decode_run(run, GENESIS.network_id)) for run in gathered.runs] == [2]
+    assert submit(), "the timers were in time again"
+    assert not submit()
+    assert wake_late(CONFIG.gather_limit_us)
+    assert not submit()
+    assert said(peer.give(Leave()), News), "what is submitted before leaving does not wait"
+
+
+def test_a_forged_copy_does_not_keep_the_real_entry_out() -> None:
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+    peer.link(2, 3, b"three", dialled=True)
+    real = TestAuthor(9).write(hlc=at(10))
+    (verify,) = of(peer.hear(1, News((encode_run([forged(real)]),))), Verify)
+    assert isinstance(verify, Verify)
+    assert not of(peer.hear(2, News((encode_run([real]),))), Verify)  # taken for the same
+    outputs = peer.give(Verified(verify.token, [None]))
+    assert [drop.link for drop in of(outputs, DropLink)] == [1]
+    assert said(outputs, GetEntries, link=2) == [GetEntries(((real.author, 0, 1),))]
+
+
+def test_a_link_that_does_not_hold_what_it_claimed_is_passed_over_at_once() -> None:
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+    peer.link(2, 3, b"three", dialled=True)
+    entries = [TestAuthor(9).write(hlc=at(10))]
+    author = entries[0].author
+    for link in (1, 2):
+        peer.hear(link, News((), (Head(author, 1, entries[0].id),)))
+    outputs = peer.wait(100_000)
+    asked = [link for link in (1, 2) if said(outputs, GetEntries, link)]
+    assert len(asked) == 1
+    nothing = Head(author, 0, NO_ENTRY)
+    outputs = peer.hear(asked[0], News((), (nothing,), reply=True)) + peer.wait(2_000)
+    assert said(outputs, GetEntries, 3 - asked[0]) == [GetEntries(((author, 0, 1),))]
+
+
+def test_only_one_timer_is_announced_and_it_is_the_earliest() -> None:
+    peer = Peer()
+    (first,) = of(peer.outputs, SetTimer)
+    assert isinstance(first, SetTimer)
+    outputs = peer.link(1, 2, b"two", dialled=True) + peer.submit(5)
+    announced = [output.at_us for output in of(outputs, SetTimer)]  # type: ignore[union-attr]
+    assert announced == sorted(announced, reverse=True)
+    assert all(at_us >= peer.now_us for at_us in announced)
+
+
+def test_a_banned_peer_is_refused_until_its_minute_is_over() -> None:
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+    outputs = peer.give(Received(1, b"\xff"))
+    assert [drop.link for drop in of(outputs, DropLink)] == [1]
+    again = peer.link(2, 2, b"two", dialled=False)
+    assert [drop.reason for drop in of(again, DropLink)] == ["it broke a rule a short while ago"]
+    peer.now_us += CONFIG.ban_us + 1
+    assert not of(peer.link(3, 2, b"two", dialled=False), DropLink)
+
+
+# ------------------------------------------------------------------ what a review found
+
+
+def deliver(peer: Peer, link: LinkId, message: News) -> list[Output]:
+    """Hear entries, and have their signatures checked at once."""
+    outputs = peer.hear(link, message)
+    for verify in of(outputs, Verify):
+        assert isinstance(verify, Verify)
+        outputs += peer.give(Verified(verify.token, list(Verifier().check(verify.entries))))
+    return outputs
+
+
+def own_past(entries: int) -> list[Entry]:
+    author = TestAuthor(1)
+    return [author.write(hlc=at(number)) for number in range(entries)]
+
+
+def dropped(outputs: list[Output]) -> list[LinkId]:
+    return [drop.link for drop in of(outputs, DropLink)]  # type: ignore[union-attr]
+
+
+def test_a_run_that_goes_beyond_the_last_seq_is_refused() -> None:
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+    one = (1, 0, b"\x80", bytes(64))
+    run = encode([key(2).peer_id, MAX_SEQ, b"x" * 32, *one, *one])
+    assert dropped(peer.hear(1, News((run,)))) == [1]
+
+
+def test_a_good_proof_counts_although_a_bad_one_follows() -> None:
+    def two(number: int) -> tuple[SignedHeader, SignedHeader]:
+        first, second = TestAuthor(number).write(buy(1)), TestAuthor(number).write(buy(2))
+        return signed_header(first), signed_header(second)
+
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+    good = prove_fork(GENESIS.network_id, *two(1))
+    first, second = two(3)
+    bad = prove_fork(GENESIS.network_id, SignedHeader(first.header, b"x" * 64), second)
+    outputs = peer.hear(1, ForkProofs((good.encode(), bad.encode())))
+    assert dropped(outputs) == [1]
+    assert peer.protocol.replica.head(key(1).peer_id).forked_at == 0
+    assert peer.protocol.own.permission.is_forked
+    assert not of(peer.give(Submit(1, (buy(5),))), Persist)
+
+
+def test_no_link_confirms_our_head_while_another_holds_more_of_it() -> None:
+    peer = Peer(b"two", b"three", alone=False)
+    peer.link(1, 2, b"two", dialled=True)
+    peer.link(2, 3, b"three", dialled=True)
+    past = own_past(30)
+    peer.hear(2, YourHead(Head(key(1).peer_id, 30, past[-1].id)))
+    peer.hear(1, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))
+    peer.give(Submit(1, (buy(5),)))
+    assert not any(one.write.entries for one in of(peer.wait(2 * CONFIG.confirm_grace_us), Persist))
+    peer.hear(2, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))  # it cannot take its word back
+    assert not of(peer.wait(100_000), Persist)
+    outputs = deliver(peer, 2, News((encode_run(past),), reply=True))
+    written = [persist for persist in of(outputs, Persist) if isinstance(persist, Persist)]
+    assert written and written[-1].write.entries[-1].seq == 30
+
+
+def test_authors_that_became_known_make_room_for_more() -> None:
+    peer = Peer(config=GossipConfig(unknown_authors_limit=4))
+    peer.link(1, 2, b"two", dialled=True)
+    entries = [TestAuthor(20 + number).write(hlc=at(10)) for number in range(16)]
+    for first in range(0, 16, 4):
+        some = entries[first : first + 4]
+        peer.hear(1, News((), tuple(Head(entry.author, 1, entry.id) for entry in some)))
+        wanted = said(peer.wait(300_000), GetEntries)
+        assert {span[0] for want in wanted for span in want.ranges} == {one.author for one in some}  # type: ignore[attr-defined]
+        deliver(peer, 1, News(tuple(encode_run([entry]) for entry in some), reply=True))
+        peer.wait(300_000)
+    assert len(peer.protocol.replica.logs) == 16
+
+
+def test_a_banned_address_does_not_keep_the_timer_firing() -> None:
+    peer = Peer()
+    outputs = peer.outputs + peer.link(1, 2, b"two", dialled=False)
+    outputs += peer.give(Received(1, b"\xff"))
+    until_us, fired = peer.now_us + 10_000_000, 0
+    while announced := of(outputs, SetTimer):
+        peer.now_us = max(peer.now_us, announced[-1].at_us)  # type: ignore[union-attr]
+        if peer.now_us > until_us or fired > 500:
+            break
+        outputs = peer.give(TimerFired())
+        fired += 1
+    assert peer.now_us > until_us and 0 < fired < 200
+
+
+@pytest.mark.long
+def test_a_market_does_not_wait_for_the_pause_of_another() -> None:
+    peer = Peer()
+    peer.now_us = 100_000_000
+    replica = peer.protocol.replica
+    replica.watched = True
+    peer.link(1, 2, b"two", dialled=True)
+    author = TestAuthor(9)
+    payload = encode_payload([buy(5)] * 50)
+    old = [author.write(hlc=at(1_000 + number), payload=payload) for number in range(400)]
+    for first in range(0, 400, 100):
+        deliver(peer, 1, News((encode_run(old[first : first + 100]),)))
+    peer.wait(20_000)
+    for number in (2, 1):  # each undoes everything in the first market
+        deliver(peer, 1, News((encode_run([TestAuthor(60 + number).write(hlc=at(number))]),)))
+        peer.wait(10_000)
+    paused_us, before = replica.next_settle_us(), replica.applied_count
+    assert paused_us is not None and paused_us > peer.now_us + 20_000
+    deliver(peer, 1, News((encode_run([TestAuthor(70).write(buy(5, market=1), hlc=at(99_000))]),)))
+    peer.wait(2 * CONFIG.settle_us)
+    assert replica.applied_count == before + 1
+
+
+def test_an_own_entry_is_never_dated_before_the_start() -> None:
+    peer = Peer()
+    peer.now_us = 1_000_000
+    early = Instant(peer.now_us, START_MS * 1_000 - 500_000)
+    outputs = peer.protocol.handle(Submit(1, (buy(5),)), early)
+    (persist,) = of(outputs, Persist)
+    assert isinstance(persist, Persist) and persist.write.entries[0].hlc >= at(0)
+    peer.protocol.handle(Persisted(persist.token), early)
+    assert peer.protocol.replica.head(key(1).peer_id).length == 1
+
+
+def test_an_answer_of_which_a_part_came_elsewhere_is_an_answer() -> None:
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+    peer.link(2, 3, b"three", dialled=True)
+    author = TestAuthor(9)
+    entries = [author.write(hlc=at(10 + number)) for number in range(12)]
+    peer.hear(1, News((), (Head(author.author, 12, entries[-1].id),)))
+    assert said(peer.wait(100_000), GetEntries, 1) == [GetEntries(((author.author, 0, 12),))]
+    deliver(peer, 2, News((encode_run(entries[:5]),)))
+    deliver(peer, 1, News((encode_run(entries),), reply=True))
+    peer.wait(CONFIG.fetch_timeout_us + 100_000)
+    assert peer.protocol.replica.head(author.author).length == 12
+    assert peer.protocol.statistics.fetch_timeouts == 0
+
+
+def test_pongs_that_nobody_asked_for_move_no_clock() -> None:
+    peer = Peer()
+    outputs = peer.link(1, 2, b"two", dialled=True)
+    (token,) = [ping.token for ping in said(outputs, Ping)]  # type: ignore[attr-defined]
+    peer.hear(1, Pong(token, peer.now().wall_us))
+    before = peer.protocol.clock.correction_us
+    for number in range(1, 20):
+        false_us = peer.now().wall_us + (number % 2 + 1) * 1_000_000_000
+        assert not of(peer.hear(1, Pong(0, false_us)), Emit)
+    assert peer.protocol.clock.correction_us == before
+
+
+def test_a_liar_that_answers_with_its_claim_is_not_asked_again_at_once() -> None:
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+    claim = Head(key(77).peer_id, 1_000, EntryId(b"q" * 32))
+    peer.hear(1, News((), (claim,)))
+    asked = 0
+    for _ in range(1_000):
+        peer.now_us += 1_000
+        wants = said(peer.give(TimerFired()), GetEntries)
+        asked += len(wants)
+        if wants:
+            peer.hear(1, News((), (claim,), reply=True))
+    assert 0 < asked <= 1_000_000 // CONFIG.pull_us
+
+
+def test_a_liar_that_never_shows_our_own_entries_is_dropped() -> None:
+    peer = Peer(alone=False)
+    peer.link(1, 2, b"two", dialled=True)
+    peer.hear(1, YourHead(Head(key(1).peer_id, 5, EntryId(b"x" * 32))))
+    drops: list[Output] = []
+    for second in range(30):
+        assert not drops or second > MAX_OBJECTIONS  # not before: not to believe it may fork us
+        drops += of(peer.wait(1_000_000), DropLink)
+        peer.hear(1, Ping(second, START_MS * 1_000))
+    assert [drop.violation for drop in drops if isinstance(drop, DropLink)] == [True]
+
+
+def test_a_liar_cannot_hold_the_only_search_for_a_fork() -> None:
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+    peer.link(2, 3, b"three", dialled=True)
+    author = TestAuthor(9)
+    entries = [author.write(hlc=at(10 + number)) for number in range(8)]
+    deliver(peer, 1, News((encode_run(entries),)))
+    lie, other = (Head(author.author, 8, EntryId(letter * 32)) for letter in (b"l", b"h"))
+    assert said(peer.hear(1, News((), (lie,))), GetIds, 1)
+    assert said(peer.hear(2, AllHeads((other,))), GetIds, 2)
+    again = [said(peer.hear(1, News((), (lie,))), GetIds) for _ in range(20)]
+    assert not any(again)  # and the liar gets no second one
+
+
+def test_a_difference_in_no_cut_is_found_when_cuts_agree() -> None:
+    peer = Peer(config=GossipConfig(small_frontier_limit=0))
+    peer.link(1, 2, b"two", dialled=True)
+    deliver(peer, 1, News((encode_run([TestAuthor(9).write(hlc=at(10))]),)))
+    peer.now_us += 10_000_000
+    looked = []
+    for _ in range(20):
+        peer.now_us += 1_000_000
+        cuts = peer.protocol.replica.cuts.recent(local_ms=peer.protocol.local_ms, count=16)
+        outputs = peer.hear(1, Compare(b"z" * 32, 2, 0, 0, 0, 0, tuple(cuts)))
+        looked.append(bool(said(outputs, AllHeads)))
+    assert any(looked) and not all(looked)
+
+
+# -------------------------------------------------------------------- one key, two processes
+
+
+def up(peer: Peer, link: LinkId, number: int, process: bytes) -> list[Output]:
+    return peer.give(LinkUp(link, key(number).peer_id, None, dialled=False, process=process))
+
+
+def test_a_second_process_is_linked_beside_the_first_and_told_so_once_that_has_answered() -> None:
+    peer = Peer()
+    (ping,) = said(up(peer, 1, 2, b"first"), Ping)
+    outputs = up(peer, 2, 2, b"second")
+    assert not said(outputs, YourHead) and not of(outputs, DropLink) and not of(outputs, Emit)
+    assert isinstance(ping, Ping)
+    assert not said(peer.hear(1, Pong(ping.token, 0)), KeyInUse), "it may have ended since"
+    (ping,) = said(outputs, Ping, 1)
+    assert isinstance(ping, Ping)
+    assert said(peer.hear(1, Pong(ping.token, 0)), KeyInUse, 2)
+    assert not said(peer.hear(2, GetIds(key(2).peer_id, (0, 1))), YourHead)
+    assert not of(peer.hear(1, Goodbye()), Emit), "the key still has a link"
+    assert said(peer.hear(2, GetIds(key(2).peer_id, (0, 1))), YourHead, 2)
+
+
+def test_a_third_process_takes_the_place_of_the_second() -> None:
+    peer = Peer()
+    for link, process in enumerate((b"first", b"second", b"third"), 1):
+        outputs = up(peer, link, 2, process)
+    assert dropped(outputs) == [2] and set(peer.protocol._peering.links) == {1, 3}
+
+
+def test_a_process_that_links_again_takes_the_place_of_its_own_link() -> None:
+    peer = Peer()
+    up(peer, 1, 2, b"first")
+    up(peer, 2, 2, b"second")
+    outputs = up(peer, 3, 2, b"first")
+    assert dropped(outputs) == [1] and said(outputs, YourHead, 3)
+    assert dropped(up(peer, 4, 2, b"second")) == [2]
+    assert set(peer.protocol._peering.links) == {3, 4}
+
+
+@pytest.mark.parametrize("confirming", [0, 1, 2])
+def test_our_key_is_ours_if_more_links_say_so_than_know_another_process(confirming: int) -> None:
+    peer = Peer(alone=False)
+    nothing = YourHead(Head(key(1).peer_id, 0, NO_ENTRY))
+    for link in range(1, 4):
+        peer.link(link, link + 1, b"", dialled=False)
+        peer.hear(link, nothing if link <= confirming else KeyInUse())
+    peer.give(Submit(1, (buy(1),)))
+    outputs = peer.wait(CONFIG.confirm_grace_us)
+    signed = [one for one in outputs if isinstance(one, Persist) and one.write.signed]
+    assert len(signed) == (confirming == 2)
+    obstacle = peer.protocol.submit_obstacle()
+    assert ("another process uses this key" in str(obstacle)) == (confirming < 2)
+
+
+def test_what_a_link_says_of_another_process_counts_until_we_have_signed() -> None:
+    peer = Peer(alone=False)
+    peer.link(1, 2, b"", dialled=False)
+    peer.hear(1, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))
+    peer.wait(CONFIG.confirm_grace_us)
+    assert peer.protocol.own.permission.is_confirmed
+    peer.link(2, 3, b"", dialled=False)
+    peer.hear(2, KeyInUse())
+    assert not peer.protocol.own.permission.is_confirmed
+    peer.hear(2, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))  # the other one has ended
+    peer.wait(CONFIG.confirm_grace_us)
+    peer.submit(1)
+    peer.link(3, 4, b"", dialled=False)
+    peer.hear(3, KeyInUse())
+    assert peer.protocol.own.permission.is_confirmed

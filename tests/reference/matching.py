@@ -1,0 +1,605 @@
+"""A market by the letter of the rules: plain lists, searched from end to end, and no way back.
+
+It shares with the engine only the values that go in and come out (commands, events, order status)
+and the definition of the Merkle root by its own twin. `random_commands` makes streams that trade,
+cancel, replace and break every rule often.
+
+Funds are never updated: whenever they are needed, they are summed anew from the trades and the
+book, in exact fractions that do not depend on the market's units.
+"""
+
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
+from decimal import Decimal
+from fractions import Fraction
+from struct import pack
+from typing import NamedTuple
+
+from blake3 import blake3
+from reference.merkle import naive_root
+
+from gossipbook.book.commands import CommandId
+from gossipbook.book.events import (
+    Accepted,
+    Cancelled,
+    Event,
+    OrderStatus,
+    Rejected,
+    Replaced,
+    Trade,
+)
+from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
+from gossipbook.genesis import EPOCH, Market
+from gossipbook.randomness import SeededRandom
+
+Key = tuple[bytes, int, int]
+ISSUER = b"pays out the endowment of a replaced key"
+
+
+@dataclass
+class NaiveOrder:
+    key: Key
+    side: str
+    price: int
+    quantity: int
+    remaining: int
+    ticket: int
+    post_only: bool
+    expires_ms: int
+
+
+class Amounts(NamedTuple):
+    """Equal to the ``Funds`` with the same values."""
+
+    quantity: Fraction = Fraction(0)
+    cash: Fraction = Fraction(0)
+
+    def plus(self, quantity: Fraction | Decimal, cash: Fraction | Decimal) -> "Amounts":
+        return Amounts(self.quantity + Fraction(quantity), self.cash + Fraction(cash))
+
+    def minus(self, quantity: Fraction | Decimal, cash: Fraction | Decimal) -> "Amounts":
+        return self.plus(-Fraction(quantity), -Fraction(cash))
+
+
+class Transfer(NamedTuple):
+    """What a trade, or the replacement of a key, moved from one author to another."""
+
+    giver: bytes
+    receiver: bytes
+    amounts: Amounts
+
+
+class NaiveMarket:
+    def __init__(self, market: Market) -> None:
+        self.market = market
+        self.resting: list[NaiveOrder] = []
+        self.statuses: dict[Key, OrderStatus] = {}
+        self.events: list[list[Event]] = []  # per command
+        self.commands = 0
+        self.trades = 0
+        self.rejections = 0
+        self.lots = 0
+        self.notional = 0
+        self.cancelled = 0
+        self.tickets = 0
+        self.counted_from = 0  # the first command of which the root tells the outcome
+        self.transfers: list[Transfer] = []  # since the market has had funds
+        self.retired: set[bytes] = set()  # keys that were replaced
+        self.draws_on: dict[bytes, bytes] = {}  # whose endowment a replacement key has
+
+    def forget(self) -> None:
+        """There is a checkpoint: nobody knows any more how orders ended."""
+        resting = {order.key for order in self.resting}
+        self.statuses = {key: of for key, of in self.statuses.items() if key in resting}
+        self.counted_from = len(self.events)
+
+    def apply(
+        self, key: Key, instruction: Instruction, time_ms: int = 0, not_before_ms: int = 0
+    ) -> list[Event]:
+        self.key, self.now, self.time = key, [], EPOCH + timedelta(milliseconds=time_ms)
+        self.now_ms = max(time_ms, not_before_ms)
+        self.commands += 1
+        over = [order for order in self.resting if self._is_over(order.expires_ms)]
+        for order in sorted(over, key=lambda order: (order.expires_ms, order.key)):
+            self.resting.remove(order)
+            self._cancelled(order, "expired")
+        expired, self.now = self.now, []
+        if isinstance(instruction, Cancellation):
+            self._cancel(key, instruction)
+        elif self._is_closed():
+            self._refuse(key, instruction, "market-closed")
+        elif isinstance(instruction, Placement):
+            self._place(key, instruction)
+        else:
+            self._replace(key, instruction)
+        self.now += expired
+        self.events.append(self.now)
+        return self.now
+
+    def _is_over(self, expires_ms: int) -> bool:
+        return 0 < expires_ms <= self.now_ms
+
+    # Hours.
+
+    def _is_closed(self) -> bool:
+        now, opens, closes = _time(self.now_ms), self.market.opens, self.market.closes
+        return (opens is not None and now < opens) or (closes is not None and now >= closes)
+
+    def _until_close(self, expires_ms: int, not_before_ms: int = 0) -> int:
+        if self.market.closes is None:
+            return expires_ms
+        close_ms = max((self.market.closes - EPOCH) // timedelta(milliseconds=1), not_before_ms)
+        return min(expires_ms, close_ms) if expires_ms else close_ms
+
+    # Funds.
+
+    def available(self, author: bytes, at_ms: int = 0) -> Amounts | None:
+        """What is left beside the open orders that have not expired by ``at_ms``."""
+        return None if self.market.funds is None else self._left(author, self.market, at_ms)
+
+    def _left(self, author: bytes, terms: Market, at_ms: int) -> Amounts:
+        left = self._endowment(author, terms).plus(*self.gained(author))
+        for order in self.resting:
+            if order.key[0] == author and not 0 < order.expires_ms <= at_ms:
+                left = left.minus(*self._held_by(order))
+        return left
+
+    def balance(self, author: bytes) -> Amounts:
+        """What the author owns, whether or not open orders hold it."""
+        return self._endowment(author, self.market).plus(*self.gained(author))
+
+    def _endowment(self, author: bytes, terms: Market) -> Amounts:
+        funds = terms.funds
+        if author in self.retired:
+            return Amounts()
+        row = author if author in funds else self.draws_on.get(author)
+        return Amounts().plus(*funds.get(row, funds.get(None, (0, 0))))
+
+    def gained(self, author: bytes) -> Amounts:
+        gained = Amounts()
+        for giver, receiver, amounts in self.transfers:
+            if receiver == author:
+                gained = gained.plus(*amounts)
+            if giver == author:
+                gained = gained.minus(*amounts)
+        return gained
+
+    def _held_by(self, order: NaiveOrder) -> Amounts:
+        if order.side == "sell":
+            return Amounts(quantity=Fraction(self.size(order.remaining)))
+        if order.price > 0:
+            return Amounts(cash=self._value(order.price, order.remaining))
+        offers = [of for of in self._makers(order) if of.key[0] != order.key[0]]
+        wanted, cash = order.remaining, Fraction(0)
+        for offer in sorted(offers, key=self._priority):
+            lots = min(wanted, offer.remaining)
+            wanted, cash = wanted - lots, cash + self._value(offer.price, lots)
+        return Amounts(cash=cash)
+
+    def _value(self, ticks: int, lots: int) -> Fraction:
+        return ticks * Fraction(self.market.tick_size) * lots * Fraction(self.market.lot_size)
+
+    def _is_covered(self, order: NaiveOrder, instead_of: NaiveOrder | None = None) -> bool:
+        if self.market.funds is None:
+            return True
+        needed = self._held_by(order)
+        if instead_of is not None:
+            needed = needed.minus(*self._held_by(instead_of))
+        pairs = zip(needed, self.available(order.key[0]), strict=True)
+        return all(need <= 0 or need <= left for need, left in pairs)
+
+    # Changes between commands, each at a checkpoint.
+
+    def would_overdraw(self, market: Market, at_ms: int = 0) -> bool:
+        """Return whether anybody would have less than nothing with this market's funds."""
+        if market.funds is None:
+            return False
+        authors = {order.key[0] for order in self.resting}
+        authors |= {author for transfer in self.transfers for author in transfer[:2]}
+        return any(min(self._left(author, market, at_ms)) < 0 for author in authors - {ISSUER})
+
+    def change_terms(self, market: Market, seal_ms: int = 0) -> None:
+        """Take over the funds and hours of a market in the units of the resting orders."""
+        moves_close = market.closes != self.market.closes
+        self.market = market
+        if market.funds is None:
+            self.transfers, self.retired, self.draws_on = [], set(), {}
+        for order in self.resting if moves_close else ():
+            order.expires_ms = self._until_close(order.expires_ms, seal_ms)
+            self._open(order)
+
+    def inherit(self, old: bytes, new: bytes) -> None:
+        """``new`` replaces the key ``old``, whose orders have been cancelled."""
+        if self.market.funds is None:
+            return
+        is_fresh = not (
+            new in self.market.funds
+            or new in self.draws_on
+            or any(self.gained(new))
+            or any(order.key[0] == new for order in self.resting)
+        )
+        self.transfers.append(Transfer(old, new, self.gained(old)))
+        if is_fresh and old not in self.retired:
+            self.draws_on[new] = old if old in self.market.funds else self.draws_on.get(old, old)
+        else:
+            self.transfers.append(Transfer(ISSUER, new, self._endowment(old, self.market)))
+        self.retired.add(old)
+
+    # Commands.
+
+    def _refuse(self, key: Key, command: Placement | Replacement, reason: str) -> None:
+        self._reject(reason)
+        if isinstance(command, Placement):
+            self.statuses[key] = OrderStatus(
+                self.id(key), "rejected", ["buy", "sell"][command.side], self.price(command.price),
+                self.size(command.quantity), self.size(0), self.size(0), reason, self.time,
+            )  # fmt: skip
+
+    def _place(self, key: Key, placement: Placement) -> None:
+        _, side_code, price, quantity, time_in_force, expires_ms = placement
+        side = ["buy", "sell"][side_code]
+        if price > 0 and time_in_force in (0, 3):
+            expires_ms = self._until_close(expires_ms)
+        order = NaiveOrder(key, side, price, quantity, quantity, -1, time_in_force == 3, expires_ms)
+        self.statuses[key] = OrderStatus(
+            self.id(key), "open", side, self.price(price), self.size(quantity),
+            self.size(quantity), self.size(0), None, self.time,
+        )  # fmt: skip
+        if not self._is_covered(order):
+            self._reject("insufficient-funds")
+        elif self._is_over(expires_ms):
+            self._reject("expired")
+        elif time_in_force == 2 and not self._could_fill(order):
+            self._reject("fok-unfillable")
+        elif time_in_force == 3 and self._best_maker(order) is not None:
+            self._reject("post-only-would-trade")
+        else:
+            accepted = Accepted(
+                self.id(key), self.id(key), side, self.price(price), self.size(quantity),
+                self.end(expires_ms),
+            )  # fmt: skip
+            self.now.append(accepted)
+            self._trade(order)
+            if order.remaining > 0:
+                if price == 0:
+                    self._cancelled(order, "market-remainder")
+                elif time_in_force == 1:
+                    self._cancelled(order, "ioc-remainder")
+                else:
+                    self._rest(order)
+            return
+        reason = self.now[-1].reason
+        self.statuses[key] = replace(
+            self.statuses[key], state="rejected", remaining=self.size(0), reason=reason
+        )
+
+    def _cancel(self, key: Key, cancellation: Cancellation) -> None:
+        order = self._target(key, cancellation.target_seq, cancellation.target_index)
+        if order is not None:
+            self.resting.remove(order)
+            self._cancelled(order, "requested")
+
+    def _replace(self, key: Key, replacement: Replacement) -> None:
+        order = self._target(key, replacement.target_seq, replacement.target_index)
+        if order is None:
+            return
+        price = order.price if replacement.price == 0 else replacement.price
+        if replacement.quantity > 0:
+            remaining = replacement.quantity
+        else:
+            remaining = order.remaining - replacement.reduce_by
+        moved = replace(order, price=price, remaining=remaining)
+        if not self._is_covered(moved, instead_of=order):
+            self._reject("insufficient-funds")
+            return
+        if self._is_over(replacement.expires_ms):
+            self.resting.remove(order)
+            self._cancelled(order, "expired")
+            return
+        if remaining <= 0:
+            self.resting.remove(order)
+            self._cancelled(order, "reduced-to-zero")
+            return
+        moved.quantity = order.quantity - order.remaining + remaining
+        if replacement.expires_ms:
+            moved.expires_ms = self._until_close(replacement.expires_ms)
+        if price != order.price and order.post_only and self._best_maker(moved) is not None:
+            self._reject("post-only-would-trade")
+            return
+        keeps_place = price == order.price and remaining <= order.remaining
+        replaced = Replaced(
+            self.id(key),
+            self.id(order.key),
+            self.price(price),
+            self.size(remaining),
+            self.size(order.remaining),
+            keeps_place,
+            order.side,
+            self.price(order.price),
+            self.end(moved.expires_ms),
+            self.end(order.expires_ms),
+        )
+        self.now.append(replaced)
+        if keeps_place:
+            self.resting[self.resting.index(order)] = moved
+            self._open(moved)
+        else:
+            self.resting.remove(order)
+            self._open(moved)
+            self._trade(moved)
+            if moved.remaining > 0:
+                self._rest(moved)
+
+    def _target(self, key: Key, seq: int, index: int) -> NaiveOrder | None:
+        target = (key[0], seq, index)
+        status = self.statuses.get(target)
+        if not (seq, index) < (key[1], key[2]):
+            self._reject("target-not-earlier")
+        elif status is None or status.state == "rejected":
+            self._reject("unknown-order")
+        elif status.state == "filled":
+            self._reject("already-filled")
+        elif status.state == "cancelled":
+            self._reject("already-cancelled")
+        else:
+            [order] = [order for order in self.resting if order.key == target]
+            return order
+        return None
+
+    # Trading.
+
+    def _best_maker(self, taker: NaiveOrder) -> NaiveOrder | None:
+        return min(self._makers(taker), key=self._priority, default=None)
+
+    def _makers(self, taker: NaiveOrder) -> list[NaiveOrder]:
+        """Every order on the other side whose price the taker accepts."""
+        return [
+            order
+            for order in self.resting
+            if order.side != taker.side
+            and (
+                taker.price == 0
+                or (taker.side == "buy" and order.price <= taker.price)
+                or (taker.side == "sell" and order.price >= taker.price)
+            )
+        ]
+
+    def _priority(self, order: NaiveOrder) -> tuple[int, int]:
+        return (order.price if order.side == "sell" else -order.price, order.ticket)
+
+    def _could_fill(self, taker: NaiveOrder) -> bool:
+        found = 0
+        for maker in sorted(self._makers(taker), key=self._priority):
+            if found >= taker.remaining:
+                break
+            is_own = maker.key[0] == taker.key[0]
+            if is_own and self.market.self_trade in ("cancel-incoming", "cancel-both"):
+                break
+            if not (is_own and self.market.self_trade == "cancel-resting"):
+                found += maker.remaining
+        return found >= taker.remaining
+
+    def _trade(self, taker: NaiveOrder) -> None:
+        while taker.remaining > 0:
+            maker = self._best_maker(taker)
+            if maker is None:
+                return
+            if maker.key[0] == taker.key[0] and self.market.self_trade != "allow":
+                if self.market.self_trade in ("cancel-resting", "cancel-both"):
+                    self.resting.remove(maker)
+                    self._cancelled(maker, "self-trade")
+                if self.market.self_trade in ("cancel-incoming", "cancel-both"):
+                    self._cancelled(taker, "self-trade")
+                    return
+                continue
+            lots = min(taker.remaining, maker.remaining)
+            trade = Trade(
+                self.id(self.key), self.id(taker.key), self.id(maker.key),
+                self.price(maker.price), self.size(lots), taker.side, self.market.symbol,
+                self.price(taker.price), self.time, self.end(taker.expires_ms),
+                self.end(maker.expires_ms),
+            )  # fmt: skip
+            self.now.append(trade)
+            if self.market.funds is not None:
+                buyer, seller = (taker, maker) if taker.side == "buy" else (maker, taker)
+                moved = Amounts(Fraction(trade.quantity), -self._value(maker.price, lots))
+                self.transfers.append(Transfer(seller.key[0], buyer.key[0], moved))
+            self.trades += 1
+            self.lots += lots
+            self.notional += lots * maker.price
+            for order in (taker, maker):
+                order.remaining -= lots
+                if order.remaining == 0:
+                    filled = self.size(order.quantity)
+                    self.statuses[order.key] = replace(
+                        self.statuses[order.key], state="filled", quantity=filled,
+                        filled=filled, remaining=self.size(0), expires=None,
+                    )  # fmt: skip
+                else:
+                    self._open(order)
+            if maker.remaining == 0:
+                self.resting.remove(maker)
+
+    # What comes of it.
+
+    def _rest(self, order: NaiveOrder) -> None:
+        order.ticket = self.tickets
+        self.tickets += 1
+        self.resting.append(order)
+        self._open(order)
+
+    def _open(self, order: NaiveOrder) -> None:
+        self.statuses[order.key] = replace(
+            self.statuses[order.key], price=self.price(order.price),
+            quantity=self.size(order.quantity), remaining=self.size(order.remaining),
+            filled=self.size(order.quantity - order.remaining), expires=self.end(order.expires_ms),
+        )  # fmt: skip
+
+    def _cancelled(self, order: NaiveOrder, reason: str) -> None:
+        quantity = self.size(order.remaining)
+        self.cancelled += order.remaining
+        side, price = order.side, self.price(order.price)
+        cancelled = Cancelled(
+            self.id(self.key), self.id(order.key), quantity, reason, side, price,
+            self.end(order.expires_ms),
+        )  # fmt: skip
+        self.now.append(cancelled)
+        self._open(order)
+        self.statuses[order.key] = replace(
+            self.statuses[order.key], state="cancelled", remaining=self.size(0), reason=reason,
+            expires=None,
+        )  # fmt: skip
+        order.remaining = 0
+
+    def _reject(self, reason: str) -> None:
+        self.rejections += 1
+        self.now.append(Rejected(self.id(self.key), reason))
+
+    # What it looks like.
+
+    def id(self, key: Key) -> CommandId:
+        return CommandId(self.market.symbol, *key)
+
+    def price(self, ticks: int) -> Decimal | None:
+        return ticks * self.market.tick_size if ticks else None
+
+    def end(self, expires_ms: int) -> datetime | None:
+        return EPOCH + timedelta(milliseconds=expires_ms) if expires_ms else None
+
+    def size(self, lots: int) -> Decimal:
+        return lots * self.market.lot_size
+
+    def totals(self) -> tuple[int, int, int, int, int, int]:
+        counts = (self.commands, self.trades, self.rejections)
+        return (*counts, self.lots, self.notional, self.cancelled)
+
+    def orders(self) -> list[tuple[CommandId, str, Decimal, Decimal]]:
+        """Bids then asks, best price first, first come first."""
+        return [
+            (self.id(order.key), order.side, self.price(order.price), self.size(order.remaining))
+            for side in ("buy", "sell")
+            for order in sorted(self.resting, key=self._priority)
+            if order.side == side
+        ]
+
+    def root(self) -> bytes:
+        parts = [self.market.symbol.encode()]
+        for side in ("buy", "sell"):
+            leaves = {}
+            for price in {order.price for order in self.resting if order.side == side}:
+                queue = [o for o in self.resting if o.side == side and o.price == price]
+                queue.sort(key=lambda order: order.ticket)
+                leaves[pack(">Q", price)] = _level_digest(price, queue)
+            parts.append(naive_root(leaves))
+        parts.append(pack(">QQQ", self.commands, self.trades, self.rejections))
+        parts.append(self.lots.to_bytes(16, "big") + self.notional.to_bytes(32, "big"))
+        parts.append(self.cancelled.to_bytes(16, "big"))
+        codes = bytes(_outcome_code(events[0]) for events in self.events[self.counted_from :])
+        parts.append(_hash("gossipbook/1 outcomes", codes))
+        return _hash("gossipbook/1 market", *parts)
+
+
+REJECTIONS = [
+    "fok-unfillable", "post-only-would-trade", "target-not-earlier",
+    "already-filled", "already-cancelled", "unknown-order", "expired",
+    "out-of-range", "market-closed", "insufficient-funds",
+]  # fmt: skip
+
+
+def _time(ms: int) -> datetime:
+    return EPOCH + timedelta(milliseconds=ms)
+
+
+def _outcome_code(event: Event) -> int:
+    """As docs/reference/wire.md lists them."""
+    match event:
+        case Rejected():
+            return 16 + REJECTIONS.index(event.reason)
+        case Cancelled():
+            return 4 if event.reason == "reduced-to-zero" else 1
+        case Replaced():
+            return 2 if event.kept_place else 3
+    return 0
+
+
+def _level_digest(price: int, queue: list[NaiveOrder]) -> bytes:
+    records = [order.key[0] + pack(">QHQ", *order.key[1:], order.remaining) for order in queue]
+    header = pack(">QQ", price, len(queue))
+    if len(queue) <= 64:
+        return _hash("gossipbook/1 level", header, *records)
+    tree = {
+        pack(">Q", order.ticket): _hash("gossipbook/1 order", record)
+        for order, record in zip(queue, records, strict=True)
+    }
+    return _hash("gossipbook/1 queue", header, naive_root(tree))
+
+
+def _hash(tag: str, *parts: bytes) -> bytes:
+    return blake3(bytes([len(tag)]) + tag.encode() + b"".join(parts)).digest()
+
+
+def random_commands(
+    random: SeededRandom,
+    count: int,
+    *,
+    authors: int = 4,
+    prices: tuple[int, int] = (1, 7),
+    largest: int = 9,
+    resting: bool = False,
+    ending_from_ms: int | None = None,
+) -> list[tuple[Key, Instruction]]:
+    """A stream in which each author's (seq, index) rises. `resting`: most orders find nobody.
+    `ending_from_ms`: half of them end some commands later, if the first comes at this time and each
+    a millisecond after the one before."""
+    keys = [bytes([65 + author]) * 32 for author in range(authors)]
+    own: dict[bytes, list[tuple[int, int]]] = {key: [] for key in keys}
+    place: dict[bytes, tuple[int, int]] = dict.fromkeys(keys, (0, -1))
+    stream: list[tuple[Key, Instruction]] = []
+    for number in range(count):
+        author = random.choice(keys)
+        seq, index = place[author]
+        seq, index = (seq, index + 1) if random.chance(20_000) else (seq + 1, 0)
+        place[author] = (seq, index)
+        instruction: Instruction
+        if random.chance(40_000 if resting else 36_000) or not own[author]:
+            own[author].append((seq, index))
+            instruction = _random_placement(random, prices, largest, resting)
+        else:
+            target = random.choice(own[author][-12:])
+            if random.chance(2_000):
+                target = (seq + random.below(2), index)
+            if random.chance(26_000):
+                instruction = Cancellation(0, *target)
+            else:
+                instruction = _random_replacement(random, target, prices, largest)
+        may_end = isinstance(instruction, Replacement) or (
+            isinstance(instruction, Placement) and instruction.price > 0
+        )
+        if ending_from_ms is not None and may_end and random.chance(32_768):
+            expires_ms = ending_from_ms + number + random.between(-1, 12)
+            instruction = instruction._replace(expires_ms=max(1, expires_ms))
+        stream.append(((author, seq, index), instruction))
+    return stream
+
+
+def _random_placement(
+    random: SeededRandom, prices: tuple[int, int], largest: int, resting: bool
+) -> Placement:
+    side, lots = random.below(2), random.between(1, largest)
+    price = random.between(*prices)
+    if resting and not random.chance(4_000):
+        return Placement(0, side, price if side == 0 else price + prices[1], lots, 0)
+    if random.chance(6_000):
+        return Placement(0, side, 0, 2 * lots, 1)
+    return Placement(0, side, price, lots, random.choice((0, 0, 0, 0, 1, 2, 3)))
+
+
+def _random_replacement(
+    random: SeededRandom, target: tuple[int, int], prices: tuple[int, int], largest: int
+) -> Replacement:
+    price = random.choice((0, random.between(*prices)))
+    quantity = random.choice((0, random.between(1, largest)))
+    reduce_by = 0
+    if quantity == 0 and (price == 0 or random.chance(20_000)):
+        reduce_by = random.between(1, largest)
+    return Replacement(0, *target, price, quantity, reduce_by)

@@ -1,0 +1,253 @@
+"""What a set of entries amounts to, worked out by hand: sort, apply once, never undo.
+
+Takes the entries of one peer as an unordered pile, and where there are witnesses the seals, which
+say what comes first. Effective timestamps, order and commands are computed here from what authors
+and witnesses signed; the markets are the slow twins.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from itertools import product
+
+import cbor2
+from reference.revisions import NaiveListings, RevisedMarket
+
+from gossipbook.book.payload import Cancellation, Instruction, decode_payload
+from gossipbook.errors import EncodingError
+from gossipbook.genesis import Genesis
+from gossipbook.log.entry import NO_ENTRY, Entry
+from gossipbook.log.fork import ForkProof
+from gossipbook.log.seal import NO_SEAL, Seal, UpgradeSeal
+from gossipbook.peer_view import PeerView
+from gossipbook.sim.simulated_peer import SimulatedPeer
+
+LAST_SEQ = (1 << 63) - 1
+Dated = tuple[int, Entry]  # (effective hlc, entry)
+
+
+def naive_logs(entries: Iterable[Entry]) -> dict[bytes, list[Dated]]:
+    """The log of each author, in the order of seq."""
+    logs: dict[bytes, list[Entry]] = {}
+    for entry in entries:
+        logs.setdefault(entry.author, []).append(entry)
+    dated: dict[bytes, list[Dated]] = {}
+    for author in logs:
+        effective = -1
+        for seq, entry in enumerate(sorted(logs[author], key=lambda entry: entry.seq)):
+            assert entry.seq == seq, f"a log with a gap before {entry}"
+            effective = max(entry.hlc, effective + 1)
+            dated.setdefault(author, []).append((effective, entry))
+    return dated
+
+
+class Replay(dict[str, RevisedMarket]):
+    """The markets by symbol. ``listings`` has their revisions, and the pending approvals."""
+
+    def __init__(self, listings: NaiveListings) -> None:
+        super().__init__(listings.markets)
+        self.listings = listings
+
+
+def replay_of(peer: PeerView, *, until_ms: int, others: Iterable[SimulatedPeer] = ()) -> Replay:
+    """The markets that a peer's logs and seals lead to. What it has dropped of them is looked up on
+    the disks of all ``others``."""
+    entries = [entry for log in peer.replica.logs.values() for entry in log.entries]
+    seals = [seal for seal, _ in peer.final_seals]
+    stores = [other.store for other in others]
+    on_disk = {entry.id: entry for store in stores for entry in (*store.all_entries, *store.asides)}
+    for log in peer.replica.logs.values():
+        before = log.begin_at(log.first).head_id
+        while before != NO_ENTRY:
+            entries.append(on_disk[before])
+            before = on_disk[before].prev
+    sealed = {seal.id: seal for store in stores for seal in (*store.dropped_seals, *store.seals)}
+    before = peer.replica.checkpoints[0].state(peer.genesis).seal_id
+    while before != NO_SEAL:
+        seals.insert(0, sealed[before])
+        before = sealed[before].parent
+    forks = {proof.author: proof.seq for proof in peer.proofs()}
+    return naive_replay(peer.genesis, entries, until_ms=until_ms, seals=seals, forks=forks)
+
+
+def naive_replay(
+    genesis: Genesis,
+    entries: Iterable[Entry],
+    *,
+    until_ms: int,
+    seals: Iterable[Seal] = (),
+    forks: Mapping[bytes, int] = {},
+    after_seal: Callable[
+        [Mapping[bytes, int], list[RevisedMarket], Mapping[bytes, bytes]], None
+    ] = lambda *_: None,
+) -> Replay:
+    """The markets after all that is sealed, and after what else is dated up to ``until_ms`` and
+    answers nothing that is missing; what an author said beyond its fork is not missed.
+
+    ``after_seal`` is called with the sealed length of each log, the markets, and the key that
+    has replaced each old one."""
+    listings = NaiveListings(genesis.origin.markets)
+    logs = naive_logs(entries)
+    read = dict.fromkeys(logs, 0)
+    ended: set[bytes] = set()
+    members = NaiveMembers(genesis)
+    steps_left = genesis.checkpoint_every
+    for seal in seals:
+        covered = []
+        for author, length, head_id in seal.logs:
+            assert author not in ended, f"seal {seal.number} goes on with a log that had ended"
+            assert logs[author][length - 1][1].id == head_id, f"seal {seal.number} was left"
+            covered += logs[author][read[author] : length]
+            read[author] = length
+        cheats = {ForkProof.decode(proof, genesis.network_id).author for proof in seal.proofs}
+        for _, entry in covered:
+            for author, length in entry.names:
+                assert read.get(author, 0) >= length or author in ended | cheats, (
+                    f"seal {seal.number} has {entry}, and not all that it answers"
+                )
+        _apply(listings, covered, not_before_ms=seal.time_ms - 2_000)
+        steps_left -= 1 + sum(max(1, len(_commands(entry, listings))) for _, entry in covered)
+        witnesses, heir_count = members.witnesses, len(members.heirs)
+        closed = (cheats | members.after_seal(covered, ended | cheats, listings.estates())) - ended
+        ended |= closed
+        for author in sorted(closed):
+            _cancel_all(listings, author, seal.time_ms)
+        replaced = list(members.heirs.items())[heir_count:]
+        has_funds = any(market.market.funds for market in listings.markets.values())
+        is_due = steps_left <= 0 or members.witnesses != witnesses or bool(replaced and has_funds)
+        if _change_markets(listings, seal, covered, members, is_checkpoint_due=is_due) or is_due:
+            for (old, new), market in product(replaced, listings.markets.values()):
+                market.inherit(old, new)
+            listings.on_checkpoint()
+            resting = sum(len(market.resting) for market in listings.markets.values())
+            steps_left = max(genesis.checkpoint_every, resting)
+        after_seal(read, list(listings.markets.values()), members.heirs)
+    for market in listings.markets.values():
+        market.final_count = market.trades
+    _apply(listings, _unsealed(logs, read, ended, until_ms=until_ms, forks=forks))
+    return Replay(listings)
+
+
+def _change_markets(
+    listings: NaiveListings,
+    seal: Seal,
+    covered: list[Dated],
+    members: "NaiveMembers",
+    *,
+    is_checkpoint_due: bool,
+) -> bool:
+    """Make the changes that follow a seal, and return whether they force a checkpoint."""
+    is_upgrade = isinstance(seal, UpgradeSeal)
+    assert not (is_upgrade and listings.is_upgraded), f"seal {seal.number} is a second upgrade"
+    listings.is_upgraded |= is_upgrade
+    has_approvals = listings.count([entry for _, entry in _in_order(covered)], members.witnesses)
+    if has_approvals or is_upgrade:
+        listings.make_changes(members.quorum, seal.time_ms, only_new=True)
+    may_revise = has_approvals or is_upgrade or is_checkpoint_due
+    return may_revise and listings.make_changes(members.quorum, seal.time_ms, only_new=False)
+
+
+def _unsealed(
+    logs: dict[bytes, list[Dated]],
+    read: dict[bytes, int],
+    ended: set[bytes],
+    *,
+    until_ms: int,
+    forks: Mapping[bytes, int],
+) -> list[Dated]:
+    """What is due behind the last seal, found by trying again until nothing more is."""
+    found: list[Dated] = []
+    before = -1
+    while before < len(found):
+        before = len(found)
+        for author, log in logs.items():
+            for effective, entry in log[read[author] :]:
+                if effective >> 16 > until_ms or not all(
+                    read.get(named, 0) >= length
+                    or named in ended
+                    or forks.get(named, LAST_SEQ) < length
+                    for named, length in entry.names
+                ):
+                    break
+                found.append((effective, entry))
+                read[author] += 1
+    return found
+
+
+class NaiveMembers:
+    """Who decides, as approvals and forks change it: a change is made once a quorum wants it."""
+
+    def __init__(self, genesis: Genesis) -> None:
+        self.witnesses = set(genesis.witnesses)
+        self.is_majority = genesis.quorum == "majority"
+        self.approvals: dict[bytes, set[bytes]] = {}  # by change
+        self.is_open = genesis.members is None
+        self.heirs: dict[bytes, bytes] = {}  # by the key that each has replaced
+
+    @property
+    def quorum(self) -> int:
+        count = len(self.witnesses)
+        return count // 2 + 1 if self.is_majority else count - (count - 1) // 3
+
+    def after_seal(
+        self, covered: list[Dated], closed: set[bytes], estates: Collection[bytes] = ()
+    ) -> set[bytes]:
+        """What a seal changes that covers these entries; the keys that it removes. ``estates``
+        have funds by name, and so can be replaced in an open network after they have ended."""
+        decide, removed = set(self.witnesses), set()
+        count, quorum = len(decide), self.quorum
+        for _, entry in _in_order(covered):
+            if entry.kind == 1 and entry.author in decide and cbor2.loads(entry.payload)[0] < 3:
+                self.approvals.setdefault(entry.payload, set()).add(entry.author)
+        self.witnesses = self.witnesses - closed or self.witnesses
+        for data, approved in list(self.approvals.items()):
+            what, key, *more = cbor2.loads(data)
+            needed = max(1, min(quorum, count - 1)) if what == 2 and key in decide else quorum
+            if len(approved & decide) < needed:
+                continue
+            del self.approvals[data]
+            new = key if what == 0 else more[0] if what == 2 else None
+            if new in closed | removed or (what == 1 and decide == {key}):
+                continue
+            if what == 0 and more[0]:
+                self.witnesses |= {key}
+            elif what == 1:
+                self.witnesses = self.witnesses - {key} or self.witnesses
+            elif what == 2 and key in self.witnesses:
+                self.witnesses = self.witnesses - {key} | {new}
+            if what == 2 and (key not in closed or key in estates or not self.is_open):
+                self.heirs.setdefault(key, new)
+            removed |= {key} if what else set()
+        return removed
+
+
+def _commands(entry: Entry, listings: NaiveListings) -> tuple[Instruction, ...]:
+    """Return the entry's commands; none at all if one names a revision that does not exist."""
+    try:
+        return decode_payload(entry.payload, len(listings.revisions)) if entry.kind == 0 else ()
+    except EncodingError:
+        return ()
+
+
+def _in_order(dated: list[Dated]) -> list[Dated]:
+    """By time, then author, then seq."""
+    return sorted(dated, key=lambda one: (one[0], one[1].author, one[1].seq))
+
+
+def _apply(listings: NaiveListings, dated: list[Dated], *, not_before_ms: int = 0) -> None:
+    """Apply entries by their time, then author, then seq; no order ends earlier than that."""
+    for effective, entry in _in_order(dated):
+        for index, command in enumerate(_commands(entry, listings)):
+            signed_for = listings.revisions[command.market]
+            market, key = listings.markets[signed_for.symbol], (entry.author, entry.seq, index)
+            market.apply(key, market.converted(command, signed_for), effective >> 16, not_before_ms)
+
+
+def _cancel_all(listings: NaiveListings, author: bytes, time_ms: int) -> None:
+    """Take the resting orders of an author whose log has ended out of the books, oldest first.
+
+    These cancels bear numbers that no entry has: from the last seq down, 256 commands each.
+    """
+    for index, market in enumerate(listings.markets.values()):
+        keys = sorted(order.key for order in market.resting if order.key[0] == author)
+        for place, (_, seq, at) in enumerate(keys):
+            key = author, LAST_SEQ - place // 256, place % 256
+            market.apply(key, Cancellation(index, seq, at), time_ms)

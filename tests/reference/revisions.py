@@ -1,0 +1,221 @@
+"""Reference model of market changes: counts approvals, and converts commands to finer units.
+
+It reads the approvals from their bytes and computes with fractions. It shares no code with
+``MarketTable``, and leaves out the limits on the numbers of markets and of pending approvals.
+"""
+
+from collections.abc import Collection, Iterable
+from datetime import timedelta
+from decimal import Decimal
+from fractions import Fraction
+from struct import iter_unpack
+from typing import NamedTuple
+
+import cbor2
+from reference.matching import Key, NaiveMarket
+
+from gossipbook.book.events import OrderStatus, Trade
+from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
+from gossipbook.genesis import EPOCH, Funds, Market
+from gossipbook.log.entry import Entry
+
+LARGEST = (1 << 63) - 1
+POLICIES = "allow", "cancel-resting", "cancel-incoming", "cancel-both"
+
+
+def factors(old: Market, new: Market) -> tuple[int, int] | None:
+    """Return how many new ticks and lots make one of the old; None unless both are whole."""
+    ticks = Fraction(old.tick_size) / Fraction(new.tick_size)
+    lots = Fraction(old.lot_size) / Fraction(new.lot_size)
+    return (int(ticks), int(lots)) if ticks.denominator == lots.denominator == 1 else None
+
+
+class RevisedMarket(NaiveMarket):
+    """A market whose units may become finer, and which remembers every order's outcome."""
+
+    def __init__(self, market: Market) -> None:
+        super().__init__(market)
+        self.ledger_first = 0
+        """The number of trades before the last checkpoint that precedes the upgrade seal."""
+        self.final_count = 0
+        """The number of sealed trades."""
+        self.older_unit_count = 0
+        """The number of commands that were signed for an earlier revision."""
+        self._pruned: dict[Key, OrderStatus] = {}
+
+    def all_trades(self) -> list[Trade]:
+        return [event for events in self.events for event in events if isinstance(event, Trade)]
+
+    def all_statuses(self) -> dict[Key, OrderStatus]:
+        return self._pruned | self.statuses
+
+    def forget(self) -> None:
+        self._pruned |= self.statuses
+        super().forget()
+
+    def fits(self, market: Market) -> bool:
+        """Return whether every resting order can be expressed in these units."""
+        ticks, lots = factors(self.market, market)
+        return all(max(of.price * ticks, of.remaining * lots) <= LARGEST for of in self.resting)
+
+    def revise(self, market: Market, seal_ms: int = 0) -> None:
+        ticks, lots = factors(self.market, market)
+        for order in self.resting:
+            order.price *= ticks
+            order.quantity *= lots
+            order.remaining *= lots
+        self.lots *= lots
+        self.cancelled *= lots
+        self.notional *= ticks * lots
+        self.change_terms(market, seal_ms)
+
+    def converted(self, command: Instruction, signed_for: Market) -> Instruction:
+        """Return a command in the present units."""
+        if signed_for == self.market or isinstance(command, Cancellation):
+            return command
+        self.older_unit_count += 1
+        ticks, lots = factors(signed_for, self.market)
+        command = command._replace(price=command.price * ticks, quantity=command.quantity * lots)
+        if isinstance(command, Replacement):
+            return command._replace(reduce_by=command.reduce_by * lots)
+        return command
+
+    def _place(self, key: Key, placement: Placement) -> None:
+        if max(placement.price, placement.quantity) <= LARGEST:
+            super()._place(key, placement)
+        else:
+            self._refuse(key, placement, "out-of-range")
+
+    def _replace(self, key: Key, replacement: Replacement) -> None:
+        if max(replacement.price, replacement.quantity) <= LARGEST:
+            super()._replace(key, replacement)
+        else:
+            self._reject("out-of-range")
+
+
+def _read_market(symbol, tick, lot, policy, opens_ms=0, closes_ms=0, rows=b"") -> Market:
+    """As docs/reference/wire.md describes a market."""
+    tick, lot = Decimal(tick.decode()), Decimal(lot.decode())
+    funds = {
+        key if any(key) else None: Funds(lots * lot, cash * tick * lot)
+        for key, cash, lots in iter_unpack(">32sQQ", rows)
+    }
+    opens, closes = [
+        EPOCH + timedelta(milliseconds=ms) if ms else None for ms in (opens_ms, closes_ms)
+    ]
+    return Market(
+        symbol.decode(),
+        tick,
+        lot,
+        POLICIES[policy],
+        funds=funds or None,
+        opens=opens,
+        closes=closes,
+    )
+
+
+def _changeable(market: Market) -> dict[object, object]:
+    """Return what an approval may have merely kept from its base, with a row of funds by key."""
+    return {
+        "policy": market.self_trade,
+        "opens": market.opens,
+        "closes": market.closes,
+        **(market.funds or {}),
+    }
+
+
+class _Approval(NamedTuple):
+    witness: bytes
+    market: Market
+    base: Market | None
+
+
+class NaiveListings:
+    """The markets of a network, as sealed approvals change them."""
+
+    def __init__(self, markets: Iterable[Market]) -> None:
+        self.revisions = list(markets)
+        self.markets = {market.symbol: RevisedMarket(market) for market in self.revisions}
+        self.approvals: list[_Approval] = []
+        self.is_upgraded = False
+
+    def count(self, entries: Iterable[Entry], witnesses: Collection[bytes]) -> bool:
+        """Count the approvals in a seal, and return whether it has any."""
+        self.approvals = [of for of in self.approvals if of.witness in witnesses]
+        found = False
+        for entry in entries:
+            if entry.kind == 1 and entry.author in witnesses:
+                match cbor2.loads(entry.payload):
+                    case [4, fields, base]:
+                        self._count(entry.author, _read_market(*fields), base)
+                        found = True
+        return found
+
+    def _count(self, witness: bytes, market: Market, known: int) -> None:
+        """``known``: the number of revisions up to the one that it replaces; 0 for none."""
+        base = self.revisions[known - 1] if 0 < known <= len(self.revisions) else None
+        if known and (base is None or base.symbol != market.symbol):
+            return
+        if market in self.revisions[known:] or market == self._present(market):
+            return
+        self.approvals = [
+            earlier
+            for earlier in self.approvals
+            if (earlier.witness, earlier.market.symbol) != (witness, market.symbol)
+            or (earlier.market != market and self._is_valid(earlier))
+        ]
+        self.approvals.append(_Approval(witness, market, base))
+
+    def _present(self, market: Market) -> Market | None:
+        return self.markets[market.symbol].market if market.symbol in self.markets else None
+
+    def _is_valid(self, approval: _Approval) -> bool:
+        _, market, base = approval
+        present = self._present(market)
+        if present is None:
+            return True
+        old, new, now = map(_changeable, (base or present, market, present))
+        undoes = any(old.get(term) == new.get(term) != now.get(term) for term in {*old, *now})
+        return market != present and factors(present, market) is not None and not undoes
+
+    def estates(self) -> set[bytes]:
+        """Return the keys with funds by name, given or inherited, that have not been passed on."""
+        return {
+            key
+            for naive in self.markets.values()
+            for key in {*(naive.market.funds or ()), *naive.draws_on} - naive.retired
+        }
+
+    def make_changes(self, quorum: int, seal_ms: int, *, only_new: bool) -> bool:
+        """Make the changes that have a quorum, oldest first. Return whether there were any."""
+        count = len(self.revisions)
+        for market in self.pending() if self.is_upgraded else ():
+            valid = [of for of in self.approvals if of.market == market and self._is_valid(of)]
+            listed = self.markets.get(market.symbol)
+            if len(valid) < quorum or (listed and (only_new or not listed.fits(market))):
+                continue
+            if listed and listed.would_overdraw(market, seal_ms - 2_000):
+                continue
+            if listed:
+                listed.revise(market, seal_ms)
+            else:
+                self.markets[market.symbol] = RevisedMarket(market)
+            self.revisions.append(market)
+            self.approvals = [of for of in self.approvals if of.market != market]
+        return len(self.revisions) > count
+
+    def on_checkpoint(self) -> None:
+        """Before the upgrade, a checkpoint carries neither approvals nor trades."""
+        for market in self.markets.values():
+            market.forget()
+            if not self.is_upgraded:
+                market.ledger_first = market.trades
+        if not self.is_upgraded:
+            self.approvals.clear()
+
+    def pending(self) -> dict[Market, tuple[bytes, ...]]:
+        """Return the witnesses that have approved each market which is not listed like that."""
+        approved: dict[Market, tuple[bytes, ...]] = {}
+        for witness, market, _ in self.approvals:
+            approved[market] = (*approved.get(market, ()), witness)
+        return approved

@@ -1,0 +1,225 @@
+"""The messages of one market: complete candles, gaps, and finer units."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+from support.co_op import FINER_TEA, co_op, pass_checkpoints, tea
+from support.scenario import GENESIS, limit
+from support.web_readers import WebReader, candles_of, compare
+
+import gossipbook as gb
+from gossipbook.services.web import feed
+
+
+class Stream:
+    """A feed of TEA at a simulated peer, and a reader that follows it."""
+
+    def __init__(self, peer: gb.sim.SimulatedPeer, candle: str = "1s") -> None:
+        self.reader = WebReader()
+        self._peer, self._feed = peer, feed.MarketFeed(peer, "TEA", candle)
+        self._noted = len(peer.updates)
+        self.reader.read(json.dumps(self._feed.snapshot()))
+
+    def next_message(self) -> Any:
+        """Return what the feed sends now, after the reader has applied it; None for nothing."""
+        self._peer.depth("TEA")  # settles
+        for update in self._peer.updates[self._noted :]:
+            if update.market == "TEA":
+                self._feed.note(update)
+        self._noted = len(self._peer.updates)
+        text = json.dumps(self._feed.changes())
+        if text != "null":
+            self.reader.read(text)
+        return json.loads(text)
+
+    def outcome(self, order_id: gb.OrderId) -> tuple[str, str, bool]:
+        order = self.reader.orders[str(order_id)]
+        return order["state"], order["filled"], order["final"]
+
+    def volumes(self) -> list[float]:
+        return [candle[5] for _, candle in sorted(self.reader.candles.items())]
+
+
+def self_trade(peer: gb.sim.SimulatedPeer, quantity: int) -> None:
+    peer.place([tea("sell", "20.00", quantity), tea("buy", "20.00", quantity)])
+
+
+# ---------------------------------------------------------------- candles
+
+
+def test_candles_are_whole_or_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, number in (("CHARTED_TRADES", 20), ("MOST_CHARTED", 50)):
+        monkeypatch.setattr(feed, name, number)
+    cluster = gb.sim.Cluster(GENESIS, peers=2, seed=1, watched=True)
+    peer, reader = cluster.peers[0], WebReader()
+
+    def trade(seconds: int) -> None:
+        for second in range(seconds):
+            for number in range(5):
+                cluster.submit(0, limit("sell", 100 + number, 2))
+                cluster.submit(1, limit("buy", 100 + (second + number) % 5, 1))
+                cluster.run_for(0.2)
+
+    trade(8)
+    followed = feed.MarketFeed(peer, "ONE", "1s")
+    reader.read(json.dumps(followed.snapshot()))
+    first, done = min(reader.candles), len(peer.updates)
+    for _ in range(20):
+        trade(1)
+        for update in peer.updates[done:]:
+            followed.note(update)
+        done = len(peer.updates)
+        reader.read(json.dumps(followed.changes()))
+        whole = candles_of(peer.trades("ONE"))
+        assert reader.candles.items() <= whole.items()
+        assert set(reader.candles) == {ms for ms in whole if ms >= first}, "none is missing later"
+    assert first > min(whole), "the oldest were left out"
+    assert len(followed.candles(100)) < len(reader.candles), "it has begun anew"
+
+
+def test_candle_that_outgrows_the_feed_is_removed(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, number in (("CHARTED_TRADES", 2), ("MOST_CHARTED", 3)):
+        monkeypatch.setattr(feed, name, number)
+    witness, _ = co_op().peers
+    stream, volumes = Stream(witness, "1d"), []
+    for _ in range(5):
+        self_trade(witness, 1)
+        stream.next_message()
+        volumes.append(stream.volumes())
+    assert volumes == [[1], [2], [3], [], []]
+
+
+def test_candle_is_left_out_if_late_trades_displace_its_first_trade(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(feed, "CHARTED_TRADES", 121)
+    cluster = co_op()
+    witness, _ = cluster.peers
+    cluster.partition([1])
+    cluster.submit(1, [tea("sell", "5.00", 1), tea("buy", "5.00", 1)] * 120)
+    cluster.run_for(120 - witness.running.local_ms / 1_000 % 60)
+    self_trade(witness, 2)
+    cluster.heal()
+    cluster.run_until_converged()
+    self_trade(witness, 4)
+    trades = witness.trades("TEA")
+    assert [trade.quantity for trade in trades] == [2, *[1] * 120, 4]
+    assert trades[0].time.minute == trades[-1].time.minute != trades[1].time.minute
+    assert Stream(witness, "1m").volumes() == [], "the last minute has a volume of 6, not 4"
+
+
+def test_candles_that_may_lack_pruned_trades_are_left_out() -> None:
+    cluster = co_op()
+    witness, _ = cluster.peers
+    self_trade(witness, 1)
+    pass_checkpoints(witness)
+    cluster.run_for(5)
+    pass_checkpoints(witness)
+    self_trade(witness, 2)
+    assert [trade.quantity for trade in witness.trades("TEA")] == [2]
+    assert Stream(witness, "1d").volumes() == []
+    assert Stream(witness, "5s").volumes() == [2], "only JAM was pruned in this window"
+
+
+# ---------------------------------------------------------------- gaps
+
+
+def test_gap_sends_one_snapshot_without_the_candle_that_lacks_trades() -> None:
+    cluster = co_op()
+    witness, member = cluster.peers
+    self_trade(witness, 1)
+    cluster.run_for(1)
+    days, seconds = Stream(member, "1d"), Stream(member)
+    assert days.volumes() == seconds.volumes() == [1]
+
+    cluster.partition([1])
+    self_trade(witness, 2)
+    pass_checkpoints(witness)
+    cluster.run_for(1)
+    self_trade(witness, 4)
+    cluster.heal()
+    cluster.run_until_converged()
+    for stream in (days, seconds):
+        assert stream.next_message()["type"] == "snapshot"
+        assert stream.next_message() is None
+
+    self_trade(witness, 8)
+    cluster.run_for(1)
+    for stream in (days, seconds):
+        assert stream.next_message()["type"] == "change"
+    assert (days.volumes(), sum(seconds.volumes())) == ([], 4 + 8)
+    compare(member, "TEA", seconds.reader, witness.ledger("TEA", limit=2))
+
+
+def test_orders_that_closed_in_a_gap_follow_once_backfill_has_found_them() -> None:
+    cluster = co_op()
+    witness, member = cluster.peers
+    filled, resting = member.place([tea("buy", "10.00", 5), tea("buy", "9.00", 5)])
+    early = Stream(member)
+    cluster.partition([1])
+    witness.place(tea("sell", "9.00", 7))
+    pass_checkpoints(witness)
+    blocks, witness.store.blocks = witness.store.blocks, {}
+    cluster.heal()
+    cluster.run_until_converged()
+    assert early.next_message()["type"] == "snapshot"
+    late = Stream(member)
+    for stream in (early, late):
+        assert list(stream.reader.orders) == [str(resting.order.order_id)]
+        assert stream.outcome(resting.order.order_id) == ("open", "2", True)
+
+    witness.store.blocks = blocks
+    cluster.run_for(15)
+    for stream in (early, late):
+        assert stream.next_message()["type"] == "change"
+        assert stream.outcome(filled.order.order_id) == ("filled", "5", True)
+        assert stream.next_message() is None
+
+
+def test_snapshot_after_a_gap_has_the_outcome_of_an_old_order() -> None:
+    cluster = co_op()
+    witness, member = cluster.peers
+    old = member.place(tea("buy", "10.00", 5))
+    member.place([gb.MarketOrder("TEA", "buy", quantity=1)] * feed.CLOSED_ORDERS)
+    stream = Stream(member)
+    cluster.partition([1])
+    witness.place(tea("sell", "10.00", 5))
+    pass_checkpoints(witness)
+    cluster.heal()
+    cluster.run_for(10)
+    assert stream.next_message()["type"] == "snapshot"
+    assert stream.outcome(old.order.order_id) == ("filled", "5", True)
+
+
+# ---------------------------------------------------------------- finer units
+
+
+@pytest.mark.parametrize("is_in_gap", [False, True])
+def test_finer_units_leave_no_level_or_open_order_in_the_old_spelling(is_in_gap: bool) -> None:
+    cluster = co_op()
+    witness, member = cluster.peers
+    own = member.place(tea("buy", "10.00", 5))
+    witness.place([tea("sell", "10.00", 1), tea("sell", "11.00", 3)])
+    cluster.run_for(1)
+    stream = Stream(member)
+    assert stream.reader.sides == {"bids": {"10.00": "4"}, "asks": {"11.00": "3"}}
+
+    if is_in_gap:
+        cluster.partition([1])
+    cluster.approve(0, gb.ListMarket(FINER_TEA))
+    if is_in_gap:
+        pass_checkpoints(witness)
+        cluster.heal()
+    cluster.run_for(10)
+    assert stream.next_message()["type"] == ("snapshot" if is_in_gap else "change")
+    assert stream.reader.sides == {"bids": {"10.000": "4.0"}, "asks": {"11.000": "3.0"}}
+    assert stream.reader.orders[str(own.order.order_id)]["price"] == "10.000"
+
+    witness.place(tea("sell", "9.995", "0.5"))
+    cluster.run_for(1)
+    assert [trade["quantity"] for trade in stream.next_message()["trades"]] == ["0.5"]
+    assert stream.volumes() == ([0.5] if is_in_gap else [1, 0.5])
+    compare(member, "TEA", stream.reader)

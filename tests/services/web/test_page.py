@@ -1,0 +1,182 @@
+"""The page of a peer, in a real browser."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime, timedelta
+from time import time
+from typing import TYPE_CHECKING
+
+import pytest
+from support.browser import chromium, pages, place
+from support.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea
+from support.trio_peers import keypair, linked_peers
+
+import gossipbook as gb
+
+web = pytest.importorskip("gossipbook.services.web", reason="needs gossipbook[web]")
+playwright = pytest.importorskip("playwright.sync_api", reason="needs playwright")
+
+from anyio.from_thread import start_blocking_portal  # noqa: E402
+
+if TYPE_CHECKING:
+    from playwright.sync_api import Browser
+
+pytestmark = pytest.mark.long
+expect = playwright.expect
+
+MARKUP = "<img/src=x/onerror=alert(1)>"
+ALICE, BOB, CAROL = "0", "1", "2"  # their addresses
+
+
+@asynccontextmanager
+async def traders(network: gb.MemoryNetwork) -> AsyncIterator[list[str]]:
+    """Links to the pages of Alice and Bob. Carol is the only witness."""
+    names = "alice", "bob", "carol"
+    members = {name: keypair(index).peer_id for index, name in enumerate(names, 1)}
+    markets = [gb.Market("TEA", tick_size="0.5"), gb.Market(MARKUP, tick_size="0.5")]
+    genesis = gb.Genesis(MARKUP, markets, members, witnesses=[members["carol"]])
+    async with (
+        linked_peers(3, genesis=genesis, network=network) as (alice, bob, _),
+        web.serve(alice, port=0) as first,
+        web.serve(bob, port=0) as second,
+    ):
+        yield [first, second]
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with chromium() as launched:
+        yield launched
+
+
+def test_two_pages_trade_while_links_are_cut(browser: Browser) -> None:
+    network = gb.MemoryNetwork()
+    with (
+        start_blocking_portal("trio") as portal,
+        portal.wrap_async_context_manager(traders(network)) as links,
+        pages(browser, *links) as (alice, bob),
+    ):
+        for page in (alice, bob):
+            expect(page.locator("#agreement")).to_have_text("3 peers, one book")
+            expect(page).to_have_url(re.compile("/$"))  # the token is not left in the address
+            page.keyboard.press("2")
+            expect(page.locator("#market")).to_have_value(MARKUP)
+            expect(page.locator("#self")).to_contain_text(MARKUP)
+            expect(page.locator("img")).to_have_count(0)
+
+        portal.call(network.partition, [CAROL])  # without the witness, nothing becomes final
+        for page in (alice, bob):
+            expect(page.locator("#notice")).to_contain_text("Not final")
+        place(alice, "sell", "3", "100")
+        expect(bob.locator("#asks")).to_contain_text("100.0")
+        place(bob, "buy", "1", "100")
+        expect(alice.get_by_title("You sold, may be rolled back")).to_contain_text("100.0")
+        expect(bob.get_by_title("You bought, may be rolled back")).to_contain_text("100.0")
+        expect(bob.locator("#answer")).to_have_text(re.compile("filled · .* · may still change$"))
+
+        portal.call(network.heal)
+        for page in (alice, bob):
+            expect(page.locator("#trades tbody tr")).to_have_class(re.compile("final"))
+            expect(page.locator("#notice")).to_be_empty()
+        expect(bob.locator("#answer")).to_have_text(re.compile("filled · average price 100.0$"))
+
+        portal.call(network.partition, [BOB])  # he buys what Alice cancels
+        expect(bob.locator("#notice")).to_contain_text("Cut off")
+        place(bob, "buy", "2", "100")
+        expect(bob.get_by_title("You bought, may be rolled back")).to_contain_text("2")
+        alice.keyboard.press("x")
+        expect(alice.locator("#orders .state")).to_contain_text("the rest cancelled")
+
+        portal.call(network.heal)
+        rolled_back = bob.get_by_title("You bought, rolled back")
+        expect(rolled_back.locator("td").first).to_have_css("text-decoration-line", "line-through")
+        expect(bob.locator("#position")).to_have_text("+1")
+        expect(bob.locator("#fills tbody tr")).to_have_count(1)
+        bob.clock.set_fixed_time(time() + 3_600)
+        bob.reload()
+        expect(rolled_back).to_contain_text("rolled back")
+        expect(bob.locator("#rollbacks")).to_contain_text(f"You did not buy 2 {MARKUP} at 100.0")
+        bob.get_by_role("button", name="Dismiss").click()
+        expect(bob.locator("#rollbacks")).to_be_hidden()
+        expect(bob.locator("#bids")).to_contain_text("100.0")  # his order is open again
+        expect(bob.locator("#trades tbody tr")).to_have_count(1)
+
+
+def test_open_page_follows_listings_finer_units_and_a_gap(browser: Browser) -> None:
+    network = gb.MemoryNetwork()
+    opening = gb.open_peers(CO_OP, 2, witnesses=1, network=network)
+    with (
+        start_blocking_portal("trio") as portal,
+        portal.wrap_async_context_manager(opening) as (witness, peer),
+        portal.wrap_async_context_manager(web.serve(peer, port=0)) as link,
+        pages(browser, link) as (page,),
+    ):
+        bids = page.locator("#bids tr:not([data-price=''])")
+        portal.call(peer.place, tea("buy", "10.00", 5))
+        expect(bids).to_have_attribute("data-price", "10.00")
+
+        portal.call(witness.approve, gb.ListMarket(FINER_TEA))
+        portal.call(witness.approve, gb.ListMarket(gb.Market("RUM")))
+        expect(page.locator("#market option")).to_have_text(["TEA", "JAM", "RUM"])
+        expect(bids).to_have_attribute("data-price", "10.000")
+        expect(bids).to_have_class("own")
+        for key in ("b", "ArrowUp"):
+            page.keyboard.press(key)
+        expect(page.locator("[name=quantity]")).to_have_value("0.5")
+
+        portal.call(network.partition, [peer])
+        portal.call(witness.place, tea("sell", "10.000", 5))
+        portal.call(pass_live_checkpoints, witness)
+        portal.call(network.heal)
+        expect(page.locator("#orders .state")).to_have_text(re.compile("^filled"))
+        expect(bids).to_have_count(0)
+
+
+def test_page_shows_available_funds_and_follows_the_hours_by_the_peers_clock(
+    browser: Browser,
+) -> None:
+    own, now, hour = keypair(1).peer_id, datetime.now(UTC), timedelta(hours=1)
+    market = gb.Market("TEA", funds=gb.Funds(5, 500), opens=now + hour, closes=now + 2 * hour)
+    genesis = gb.Genesis("class", [market, gb.Market("JAM")], [own], witnesses=[own])
+    ahead_s = 0
+    opening = gb.open_peer(genesis, keypair(1), clock=lambda: time() + ahead_s)
+    with (
+        start_blocking_portal("trio") as portal,
+        portal.wrap_async_context_manager(opening) as peer,
+        portal.wrap_async_context_manager(web.serve(peer, port=0)) as link,
+        pages(browser, link) as (page,),
+    ):
+        hours, send, funds = map(page.locator, ("#hours", "#send", "#available dd"))
+
+        def relist(*, clear: tuple[str, ...] = (), **terms: datetime) -> None:
+            portal.call(peer.approve, gb.ListMarket(gb.Market("TEA", **terms), clear=clear))
+
+        expect(hours).to_have_text(re.compile(r"^Opens at .+, until "))
+        expect(send).to_have_text("Not open yet")
+        expect(send).to_be_disabled()
+
+        ahead_s = 3_600
+        expect(hours).to_have_text(re.compile("^Open until "))
+        place(page, "buy", "2", "100")
+        expect(funds).to_have_text(["5", "300"])
+        expect(page.locator("[name=quantity]")).to_be_empty()
+        place(page, "sell", "6", "101")
+        expect(page.locator("#answer")).to_contain_text("rejected: it needs more funds")
+
+        relist(opens=now + 1.5 * hour)  # a break, in which the order rests
+        expect(send).to_have_text("Not open yet")
+        page.get_by_label("Cancel #1").click()
+        expect(funds).to_have_text(["5", "500"])
+
+        ahead_s = 7_200
+        expect(hours).to_have_text(re.compile("^Closed since "))
+        expect(send).to_have_text("Market closed")
+        relist(closes=gb.HALTED)
+        expect(hours).to_have_text("Halted")
+        relist(clear=("closes", "funds"))
+        expect(send).to_be_enabled()
+        expect(hours).to_be_hidden()
+        expect(page.locator("#available")).to_be_hidden()

@@ -1,0 +1,414 @@
+"""Trading on the page, in a real browser: its guards, own fills, retries and accessibility."""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from decimal import Decimal
+from functools import partial
+from pathlib import Path
+from shutil import which
+from time import time_ns
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+import pytest
+from support.browser import (
+    FAILED_REQUEST,
+    chromium,
+    pages,
+    place,
+    profile,
+    serious_violations,
+    window,
+)
+from support.co_op import tea
+from support.nginx import NGINX, nginx
+from support.trio_peers import keypair, linked_peers, until
+
+import gossipbook as gb
+
+web = pytest.importorskip("gossipbook.services.web", reason="needs gossipbook[web]")
+playwright = pytest.importorskip("playwright.sync_api", reason="needs playwright")
+
+from anyio.from_thread import BlockingPortal, start_blocking_portal  # noqa: E402
+
+if TYPE_CHECKING:
+    from playwright.sync_api import Browser, Page, Route
+
+pytestmark = pytest.mark.long
+expect = playwright.expect
+
+FORMULA = '=1+1;@A1,"x"'
+"""A market's symbol that a spreadsheet would evaluate."""
+MEMBERS = {"alice": keypair(1).peer_id, "bob": keypair(2).peer_id}
+MARKETS = [
+    gb.Market("TEA", tick_size="0.01", funds=gb.Funds(5_000, 1_000_000)),
+    gb.Market("JAM", tick_size="0.001", lot_size="0.5"),
+    gb.Market(FORMULA),
+]
+BATCH = 256
+PHONE = {"viewport": {"width": 390, "height": 844}, "has_touch": True, "is_mobile": True}
+
+
+@dataclass
+class Shop:
+    """Alice has the page. Bob is the only witness, so her trades stay tentative without him."""
+
+    portal: BlockingPortal
+    network: gb.MemoryNetwork
+    has_witness: bool
+    alice: gb.Peer
+    bob: gb.Peer
+    link: str
+
+    def place(self, peer: gb.Peer, *orders: gb.LimitOrder) -> None:
+        """Place orders, and wait until both peers have them."""
+        submit = peer.place if self.has_witness else peer.submit
+        for start in range(0, len(orders), BATCH):
+            self.portal.call(submit, list(orders[start : start + BATCH]))
+        self.portal.call(until, lambda: self.alice.root == self.bob.root, "the peers agree")
+
+    def open_orders(self) -> list[tuple[Decimal, Decimal | None]]:
+        """Return the remaining quantity and the price of Alice's open orders."""
+        return [(order.remaining, order.price) for order in self.portal.call(self.alice.orders)]
+
+    def roll_back_a_purchase(self, page: Page) -> None:
+        """Let Alice buy 2 TEA at 100 on the page, while Bob cancels his offer. The rollback comes
+        when the network heals."""
+        self.place(self.bob, tea("sell", "100", 2))
+        self.portal.call(self.network.partition, [self.alice])
+        self.portal.call(self.bob.cancel_orders, "TEA")
+        place(page, "buy", "2", "100")
+        expect(page.locator("#fills tbody tr").first).to_contain_text("not final")
+
+
+@asynccontextmanager
+async def serving(
+    network: gb.MemoryNetwork, witnesses: list[gb.PeerId], **options: Any
+) -> AsyncIterator[tuple[gb.Peer, gb.Peer, str]]:
+    genesis = gb.Genesis("shop", MARKETS, MEMBERS, witnesses=witnesses)
+    async with (
+        linked_peers(2, genesis=genesis, network=network) as (alice, bob),
+        web.serve(alice, port=0, **options) as link,
+    ):
+        yield alice, bob, link
+
+
+@contextmanager
+def open_shop(*, has_witness: bool = True, **options: Any) -> Iterator[Shop]:
+    network, witnesses = gb.MemoryNetwork(), [MEMBERS["bob"]] if has_witness else []
+    with (
+        start_blocking_portal("trio") as portal,
+        portal.wrap_async_context_manager(serving(network, witnesses, **options)) as served,
+    ):
+        yield Shop(portal, network, has_witness, *served)
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with chromium() as launched:
+        yield launched
+
+
+@pytest.fixture
+def shop() -> Iterator[Shop]:
+    with open_shop() as opened:
+        yield opened
+
+
+@pytest.fixture
+def page(browser: Browser, shop: Shop) -> Iterator[Page]:
+    with pages(browser, shop.link) as (opened,):
+        yield opened
+
+
+def jam(side: gb.Side, price: str, quantity: int | str) -> gb.LimitOrder:
+    return gb.LimitOrder("JAM", side, price=price, quantity=quantity)
+
+
+def decline(page: Page, warning: str) -> None:
+    """Expect this warning, and answer as a second Enter does."""
+    expect(page.get_by_role("alertdialog")).to_contain_text(warning)
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("alertdialog")).to_be_hidden()
+
+
+# ---------------------------------------------------------------- the price check
+
+
+def test_order_that_would_sweep_the_book_needs_confirmation(shop: Shop, page: Page) -> None:
+    shop.place(shop.bob, tea("sell", "100", 1), tea("sell", "105", 1), tea("sell", "120", 2))
+    expect(page.locator("#sizes")).to_have_text("tick 0.01 · lot 1")
+
+    place(page, "buy", "3", "1000")
+    expect(page.locator("#value")).to_have_text("3 000")
+    decline(page, "up to 120.00: more than 5 % above the best price, 100.00")
+    expect(page.locator("#answer")).to_have_text("Not sent.")
+    assert shop.portal.call(shop.alice.trades, "TEA") == []
+
+    page.get_by_label("Type").select_option("market")
+    expect(page.locator("#value")).to_have_text("about 325.00")
+    page.locator("#send").click()
+    expect(page.get_by_role("alertdialog")).to_contain_text("an average price of 108.3333")
+    page.get_by_role("button", name="Send anyway").click()
+    expect(page.locator("#answer")).to_contain_text("filled · average price 108.3333")
+    expect(page.locator("#holdings dd")).to_have_text(
+        ["+3", "−325.00", "3 at 108.3333", "0", "5 003", "999 675.00"]
+    )
+
+
+def test_price_check_begins_beyond_five_percent_on_both_sides(shop: Shop, page: Page) -> None:
+    bids = [tea("buy", price, 1) for price in ("100", "95", "94.99")]
+    shop.place(shop.bob, *bids, tea("sell", "200", 1), tea("sell", "210", 1))
+
+    place(page, "sell", "3", "1")
+    decline(page, "down to 94.99: more than 5 % below the best price, 100.00")
+    place(page, "buy", "3", "210.01")  # the book holds only 2
+    decline(page, "1 would rest in the book at 210.01")
+    place(page, "sell", "2", "1")
+    expect(page.locator("#answer")).to_contain_text("filled · average price 97.50")
+    place(page, "buy", "3", "210")
+    expect(page.locator("#answer")).to_contain_text("2 of 3 filled · average price 205.00")
+
+
+# ---------------------------------------------------------------- open orders
+
+
+def test_order_in_another_market_is_listed_amended_and_cancelled(shop: Shop, page: Page) -> None:
+    shop.place(shop.bob, jam("sell", "10", 1), jam("sell", "20", 9))
+    shop.place(shop.alice, jam("buy", "9", 4))
+    row, dialog = page.locator("#orders li"), page.locator("#amendment")
+    expect(row).to_contain_text("JAM buy 4.0 at 9.000")
+
+    page.get_by_role("button", name="Amend #1").click()
+    page.keyboard.type("90\n")
+    decline(page, "up to 20.000: more than 5 % above the best price, 10.000")
+    dialog.get_by_label("Price").fill("9.0005")
+    page.keyboard.press("Enter")
+    expect(dialog).to_contain_text("not a multiple of the tick size, 0.001")
+    assert shop.open_orders() == [(4, 9)]
+
+    dialog.get_by_label("Price").fill("9,5")
+    dialog.get_by_label("Remaining").fill("3")
+    shop.place(shop.bob, jam("sell", "9", 2))  # this fill must not be ordered again
+    page.keyboard.press("Enter")
+    expect(row).to_contain_text("at 9.500")
+    assert shop.open_orders() == [(1, Decimal("9.5"))]
+
+    page.get_by_role("button", name="Cancel #1").click()
+    expect(row).to_have_count(0)
+    assert shop.open_orders() == []
+
+
+@pytest.mark.parametrize("second_click_count", [2, 1], ids=["double click", "two taps"])
+def test_second_click_on_cancel_cancels_no_other_order(
+    shop: Shop, page: Page, second_click_count: int
+) -> None:
+    shop.place(shop.alice, *(tea("buy", price, 1) for price in ("1", "2", "3")))
+    rows = page.locator("#orders li")
+    expect(rows).to_have_count(3)
+    if second_click_count == 1:  # the rows must hold still, however slow this machine is
+        page.evaluate("() => { window.setTimeout = () => 1; }")
+    rows.first.get_by_role("button", name="Cancel").click()
+    moved = rows.first if second_click_count == 1 else rows.last
+    expect(moved).to_contain_text("cancelled")
+
+    page.mouse.down(click_count=second_click_count)
+    page.mouse.up(click_count=second_click_count)
+    place(page, "sell", "1", "9")  # a second cancellation would have been sent before this
+    expect(rows).to_have_count(4)
+    assert len(shop.open_orders()) == 3
+
+
+def test_seventh_window_places_an_order(browser: Browser, shop: Shop) -> None:
+    with pages(browser, *[shop.link] * 7) as windows:
+        place(windows[-1], "buy", "1", "7")
+        for page in windows:
+            expect(page.locator("#bids")).to_contain_text("7.00")
+
+
+def test_decimal_comma_works_in_an_english_browser(browser: Browser, shop: Shop) -> None:
+    with pages(browser, f"{shop.link}&market=JAM", locale="en-US", **PHONE) as (page,):
+        page.locator("[name=quantity]").tap()
+        page.keyboard.insert_text("1,5")  # as an on-screen keypad does, without key events
+        page.locator("[name=price]").fill("1,250")
+        page.locator("#send").tap()
+        expect(page.get_by_role("alertdialog")).to_contain_text("read as 1.250, not as 1 250")
+        page.get_by_role("button", name="Send anyway").tap()
+        expect(page.locator("#answer")).to_contain_text("buy 1.5 at 1.250: open")
+
+
+# ---------------------------------------------------------------- fills
+
+
+def test_csv_has_all_fills_and_no_formula(browser: Browser, shop: Shop) -> None:
+    order = partial(gb.LimitOrder, FORMULA, price=7)
+    shop.place(shop.bob, *[order("sell", quantity=1)] * 1_001)  # more than a page of the API
+    shop.place(shop.alice, order("buy", quantity=1_003), order("sell", quantity=2))
+    with pages(browser, shop.link) as (page,):
+        page.keyboard.press("3")
+        rows = page.locator("#fills tbody tr.final")
+        expect(rows).to_have_count(50)
+        expect(rows.locator("td:nth-child(2)")).to_have_text(["alice"] * 2 + ["bob"] * 48)
+        with page.expect_download() as download:
+            page.get_by_role("button", name="Download CSV").click()
+        with download.value.path().open(encoding="utf-8-sig", newline="") as file:
+            fills = list(csv.DictReader(file))
+
+    columns = ("side", "quantity", "value", "counterparty_name")
+    assert [tuple(fill[column] for column in columns) for fill in fills] == [
+        *[("buy", "1", "7", "bob")] * 1_001,
+        ("sell", "2", "14", "alice"),
+        ("buy", "2", "14", "alice"),
+    ]
+    assert len({fill["trade_id"] for fill in fills}) == 1_002
+    assert {fill["market"] for fill in fills} == {"'=1+1;'@A1,\"x\""}
+    assert all(fill["order_id"].startswith("'=") for fill in fills)
+
+
+def test_fills_without_witnesses_come_from_the_stream(browser: Browser) -> None:
+    with open_shop(has_witness=False) as shop, pages(browser, shop.link) as (page,):
+        shop.place(shop.bob, tea("buy", "5", 2))
+        place(page, "sell", "2", "5")
+        expect(page.locator("#fills td")).to_have_text(
+            ["sold 2 at 5.00", "bob", re.compile(":"), "not final"]
+        )
+        expect(page.locator("#position")).to_have_text("−2")
+        expect(page.locator("#download")).to_be_hidden()
+
+
+def test_rollback_in_another_market_is_shown(shop: Shop, page: Page) -> None:
+    shop.roll_back_a_purchase(page)
+    with page.expect_websocket(lambda socket: "market=JAM" in socket.url) as stream:
+        page.locator("#market").select_option("JAM")
+    assert "market=TEA" in stream.value.url
+    shop.portal.call(shop.network.heal)
+    expect(page.locator("#rollbacks")).to_contain_text("You did not buy 2 TEA at 100.00")
+
+
+def test_rollback_while_the_page_is_closed_is_found_and_a_final_trade_is_not(
+    shop: Shop, page: Page
+) -> None:
+    shop.place(shop.bob, tea("sell", "99", 1))
+    shop.portal.call(shop.network.partition, [shop.alice])
+    place(page, "buy", "1", "99")
+    expect(page.locator("#fills tbody tr")).to_contain_text("not final")
+    page.goto("about:blank")
+    shop.portal.call(shop.network.heal)
+    shop.place(shop.bob, tea("sell", "100", 2))
+    # Her first trade is then in neither the snapshot nor the newest 1,000.
+    shop.place(shop.bob, *[tea("sell", "99", 1)] * 1_000, tea("buy", "99", 1_000))
+    shop.portal.call(shop.network.partition, [shop.alice])
+    shop.portal.call(shop.bob.cancel_orders, "TEA")
+    shop.portal.call(shop.alice.submit, tea("buy", "100", 2))
+
+    page.goto(shop.link)
+    expect(page.locator("#fills tbody tr").first).to_contain_text("not final")
+    page.goto("about:blank")
+    shop.portal.call(shop.network.heal)
+    shop.portal.call(until, lambda: shop.alice.position("TEA").quantity == 1, "the rollback")
+    page.goto(shop.link)
+    expect(page.locator("#rollbacks li")).to_have_text([re.compile("not buy 2 TEA at 100.00")])
+
+
+# ---------------------------------------------------------------- requests
+
+
+def test_writes_whose_responses_are_lost_are_applied_once(browser: Browser, shop: Shop) -> None:
+    losses = {"POST": 3, "PATCH": 1, "DELETE": 1}
+
+    def lose_response(route: Route) -> None:
+        if not losses.get(route.request.method):
+            return route.continue_()
+        losses[route.request.method] -= 1
+        route.fetch()
+        return route.abort()
+
+    with pages(browser, shop.link, tolerated=(FAILED_REQUEST,)) as (page,):
+        page.route("**/api/orders*", lose_response)
+        place(page, "buy", "5", "10")
+        expect(page.locator("#answer")).to_contain_text("it is not applied twice")
+        page.keyboard.press("Enter")
+        expect(page.locator("#answer")).to_contain_text("#1 buy 5 at 10.00: open")
+
+        page.get_by_role("button", name="Amend #1").click()
+        page.get_by_label("Remaining").fill("3")
+        page.keyboard.press("Enter")
+        expect(page.locator("#amendment")).to_be_hidden()
+        assert shop.open_orders() == [(3, 10)]
+
+        with page.expect_response(lambda response: response.request.method == "DELETE") as retry:
+            page.keyboard.press("x")
+        assert retry.value.json()["refused"] is None
+    assert losses == {"POST": 0, "PATCH": 0, "DELETE": 0}
+
+
+def test_client_ids_rise_when_the_clock_is_set_back(shop: Shop, page: Page) -> None:
+    used = [time_ns() + 10**15]  # by another program, whose clock was ahead
+    shop.portal.call(partial(shop.alice.submit, tea("buy", "1", 1), client_id=used[0]))
+    for year in (2020, 2010):
+        page.clock.set_fixed_time(datetime(year, 1, 1, tzinfo=UTC))
+        page.reload()
+        expect(page.locator("#send")).to_be_enabled()
+        with page.expect_response(lambda response: response.request.method == "POST") as placed:
+            place(page, "buy", "1", "1")
+        used.append(int(placed.value.json()["client_id"]))
+    assert used[0] < used[1] < used[2]
+
+
+def test_private_peer_shows_nothing_until_the_page_has_the_token(browser: Browser) -> None:
+    with (
+        open_shop(private=True, token="a(b)/c=") as shop,
+        profile(browser, tolerated=(FAILED_REQUEST,)) as context,
+    ):
+        page = context.new_page()
+        page.goto(shop.link.partition("#")[0])
+        expect(page.locator("#notice")).to_contain_text("open the link with its token")
+        page.goto(shop.link)
+        expect(page.locator("#position")).to_have_text("0")
+        place(page, "buy", "1", "7")
+        expect(page.locator("#bids")).to_contain_text("7.00")
+
+
+@pytest.mark.skipif(not (NGINX and which("openssl")), reason="needs nginx and openssl")
+def test_page_trades_under_a_sub_path_behind_tls(browser: Browser, tmp_path: Path) -> None:
+    with open_shop(private=True) as shop:
+        direct = urlsplit(shop.link)
+        with shop.portal.wrap_async_context_manager(nginx(tmp_path, direct.port)) as proxy:
+            address = f"https://127.0.0.1:{proxy.port}/tea/"
+            with pages(browser, f"{address}#{direct.fragment}", ignore_https_errors=True) as (
+                page,
+            ):
+                expect(page).to_have_url(address)
+                place(page, "buy", "1", "7")
+                expect(page.locator("#bids")).to_contain_text("7.00")
+
+
+# ---------------------------------------------------------------- accessibility
+
+
+@pytest.mark.parametrize(
+    "options", [{"color_scheme": "light"}, {"color_scheme": "dark", **PHONE}], ids=["wide", "phone"]
+)
+def test_axe_finds_nothing_serious(browser: Browser, shop: Shop, options: dict[str, Any]) -> None:
+    shop.place(shop.bob, tea("sell", "99", 1), tea("buy", "90", 3))
+    shop.place(shop.alice, tea("buy", "99", 1), tea("sell", "150", 1), jam("buy", "1", 1))
+    with profile(browser, **options) as context:
+        page = window(context, shop.link)
+        shop.roll_back_a_purchase(page)
+        shop.portal.call(shop.network.heal)
+        expect(page.locator("#rollbacks")).to_be_visible()
+        assert serious_violations(page) == []
+        assert page.evaluate("document.documentElement.scrollWidth") == page.viewport_size["width"]
+
+        page.get_by_role("button", name="Amend #1.2").click()
+        assert serious_violations(page) == []
+        page.keyboard.type("151,000")
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("alertdialog")).to_be_visible()
+        assert serious_violations(page) == []

@@ -1,0 +1,278 @@
+"""Funds and trading hours in the HTTP API: its routes, and the messages of its stream."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime, timedelta
+from time import time
+from typing import Any
+
+import httpx
+import pytest
+import trio
+from support.co_op import pass_checkpoints, tea
+from support.trio_peers import at_address, keypair, linked_peers, until
+from support.virtual_time import real_time, virtual_time
+
+import gossipbook as gb
+from gossipbook.genesis import time_at
+from gossipbook.services import web
+from gossipbook.services.web.feed import MarketFeed
+from gossipbook.services.web.subjects import PeerSubject, describe
+from gossipbook.util.clocks import VIRTUAL_EPOCH_S
+
+KEYS = [keypair(number) for number in (1, 2, 3)]
+ALICE, BOB, CAROL = [key.peer_id for key in KEYS]
+FUNDED = gb.Market("TEA", funds=gb.Funds(5, 500))
+ORDER = {"market": "TEA", "side": "buy", "price": "100", "quantity": "2"}
+
+
+def network_of(market: gb.Market) -> gb.Genesis:
+    """Return a network of this market and one without terms. Alice is its only witness."""
+    members = {"alice": ALICE, "bob": BOB, "carol": CAROL}
+    markets = [market, gb.Market("JAM")]
+    return gb.Genesis("class", markets, members, witnesses=[ALICE], checkpoint_every=64)
+
+
+def amounts(quantity: int, cash: int) -> dict[str, str]:
+    return {"quantity": str(quantity), "cash": str(cash)}
+
+
+# ---------------------------------------------------------------- routes
+
+
+@asynccontextmanager
+async def client_of(peer: gb.Peer) -> AsyncIterator[httpx.AsyncClient]:
+    headers = {"authorization": "Bearer secret"}
+    async with (
+        web.serve(peer, port=0, token="secret") as link,
+        httpx.AsyncClient(
+            base_url=link.partition("#")[0], headers=headers, trust_env=False, timeout=60
+        ) as client,
+    ):
+        yield client
+
+
+async def get(client: httpx.AsyncClient, path: str) -> Any:
+    return (await client.get(path)).raise_for_status().json()
+
+
+@real_time
+async def test_routes_return_terms_and_available_funds_by_name_or_key() -> None:
+    funds = {None: gb.Funds(5, 500), CAROL: gb.Funds(cash=7)}
+    market = gb.Market("TEA", funds=funds, closes=datetime(2999, 1, 1, tzinfo=UTC))
+    async with (
+        gb.open_peer(network_of(market), KEYS[1], alone=True) as bob,  # nothing becomes final
+        client_of(bob) as client,
+    ):
+        plain = {"market": "JAM", "tick_size": "1", "lot_size": "1"}
+        hours = {"state": "open", "opens": None, "closes": "2999-01-01T00:00:00.000+00:00"}
+        summary = plain | hours | {"market": "TEA", "has_funds": True}
+        assert (await get(client, "/api/peer"))["markets"] == [summary, plain]
+        rows = [{"peer_id": None, **amounts(5, 500)}, {"peer_id": CAROL.hex(), **amounts(0, 7)}]
+        rest = {"self_trade": "allow", "funds": rows}
+        assert await get(client, "/api/market?market=TEA") == summary | rest
+        rest |= {"closes": None, "funds": None, "has_funds": False}
+        assert await get(client, "/api/market?market=JAM") == plain | hours | rest
+
+        await client.post("/api/orders", json=ORDER)
+        own = {"market": "TEA", "peer_id": BOB.hex(), "name": "bob"}
+        assert await get(client, "/api/available?market=TEA") == own | amounts(5, 300)
+        assert await get(client, "/api/available?market=TEA&final=true") == own | amounts(5, 500)
+        for author in ("Carol", CAROL.hex()):
+            other = await get(client, f"/api/available?market=TEA&author={author}")
+            assert (other["name"], other["quantity"], other["cash"]) == ("carol", "0", "7")
+        unlimited = await get(client, "/api/available?market=JAM")
+        assert (unlimited["quantity"], unlimited["cash"]) == (None, None)
+
+
+@real_time
+async def test_rejected_orders_and_changes_name_funds_or_hours_as_the_reason() -> None:
+    async with gb.open_peer(network_of(FUNDED), KEYS[0]) as alice, client_of(alice) as client:
+
+        async def send(method: str, body: object = None, **query: str) -> Any:
+            response = await client.request(method, "/api/orders", params=query, json=body)
+            return response.raise_for_status().json()
+
+        order_id = (await send("POST", ORDER))["id"]
+        large = await send("POST", ORDER | {"quantity": "4"})
+        assert (large["state"], large["reason"]) == ("rejected", "insufficient-funds")
+        raised = await send("PATCH", {"price": "251"}, id=order_id)
+        assert (raised["price"], raised["refused"]) == ("100", "insufficient-funds")
+
+        await alice.approve(gb.ListMarket(gb.Market("TEA", opens=datetime(2999, 1, 1, tzinfo=UTC))))
+        await until(lambda: bool(alice.genesis.market("TEA").opens), "the hours have changed")
+        early = await send("POST", ORDER)
+        assert (early["state"], early["reason"]) == ("rejected", "market-closed")
+        assert (await send("PATCH", {"price": "99"}, id=order_id))["refused"] == "market-closed"
+        cancelled = await send("DELETE", id=order_id)
+        assert (cancelled["state"], cancelled["refused"]) == ("cancelled", None)
+
+
+@real_time
+async def test_slow_clock_gets_status_503_and_places_nothing() -> None:
+    genesis, network = network_of(FUNDED), gb.MemoryNetwork()
+    options = {"genesis": genesis, "alone": True, "clock": lambda: time() - 90}
+    async with (
+        linked_peers(2, genesis=genesis, network=network),
+        at_address(network, 3, "2", "0", "1", **options) as carol,
+        client_of(carol) as client,
+    ):
+        await until(lambda: "behind most" in (carol.submit_obstacle or ""), "clocks are compared")
+        response = await client.post("/api/orders", json=ORDER)
+        assert (response.status_code, response.json()["error"]) == (503, "ClockError")
+        assert "behind most peers' clocks" in (await get(client, "/api/peer"))["obstacle"]
+        assert carol.entry_count == 0
+
+
+# ---------------------------------------------------------------- messages about the peer
+
+
+@virtual_time
+async def test_state_is_sent_at_the_moment_of_opening_closing_and_halting() -> None:
+    start = datetime.fromtimestamp(VIRTUAL_EPOCH_S, UTC)
+    opens, closes = start + timedelta(seconds=2.25), start + timedelta(seconds=4.5)
+    first_sent_s: dict[str, float] = {}
+
+    def record(message: Any, is_whole: bool) -> None:
+        name = message.get("event") or message["markets"][0]["state"]
+        first_sent_s.setdefault(name, trio.current_time())
+
+    genesis = network_of(gb.Market("TEA", opens=opens, closes=closes))
+    async with gb.open_peer(genesis, KEYS[0]) as alice, trio.open_nursery() as nursery:
+        nursery.start_soon(PeerSubject(alice).run, record)
+        await trio.sleep_until(6)
+        await alice.approve(gb.ListMarket(gb.Market("TEA", closes=gb.HALTED)))
+        await trio.sleep(2)
+        nursery.cancel_scope.cancel()
+    assert [first_sent_s[state] for state in ("pre-open", "open", "closed")] == [0, 2.25, 4.5]
+    assert first_sent_s["halted"] == first_sent_s["NetworkContinued"]
+
+
+@virtual_time
+async def test_status_does_not_grow_with_the_table_of_funds() -> None:
+    sizes = []
+    for keys in ([ALICE], [ALICE, BOB, CAROL]):
+        market = gb.Market("TEA", funds=dict.fromkeys(keys, gb.Funds(5, 500)))
+        async with gb.open_peer(network_of(market), KEYS[0]) as alice:
+            sizes.append(len(json.dumps(describe(alice))))
+    assert sizes[0] == sizes[1]
+
+
+# ---------------------------------------------------------------- messages about a market
+
+
+class FundsReader:
+    """Follows the feed of TEA at one peer of a cluster."""
+
+    def __init__(self, cluster: gb.sim.Cluster, index: int) -> None:
+        self._cluster, self._peer = cluster, cluster.peers[index]
+        self._feed, self._noted = MarketFeed(self._peer, "TEA", "1s"), len(self._peer.updates)
+        self.first = self._feed.snapshot()["available"]
+
+    def sent_after(self, seconds: float) -> Any:
+        """Return `available` of the next message after this time, or "unchanged"."""
+        self._cluster.run_for(seconds)
+        self._peer.depth("TEA")  # settles
+        for update in self._peer.updates[self._noted :]:
+            if update.market == "TEA":
+                self._feed.note(update)
+        self._noted = len(self._peer.updates)
+        return (self._feed.changes() or {}).get("available", "unchanged")
+
+
+def classroom(market: gb.Market = FUNDED) -> gb.sim.Cluster:
+    cluster = gb.sim.Cluster(network_of(market), peers=3, keypairs=KEYS, watched=True)
+    cluster.run_for(2)
+    return cluster
+
+
+def test_funds_are_sent_when_orders_reserve_trade_and_expire() -> None:
+    cluster = classroom()
+    reader = FundsReader(cluster, 1)
+    assert reader.first == amounts(5, 500)
+    bid = gb.LimitOrder("TEA", "buy", price=100, quantity=3, expires=timedelta(seconds=3))
+    cluster.submit(1, bid)
+    assert reader.sent_after(0.5) == amounts(5, 200)
+    cluster.submit(2, tea("sell", "101", 1))
+    assert reader.sent_after(0.5) == "unchanged"
+    cluster.submit(2, tea("sell", "100", 1))
+    assert reader.sent_after(0.5) == amounts(6, 200)
+    assert reader.sent_after(2) == amounts(6, 400)
+
+
+def test_funds_are_sent_after_a_rollback() -> None:
+    cluster = classroom()
+    offer = cluster.submit(2, tea("sell", "90", 2))
+    cluster.run_for(1)
+    reader = FundsReader(cluster, 1)
+    cluster.partition([1])
+    cluster.submit(2, gb.CancelOrder(offer.order_id))
+    cluster.submit(1, gb.MarketOrder("TEA", "buy", quantity=2))
+    assert reader.sent_after(1) == amounts(7, 320)
+    cluster.heal()
+    assert reader.sent_after(5) == amounts(5, 500)
+
+
+def test_funds_are_sent_when_terms_add_raise_halt_and_clear_them() -> None:
+    cluster = classroom(gb.Market("TEA"))
+    reader = FundsReader(cluster, 1)
+    assert reader.first is None
+    cluster.peers[1].place(tea("buy", "100", 1))
+    for change, expected in (
+        (gb.ListMarket(FUNDED), amounts(5, 400)),
+        (gb.ListMarket(gb.Market("TEA", funds={BOB: gb.Funds(9, 500)})), amounts(9, 400)),
+        (gb.ListMarket(gb.Market("TEA", closes=gb.HALTED)), amounts(9, 500)),
+        (gb.ListMarket(gb.Market("TEA"), clear="funds"), None),
+    ):
+        cluster.approve(0, change)
+        assert reader.sent_after(1) == expected
+
+
+def test_inherited_funds_are_sent_after_a_key_replacement() -> None:
+    cluster = classroom()
+    cluster.peers[1].place(tea("buy", "50", 1))
+    reader = FundsReader(cluster, 1)
+    cluster.crash(2)
+    cluster.approve(0, gb.Replace(CAROL, BOB))
+    assert reader.sent_after(1) == amounts(10, 950)
+
+
+def test_closed_market_is_read_again_only_after_a_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = classroom()
+    bob, reads = cluster.peers[1], []
+    bob.place(tea("buy", "100", 1))
+    cluster.approve(0, gb.ListMarket(gb.Market("TEA", closes=gb.HALTED)))
+    cluster.run_for(5)
+    reader, available = FundsReader(cluster, 1), bob.available
+    monkeypatch.setattr(bob, "available", lambda market: reads.append(market) or available(market))
+    assert (reader.sent_after(1), reads) == ("unchanged", [])
+    cluster.approve(0, gb.ListMarket(gb.Market("TEA", funds=gb.Funds(6, 500))))
+    assert reader.sent_after(1) == amounts(6, 500)
+
+
+def test_trade_from_before_the_close_changes_the_funds_of_a_closed_market() -> None:
+    cluster = classroom()
+    closes = time_at(cluster.peers[0].running.local_ms) + timedelta(seconds=2)
+    cluster.approve(0, gb.ListMarket(gb.Market("TEA", closes=closes)))
+    cluster.peers[1].place(tea("buy", "100", 1))
+    reader = FundsReader(cluster, 1)
+    cluster.partition([1])
+    cluster.submit(2, tea("sell", "100", 1))
+    assert reader.sent_after(3) == amounts(5, 500)
+    cluster.heal()
+    assert reader.sent_after(5) == amounts(6, 400)
+
+
+def test_snapshot_after_a_gap_has_the_funds_that_missed_trades_left() -> None:
+    cluster = classroom()
+    alice, bob, _ = cluster.peers
+    bob.place(tea("buy", "100", 2))
+    reader = FundsReader(cluster, 1)
+    cluster.partition([1])
+    alice.place(tea("sell", "100", 2))
+    pass_checkpoints(alice)
+    cluster.heal()
+    assert reader.sent_after(5) == amounts(7, 300)

@@ -1,0 +1,158 @@
+"""Backpressure bounds an author's backlog, and never stands between a trader and its cancels."""
+
+import pytest
+import trio
+from support.scenario import GENESIS, cluster_of, limit
+
+import gossipbook as gb
+from gossipbook.protocol.messages import KINDS, News
+from gossipbook.services.health import problems
+
+TIGHT = gb.GossipConfig(backlog_bytes=0)
+"""Backpressure applies from the first unsealed entry."""
+FAR = gb.Link((0.1, 0.1))
+WITNESS, OTHER = 0, 4
+
+
+def with_waiting_order(index=WITNESS, client_id=None):
+    """Return a cluster in which one order awaits its seal, its receipt, and a second that waits."""
+    cluster = cluster_of(5, witnesses=4, config=TIGHT, link=FAR, settled_s=4)
+    receipt = cluster.submit(index, limit())
+    waiting = cluster.submit_nowait(index, limit(price=99), client_id)
+    cluster.run_for(0.02)
+    assert not waiting.done
+    return cluster, receipt, waiting
+
+
+@pytest.mark.parametrize("index", [WITNESS, OTHER])
+def test_order_beyond_the_window_is_signed_once_the_backlog_is_sealed(index):
+    cluster, receipt, waiting = with_waiting_order(index)
+    while not cluster.peers[index].is_final(receipt):
+        assert not waiting.done
+        cluster.step()
+    cluster.run_for(0.005)
+    assert waiting.receipts
+
+
+def test_cancel_passes_waiting_orders():
+    cluster, receipt, waiting = with_waiting_order()
+    cancel = cluster.submit_nowait(WITNESS, [limit(price=98), gb.CancelOrder(receipt.order_id)])
+    cluster.run_for(0.005)
+    assert cancel.receipts and not waiting.done
+
+
+def test_cancel_with_a_client_id_keeps_the_order_of_ids():
+    cluster, receipt, waiting = with_waiting_order(client_id=1)
+    without_id = cluster.submit_nowait(WITNESS, limit(price=98))
+    cancel = cluster.submit_nowait(WITNESS, gb.CancelOrder(receipt.order_id), 2)
+    later = cluster.submit_nowait(WITNESS, limit(price=97), 3)
+    cluster.run_for(0.005)
+    assert waiting.receipts[0].command_id < cancel.receipts[0].command_id
+    assert not without_id.done and not later.done
+
+
+def test_approval_passes_waiting_orders():
+    cluster, _, waiting = with_waiting_order()
+    cluster.approve(WITNESS, gb.ListMarket(gb.Market("NEW")))
+    assert cluster.peers[WITNESS].replica.head(cluster.peers[WITNESS].peer_id).length == 2
+    assert not waiting.done
+
+
+def test_blocking_submit_of_the_simulator_still_advances_no_time():
+    cluster, _, _ = with_waiting_order()
+    before = cluster.now
+    assert cluster.submit(WITNESS, limit()).order_id
+    assert cluster.now == before
+
+
+@pytest.mark.parametrize("index", [WITNESS, OTHER])
+def test_waiting_ends_within_two_seconds_when_the_peer_is_cut_off(index):
+    cluster, _, waiting = with_waiting_order(index)
+    cluster.partition([index])
+    cluster.run_for(2)
+    later = [cluster.submit_nowait(index, limit()) for _ in range(3)]
+    cluster.run_for(0.01)
+    assert waiting.receipts and all(pending.receipts for pending in later)
+
+
+@pytest.mark.parametrize(("index", "within_s"), [(WITNESS, 2), (OTHER, 5.3)])
+def test_waiting_ends_when_the_quorum_is_lost(index, within_s):
+    cluster, _, waiting = with_waiting_order(index)
+    cluster.crash(1)
+    cluster.crash(2)
+    cluster.run_for(within_s)
+    assert waiting.receipts
+
+
+def test_seals_that_leave_out_the_backlog_do_not_keep_an_author_waiting():
+    cluster = cluster_of(5, witnesses=4, config=TIGHT, settled_s=4)
+    author = cluster.peers[OTHER]
+    author.outgoing = lambda frame: frame[1] != KINDS.index(News)
+    receipt = cluster.submit(OTHER, limit())
+    waiting = cluster.submit_nowait(OTHER, limit())
+    for _ in range(11):
+        cluster.submit(WITNESS, limit(market="TWO"))
+        cluster.run_for(0.5)
+    assert author.finality.seal > 10 and not author.finality.stalled
+    assert waiting.receipts and not author.is_final(receipt)
+
+
+def test_network_without_witnesses_has_no_backpressure():
+    cluster = cluster_of(3, witnesses=0, config=TIGHT, settled_s=2)
+    for _ in range(3):
+        pending = cluster.submit_nowait(0, limit())
+        cluster.run_for(0.005)
+        assert pending.receipts
+
+
+def flood(cluster, seconds, batch):
+    """Submit as fast as peer 0 may, up to 40 calls a second. Return its largest backlog."""
+    pending, largest = None, 0
+    for _ in range(40 * seconds):
+        if pending is None or pending.done:
+            pending = cluster.submit_nowait(0, batch)
+        cluster.run_for(0.025)
+        largest = max(largest, cluster.peers[0].statistics().unsealed_entries)
+    return largest
+
+
+@pytest.mark.long
+def test_overload_leaves_a_short_backlog_and_keeps_the_links_busy():
+    link, config = gb.Link(bandwidth=10_000), gb.GossipConfig(backlog_bytes=8_000)
+    cluster = cluster_of(4, witnesses=4, link=link, config=config, settled_s=4)
+    batch = [limit("buy"), limit("sell")] * 50
+    largest = flood(cluster, 20, batch)
+    (entry,) = cluster.peers[0].replica.logs[cluster.peers[0].peer_id].entries[-1:]
+    entries_per_s = link.bandwidth / entry.size_bytes
+    assert largest < 3 * entries_per_s
+    assert len(cluster.receipts) / len(batch) > 0.5 * 20 * entries_per_s
+    cluster.run_for(3)
+    assert cluster.peers[0].finality.complete
+
+
+@pytest.mark.parametrize("delay_s", [0.025, pytest.param(0.4, marks=pytest.mark.long)])
+def test_window_grows_until_a_steady_load_no_longer_waits(delay_s):
+    config = gb.GossipConfig(backlog_bytes=500)
+    cluster = cluster_of(4, witnesses=4, link=gb.Link((delay_s,) * 2), config=config, settled_s=12)
+    flood(cluster, 2 if delay_s < 0.1 else 22, limit())
+    before = len(cluster.receipts)
+    flood(cluster, 2, limit())
+    assert len(cluster.receipts) - before >= 76
+
+
+@pytest.mark.trio
+async def test_real_peer_withdraws_a_waiting_order_on_timeout_and_stays_healthy(autojump_clock):
+    keys = [gb.Keypair.from_seed(bytes([number]) * 32) for number in range(4)]
+    genesis = gb.Genesis("backpressure", GENESIS.markets, [key.peer_id for key in keys])
+    async with gb.open_peers(genesis, 4, keypairs=keys, link=FAR, config=TIGHT) as (peer, *_):
+        await trio.sleep(4)
+        await peer.submit(limit())
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(peer.submit, limit(price=99))
+            await trio.sleep(0.05)
+            assert peer.statistics().queued_submits == 1
+            assert peer.can_submit and problems(peer) == {}
+            assert len(await peer.cancel_orders()) == 1
+            nursery.cancel_scope.cancel()
+        await trio.sleep(2)
+        assert peer.orders() == []

@@ -1,0 +1,93 @@
+"""`continue_network` can be called again: it makes the same network, or says why not."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from support.store_files import tamper
+
+import gossipbook as gb
+from gossipbook.replica.stored import NEVER, Write
+from gossipbook.storage.offline_peer import read_store
+from gossipbook.storage.sqlite.database import LogFile
+
+KEYS = [gb.Keypair.from_seed(bytes([number]) * 32) for number in range(4)]
+TEA, SOL = gb.Market("TEA"), gb.Market("SOL")
+CLUB = gb.Genesis("club", [TEA], {f"p{number}": key.peer_id for number, key in enumerate(KEYS)})
+WITH_SOL = CLUB.changed(markets=[TEA, SOL])
+
+
+@pytest.fixture
+def stores(tmp_path: Path) -> list[Path]:
+    """The stores of four witnesses before the first seal."""
+    paths = [tmp_path / f"{number}.db" for number in range(4)]
+    for path, key in zip(paths, KEYS, strict=True):
+        file = LogFile(path, CLUB, key.peer_id)
+        file.append(Write(votes_from=1))
+        file.close()
+    return paths
+
+
+def test_called_again_it_makes_the_same_network_and_its_file(stores: list[Path]) -> None:
+    word, file = gb.last_word(stores[1], KEYS[1]), stores[0].with_name("next.network")
+    made = gb.continue_network(stores[0], file, WITH_SOL, [word])
+    file.unlink()
+    assert gb.continue_network(stores[0], file, WITH_SOL, [word]) == made == gb.Genesis.load(file)
+    assert gb.continue_network(stores[0], file, words=[word]) == made
+    assert made.names == gb.Genesis.load(file).names == CLUB.names
+
+
+def test_other_terms_make_another_network_and_no_file_is_lost(stores: list[Path]) -> None:
+    """Each archive is kept, too, although no seal was made in between."""
+    store, file = stores[0], stores[0].with_name("next.network")
+    first = gb.continue_network(store, file, accept_loss=True)
+    with pytest.raises(gb.UsageError, match=r"next.network' has another network; name another"):
+        gb.continue_network(store, file, WITH_SOL, accept_loss=True)
+    second = gb.continue_network(store, f"{file}-2", WITH_SOL, accept_loss=True)
+    assert second.follows(first.network_id) and gb.Genesis.load(file) == first
+    archives = [read_store(f"{store}.until-{number}") for number in (0, 1)]
+    assert [archive.genesis for archive in archives] == [CLUB, first]
+
+
+def damage(store: Path) -> None:
+    tamper(store, "INSERT INTO sealing VALUES (x'01', 2, 1, x'02', x'03')")
+
+
+def test_tools_refuse_a_damaged_store_every_time_and_leave_it_alone(stores: list[Path]) -> None:
+    damage(stores[0])
+    before = stores[0].read_bytes()
+    for _ in range(2):
+        with pytest.raises(gb.UsageError, match="the store is damaged"):
+            gb.last_word(stores[0], KEYS[0])
+        with pytest.raises(gb.UsageError, match="the store is damaged"):
+            gb.continue_network(stores[0], stores[0].with_name("next"), accept_loss=True)
+    assert stores[0].read_bytes() == before
+
+
+def test_last_word_is_not_repeated_from_a_repaired_store(stores: list[Path]) -> None:
+    gb.last_word(stores[0], KEYS[0])
+    damage(stores[0])
+    with closing(LogFile(stores[0], CLUB, KEYS[0].peer_id)) as file:
+        assert file.load().votes_from > NEVER, "it still never votes"
+    with pytest.raises(gb.UsageError, match="has lost its votes"):
+        gb.last_word(stores[0], KEYS[0])
+    word = gb.last_word(stores[1], KEYS[1])
+    with pytest.raises(gb.UsageError, match="1 of 2 are here"):
+        gb.continue_network(stores[0], stores[0].with_name("next"), words=[word])
+
+
+def test_interrupted_continue_gives_no_last_word_to_a_witness_without_votes(
+    stores: list[Path], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*arguments: object) -> None:
+        raise OSError(28, "No space left on device")
+
+    with closing(LogFile(stores[0], CLUB, KEYS[0].peer_id)) as file:
+        file.append(Write(votes_from=NEVER))
+    monkeypatch.setattr(LogFile, "go_on", fail)
+    with pytest.raises(gb.StoreError, match="No space left"):
+        gb.continue_network(stores[0], stores[0].with_name("next"), accept_loss=True)
+    with pytest.raises(gb.UsageError, match="has lost its votes"):
+        gb.last_word(stores[0], KEYS[0])

@@ -1,0 +1,98 @@
+"""A store gives back what was final, on whichever branch it stood."""
+
+import pytest
+from reference.authors import START_MS, TestAuthor, at, buy, sell
+from support.scenario import cluster_of, trade
+
+from gossipbook.genesis import Genesis, Market
+from gossipbook.gossip.interface import Persist
+from gossipbook.log.clock import Instant
+from gossipbook.log.entry import signed_header
+from gossipbook.log.fork import prove_fork
+from gossipbook.log.seal import FINAL, NO_SEAL, Seal, SealedLog, Vote
+from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.randomness import SeededRandom
+from gossipbook.replica.stored import StoredState
+from gossipbook.sim.checkers import replay
+from gossipbook.storage.offline_peer import StoredPeer
+
+KEYS = [TestAuthor(number).author for number in (1, 2, 3, 4)]
+GENESIS = Genesis("witnessed", [Market("AAA"), Market("BBB")], KEYS, START_MS)
+NETWORK = GENESIS.network_id
+WITNESSES = [TestAuthor(number, GENESIS) for number in (1, 2, 3, 4)]
+
+
+def sealed_branch(votes: int = 3) -> tuple[StoredState, list[bytes]]:
+    """A store in which an author's entry 2 stands twice, and a seal took in the one that did not
+    count; and the ids of the log that does."""
+    trunk = TestAuthor(4, GENESIS)
+    for step in range(4):
+        trunk.write(buy(10 + step), hlc=at(step))
+    branch = trunk.branch(2)
+    aside = branch.write(sell(11), hlc=at(9))
+    proof = prove_fork(NETWORK, signed_header(aside), signed_header(trunk.entries[2]))
+    assert proof is not None
+    seal = Seal.make(NETWORK, 1, NO_SEAL, START_MS + 99, [SealedLog(trunk.author, 3, aside.id)])
+    return StoredState(
+        entries=list(trunk.entries),
+        proofs=[proof],
+        clock_high_water=at(9),
+        own_length=0,
+        votes_from=1,
+        asides=[aside],
+        seals=[seal],
+        votes=[
+            Vote(1, 0, FINAL, seal.id, witness.author).signed_by(witness.keypair, NETWORK)
+            for witness in WITNESSES[:votes]
+        ],
+    ), [entry.id for entry in branch.entries]
+
+
+def test_a_store_gives_the_branch_that_was_sealed() -> None:
+    stored, ids = sealed_branch()
+    peer = StoredPeer(GENESIS, KEYS[0], stored)
+    assert [final.seal for final in peer.final_seals] == stored.seals
+    assert [entry.id for entry in peer.replica.merged_entries()] == ids
+    (trade,) = peer.trades("AAA")  # with the author's own order, which only this branch meets
+    assert trade.price == 11
+
+
+def test_a_peer_that_starts_again_has_the_branch_that_was_sealed() -> None:
+    stored, ids = sealed_branch()
+    keypair = WITNESSES[0].keypair
+    protocol = GossipProtocol(GENESIS, keypair, random=SeededRandom(1), stored=stored)
+    assert protocol.replica.sealed.number == 1
+    assert [entry.id for entry in protocol.replica.merged_entries()] == ids
+    now = Instant(0, START_MS * 1_000 + 60_000_000)
+    written = [output for output in protocol.start(now) if isinstance(output, Persist)]
+    assert protocol._saver._unsaved == [] == written, "what the store holds is written again"
+
+
+@pytest.mark.parametrize("votes", [0, 2])
+def test_a_seal_without_a_quorum_is_not_taken_for_final(votes: int) -> None:
+    stored, ids = sealed_branch(votes)
+    peer = StoredPeer(GENESIS, KEYS[0], stored)
+    assert peer.final_seals == []
+    assert [entry.id for entry in peer.replica.merged_entries()] == ids[:2]
+
+
+def test_a_store_gives_the_answers_of_its_peer() -> None:
+    cluster = cluster_of(5, seed=2, witnesses=4)
+    trade(cluster, 40, at=[0, 1, 2, 3, 4])
+    cluster.equivocate(3)
+    trade(cluster, 40, at=[0, 1, 2, 4])
+    cluster.run_for(2)
+    cluster.run_until_converged(10)
+    cluster.run_for(1)  # all is written
+    running = cluster.peers[0]
+    stored = StoredPeer(cluster.genesis, running.peer_id, running.store)
+    assert [final.seal for final in stored.final_seals] == [
+        final.seal for final in running.final_seals
+    ]  # a certificate may have gained a vote
+    assert stored.root == running.root
+    assert stored.trades("ONE", final=True) == running.trades("ONE", final=True) != []
+    assert replay(stored)["ONE"].digest().root == running.book("ONE").root
+    told, was = stored.finality, running.finality
+    assert told is not None and was is not None
+    assert (told.seal, told.needed, told.witnesses) == (was.seal, 3, 3)
+    assert (was.needed, was.witnesses, told.present) == (3, 3, 0)

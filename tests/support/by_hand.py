@@ -1,0 +1,95 @@
+"""One protocol object, driven by a test: inputs in, outputs out."""
+
+from reference.authors import GENESIS, START_MS, buy
+
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.interface import (
+    Input,
+    LinkId,
+    LinkUp,
+    Output,
+    Persist,
+    Persisted,
+    Received,
+    Send,
+    SetTimer,
+    Submit,
+    TimerFired,
+)
+from gossipbook.identity import Keypair
+from gossipbook.log.clock import Instant
+from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.protocol.messages import (
+    Message,
+    decode_message,
+    encode_message,
+)
+from gossipbook.randomness import SeededRandom
+
+CONFIG = GossipConfig()
+FRAME_BYTES = CONFIG.max_frame_bytes
+
+
+def key(number: int) -> Keypair:
+    return Keypair.from_seed(bytes([number]) * 32)
+
+
+class Peer:
+    """A protocol object with a clock of the test's own."""
+
+    def __init__(
+        self, *bootstrap: bytes, alone: bool = True, config: GossipConfig = CONFIG
+    ) -> None:
+        self.now_us = 1_000_000
+        self.protocol = GossipProtocol(
+            GENESIS,
+            key(1),
+            random=SeededRandom(1),
+            bootstrap=bootstrap,
+            alone=alone,
+            config=config,
+        )
+        self.outputs = self.protocol.start(self.now())
+
+    def now(self) -> Instant:
+        return Instant(self.now_us, START_MS * 1_000 + self.now_us)
+
+    def give(self, what: Input) -> list[Output]:
+        outputs = self.protocol.handle(what, self.now())
+        if isinstance(what, TimerFired):
+            timers = [output for output in outputs if isinstance(output, SetTimer)]
+            assert all(timer.at_us > self.now_us for timer in timers), "it fires without end"
+        return outputs
+
+    def link(self, link: LinkId, number: int, address: bytes, *, dialled: bool) -> list[Output]:
+        return self.give(LinkUp(link, key(number).peer_id, address, dialled))
+
+    def hear(self, link: LinkId, message: Message) -> list[Output]:
+        return self.give(Received(link, encode_message(message)))
+
+    def wait(self, delay_us: int) -> list[Output]:
+        """Let the timer fire as often as it is due in so much time."""
+        until_us = self.now_us + delay_us
+        outputs: list[Output] = []
+        while self.now_us < until_us:
+            self.now_us = min(self.now_us + 1_000, until_us)
+            outputs += self.give(TimerFired())
+        return outputs
+
+    def submit(self, price: int) -> list[Output]:
+        outputs = self.give(Submit(price, (buy(price),)))
+        *_, token = [output.token for output in outputs if isinstance(output, Persist)]
+        return self.give(Persisted(token))
+
+
+def of(outputs: list[Output], kind: type) -> list[Output]:
+    return [output for output in outputs if isinstance(output, kind)]
+
+
+def said(outputs: list[Output], kind: type, link: LinkId | None = None) -> list[Message]:
+    messages = [
+        decode_message(output.data, max_size=FRAME_BYTES)
+        for output in outputs
+        if isinstance(output, Send) and link in (None, output.link)
+    ]
+    return [message for message in messages if isinstance(message, kind)]

@@ -1,0 +1,363 @@
+"""Fault schedules for market changes and the ledger, checked against an independent replay.
+
+Witnesses list and revise markets while members change, peers fail or stay away past pruning, and
+some are Byzantine. Half of the networks begin without the upgrade seal. To play many::
+
+    PYTHONPATH=tests python -m support.ledger_stories 2000
+"""
+
+from __future__ import annotations
+
+import argparse
+import time
+import traceback
+from collections import Counter
+from contextlib import suppress
+from datetime import timedelta
+from decimal import Decimal
+from typing import Any
+from unittest.mock import patch
+
+from reference.replay import Replay, replay_of
+from reference.revisions import LARGEST, POLICIES
+from support.late_activation import RollingUpgrade
+from support.ledger_checks import check_against_replay, check_own_orders, missing_blocks
+from support.witness_stories import ChangingStory
+
+import gossipbook as gb
+from gossipbook.sim.adversaries import (
+    Adversary,
+    Equivocator,
+    FalseBlocks,
+    FalseStates,
+    FalseUpgrades,
+    RevisionGuesser,
+)
+from gossipbook.sim.simulated_peer import SimulatedPeer
+
+STEPS = 8, 20
+BACKFILL_S = 60
+"""Enough for three retries, if the links that are asked first lack a block as well."""
+
+
+def play_ledger_story(seed: int) -> Counter[str]:
+    """Play one schedule, and return counts of what happened. Raises AssertionError."""
+    story = LedgerStory(seed)
+    with (
+        patch("gossipbook.ledger.builder.MAX_ROWS", story.random.choice([2, 512])),
+        patch("gossipbook.consensus.activation.CALM_US", story.random.choice([2, 600]) * 1_000_000),
+    ):
+        for _ in range(story.random.between(*STEPS)):
+            story.step()
+        story.end()
+    return story.tally
+
+
+class LedgerStory(ChangingStory):
+    """A ``ChangingStory`` with market changes, absences, full disks and damaged memory."""
+
+    CLUSTER = RollingUpgrade
+    WITNESS_COUNTS = (4,) * 18 + (5, 7)
+    MOST_PEERS = 6
+    cluster: RollingUpgrade
+
+    def __init__(self, seed: int) -> None:
+        self.adversaries: list[Adversary] = []
+        super().__init__(seed)
+        self.wanted: dict[gb.Market, set[int]] = {}  # with those who have tried to approve it
+        self.listing_approvals: list[tuple[int, gb.Market]] = []
+        self.pages: list[tuple[str, gb.LedgerPage]] = []  # read during the faults
+        if not self.is_closed and self.random.below(2):
+            index = self.cluster.join()
+            self.unsound.add(index)
+            self._begin(RevisionGuesser(self.cluster, index), FalseBlocks(self.cluster, index))
+        if self.random.below(2):
+            self.cluster.begin_outdated(withhold_sums=self.random.below(3) > 0)
+            for _ in range(self.random.between(2, 5)):
+                self._trade_round()
+
+    def _turn_byzantine(self, index: int) -> None:
+        cluster, random = self.cluster, self.random
+        if random.below(4):
+            self._begin(FalseUpgrades(cluster, index, interval_s=0.3))
+        if random.below(2):
+            self._begin(RevisionGuesser(cluster, index))
+        kind = random.choice([FalseBlocks, FalseBlocks, FalseBlocks, FalseStates, Equivocator])
+        self._begin(kind(cluster, index, interval_s=0.3))  # the last one filters its frames
+
+    def _begin(self, *adversaries: Adversary) -> None:
+        for adversary in adversaries:
+            adversary.begin()
+            self.adversaries.append(adversary)
+
+    # ---------------------------------------------------------------- steps
+
+    def step(self) -> None:
+        random, cluster = self.random, self.cluster
+        peer, dice = cluster.peers[random.choice(self.honest)], random.below(100)
+        if dice < 20 or not self.wanted:
+            self.wanted.setdefault(self._any_listing(), set())
+        elif dice < 28:
+            self._stay_away(peer)
+        elif dice < 31:
+            cluster.failing_ledgers.add(peer.index)
+        elif dice < 35:
+            cluster.set_store_failing(peer.index, True)
+            self.tally["full disks"] += 1
+        elif dice < 45:
+            self._free_disks()
+        elif dice < 49 and peer.alive:
+            market, what = random.choice(peer.genesis.markets), random.choice(["book", "trades"])
+            self.tally["damaged memories"] += bool(cluster.corrupt(peer.index, market.symbol, what))
+        elif dice < 52 and peer.alive:
+            self._read_ledger(peer)
+        elif dice < 55 and peer.alive and not peer.replica.is_upgraded:
+            self._try_to_approve(peer, gb.Upgrade())
+        if cluster.outdated and random.below(3) == 0:
+            cluster.upgrade(random.choice(sorted(cluster.outdated)))
+        self._approve_listings(chance=40_000)
+        self._submit_at_some()
+        super().step()
+
+    def _stay_away(self, peer: SimulatedPeer) -> None:
+        """Let a peer leave with orders on their way, while the others pass several checkpoints."""
+        if not peer.alive or not self._may_crash(peer.index):
+            return
+        self._end_faults_but_liars()
+        self._submit(peer, 3)
+        self.cluster.run_for(self.random.choice([0.01, 0.1, 0.5]))
+        self.cluster.leave(peer.index)
+        self.tally["absences"] += 1
+        for _ in range(self.random.between(3, 5)):
+            self._approve_listings(chance=40_000)
+            self._trade_round()
+
+    def _end_faults_but_liars(self) -> None:
+        self.cluster.heal()
+        self._free_disks()
+        for index in self.honest:
+            if not self.cluster.peers[index].alive:
+                self.cluster.restart(index)
+
+    def _free_disks(self) -> None:
+        self.cluster.failing_ledgers.clear()
+        for peer in self.cluster.peers:
+            if peer.store.failing:
+                self.cluster.set_store_failing(peer.index, False)
+
+    def _may_crash(self, index: int) -> bool:
+        return super()._may_crash(index) and not self.cluster.peers[index].store.failing
+
+    def _read_ledger(self, peer: SimulatedPeer) -> None:
+        symbol = self.random.choice(peer.genesis.markets).symbol
+        if not peer.corrupted:
+            with suppress(gb.HistoryForgotten):
+                self.pages.append((symbol, peer.ledger(symbol)))
+
+    # ---------------------------------------------------------------- trading
+
+    def _trade_round(self) -> None:
+        for peer in self.random.sample(self._up(), min(2, len(self._up()))):
+            self._submit(peer, 6)
+        self.cluster.run_for(0.35)
+
+    def _submit_at_some(self) -> None:
+        for peer in self.random.sample(self._up(), min(1, len(self._up()))):
+            self._submit(peer, self.random.between(1, 4))
+
+    def _submit(self, peer: SimulatedPeer, count: int) -> None:
+        self.cluster.submit_nowait(peer.index, [self._order(peer) for _ in range(count)])
+
+    def _order(self, peer: SimulatedPeer) -> gb.Command:
+        """Return a command in the finest units that the peer knows."""
+        random, markets = self.random, peer.genesis.markets
+        market = random.choice([markets[0], random.choice(markets)])
+        price = random.between(99, 101) + random.below(2) * market.tick_size
+        quantity = random.between(1, 5) + random.below(2) * market.lot_size
+        side, dice = random.choice(["buy", "sell"]), random.below(100)
+        if dice < 16 and not peer.corrupted and (resting := peer.orders(market.symbol)):
+            order_id = random.choice(resting).order_id
+            changes = {"price": price}, {"quantity": quantity}, {"reduce_by": quantity}
+            if dice < 7:
+                return gb.CancelOrder(order_id)
+            return gb.ReplaceOrder(order_id, **random.choice(changes))
+        if dice < 20:
+            return gb.MarketOrder(market.symbol, side, quantity=quantity)
+        if dice == 99 and random.below(3) == 0:  # it blocks finer ticks while it rests
+            side, price = "sell", market.ticks_to_price(LARGEST // 3)
+        terms: Any = random.choice(_TERMS)
+        return gb.LimitOrder(market.symbol, side, price=price, quantity=quantity, **terms)
+
+    # ---------------------------------------------------------------- listings
+
+    def _any_listing(self) -> gb.Market:
+        """Return a new symbol or a revision. It may conflict with another that is pending."""
+        random, genesis = self.random, self.cluster.genesis
+        if random.below(3) == 0:
+            return gb.Market(f"NEW{random.below(3)}", random.choice(["1", "1", "0.5"]))
+        old = random.choice([genesis.markets[0], random.choice(genesis.markets)])
+        tick, lot = (
+            _finer(size, random.choice([1, 2, 5])) for size in (old.tick_size, old.lot_size)
+        )
+        return gb.Market(old.symbol, tick, lot, random.choice([old.self_trade] * 6 + [*POLICIES]))
+
+    def _approve_listings(self, *, chance: int) -> None:
+        for market, tried in self.wanted.items():
+            for peer in self._up():
+                is_due = peer.index not in tried and self.random.chance(chance)
+                if is_due and self._try_to_approve(peer, gb.ListMarket(market)):
+                    tried.add(peer.index)
+
+    def _try_to_approve(self, peer: SimulatedPeer, change: gb.ListMarket | gb.Upgrade) -> bool:
+        """Return whether the peer has approved the change, or has refused it with a reason."""
+        is_able = peer.can_submit and not peer.store.failing
+        if not is_able or peer.index in self.cluster.outdated:
+            return False
+        try:
+            self.cluster.approve(peer.index, change)
+        except gb.UsageError:
+            return True
+        except gb.GossipbookError:
+            return False
+        if isinstance(change, gb.ListMarket):
+            self.listing_approvals.append((peer.index, change.market))
+        return True
+
+    # ---------------------------------------------------------------- the end
+
+    def _end_faults(self) -> None:
+        self._free_disks()
+        super()._end_faults()
+
+    def end(self) -> None:
+        """End the faults, activate the upgrade, and compare every member with the replay."""
+        cluster = self.cluster
+        self._end_faults()
+        for index in sorted(cluster.outdated):
+            cluster.upgrade(index)
+        self._activate()
+        self._approve_listings(chance=65_536)
+        self._trade_round()
+        for adversary in self.adversaries:
+            if isinstance(adversary, RevisionGuesser):
+                adversary.done = True  # or there would always be an unsealed entry
+        self._repair_memories()
+        super().end()
+
+    def _activate(self) -> None:
+        asked: set[int] = set()
+
+        def is_upgraded() -> bool:
+            for peer in self._up():
+                is_due = peer.index not in asked and peer.peer_id in peer.membership.witnesses
+                if is_due and self._try_to_approve(peer, gb.Upgrade()):
+                    asked.add(peer.index)
+            return any(peer.replica.is_upgraded for peer in self._up())
+
+        until_s = self.cluster.now + 2
+        while not is_upgraded() and self.cluster.now < until_s:
+            self.cluster.run_for(0.1)
+        self.cluster.withholds_sums = False  # the quorum may need peer 0
+        self._wait(is_upgraded, "the upgrade is not activated", within_s=90)
+
+    def _repair_memories(self) -> None:
+        """Damage is noticed at a checkpoint, so trade until every damaged peer has passed one."""
+        damaged = [peer for peer in self._members() if peer.corrupted]
+        sealed = max(peer.replica.sealed.number for peer in self._up())
+
+        def is_repaired() -> bool:
+            if all(peer.running.checkpoints.number > sealed for peer in damaged):
+                return True
+            self._trade_round()
+            return False
+
+        self._wait(is_repaired, "no checkpoint is certified at a damaged peer")
+
+    def _check_against_twin(self, members: list[SimulatedPeer]) -> None:
+        cluster = self.cluster
+        self._wait(
+            lambda: (
+                not any(
+                    missing_blocks(peer) or peer.running.backfill.is_running for peer in members
+                )
+            ),
+            "backfill is incomplete",
+            within_s=BACKFILL_S,
+        )
+        now_ms = (cluster.epoch_us + cluster.now_us) // 1_000
+        replay = replay_of(members[0], until_ms=now_ms, others=cluster.peers)
+        if cluster.has_lost_positions:  # as in 0.3, they may restart at zero, at all peers alike
+            self.tally["positions lost before activation"] += 1
+            number = members[0].replica.checkpoints[-1].number
+            assert len({peer.replica.past.digest_at(number) for peer in members}) == 1
+        for peer in members:
+            check_against_replay(peer, replay, positions=not cluster.has_lost_positions)
+            if not peer.rolled_back:
+                known_from = cluster.unledgered.get(peer.index, 0)
+                self.tally["own orders"] += check_own_orders(peer, replay, known_from=known_from)
+        for symbol, page in self.pages:
+            assert page == replay[symbol].all_trades()[page.first : page.next], "a page was wrong"
+        self._check_no_approval_is_lost(members, replay)
+        self._count(replay)
+
+    def _check_no_approval_is_lost(self, members: list[SimulatedPeer], replay: Replay) -> None:
+        """A witness's approval of a new symbol has taken effect, or is pending."""
+        pending, witnesses = replay.listings.pending(), members[0].membership.witnesses
+        for index, market in self.listing_approvals:
+            peer = self.cluster.peers[index]
+            if peer.peer_id in witnesses and not peer.rolled_back and market.symbol not in replay:
+                assert peer.peer_id in pending.get(market, ()), f"{peer} lost {market}"
+
+    def _count(self, replay: Replay) -> None:
+        tally, markets = self.tally, replay.values()
+        tally["new symbols"] += len(replay) - len(self.cluster.genesis.origin.markets)
+        tally["revisions"] += len(replay.listings.revisions) - len(replay)
+        tally["listings left pending"] += len(replay.listings.pending())
+        tally["trades"] += sum(market.trades for market in markets)
+        tally["commands in older units"] += sum(market.older_unit_count for market in markets)
+        tally["commands out of range"] += sum(
+            status.reason == "out-of-range"
+            for market in markets
+            for status in market.all_statuses().values()
+        )
+        tally["late activations"] += any(market.ledger_first for market in markets)
+        tally.update(self.cluster.tally)
+        for adversary in self.adversaries:
+            acts = getattr(adversary, "lies", adversary.acts)
+            tally[f"acts of {type(adversary).__name__}"] += acts
+
+
+_TERMS = (
+    *[{}] * 12,
+    {"time_in_force": "ioc"},
+    {"time_in_force": "fok"},
+    {"post_only": True},
+    {"expires": timedelta(seconds=1)},
+)
+
+
+def _finer(size: Decimal, divisor: int) -> Decimal:
+    return size / divisor if size > Decimal("0.01") else size
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description="Play fault schedules, and check the ledger.")
+    parser.add_argument("count", type=int)
+    parser.add_argument("--first", type=int, default=0, help="the first seed")
+    arguments = parser.parse_args()
+    tally: Counter[str] = Counter()
+    failed = []
+    for seed in range(arguments.first, arguments.first + arguments.count):
+        try:
+            tally += play_ledger_story(seed)
+        except Exception:
+            failed.append(seed)
+            print(f"seed {seed} failed:\n{traceback.format_exc(limit=-3)}", flush=True)
+    for what, count in sorted(tally.items()):
+        print(f"{count:>10,}  {what}")
+    print(f"{arguments.count} schedules, {time.process_time():.0f} s CPU; failed seeds: {failed}")
+    return bool(failed)
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

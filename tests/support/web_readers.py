@@ -1,0 +1,159 @@
+"""A reader of the web stream that follows the four rules, and what it must then know.
+
+``WebReaders`` has one at every peer of a cluster, for each market. Whenever it looks, the reader
+has been told exactly the peer's prices, trades, candles and open orders.
+"""
+
+from __future__ import annotations
+
+import json
+from datetime import timedelta
+from decimal import Decimal
+from typing import Any
+
+from support.readers import AtEachPeer
+
+from gossipbook.book.events import Trade
+from gossipbook.genesis import EPOCH, Funds
+from gossipbook.services.web.feed import CLOSED_ORDERS, LEVELS, NEWEST_TRADES, MarketFeed
+from gossipbook.sim import Cluster
+from gossipbook.sim.simulated_peer import SimulatedPeer
+
+CANDLE = timedelta(seconds=1)
+
+
+class WebReader:
+    """The four rules of docs/guides/web.md, as a program in any language would follow them."""
+
+    def __init__(self) -> None:
+        self.number = -1
+        self.sides: dict[str, dict[str, str]] = {}
+        self.trades: dict[str, Any] = {}
+        self.candles: dict[int, Any] = {}
+        self.orders: dict[str, Any] = {}
+        self.available: dict[str, str] | None = None
+
+    def read(self, text: str) -> None:
+        message = json.loads(text)
+        if message["type"] == "snapshot":
+            self.__init__()
+            self.sides = {"bids": {}, "asks": {}}
+        else:
+            assert message["number"] == self.number + 1, "a gap: connect again"
+        self.number = message["number"]
+        for side, quantities in self.sides.items():
+            quantities.update(message.get(side, []))
+            for price in [price for price, quantity in quantities.items() if quantity == "0"]:
+                del quantities[price]
+        for trade_id in message.get("busted", []):
+            self.trades.pop(trade_id, None)
+        self.trades.update({trade["id"]: trade for trade in message.get("trades", [])})
+        for trade_id in message.get("final", []):
+            if trade_id in self.trades:
+                self.trades[trade_id]["final"] = True
+        self.candles.update({candle[0]: candle for candle in message.get("candles", [])})
+        self.candles = {ms: candle for ms, candle in self.candles.items() if candle[5]}
+        self.orders.update({order["id"]: order for order in message.get("orders", [])})
+        self.available = message.get("available", self.available)
+
+
+class WebReaders(AtEachPeer):
+    """A reader of the stream at each correct peer, for each market."""
+
+    def __init__(self, cluster: Cluster, seed: int) -> None:
+        super().__init__(cluster, seed)
+        self.seen = dict.fromkeys(("busted", "final", "changes", "gaps"), 0)
+        self._final: dict[str, dict[int, Trade]] = {}  # as any peer has had them, by number
+        self._following: dict[tuple[int, int, str], tuple[MarketFeed, WebReader, int]] = {}
+
+    def read(self, peer: SimulatedPeer, market: str) -> None:
+        if not peer.genesis.lists(market):
+            return  # the listing has not reached this peer
+        peer.depth(market, 1)  # tells what is due
+        life = peer.index, peer.incarnation, market
+        if life not in self._following or self._random.chance(1_000):  # it connects, or again
+            feed, reader = MarketFeed(peer, market, "1s"), WebReader()
+            reader.read(json.dumps(feed.snapshot()))
+            done = len(peer.updates)
+        else:
+            feed, reader, done = self._following[life]
+            for update in peer.updates[done:]:
+                if update.market == market:
+                    feed.note(update)
+            done = len(peer.updates)
+            if (changes := feed.changes()) is not None:
+                reader.read(json.dumps(changes))
+                self.seen["changes" if changes["type"] == "change" else "gaps"] += 1
+                self.seen["busted"] += len(changes.get("busted", []))
+                self.seen["final"] += len(changes.get("final", []))
+        self._following[life] = feed, reader, done
+        if not peer.replica.market(market).order.has_changed:  # or a replay waits for its turn
+            compare(peer, market, reader, self._pruned_trades(peer, market))
+
+    def _pruned_trades(self, peer: SimulatedPeer, market: str) -> list[Trade] | None:
+        """Return the trades before the peer's history, or None if some were never seen."""
+        final, trades = self._final.setdefault(market, {}), peer.trades(market, final=True)
+        count = peer.replica.market(market).final_trade_count - len(trades)
+        final.update(enumerate(trades, count))
+        pruned = [final[number] for number in range(count) if number in final]
+        return pruned if len(pruned) == count else None
+
+
+def compare(
+    peer: SimulatedPeer, market: str, reader: WebReader, pruned: list[Trade] | None = None
+) -> None:
+    """What the reader was told is what the peer holds. With the ``pruned`` trades, check that its
+    candles are complete, and that none is left out unless trades are pruned."""
+    bids, asks = (
+        {f"{level.price:f}": f"{level.quantity:f}" for level in side}
+        for side in peer.depth(market, LEVELS)
+    )
+    assert reader.sides == {"bids": bids, "asks": asks}, f"prices in {market}"
+    funds = reader.available and Funds(**reader.available)
+    assert funds == peer.available(market), f"available funds in {market}"
+    trades = peer.trades(market)
+    known = {trade.id: (trade.price, trade.quantity, trade.final) for trade in trades}
+    told = {
+        trade["id"]: (Decimal(trade["price"]), Decimal(trade["quantity"]), trade["final"])
+        for trade in reader.trades.values()
+    }
+    newest = {trade.id for trade in trades[-NEWEST_TRADES:]}
+    assert newest <= told.keys(), "trades that were not told"
+    for trade_id, trade in told.items():
+        assert known.get(trade_id, (*trade[:2], True)) == trade, "a trade that does not stand"
+    if pruned is not None:
+        whole = candles_of(pruned + trades)
+        assert reader.candles.items() <= whole.items(), "an incomplete candle"
+        if not pruned:
+            assert reader.candles == whole, "a missing candle"
+    open_prices = {str(order.order_id): f"{order.price:f}" for order in peer.orders(market)}
+    assert open_prices == {
+        order["id"]: order["price"] for order in reader.orders.values() if order["state"] == "open"
+    }
+    for order in peer.orders(market) + peer.orders(market, closed=True, last=CLOSED_ORDERS):
+        shown = reader.orders[str(order.order_id)]
+        assert (shown["state"], shown["final"]) == (order.state, order.final)
+        assert Decimal(shown["remaining"]) == order.remaining
+        assert Decimal(shown["filled"]) == order.filled
+
+
+def candles_of(trades: list[Trade]) -> dict[int, Any]:
+    """Candles by hand: the trades of each second, in the order of their commands."""
+    windows: dict[int, list[Trade]] = {}
+    for trade in trades:
+        windows.setdefault((trade.time - EPOCH) // CANDLE * 1_000, []).append(trade)
+    candles = {}
+    for ms, inside in windows.items():
+        # One command takes the best prices first: the lowest if it buys.
+        inside.sort(
+            key=lambda trade: (
+                trade.time,
+                trade.command_id,
+                trade.price if trade.taker_side == "buy" else -trade.price,
+                trade.maker,
+            )
+        )
+        prices = [float(trade.price) for trade in inside]
+        volume = float(sum(trade.quantity for trade in inside))
+        candles[ms] = [ms, prices[0], max(prices), min(prices), prices[-1], volume]
+    return candles

@@ -1,0 +1,385 @@
+"""Stories of witnesses of whom up to a third lie, while others crash, forget and are cut off."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+
+from reference.replay import replay_of
+from support.scenario import cluster_of, limit
+from support.store_checks import VotesAgree
+
+import gossipbook as gb
+from gossipbook.identity import PeerId
+from gossipbook.peer_view import PeerView
+from gossipbook.randomness import SeededRandom
+from gossipbook.replica.membership import Membership, new_key
+from gossipbook.replica.stored import NEVER
+from gossipbook.sim.adversaries import Adversary, Equivocator, FalseStates, LyingWitness
+from gossipbook.sim.checkers import (
+    OwnWordsFirst,
+    SealsAgree,
+    check_books,
+    check_equal,
+    check_ledger,
+    check_no_false_forks,
+    check_replay,
+)
+from gossipbook.sim.simulated_peer import SimulatedPeer
+
+STEPS = 10, 40
+FINAL_AFTER_S = 20
+"""All is final by then, once all peers are equal; a store that was lost takes longest."""
+
+
+def play_story(seed: int) -> Counter[str]:
+    """Play one story to a good end. Raises AssertionError where a promise is broken; returns what
+    happened."""
+    story = WitnessStory(seed)
+    for _ in range(story.random.between(*STEPS)):
+        story.step()
+    story.end()
+    return story.tally
+
+
+def play_forgetful_story(seed: int) -> int:
+    """One of four witnesses crashes all the time, and often loses its store; another one, whose
+    vote it takes then, comes and goes. Returns how many stores were lost."""
+    random, lost_count = SeededRandom(seed), 0
+    link = gb.sim.Link(latency=(0.01, 0.05), loss=random.choice([0, 0.2]))
+    cluster = cluster_of(4, seed=seed, witnesses=4, link=link)
+    cluster.on_step(VotesAgree())
+    forgetful, helper, *others = range(4)
+    for _ in range(30):
+        for index in others:
+            cluster.submit_nowait(index, limit(random.choice(["buy", "sell"])))
+        cluster.run_for(random.choice([0.02, 0.1, 0.3, 1]))
+        index = helper if random.below(4) == 0 else forgetful
+        if cluster.peers[index].alive:
+            cluster.crash(index)
+        else:
+            is_lost = index == forgetful and random.below(2) == 0
+            lost_count += is_lost
+            cluster.restart(index, "lost" if is_lost else "kept")
+    for index in forgetful, helper:
+        if not cluster.peers[index].alive:
+            cluster.restart(index)
+    cluster.run_for(FINAL_AFTER_S)
+    waiting = [peer for peer in cluster.peers if peer.replica.oldest_unsealed_ms() is not None]
+    assert not waiting, f"not all is final at {waiting}"
+    return lost_count
+
+
+class WitnessStory:
+    KINDS: tuple[type[Adversary], ...] = (LyingWitness, LyingWitness, LyingWitness, Equivocator)
+    WITNESS_COUNTS: tuple[int, ...] = (4, 5, 7)
+
+    def __init__(self, seed: int) -> None:
+        self.random = random = SeededRandom(seed)
+        self.tally: Counter[str] = Counter(stories=1)
+        count = random.choice(self.WITNESS_COUNTS)
+        latency = 0.005, random.choice([0.02, 0.1])
+        peers = count + random.below(2)
+        link = gb.sim.Link(latency=latency, loss=random.choice([0, 0, 0.1, 0.4]))
+        self.cluster = cluster = self._new_cluster(seed, peers, witnesses=count, link=link)
+        # Who lost its votes keeps silent for two seals, and is one of those that may fail.
+        self.may_forget = random.below(2) == 0
+        liars = random.sample(range(count), (count - 1) // 3 - self.may_forget)
+        for index in liars:
+            self._turn_byzantine(index)
+        self.honest = [index for index in range(len(cluster.peers)) if index not in liars]
+
+    def _new_cluster(
+        self, seed: int, peers: int, *, witnesses: int, link: gb.sim.Link
+    ) -> gb.sim.Cluster:
+        cluster = cluster_of(peers, seed=seed, witnesses=witnesses, link=link)
+        cluster.on_step(VotesAgree())
+        return cluster
+
+    def _turn_byzantine(self, index: int) -> None:
+        kind = self.random.choice(self.KINDS)
+        kind(self.cluster, index).begin()
+        self.tally[kind.__name__] += 1
+
+    def step(self) -> None:
+        """Something happens to somebody honest, and time passes."""
+        random, cluster = self.random, self.cluster
+        index = random.choice(self.honest)
+        peer = cluster.peers[index]
+        dice = random.below(100)
+        if dice < 60 and peer.alive:
+            cluster.submit_nowait(index, [self._order(peer) for _ in range(random.between(1, 3))])
+        elif dice < 70 and peer.alive and self._may_crash(index):
+            cluster.crash(index)
+            self.tally["crashes"] += 1
+        elif dice < 78 and not peer.alive:
+            self._restart(index)
+        elif dice < 84:
+            everybody = range(len(cluster.peers))
+            cluster.partition(set(random.sample(everybody, random.between(1, len(everybody) // 2))))
+            self.tally["partitions"] += 1
+        elif dice < 90:
+            cluster.heal()
+        cluster.run_for(random.choice([0.02, 0.1, 0.5, 1]))
+
+    def _order(self, peer: SimulatedPeer) -> gb.Command:
+        random = self.random
+        market, side = random.choice(["ONE", "TWO"]), random.choice(["buy", "sell"])
+        return limit(side, random.between(97, 103), random.between(1, 9), market)
+
+    def _restart(self, index: int) -> None:
+        is_lost = self._may_lose(index)
+        self.cluster.restart(index, "lost" if is_lost else "kept")
+        self.tally["lost stores"] += is_lost
+
+    def _may_crash(self, index: int) -> bool:
+        return True
+
+    def _may_lose(self, index: int) -> bool:
+        return self.may_forget and not self.tally["lost stores"]
+
+    def end(self) -> None:
+        """All faults end but the liars. Then all is equal, right, and final."""
+        self._end_faults()
+        cluster = self.cluster
+        cluster.run_until_converged(60)
+        until_s = cluster.now + FINAL_AFTER_S
+        while any(peer.replica.oldest_unsealed_ms() is not None for peer in cluster.correct_peers):
+            assert cluster.now < until_s, "not all is final"
+            cluster.run_for(0.05)
+        cluster.run_until_converged(60)
+        check_equal(cluster)
+        check_replay(cluster)
+        check_books(cluster)
+        check_no_false_forks(cluster)
+        check_ledger(cluster)
+        self.tally["seals"] += cluster.peers[self.honest[0]].replica.sealed.number
+
+    def _end_faults(self) -> None:
+        self.cluster.heal()
+        self.cluster.set_link(gb.sim.Link())
+        for index in self.honest:
+            if not self.cluster.peers[index].alive:
+                self.cluster.restart(index)
+
+
+def play_changing_story(seed: int) -> Counter[str]:
+    """Like ``play_story``, with checkpoints every few commands, and members and witnesses that come
+    and go."""
+    story = ChangingStory(seed)
+    for _ in range(story.random.between(*STEPS)):
+        story.step()
+    story.end()
+    return story.tally
+
+
+class ChangingStory(WitnessStory):
+    """One change is under way at a time, and never leaves too many that may fail.
+
+    In an open network whoever was removed still reads; in a closed one it is shut out.
+    """
+
+    KINDS = (FalseStates, FalseStates, FalseStates, LyingWitness, Equivocator)
+    CLUSTER = gb.sim.Cluster
+    MOST_PEERS = 10
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed)
+        everybody = set(range(len(self.cluster.peers)))
+        self.unsound = everybody - set(self.honest)
+        """Who lies, or has lost its votes."""
+        self.removed: set[int] = set()
+        self.change: gb.MemberChange | None = None
+        self.approved: set[int] = set()
+
+    def _new_cluster(
+        self, seed: int, peers: int, *, witnesses: int, link: gb.sim.Link
+    ) -> gb.sim.Cluster:
+        keys = [gb.Keypair.from_seed(bytes([seed % 251, index]) * 16) for index in range(40)]
+        self.is_closed = self.random.below(2) == 0
+        genesis = gb.Genesis(
+            "changing",
+            [gb.Market("ONE"), gb.Market("TWO")],
+            members=[key.peer_id for key in keys[:peers]] if self.is_closed else None,
+            checkpoint_every=self.random.choice([4, 15, 60]),
+        )
+        cluster = self.CLUSTER(
+            genesis, peers=peers, seed=seed, witnesses=witnesses, link=link, keypairs=keys
+        )
+        cluster.on_step(OwnWordsFirst())
+        cluster.on_step(SealsAgree())
+        cluster.on_step(VotesAgree())
+        cluster.run_for(0.5)
+        return cluster
+
+    # ---------------------------------------------------------------- what happens
+
+    def step(self) -> None:
+        if self.random.below(4) == 0:
+            if self.change is None:
+                self.change = self._any_change()
+            self._approve()
+        super().step()
+
+    def _any_change(self) -> gb.MemberChange | None:
+        """Some change that leaves enough sound witnesses; None where the draw is not such a one."""
+        random, peers = self.random, self.cluster.peers
+        old = random.choice([peer for peer in peers if peer.index not in self.removed]).peer_id
+        kind = random.below(4)
+        if kind == 0:
+            change: gb.MemberChange = gb.Remove(old)
+        elif len(peers) >= self.MOST_PEERS:
+            return None
+        else:
+            new = self._join()
+            is_witness = random.below(3) > 0
+            change = gb.Admit(new, is_witness) if kind == 1 else gb.Replace(old, new)
+        return change if self._is_safe(self._membership.changed(change)) else None
+
+    def _join(self) -> PeerId:
+        index = self.cluster.join()
+        self.honest.append(index)
+        self.tally["joined"] += 1
+        return self.cluster.peers[index].peer_id
+
+    @property
+    def _membership(self) -> Membership:
+        """As the honest peer knows it that knows most."""
+        latest = max(self._up(), key=lambda peer: peer.replica.sealed.number, default=None)
+        return Membership.of(self.cluster.genesis) if latest is None else latest.membership
+
+    def _is_safe(self, membership: Membership) -> bool:
+        witnesses = membership.witnesses
+        unsound = [index for index in self.unsound if self._key(index) in witnesses]
+        return len(witnesses) >= 3 and len(unsound) <= (len(witnesses) - 1) // 3
+
+    def _key(self, index: int) -> PeerId:
+        return self.cluster.peers[index].peer_id
+
+    def _up(self) -> list[SimulatedPeer]:
+        return [peer for index in self.honest if (peer := self.cluster.peers[index]).alive]
+
+    def _approve(self) -> None:
+        """Each honest witness approves the change that is under way, unless it has."""
+        change = self.change
+        if change is None:
+            return
+        for peer in self._up():
+            membership, new = peer.membership, new_key(change)
+            if new is not None and peer.replica.is_closed(new):
+                self.change = None  # it has lost its store, and forked its log since
+                self.approved.clear()
+                return
+            if membership.is_made(change, peer.replica.is_closed):
+                self._note_made(change)
+                return
+            if peer.index not in self.approved:
+                with suppress(gb.GossipbookError):
+                    # Who is new, or cut off, comes back in the end.
+                    self.cluster.approve(peer.index, change, force=True)
+                    self.approved.add(peer.index)
+
+    def _note_made(self, change: gb.MemberChange) -> None:
+        self.change = None
+        self.approved.clear()
+        self.tally[type(change).__name__] += 1
+        match change:
+            case gb.Remove(old) | gb.Replace(old, _):
+                self.removed |= {peer.index for peer in self.cluster.peers if peer.peer_id == old}
+
+    def _may_crash(self, index: int) -> bool:
+        """What has not reached the disk, if it knows how it voted."""
+        return self.cluster.peers[index].store.votes_from < NEVER
+
+    def _may_lose(self, index: int) -> bool:
+        """Whether enough others stay, before the change under way and after it."""
+        membership, self.unsound = self._membership, self.unsound | {index}
+        changed = membership if self.change is None else membership.changed(self.change)
+        may_lose = super()._may_lose(index) and all(map(self._is_safe, (membership, changed)))
+        if may_lose:
+            self.approved.discard(index)
+        else:
+            self.unsound -= {index}
+        return may_lose
+
+    # ---------------------------------------------------------------- how it ends
+
+    def end(self) -> None:
+        """The change under way is made, and a newcomer joins. Then all is as the slow twin says."""
+        self._end_faults()
+        self._make_change()
+        self.change = gb.Admit(self._join(), False)
+        if self.is_closed:
+            self._make_change()
+        self._wait(
+            lambda: all(peer.running.checkpoints.unsigned_count == 0 for peer in self._members()),
+            "a checkpoint is not signed",
+        )
+        members = self._members()
+        for peer in self._up():
+            if peer not in members:
+                self.cluster.leave(peer.index)
+        self.honest = [peer.index for peer in members]
+        for index in self.honest:
+            if not self.cluster.peers[index].peers():  # it knows only strangers, who have left
+                self.cluster.leave(index)
+                self.cluster.restart(index)  # its user names other addresses
+        super().end()
+        self._wait(
+            lambda: all(peer.replica.past.is_agreed for peer in members),
+            "a peer does not know what was traded before its history begins",
+        )
+        self._check_against_twin(members)
+        self.tally["checkpoints"] += len(members[0].running.checkpoints.vouched) - 1
+        self.tally["pruned"] += any(peer.replica.checkpoints[0].number > 0 for peer in members)
+        self.tally["lies"] += sum(getattr(peer.cheat, "lies", 0) for peer in self.cluster.peers)
+
+    def _members(self) -> list[SimulatedPeer]:
+        """The honest peers that may read."""
+        membership = self._membership
+        is_open = membership.members is None
+        return [peer for peer in self._up() if is_open or peer.peer_id in membership.members]
+
+    def _make_change(self) -> None:
+        def is_made() -> bool:
+            self._approve()
+            return self.change is None
+
+        self._wait(is_made, f"not done: {self.change}")
+
+    def _wait(
+        self, is_done: Callable[[], bool], complaint: str, *, within_s: int = FINAL_AFTER_S
+    ) -> None:
+        until_s = self.cluster.now + within_s
+        while not is_done():
+            assert self.cluster.now < until_s, complaint
+            self.cluster.run_for(0.1)
+
+    def _check_against_twin(self, members: list[SimulatedPeer]) -> None:
+        now_ms, peer = (self.cluster.epoch_us + self.cluster.now_us) // 1_000, members[0]
+        for symbol, naive in replay_of(peer, until_ms=now_ms, others=self.cluster.peers).items():
+            trades = [event for events in naive.events for event in events]
+            for member in members:
+                check_positions(member, symbol, trades)
+            book = [
+                (order.order_id, order.side, order.price, order.quantity)
+                for order in peer.book(symbol).orders
+            ]
+            assert book == naive.orders(), f"{symbol}: the book is not the twin's"
+            assert peer.book(symbol).root == naive.root(), f"{symbol}: the root is not the twin's"
+
+
+def check_positions(peer: PeerView, symbol: str, events: Iterable[object]) -> None:
+    """What a peer says of each author's position is what all trades of the market come to."""
+    sums: dict[PeerId, Counter[str]] = {}
+    for trade in events:
+        if isinstance(trade, gb.Trade):
+            for fill in trade.fills:
+                of_author = sums.setdefault(fill.order_id.author, Counter())
+                of_author[fill.side] += fill.quantity
+                of_author[f"{fill.side} for"] += fill.quantity * fill.price
+    for author in {peer.peer_id, *peer.replica.logs}:
+        known = sums.get(author, Counter())
+        expected = known["buy"], known["sell"], known["buy for"], known["sell for"]
+        assert tuple(peer.position(symbol, author)) == expected, f"{symbol}: a wrong position"

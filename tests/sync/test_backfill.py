@@ -1,0 +1,171 @@
+"""Peers complete their ledgers from each other, and never wait for ever for a block."""
+
+import pytest
+from support.scenario import limit
+
+import gossipbook as gb
+from gossipbook.protocol.messages import decode_message, encode_message
+from gossipbook.sim import Cluster
+from gossipbook.sync.block_exchange import DEADLINE_US, Block, GetBlock
+
+GENESIS = gb.Genesis("club", [gb.Market("ONE")], checkpoint_every=16)
+ROUND = [limit("sell", 5), limit("buy", 5)] * 8
+
+
+def traded(peers=2, rounds=12):
+    """Return a cluster with a block for each round, and all its trades as they became final."""
+    cluster, trades = Cluster(GENESIS, peers=peers, witnesses=1), []
+    cluster.run_for(1)
+    for _ in range(rounds):
+        cluster.peers[0].place(ROUND)
+        trades += cluster.peers[0].trades("ONE", 8)
+    cluster.run_for(1)
+    return cluster, trades
+
+
+def answer_with(cluster, index, forge):
+    """Let a peer send ``forge(block)`` instead of each block; None sends nothing."""
+
+    def outgoing(data):
+        message = decode_message(data, max_size=len(data))
+        if not isinstance(message, Block) or forge(message) == message:
+            return True
+        for link, _ in cluster.links_of(index) if forge(message) else ():
+            cluster.send_raw(index, link, encode_message(forge(message)))
+        return False
+
+    cluster.peers[index].outgoing = outgoing
+
+
+def requests(peer):
+    return peer.statistics().gossip.sent_count.get("GetBlock", 0)
+
+
+def test_newcomer_backfills_without_a_reader_and_only_after_catching_up():
+    cluster, trades = traded()
+    newcomer = cluster.peers[cluster.join()]
+    while not newcomer.caught_up:
+        assert requests(newcomer) == 0
+        cluster.step()
+    cluster.run_for(2)
+    assert newcomer.store.blocks == cluster.peers[0].store.blocks
+    assert requests(newcomer) == 12, "each block once"
+    cluster.partition({newcomer.index})
+    assert newcomer.ledger("ONE") == trades
+
+
+@pytest.mark.parametrize(
+    "forge",
+    [
+        lambda block: block._replace(data=b"false"),
+        lambda block: Block(block.id, b""),
+        lambda _: None,
+    ],
+    ids=["false", "denied", "withheld"],
+)
+def test_one_correct_link_is_enough(forge):
+    cluster, trades = traded(3)
+    for index in (0, 1):
+        answer_with(cluster, index, forge)
+    newcomer = cluster.peers[cluster.join()]
+    cluster.run_for(1)
+    assert newcomer.ledger("ONE") == trades
+
+
+def test_block_that_no_link_has_raises_at_once_and_is_fetched_when_one_has_it():
+    cluster, trades = traded()
+    cluster.crash(1)
+    cluster.peers[0].store.blocks.clear()
+    newcomer = cluster.peers[cluster.join()]
+    cluster.run_for(10)
+    began = cluster.now
+    with pytest.raises(gb.HistoryForgotten, match="lacks trades 0 to 63"):
+        newcomer.ledger("ONE")
+    assert cluster.now - began < 6
+    assert newcomer.running.backfill.missing_count > 0
+    cluster.run_for(100)
+    assert requests(newcomer) < 30, "retries back off"
+    cluster.restart(1)
+    cluster.run_for(10)
+    assert newcomer.running.backfill.missing_count == 0
+    cluster.partition({newcomer.index})
+    assert newcomer.ledger("ONE") == trades
+
+
+def test_silent_links_hold_a_reader_until_the_deadline_only():
+    cluster, _ = traded(1)
+    answer_with(cluster, 0, lambda _: None)
+    newcomer = cluster.peers[cluster.join()]
+    cluster.run_for(1)
+    began = cluster.now
+    with pytest.raises(gb.HistoryForgotten):
+        newcomer.ledger("ONE")
+    assert cluster.now - began <= DEADLINE_US / 1e6 + 0.5
+
+
+def test_reader_does_not_inherit_the_deadline_and_denials_of_backfill():
+    cluster, trades = traded()
+    answer_with(cluster, 0, lambda _: None)
+    answer_with(cluster, 1, lambda block: Block(block.id, b""))
+    newcomer = cluster.peers[cluster.join()]
+    cluster.run_for(15)
+    answer_with(cluster, 1, lambda block: block)
+    assert newcomer.ledger("ONE") == trades
+
+
+def test_backfill_completes_under_loss():
+    cluster, _ = traded()
+    cluster.set_link(gb.Link(loss=0.3))
+    newcomer = cluster.peers[cluster.join()]
+    cluster.run_for(40)
+    assert newcomer.store.blocks == cluster.peers[0].store.blocks
+
+
+def test_nothing_is_pruned_before_its_trades_are_on_disk(monkeypatch):
+    cluster, trades = traded(1, rounds=0)
+    (peer,) = cluster.peers
+    monkeypatch.setattr(type(peer.store), "write_blocks", lambda *_: False)
+    for _ in range(5):
+        peer.place(ROUND)
+        trades += peer.trades("ONE", 8)
+    assert peer.store.checkpoint is None
+    cluster.crash(0)
+    monkeypatch.undo()
+    cluster.restart(0)
+    cluster.run_for(1)
+    assert peer.store.checkpoint is not None
+    assert peer.ledger("ONE") == trades
+
+
+def test_flood_of_requests_is_bounded_and_leaves_the_budget_of_votes():
+    cluster, _ = traded()
+    ((link, _),) = cluster.links_of(1)
+    for id in [*cluster.peers[0].store.blocks] * 100:
+        cluster.send_raw(1, link, encode_message(GetBlock(id)))
+    cluster.run_for(0.1)
+    assert cluster.peers[0].statistics().gossip.sent_count["Block"] <= 100
+    (link,) = cluster.peers[0].running.links
+    assert link.requests.refused_count == 0
+
+
+def test_archive_keeps_its_own_trades_readable_when_those_after_them_are_lost():
+    cluster, trades = traded(rounds=7)
+    witness, archive = cluster.peers
+    witness.place(ROUND[:2])
+    trades += witness.trades("ONE", 1)
+    cluster.run_for(1)
+    cluster.crash(1)
+    for _ in range(4):
+        witness.place(ROUND)
+    blocks, witness.store.blocks = witness.store.blocks, {}
+    for _ in ("state sync", "restart"):
+        cluster.crash(1)
+        cluster.restart(1)
+        cluster.run_for(8)
+        assert archive.ledger("ONE", limit=57) == trades
+        with pytest.raises(gb.HistoryForgotten, match="lacks trades 57 to 64"):
+            archive.ledger("ONE")
+    witness.store.blocks |= blocks
+    cluster.run_for(30)
+    assert archive.ledger("ONE") == witness.ledger("ONE")
+    assert (archive.running.backfill.missing_count, archive.replica.past.anchors) == (0, {})

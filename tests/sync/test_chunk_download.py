@@ -1,0 +1,86 @@
+"""Which chunks are requested from which link, against a model of a FIFO line."""
+
+from heapq import heappop, heappush
+
+import pytest
+
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.link import Link
+from gossipbook.replica.checkpoint import CHUNK_BYTES, Checkpoint
+from gossipbook.sync.chunk_download import ChunkDownload
+
+
+def checkpoint_of(numbers):
+    part = b"".join(number.to_bytes(4) * (CHUNK_BYTES // 4) for number in numbers)
+    return Checkpoint(1, (), (part,))
+
+
+def download_of(checkpoint, before=None):
+    return ChunkDownload(
+        checkpoint.vouched, checkpoint.contents, 0, requests_per_s=200, before=before
+    )
+
+
+def link_of(number, round_trip_us=100_000):
+    link = Link(number, bytes([number]) * 32, None, True, 0, GossipConfig())
+    link.trips.sent(0, -round_trip_us - 1)
+    link.trips.answered(0, -1)
+    return link
+
+
+def transfer(chunks, links, bytes_per_s, round_trip_us):
+    """Return the seconds for a download over one line that all links share, the longest queue in
+    its second half in seconds, and the number of requests."""
+    checkpoint = checkpoint_of(range(chunks))
+    download, arriving = download_of(checkpoint), []
+    links = [link_of(number, round_trip_us) for number in range(links)]
+    now_us, free_us, queues_us = 0, 0, []
+    while not download.is_complete:
+        for link, place in download.plan(links, now_us):
+            queues_us.append(max(0, free_us - now_us))
+            free_us = max(free_us, now_us) + CHUNK_BYTES * 1_000_000 // bytes_per_s
+            heappush(arriving, (free_us + round_trip_us, link.id, place))
+        now_us = min(now_us + 100_000, arriving[0][0]) if arriving else now_us + 100_000
+        while arriving and arriving[0][0] <= now_us:
+            _, number, place = heappop(arriving)
+            download.add(links[number], place, checkpoint.chunk(place), now_us)
+    assert download.checkpoint().parts == checkpoint.parts
+    return now_us / 1e6, max(queues_us[chunks // 2 :]) / 1e6, len(queues_us)
+
+
+@pytest.mark.parametrize("links", [1, 8])
+def test_slow_line_is_filled_and_queues_at_most_a_second(links):
+    took_s, queue_s, requests = transfer(50, links, CHUNK_BYTES, 300_000)
+    assert took_s < 52 and queue_s <= 1 and requests == 50
+
+
+def test_long_fat_line_is_filled():
+    """The line needs 10 s. Eight chunks per round trip would need 45 s."""
+    took_s, queue_s, requests = transfer(600, 1, 60 * CHUNK_BYTES, 600_000)
+    assert took_s < 14 and queue_s <= 1 and requests == 600
+
+
+def test_request_is_repeated_on_its_link_only_after_a_later_pong():
+    download, link = download_of(checkpoint_of([0])), link_of(1)
+    assert download.plan([link], 0) == [(link, 0)]
+    assert download.plan([link], 60_000_000) == []
+    link.trips.sent(1, 60_000_000)
+    link.trips.answered(1, 60_100_000)
+    assert download.plan([link], 60_100_000) == [(link, 0)]
+
+
+def test_overdue_chunk_is_requested_from_another_link():
+    download, links = download_of(checkpoint_of([0])), [link_of(1), link_of(2)]
+    assert download.plan(links, 0) == [(links[0], 0)]
+    assert download.plan(links, 4_199_999) == []
+    assert download.plan(links, 4_200_000) == [(links[1], 0)]
+
+
+def test_later_goal_inherits_equal_chunks_at_any_place():
+    old, link = checkpoint_of([1, 2, 3]), link_of(1)
+    before = download_of(old)
+    for place in (0, 1):
+        before.add(link, place, old.chunk(place), 0)
+    download = download_of(checkpoint_of([2, 4, 1]), before)
+    assert download.progress.received_bytes == 2 * CHUNK_BYTES
+    assert download.plan([link], 0) == [(link, 1)]

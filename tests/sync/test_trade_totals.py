@@ -1,0 +1,317 @@
+"""Sums of pruned trades before the upgrade from 0.3: all peers come to the same, whoever lies or is
+old. ``test_activation.py`` covers the upgrade seal, after which checkpoints hold them."""
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+from support.message_examples import SEALED, SUMS, SUMS_DIGEST, WITNESSES
+from support.repetition import repeated
+from support.scenario import limit, trade
+
+import gossipbook as gb
+from gossipbook.consensus.activation import Activation
+from gossipbook.gossip.interface import Input, Received
+from gossipbook.market_data import Aggregate, Candles, Position, Positions
+from gossipbook.peer.peer import _final_part as final_part
+from gossipbook.protocol.messages import decode_message, encode_message
+from gossipbook.replica.trade_sums import TradeSums
+from gossipbook.sync import trade_totals
+from gossipbook.sync.trade_totals import SumsPart, SumVote, SumVotes
+
+GENESIS = gb.Genesis("sums", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=20)
+SECOND = timedelta(seconds=1)
+BEGAN = datetime(2026, 1, 1, tzinfo=UTC)
+
+
+@pytest.fixture(autouse=True)
+def never_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As in a network where a 0.3 peer stays linked."""
+    monkeypatch.setattr(Activation, "_judge_readiness", lambda _: False)
+
+
+def update(cluster: gb.sim.Cluster, *indexes: int) -> None:
+    """Start peers anew on stores of the first release, which kept no sums."""
+    for index in indexes:
+        cluster.leave(index)
+    for index in indexes:
+        store = cluster.peers[index].store
+        if store.checkpoint is not None:
+            store.checkpoint = replace(store.checkpoint, beside=b"")
+        cluster.restart(index)
+
+
+def positions(peer: gb.sim.SimulatedPeer) -> list[object]:
+    authors = sorted(peer.replica.logs)
+    return [peer.position(market, of) for market in ("ONE", "TWO") for of in authors]
+
+
+def traded(cluster: gb.sim.Cluster, index: int) -> Counter[object]:
+    """What each author bought and sold, at a peer that has watched from the beginning."""
+    sums: Counter[object] = Counter()
+    for update in cluster.peers[index].updates:
+        for sign, events in ((-1, update.undone), (1, update.events)):
+            for event in events:
+                for fill in event.fills if isinstance(event, gb.Trade) else ():
+                    sums[update.market, fill.order_id.author, fill.side] += sign * fill.quantity
+    return sums
+
+
+def wait_until_agreed(cluster: gb.sim.Cluster, within_s: float = 30) -> None:
+    until_s = cluster.now + within_s
+    while not all(peer.replica.past.is_agreed for peer in cluster.correct_peers):
+        assert cluster.now < until_s, "some peer has not found the sums"
+        cluster.run_for(0.1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3))
+def test_positions_outlast_checkpoints_absences_and_lost_stores(seed: int) -> None:
+    cluster = gb.sim.Cluster(GENESIS, peers=5, seed=seed, witnesses=4, watched=True)
+    cluster.run_for(0.5)
+    trade(cluster, 60, at=[0, 1, 2], seed=seed)
+    cluster.leave(3)
+    trade(cluster, 80, at=[0, 1, 2], seed=seed + 1)
+    cluster.restart(3)
+    cluster.crash(2)
+    cluster.restart(2, "lost")
+    cluster.run_until_converged(30)
+    wait_until_agreed(cluster)
+    newcomer = cluster.join()
+    cluster.run_until_converged(30)
+    wait_until_agreed(cluster, within_s=5)
+    known = traded(cluster, 0)
+    for peer in cluster.peers:
+        assert peer.replica.checkpoints[0].number > 0, "nothing was forgotten"
+        assert peer.position_since("ONE") == datetime(1970, 1, 1, tzinfo=UTC), newcomer
+        for (market, author, side), quantity in known.items():
+            position = peer.position(market, author)
+            assert quantity == (position.bought if side == "buy" else position.sold)
+
+
+@pytest.mark.parametrize("seed", repeated(range(30)))
+def test_what_readers_add_up_is_right_although_a_peer_was_cut_off(seed: int) -> None:
+    cluster = gb.sim.Cluster(GENESIS, peers=5, seed=seed, witnesses=4, watched=True)
+    cluster.run_for(0.5)
+    trade(cluster, 60, at=[0, 1, 2, 4], seed=seed)
+    cluster.partition([4])
+    trade(cluster, 120, at=[0, 1, 2], seed=seed + 1)
+    trade(cluster, 10, at=[4], seed=seed + 1)
+    cluster.heal()
+    cluster.run_until_converged(30)
+    wait_until_agreed(cluster)
+    cluster.run_for(2)
+    assert any(update.forgotten for update in cluster.peers[4].updates), "it missed nothing"
+    for market in ("ONE", "TWO"):
+        first = cluster.peers[0]
+        candles = told(Candles(SECOND), [of for of in first.updates if of.market == market])
+        for peer in cluster.peers:
+            updates = [update for update in peer.updates if update.market == market]
+            final = [part for part in map(final_part, updates) if part]
+            live, sealed, fresh = Positions(), Positions(), Positions()
+            rows = told(live, updates)
+            told(sealed, final)
+            told(fresh, [peer.history(market)])
+            for author in peer.replica.logs:
+                right = peer.position(market, author)
+                assert live[author] == fresh[author] == rows.get(author, Position()) == right
+                assert sealed[author] == peer.position(market, author, final=True)
+            late = told(Candles(SECOND), [peer.history(market)])
+            assert late.items() <= candles.items(), "a candle without all its trades"
+            assert len(late) < len(candles), "nothing was forgotten"
+
+
+def told(aggregate: Aggregate[Any], updates: Iterable[gb.Update]) -> dict[Any, Any]:
+    """What a recorder holds that inserts or replaces each row that it is told."""
+    rows: dict[Any, Any] = {}
+    for update in updates:
+        changes = aggregate.feed(update) or {}
+        rows.update(changes if isinstance(changes, dict) else {row.ms: row for row in changes})
+    return rows
+
+
+def test_while_the_sums_are_missing_there_is_an_error_and_never_too_little() -> None:
+    cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4)
+    cluster.run_for(0.5)
+    trade(cluster, 80, at=[0, 1, 2, 3])
+    for peer in cluster.peers:
+        peer.outgoing = is_no_sum_vote
+    newcomer = cluster.peers[cluster.join()]
+    cluster.run_for(3)
+    assert not newcomer.caught_up, "it has waited for the sums for less than five seconds"
+    cluster.run_for(4)
+    assert newcomer.caught_up
+    with pytest.raises(gb.PositionUnknown, match="wait_until_caught_up"):
+        newcomer.position("ONE")
+    with pytest.raises(gb.PositionUnknown):
+        newcomer.position_since("ONE")
+
+
+def test_counting_begins_anew_if_one_witness_alone_knows_the_sums() -> None:
+    cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4, watched=True)
+    cluster.run_for(0.5)
+    trade(cluster, 80, at=[0, 1, 2, 3])
+    cluster.run_until_converged(30)
+    cluster.peers[3].outgoing = is_no_sum_vote
+    update(cluster, 1, 2)
+    cluster.run_for(15)
+    assert not cluster.peers[1].replica.past.is_agreed, "sums that one witness alone has signed"
+    wait_until_agreed(cluster, within_s=60)
+    assert cluster.peers[1].position_since("ONE") > cluster.peers[0].position_since("ONE")
+
+
+def is_no_sum_vote(data: bytes) -> bool:
+    return not isinstance(decode_message(data, max_size=1 << 20), SumVotes)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
+def test_a_quorum_that_is_updated_together_and_the_others_settle_on_one_beginning(
+    seed: int,
+) -> None:
+    """Trading goes on with the quorum. The others have no link to it before they are updated."""
+    cluster = gb.sim.Cluster(GENESIS, peers=6, witnesses=4, seed=seed)
+    trade(cluster, 90, at=range(6), seed=seed)
+    late = [seed, 4]
+    quorum = [index for index in range(6) if index not in late]
+    cluster.partition(late)
+    update(cluster, *quorum)
+    cluster.run_for(2)
+    trade(cluster, 90, at=quorum, seed=seed)
+    update(cluster, *late)
+    cluster.heal()
+    cluster.run_until_converged(30)
+    wait_until_agreed(cluster)
+    before = {peer.index: positions(peer) for peer in cluster.peers}
+    assert len({peer.position_since("ONE") for peer in cluster.peers}) == 1
+    assert all(of == before[0] for of in before.values())
+    assert cluster.peers[0].position_since("ONE") > BEGAN + timedelta(seconds=1)
+    bid = cluster.submit(0, limit("buy", 200, 7))
+    cluster.run_until_converged(30)
+    cluster.submit(1, gb.MarketOrder("ONE", "sell", quantity=7))
+    trade(cluster, 45, at=range(6))
+    cluster.run_until_converged(30)
+    after = {peer.index: positions(peer) for peer in cluster.peers}
+    assert all(of == after[0] for of in after.values()) and after != before, bid
+
+
+def test_a_lone_witness_counts_on_alone_after_an_update() -> None:
+    cluster = gb.sim.Cluster(GENESIS, peers=1, witnesses=1)
+    trade(cluster, 80, at=[0])
+    update(cluster, 0)
+    cluster.run_for(1)
+    first = cluster.peers[0].position("ONE")
+    cluster.submit(0, [gb.CancelOrder(order.order_id) for order in cluster.peers[0].orders("ONE")])
+    cluster.submit(0, [limit("buy", 200, 7), gb.MarketOrder("ONE", "sell", quantity=7)])
+    assert cluster.peers[0].position("ONE").bought == first.bought + 7
+
+
+def test_the_sums_come_in_parts_over_links_that_lose_much(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(trade_totals, "PART_BYTES", 100)
+    cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4, link=gb.Link(loss=0.3), seed=5)
+    cluster.run_for(0.5)
+    trade(cluster, 120, at=[0, 1, 2, 3])
+    cluster.join()
+    cluster.run_until_converged(60)
+    wait_until_agreed(cluster)
+    assert positions(cluster.peers[4]) == positions(cluster.peers[0])
+
+
+class HoldingCluster(gb.sim.Cluster):
+    """Peer 4 does not get the messages that a test holds back."""
+
+    def __init__(self, peers: int, seed: int) -> None:
+        self.holds: Callable[[object], bool] = lambda message: False
+        self.held: list[Received] = []
+        super().__init__(GENESIS, peers=peers, witnesses=4, seed=seed)
+        self.run_for(0.5)
+        trade(self, 60, at=range(4))
+
+    def _give(self, peer: gb.sim.SimulatedPeer, what: Input) -> None:
+        if (
+            peer.index == 4
+            and isinstance(what, Received)
+            and self.holds(decode_message(what.data, max_size=len(what.data)))
+        ):
+            self.held.append(what)
+        else:
+            super()._give(peer, what)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [1, 2])
+def test_sums_that_come_when_their_checkpoint_is_forgotten_are_asked_for_anew(seed: int) -> None:
+    cluster = HoldingCluster(4, seed)
+    cluster.holds = lambda message: isinstance(message, SumsPart)
+    newcomer = cluster.peers[cluster.join()]
+    while not cluster.held:
+        trade(cluster, 1, at=[0])
+    latest = newcomer.replica.checkpoints[-1].number
+    while newcomer.replica.checkpoints[0].number <= latest:
+        trade(cluster, 1, at=[0])
+    cluster.holds = lambda message: False
+    for part in cluster.held:
+        cluster._give(newcomer, part)
+    wait_until_agreed(cluster)
+    cluster.run_until_converged(30)
+    assert positions(newcomer) == positions(cluster.peers[0])
+
+
+def test_a_peer_without_signatures_looks_for_them_at_all_links_until_it_has_them() -> None:
+    """A newcomer whose only link it is needs them, however long that took."""
+    cluster = HoldingCluster(8, seed=0)
+    able: set[int] = set()
+    cluster.holds = lambda message: (
+        isinstance(message, SumVotes) and cluster._hearing_from not in able
+    )
+    trade(cluster, 40, at=range(8))
+    cluster.run_for(15)
+    able.add(0)
+    newcomer = cluster.peers[cluster.join()]
+    cluster.partition(range(8), {4, newcomer.index})
+    cluster.run_for(3)
+    assert newcomer.replica.checkpoints[0].number > 0 and newcomer.replica.past.is_agreed
+    assert positions(newcomer) == positions(cluster.peers[0])
+
+
+# ---------------------------------------------------------------- what counts
+
+
+def vote(witness: int, since: int = 0, digest: bytes = SUMS_DIGEST) -> SumVote:
+    author = WITNESSES[witness]
+    return SumVote(1, since, digest, author.author).signed_by(author.keypair, SEALED.network_id)
+
+
+def test_a_vote_holds_for_its_network_checkpoint_and_digest_only() -> None:
+    true = vote(0)
+    assert true.is_good(SEALED.network_id)
+    assert not true.is_good(bytes(32))
+    for changed in (
+        true._replace(number=2),
+        true._replace(since=1),
+        true._replace(digest=bytes(32)),
+        true._replace(witness=WITNESSES[1].author),
+    ):
+        assert not changed.is_good(SEALED.network_id)
+
+
+def test_a_vote_on_sums_since_a_later_checkpoint_ends_the_link() -> None:
+    frame = encode_message(SumVotes((vote(0, since=2),)))
+    with pytest.raises(gb.ProtocolViolation, match="later"):
+        decode_message(frame, max_size=1 << 20)
+
+
+def test_sums_survive_encoding_and_their_order_does_not_matter() -> None:
+    sums = TradeSums.decode(SUMS, SEALED)
+    backwards = replace(sums, markets=(dict(reversed(sums.markets[0].items())),))
+    assert backwards.encode() == SUMS
+    assert sums.adds_up_to([(500, 3_200_000)]) and not sums.adds_up_to([(500, 3_200_001)])
+
+
+@pytest.mark.parametrize("damage", [b"", b"\0", SUMS[:-1], SUMS + b"\0"])
+def test_what_are_no_sums_is_refused(damage: bytes) -> None:
+    with pytest.raises(gb.EncodingError):
+        TradeSums.decode(damage, SEALED)
