@@ -14,14 +14,16 @@ Safety depends on none of this: to consensus the upgrade seal is a value like an
 Until then each witness repeats the approvals that checkpoints drop (``replica/own_approvals.py``).
 """
 
-from dataclasses import dataclass
-
+from gossipbook.gossip.apply_scheduler import Settling
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.interface import Submit, UpgradeStatus
-from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.events import UpgradeStatus
+from gossipbook.gossip.interface import Submit
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import Seal, UpgradeSeal
 from gossipbook.replica.own_approvals import OwnApprovals
+from gossipbook.replica.replica import Replica
 from gossipbook.signing.own_log import OwnLog
 
 CALM_US = 600_000_000
@@ -33,20 +35,32 @@ LONGEST_RETRY_US = 600_000_000
 finality a view timeout."""
 
 
-@dataclass(eq=False, repr=False)
-class Activation(LinkedPart):
+class Activation:
     """This witness's readiness for the upgrade seal, and that of the others."""
 
-    _own: OwnLog
-    is_ready: bool = False
-    _calm_us: int | None = None  # from when on no 0.3 peer has been seen for long enough
-    _proposed_number: int = 0  # the seal for which we last proposed the upgrade
-    _pause_us: int = 0
-    _retry_us: int = 0
-    _repeated_at: tuple[int, int] | None = None  # the latest seal and checkpoint
-
-    def __post_init__(self) -> None:
-        self._approvals = OwnApprovals(self._replica, self._own_id)
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        outbox: Outbox,
+        settling: Settling,
+        peering: Peering,
+        own: OwnLog,
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._outbox = outbox
+        self._settling = settling
+        self._peering = peering
+        self._own = own
+        self.is_ready = False
+        self._calm_us: int | None = None  # from when on no 0.3 peer has been seen for long enough
+        self._proposed_number = 0  # the seal for which we last proposed the upgrade
+        self._pause_us = 0
+        self._retry_us = 0
+        self._repeated_at: tuple[int, int] | None = None  # the latest seal and checkpoint
+        self._approvals = OwnApprovals(replica, own_id)
 
     def look(self) -> None:
         """At the end of each step: announce a change of readiness, and repeat dropped approvals."""

@@ -6,32 +6,29 @@ gets each seal with its certificate. A peer that has missed something learns of 
 or by the seal number that every ``Compare`` carries. Nothing is sent while nothing waits.
 """
 
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
 from functools import partial
-from typing import Any, NamedTuple
 
 from gossipbook.consensus.activation import Activation
+from gossipbook.consensus.messages import MAX_VOTES, GetSeals, Seals, Votes
+from gossipbook.consensus.pace import SealPace
 from gossipbook.consensus.seal_fetching import SEALS_AT_ONCE, EarlySeal, SealFetching
-from gossipbook.consensus.stalls import StallReports
+from gossipbook.consensus.stalls import StallMonitor
 from gossipbook.consensus.timeouts import seal_timeouts
 from gossipbook.consensus.voting import Sealing
 from gossipbook.consensus.witness_status import Attendance
 from gossipbook.continuation.last_word import SAID
 from gossipbook.errors import BadSignature, ProtocolViolation, RemoteError
-from gossipbook.gossip.apply_scheduler import LONGEST_HOLD_US
+from gossipbook.gossip.apply_scheduler import LONGEST_HOLD_US, Settling
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.decoding import read_bytes, read_int, require
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.events import Finality, MembersChanged
 from gossipbook.gossip.fetching import Fetching, GetEntries
-from gossipbook.gossip.interface import (
-    Finality,
-    FinalityResumed,
-    MembersChanged,
-)
 from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import LinkedPart
-from gossipbook.gossip.seal_pace import SealPace
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
 from gossipbook.gossip.tunnels import Tunnels
+from gossipbook.gossip.write_queue import Saver
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import MAX_RUN_ENTRIES, Entry
 from gossipbook.log.seal import (
@@ -39,7 +36,6 @@ from gossipbook.log.seal import (
     FINAL,
     MAX_SEAL_BYTES,
     SKIP,
-    STATE,
     VOTE_BYTES,
     FinalSeal,
     Seal,
@@ -48,16 +44,15 @@ from gossipbook.log.seal import (
     pack_votes,
     unpack_votes,
 )
-from gossipbook.randomness import random_subset
+from gossipbook.randomness import SeededRandom, random_subset
 from gossipbook.replica.membership import MemberChange, Membership
+from gossipbook.replica.replica import Replica
 from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS, NextSeal
 from gossipbook.replica.stored import NEVER, StoredState, Write
 from gossipbook.signing.guard import Permission
 from gossipbook.sync.state_sync import Joining
 from gossipbook.sync.trade_totals import AgreedSums
 
-MAX_VOTES = 900
-"""127 kB: fits a frame together with the largest seal."""
 VOTES_A_TOKEN = 16
 """A link may make us check so many signatures for one question of its budget: 0.2 s of each second
 at most."""
@@ -66,96 +61,80 @@ FIRST_RESENDS = 3
 the gap. Later ones go to all."""
 
 
-class Votes(NamedTuple):
-    """Votes, and the seals that they are about, if the receiver may not know them."""
-
-    votes: tuple[Vote, ...]
-    seals: tuple[bytes, ...] = ()
-
-    def fields(self) -> Iterable[Any]:
-        return (pack_votes(self.votes), *self.seals)
-
-    @classmethod
-    def read(cls, votes: Any, *seals: Any) -> "Votes":
-        read = unpack_votes(read_bytes(votes))
-        require(0 < len(read) <= MAX_VOTES, f"1 to {MAX_VOTES} votes a message")
-        require(all(vote.kind != STATE for vote in read), "votes on seals")
-        require(len(seals) <= SEALS_AT_ONCE, f"at most {SEALS_AT_ONCE} seals a message")
-        return cls(read, tuple(read_bytes(seal) for seal in seals))
-
-
-class Seals(NamedTuple):
-    """Final seals in their order: (seal, certificate), encoded."""
-
-    seals: tuple[tuple[bytes, bytes], ...]
-
-    def fields(self) -> Iterable[Any]:
-        return [field for pair in self.seals for field in pair]
-
-    @classmethod
-    def read(cls, *fields: Any) -> "Seals":
-        require(len(fields) % 2 == 0 and 0 < len(fields) <= 2 * SEALS_AT_ONCE, "seals in pairs")
-        pairs = zip(fields[::2], fields[1::2], strict=True)
-        return cls(tuple((read_bytes(seal), read_bytes(votes)) for seal, votes in pairs))
-
-
-class GetSeals(NamedTuple):
-    """The sender's latest seal; asks for what comes after it.
-
-    ``has_forgotten``: the sender lost its votes, and votes again two seals later.
-    """
-
-    number: int
-    has_forgotten: bool = False
-
-    def fields(self) -> Iterable[Any]:
-        return (self.number, int(self.has_forgotten))
-
-    @classmethod
-    def read(cls, number: Any, has_forgotten: Any) -> "GetSeals":
-        require(has_forgotten in (0, 1), "a flag is 0 or 1")
-        return cls(read_int(number), bool(has_forgotten))
-
-
-@dataclass(eq=False, repr=False)
-class Witnessing(LinkedPart):
+class Witnessing:
     """The agreement under way, and the seals that are final."""
 
-    _keypair: Keypair
-    _permission: Permission
-    _fetching: Fetching
-    _joining: Joining
-    _activation: Activation
-    _agreed_sums: AgreedSums
-    _tunnels: Tunnels
-    _pace: SealPace
-    is_stalled: bool = False
-    _has_news: bool = False
-    _seen_changes: int = 0
-    _not_before_us: int = 0  # the next seal begins no earlier
-    _told_us: int = 0  # when all votes were last told
-    _fetched_us: int = -NEVER  # when entries of a seal were last asked for
-    _hurry_until: int = 0  # seals up to this number may be empty
-    _ask: Link | None = None  # it knows of a seal or a vote that we have not seen
-    _highest_voted: int = 0  # the highest seal number in the votes of the link to ask
-    _progress_us: int = 0
-    _membership: Membership | None = None  # as we knew it last
-    _began_us: int = NEVER  # when this life did
-
-    def __post_init__(self) -> None:
-        self._next_seal = NextSeal(self._replica)
-        self.timeouts = seal_timeouts(self._config, (), 0)
-        self.sealing = Sealing(self._own_id, self, self.timeouts.view_us)
-        common = (self._own_id, self._replica, self._config, self._outbox, self._random)
-        linked = (*common, self._saver, self._settling, self._peering)
-        self.attendance = Attendance(*linked, self._permission, self.sealing, self._tunnels)
-        self._stall_reports = StallReports(self._config.seal_stalled_us)
-        self._backlog = SealFetching(*linked)
-        self._outbox.add_timer("seal", self.go_on)
-        self._outbox.add_timer("seal an end", self.go_on)
-        self._outbox.add_timer("seal fetch", self.go_on)
-        self._outbox.add_timer("ask seals", self._ask_seals)
-        self._outbox.add_timer("stalled", self._look_for_progress)
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        random: SeededRandom,
+        saver: Saver,
+        settling: Settling,
+        peering: Peering,
+        keypair: Keypair,
+        permission: Permission,
+        fetching: Fetching,
+        joining: Joining,
+        activation: Activation,
+        agreed_sums: AgreedSums,
+        tunnels: Tunnels,
+        pace: SealPace,
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._random = random
+        self._saver = saver
+        self._settling = settling
+        self._peering = peering
+        self._keypair = keypair
+        self._permission = permission
+        self._fetching = fetching
+        self._joining = joining
+        self._activation = activation
+        self._agreed_sums = agreed_sums
+        self._pace = pace
+        self._has_news = False
+        self._seen_changes = 0
+        self._not_before_us = 0  # the next seal begins no earlier
+        self._told_us = 0  # when all votes were last told
+        self._fetched_us = -NEVER  # when entries of a seal were last asked for
+        self._hurry_until = 0  # seals up to this number may be empty
+        self._ask: Link | None = None  # it knows of a seal or a vote that we have not seen
+        self._highest_voted = 0  # the highest seal number in the votes of the link to ask
+        self._membership: Membership | None = None  # as we knew it last
+        self._began_us = NEVER  # when this life did
+        self._next_seal = NextSeal(replica)
+        self.timeouts = seal_timeouts(config, (), 0)
+        self.sealing = Sealing(own_id, self, self.timeouts.view_us)
+        self.attendance = Attendance(
+            own_id=own_id,
+            replica=replica,
+            config=config,
+            outbox=outbox,
+            saver=saver,
+            peering=peering,
+            permission=permission,
+            sealing=self.sealing,
+            tunnels=tunnels,
+        )
+        self.stalls = StallMonitor(
+            replica=replica,
+            config=config,
+            outbox=outbox,
+            timeout_us=lambda: self.timeouts.stalled_us,
+            diagnose=self.attendance.diagnose,
+        )
+        self._backlog = SealFetching(replica=replica, config=config, outbox=outbox, peering=peering)
+        outbox.add_timer("seal", self.go_on)
+        outbox.add_timer("seal an end", self.go_on)
+        outbox.add_timer("seal fetch", self.go_on)
+        outbox.add_timer("ask seals", self._ask_seals)
 
     @property
     def witnesses(self) -> tuple[PeerId, ...]:
@@ -166,6 +145,11 @@ class Witnessing(LinkedPart):
     def quorum(self) -> int:
         """The number of them that is enough."""
         return self._replica.sealed.membership.quorum
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether a stall has been reported, and no seal has been finalized since."""
+        return self.stalls.is_stalled
 
     def begin(self, *, after_seal: bool = False) -> None:
         """On to the next seal: after one, or after a checkpoint that we took over."""
@@ -289,9 +273,7 @@ class Witnessing(LinkedPart):
             self._has_news |= self.sealing.since_us is not None or bool(self.sealing.votes)
             if self._outbox.due_us("seal") is None:
                 self._schedule(is_first=True)
-            if self._outbox.due_us("stalled") is None:
-                self._progress_us = self._outbox.now_us
-                self._outbox.after("stalled", self._config.seal_stalled_us)
+            self.stalls.watch()
         if self.sealing.votes_from == NEVER and self._own_id in self.witnesses:
             self._remember_by_others()
         if self._has_news:
@@ -458,11 +440,9 @@ class Witnessing(LinkedPart):
         self.begin(after_seal=True)
         now_us = self._outbox.now_us
         self._not_before_us = (began_us or now_us) + self._pace.gap_us()
-        self._progress_us, self._fetched_us = now_us, -NEVER
+        self._fetched_us = -NEVER
         self.attendance.restart_timers()
-        if self.is_stalled:
-            self.is_stalled = False
-            self._outbox.emit(FinalityResumed())
+        self.stalls.on_seal()
         self._settling.schedule()
         if self._replica.watched:
             self._settling.end_orders()  # the seal may have made the end of an order final
@@ -725,20 +705,6 @@ class Witnessing(LinkedPart):
                 self._outbox.send(link.id, GetSeals(ours, has_forgotten=True))
 
     # ---------------------------------------------------------------- is it going on?
-
-    def _look_for_progress(self) -> None:
-        """Tell the user when nothing becomes final for long although there is something."""
-        if self._replica.oldest_unsealed_ms() is None:
-            return
-        now_us, limit_us = self._outbox.now_us, self.timeouts.stalled_us
-        if now_us >= self._progress_us + limit_us:
-            stall = self.attendance.diagnose()
-            if self._stall_reports.is_news(stall, now_us, is_first=not self.is_stalled):
-                self.is_stalled = True
-                self._outbox.emit(stall)
-        self._outbox.after(
-            "stalled", max(1_000, self._progress_us + limit_us - now_us, limit_us // 4)
-        )
 
     @property
     def _present(self) -> int:

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.flow_control import (
     TRANSFER_TIMEOUT_US,
     Mark,
@@ -19,7 +20,9 @@ from gossipbook.gossip.flow_control import (
 )
 from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.link import Link, PerLink
-from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
+from gossipbook.replica.replica import Replica
 
 SEALS_AT_ONCE = 16
 
@@ -47,18 +50,22 @@ class _Requests:
     answer_bytes: int = 1 << 30  # of the latest answer; one request at a time until there is one
 
 
-@dataclass(eq=False, repr=False)
-class SealFetching(LinkedPart):
+class SealFetching:
     """The seals that are on order, and those that wait for their turn."""
 
-    source: Link | None = None
-    """The link that last sent a full answer."""
-    _answered_us: int = 0
-    _buffers: dict[LinkId, dict[int, EarlySeal]] = field(default_factory=dict)
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self, *, replica: Replica, config: GossipConfig, outbox: Outbox, peering: Peering
+    ) -> None:
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._peering = peering
+        self.source: Link | None = None
+        """The link that last sent a full answer."""
+        self._answered_us = 0
+        self._buffers: dict[LinkId, dict[int, EarlySeal]] = {}
         self._requests = PerLink(lambda _: _Requests())
-        self._peering.when_lost.append(self._forget_link)
+        peering.when_lost.append(self._forget_link)
 
     def add(self, link: Link, seals: dict[int, EarlySeal]) -> None:
         """Buffer the seals of one message, by number."""

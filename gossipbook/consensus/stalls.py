@@ -4,12 +4,15 @@ Witnesses are struck off, those with the most certain obstacle first. The obstac
 than a quorum is the cause. So one witness that is offline is not blamed if the others would do.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from gossipbook.gossip.interface import FinalityStalled, StallCause, WitnessStatus
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.events import FinalityResumed, FinalityStalled, StallCause, WitnessStatus
+from gossipbook.gossip.outbox import Outbox
 from gossipbook.identity import PeerId
+from gossipbook.replica.replica import Replica
 
 SLOW_US = 1_000_000
 """A seal takes several round trips, so from here on they alone can look like a stall."""
@@ -116,3 +119,55 @@ class StallReports:
             self._reported.add(stall.cause)
             return True
         return False
+
+
+class StallMonitor:
+    """Emits ``FinalityStalled`` if entries wait too long for a seal, and ``FinalityResumed``."""
+
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        timeout_us: Callable[[], int],
+        diagnose: Callable[[], FinalityStalled],
+    ) -> None:
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._timeout_us = timeout_us
+        self._diagnose = diagnose
+        self._reports = StallReports(config.seal_stalled_us)
+        self._progress_us = 0
+        self.is_stalled = False
+        outbox.add_timer("stalled", self._check)
+
+    def watch(self) -> None:
+        """Start the stall timer, unless it is running: new entries may be waiting for a seal."""
+        if self._outbox.due_us("stalled") is None:
+            self._progress_us = self._outbox.now_us
+            self._outbox.after("stalled", self._config.seal_stalled_us)
+
+    def on_seal(self) -> None:
+        """Record that a seal was finalized, which ends any stall."""
+        self._progress_us = self._outbox.now_us
+        if self.is_stalled:
+            self.is_stalled = False
+            self._outbox.emit(FinalityResumed())
+
+    def has_stalled(self, since_us: int) -> bool:
+        """Return whether consensus is stalled, or a wait since ``since_us`` counts as a stall."""
+        return self.is_stalled or self._outbox.now_us >= since_us + self._timeout_us()
+
+    def _check(self) -> None:
+        if self._replica.oldest_unsealed_ms() is None:
+            return
+        now_us, timeout_us = self._outbox.now_us, self._timeout_us()
+        if now_us >= self._progress_us + timeout_us:
+            stall = self._diagnose()
+            if self._reports.is_news(stall, now_us, is_first=not self.is_stalled):
+                self.is_stalled = True
+                self._outbox.emit(stall)
+        remaining_us = self._progress_us + timeout_us - now_us
+        self._outbox.after("stalled", max(1_000, remaining_us, timeout_us // 4))

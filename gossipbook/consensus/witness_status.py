@@ -6,7 +6,6 @@ link counts as online while its signature is on a recent ``Seeking`` or seal. Al
 operators, and decides nothing.
 """
 
-from dataclasses import dataclass, field
 from datetime import datetime
 from typing import NamedTuple
 
@@ -14,12 +13,21 @@ from gossipbook.consensus.stalls import Evidence, diagnose
 from gossipbook.consensus.voting import Sealing
 from gossipbook.genesis import time_at
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.interface import Absence, FinalityStalled, WitnessProblem, WitnessStatus
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.events import (
+    Absence,
+    FinalityStalled,
+    WitnessProblem,
+    WitnessStatus,
+)
 from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
 from gossipbook.gossip.tunnels import Tunnels
+from gossipbook.gossip.write_queue import Saver
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import MAX_CORRECTION_US
+from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import NEVER
 from gossipbook.signing.guard import Permission
 
@@ -58,23 +66,39 @@ class CannotVote(NamedTuple):
     reason: int
 
 
-@dataclass(eq=False, repr=False)
-class Attendance(LinkedPart):
+class Attendance:
     """The state of each witness, as far as this peer knows."""
 
-    _permission: Permission
-    _sealing: Sealing
-    _tunnels: Tunnels
-    _linked_us: int = 0  # when enough witnesses were last linked
-    _quorum_us: int = 0  # when enough of them last voted, too
-    _checked_us: int = -1
-    _lost_ms: dict[PeerId, int] = field(default_factory=dict)  # when the last link was lost
-    _told: dict[PeerId, tuple[WitnessProblem, int]] = field(default_factory=dict)  # until when
-    _votes_from: dict[PeerId, int] = field(default_factory=dict)  # of those that lost their votes
-
-    def __post_init__(self) -> None:
-        self._peering.when_lost.append(self._note_lost)
-        self._peering.when_pinged.append(self._tell)
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        saver: Saver,
+        peering: Peering,
+        permission: Permission,
+        sealing: Sealing,
+        tunnels: Tunnels,
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._saver = saver
+        self._peering = peering
+        self._permission = permission
+        self._sealing = sealing
+        self._tunnels = tunnels
+        self._linked_us = 0  # when enough witnesses were last linked
+        self._quorum_us = 0  # when enough of them last voted, too
+        self._checked_us = -1
+        self._lost_ms: dict[PeerId, int] = {}  # when the last link was lost
+        self._told: dict[PeerId, tuple[WitnessProblem, int]] = {}  # until when
+        self._votes_from: dict[PeerId, int] = {}  # of those that lost their votes
+        peering.when_lost.append(self._note_lost)
+        peering.when_pinged.append(self._tell)
 
     @property
     def _witnesses(self) -> tuple[PeerId, ...]:

@@ -6,11 +6,11 @@ the parts whose short hashes differ. The same message carries the roots of the b
 which ``divergence`` looks at.
 """
 
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from gossipbook.consensus.engine import Witnessing
+from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.decoding import (
     MAX_CUTS,
     pack_cuts,
@@ -24,12 +24,14 @@ from gossipbook.gossip.divergence import Divergences
 from gossipbook.gossip.fetching import Fetching, News
 from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.link import Link, PerLink
-from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
 from gossipbook.gossip.relay import Relay
+from gossipbook.identity import PeerId
 from gossipbook.log.frontier import ALL_PARTS, PARTS, Head, pack_heads
-from gossipbook.randomness import jittered
+from gossipbook.randomness import SeededRandom, jittered
 from gossipbook.replica.cuts import Cut
-from gossipbook.sync.checkpoints import Checkpoints
+from gossipbook.replica.replica import Replica
 
 PART_HASH_BYTES = 8
 
@@ -97,19 +99,42 @@ class GetHeads(NamedTuple):
         return cls(read_bytes(hashes, PARTS * PART_HASH_BYTES))
 
 
-@dataclass(eq=False, repr=False)
-class AntiEntropy(LinkedPart):
+class AntiEntropy:
     _fetching: Fetching
-    _forks: Forks
-    _relay: Relay
-    _divergences: Divergences
-    _checkpoints: Checkpoints
-    _witnessing: Witnessing
 
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        random: SeededRandom,
+        settling: Settling,
+        peering: Peering,
+        fetching: Fetching,
+        forks: Forks,
+        relay: Relay,
+        divergences: Divergences,
+        view: Callable[[], int],
+        checkpoint_number: Callable[[], int],
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._random = random
+        self._settling = settling
+        self._peering = peering
+        self._fetching = fetching
+        self._forks = forks
+        self._relay = relay
+        self._divergences = divergences
+        self._view = view
+        self._checkpoint_number = checkpoint_number
         self._skipped = PerLink(lambda _: 0)
         """Comparisons in a row that went no further, because recent cuts agreed."""
-        self._outbox.add_timer("compare", self.compare_with_one)
+        outbox.add_timer("compare", self.compare_with_one)
 
     def compare_with_one(self) -> None:
         self._outbox.after("compare", jittered(self._config.compare_us, self._random))
@@ -128,8 +153,8 @@ class AntiEntropy(LinkedPart):
             frontier.root(),
             len(frontier),
             self._replica.sealed.number,
-            self._witnessing.sealing.view,
-            self._checkpoints.number,
+            self._view(),
+            self._checkpoint_number(),
             self._replica.checkpoints[0].number,
             tuple(cuts),
         )

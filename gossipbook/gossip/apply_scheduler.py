@@ -5,10 +5,10 @@ changes gather for a moment, and longest if the books are not read. An entry dat
 clock is held back until its time has come.
 """
 
-from dataclasses import dataclass
-
-from gossipbook.gossip.interface import Divergence
-from gossipbook.gossip.outbox import Part
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.events import Divergence
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.replica.replica import Replica
 
 LONGEST_HOLD_US = 60_000_000
 """Entries dated far ahead are looked at once a minute at least: clocks do change."""
@@ -17,14 +17,17 @@ ENDS_GAP_US = 10_000
 """Orders that end one after the other in a quiet market are told so in groups."""
 
 
-@dataclass(eq=False, repr=False)
-class Settling(Part):
+class Settling:
     _settled_us: int = 0
 
-    def __post_init__(self) -> None:
-        self._outbox.add_timer("settle", self.settle)
-        self._outbox.add_timer("release", self.release)
-        self._outbox.add_timer("ends", self.end_orders)
+    def __init__(self, *, replica: Replica, config: GossipConfig, outbox: Outbox) -> None:
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._settled_us = 0
+        outbox.add_timer("settle", self.settle)
+        outbox.add_timer("release", self.release)
+        outbox.add_timer("ends", self.end_orders)
 
     def settle(self, *, at_once: bool = False) -> None:
         """Match what has come in, in every market that is not too expensive now, or in all of

@@ -9,37 +9,40 @@ minutes of one that found us right. All replays together take a quarter of a cor
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 
-from gossipbook.gossip.interface import Divergence
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.events import Divergence
 from gossipbook.gossip.link import Link, PerLink
-from gossipbook.gossip.outbox import Part
+from gossipbook.gossip.outbox import Outbox
 from gossipbook.identity import PeerId
 from gossipbook.replica.audit import Audit
 from gossipbook.replica.cuts import Cut
 from gossipbook.replica.market import REPLAY_COST_US, REPLAY_PAUSE_FACTOR
+from gossipbook.replica.replica import Replica
 from gossipbook.util.limits import drop_oldest
 
 MOST_REMEMBERED = 1_024
 """Peers, and cuts, of which it is known what they have cost; in an open network ids are free."""
 
 
-@dataclass(eq=False, repr=False)
-class Divergences(Part):
+class Divergences:
     """Compares the books at cuts, and replays ours if they differ."""
 
-    _claim: Divergence | None = None
-    """The claim that is looked into."""
-    _audits: list[Audit] = field(default_factory=list)
-    """The checks that are left for it: one a market."""
-    _cost_us: int = 0
-    _rest_until_us: int = 0
-    _not_before_us: dict[PeerId, int] = field(default_factory=dict)
-    _audited: dict[tuple[int, PeerId], None] = field(default_factory=dict)
-
-    def __post_init__(self) -> None:
+    def __init__(self, *, replica: Replica, config: GossipConfig, outbox: Outbox) -> None:
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._claim: Divergence | None = None
+        """The claim that is looked into."""
+        self._audits: list[Audit] = []
+        """The checks that are left for it: one a market."""
+        self._cost_us = 0
+        self._rest_until_us = 0
+        self._not_before_us: dict[PeerId, int] = {}
+        self._audited: dict[tuple[int, PeerId], None] = {}
         self._are_equal = PerLink[bool | None](lambda _: None)
-        self._outbox.add_timer("audit", self.audit)
+        outbox.add_timer("audit", self.audit)
 
     def are_equal(self, link: Link) -> bool | None:
         """Whether the link's books were like ours at the newest cut that both have noted; None

@@ -11,6 +11,7 @@ from functools import partial
 from struct import Struct
 from typing import Any, NamedTuple
 
+from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.decoding import read_bytes, read_heads, read_int, require
 from gossipbook.gossip.flow_control import (
     TRANSFER_TIMEOUT_US,
@@ -21,11 +22,14 @@ from gossipbook.gossip.flow_control import (
 )
 from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.link import Link, PerLink
-from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
 from gossipbook.gossip.requests import WHOLE_LOG, Offer, Range, Requests
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import MAX_RUN_ENTRIES, Entry, encode_run
 from gossipbook.log.frontier import Head, pack_heads
+from gossipbook.randomness import SeededRandom
+from gossipbook.replica.replica import Replica
 
 MAX_RANGES = 1_024
 
@@ -104,25 +108,37 @@ class _Reliability:
     """When the unknown authors were last counted."""
 
 
-@dataclass(eq=False, repr=False)
-class Fetching(LinkedPart):
+class Fetching:
     """Asks for what is missing, and answers requests."""
 
-    _trusts_own_claims: bool = False
-
-    _paused_until_us: int = 0
-    _entry_bytes: int = 256  # in the latest answers
-
-    def __post_init__(self) -> None:
-        self._requests = Requests(self._config, self._random)
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        random: SeededRandom,
+        peering: Peering,
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._random = random
+        self._peering = peering
+        self._trusts_own_claims = False
+        self._paused_until_us = 0
+        self._entry_bytes = 256  # in the latest answers
+        self._requests = Requests(config, random)
         self.reliability = PerLink(lambda _: _Reliability())
         self.own_length_told = PerLink(lambda _: 0)
         """The length of our own log at the link, as it said itself; pushes do not raise it."""
         self.history_begins = PerLink(lambda _: 0)
         """The seal up to which the link has pruned its history."""
         self._windows = PerLink(lambda _: Window())
-        self._outbox.add_timer("fetch", self.fetch)
-        self._peering.when_lost.append(self._forget_link)
+        outbox.add_timer("fetch", self.fetch)
+        peering.when_lost.append(self._forget_link)
 
     @property
     def incomplete_authors(self) -> list[PeerId]:

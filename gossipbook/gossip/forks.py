@@ -7,19 +7,25 @@ counts.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from struct import Struct
 from typing import Any, NamedTuple
 
+from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.decoding import read_bytes, read_int, read_peer_id, require
+from gossipbook.gossip.events import ForkProven
 from gossipbook.gossip.fetching import GetEntries
 from gossipbook.gossip.flow_control import timeout_us
-from gossipbook.gossip.interface import ForkProven, LinkId
+from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.link import Link, PerLink
-from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
+from gossipbook.gossip.write_queue import Saver
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import EntryId
 from gossipbook.log.fork import ForkProof
+from gossipbook.replica.replica import Replica
 
 MAX_IDS = 16
 MAX_PROOFS = 64
@@ -75,18 +81,29 @@ class ForkProofs(NamedTuple):
         return cls(tuple(read_bytes(proof) for proof in proofs))
 
 
-@dataclass(eq=False, repr=False)
-class Forks(LinkedPart):
+class Forks:
     """The searches under way, and the proofs that links have or lack."""
 
-    _searches: dict[tuple[LinkId, PeerId], "Search"] = field(default_factory=dict)
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        saver: Saver,
+        settling: Settling,
+        peering: Peering,
+    ) -> None:
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._saver = saver
+        self._settling = settling
+        self._peering = peering
+        self._searches: dict[tuple[LinkId, PeerId], Search] = {}
         self._proven = PerLink[dict[PeerId, int]](lambda _: {})
         """The seq at which each author forked, by the last proof that the link has."""
-        self._peering.when_lost.append(
-            lambda link: self._forget(lambda search: search.link == link.id)
-        )
+        peering.when_lost.append(lambda link: self._forget(lambda search: search.link == link.id))
 
     # ---------------------------------------------------------------- finding the place
 

@@ -9,38 +9,37 @@ dialled enough others. So an overlay keeps its degree, and a crowd behind NAT ke
 """
 
 from collections.abc import Callable, Collection, Iterable
-from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from gossipbook.gossip.address_book import AddressBook, KnownPeer
 from gossipbook.gossip.apply_scheduler import Settling
 from gossipbook.gossip.capabilities import Capability, flags_in, mesh_in, ping_token
+from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.decoding import read_bytes, read_peer_id, require
 from gossipbook.gossip.duplicate_key import KeyUse
+from gossipbook.gossip.events import ClockSkew, DialRefused, PeerDown, PeerUp
 from gossipbook.gossip.interface import (
     LOOPBACK,
     MAX_ADDRESS_BYTES,
     PUBLIC,
     TURNED_AWAY,
     Address,
-    ClockSkew,
     Dial,
     DialFailed,
-    DialRefused,
     DropLink,
     LinkDown,
     LinkId,
     LinkUp,
-    PeerDown,
-    PeerUp,
     shown,
 )
 from gossipbook.gossip.link import ClockOffset, Link
 from gossipbook.gossip.mesh import NO_MESH, mesh_digest
-from gossipbook.gossip.outbox import Part, Saver
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.write_queue import Saver
 from gossipbook.identity import PeerId, short
 from gossipbook.log.clock import REFUTED_JUMP_US
-from gossipbook.randomness import jittered, random_subset
+from gossipbook.randomness import SeededRandom, jittered, random_subset
+from gossipbook.replica.replica import Replica
 from gossipbook.util.limits import drop_oldest
 
 DOUBLE_DIAL_US = 3_000_000
@@ -108,43 +107,58 @@ class KeyInUse(NamedTuple):
     """Another process with the receiver's key is linked to the sender, and answers."""
 
 
-@dataclass(eq=False, repr=False)
-class Peering(Part):
+class Peering:
     """The links that stand, and the addresses where others may be found."""
 
-    _saver: Saver
-    _settling: Settling
-    _scope_of: Callable[[Address], str] = lambda _: PUBLIC
-    links: dict[LinkId, Link] = field(default_factory=dict)
-    by_peer: dict[PeerId, Link] = field(default_factory=dict)
-    """The link to each peer: if two processes have its key, to the one that lives for certain."""
-    key_use: KeyUse = field(default_factory=KeyUse)
-    dialling: dict[Address, None] = field(default_factory=dict)
-    has_left: bool = False
-    when_lost: list[Callable[[Link], None]] = field(default_factory=list)
-    """Called when a link is gone, for what other parts keep of it."""
-    when_pinged: list[Callable[[Link], None]] = field(default_factory=list)
-    """Called about once a second for each link, for what may have to be asked again."""
-    relays: dict[PeerId, None] = field(default_factory=dict)
-    """The peers that have carried our latest tunnels."""
-    reached_ms: dict[str, int] = field(default_factory=dict)
-    """By scope: when another peer last dialled this one from there."""
-    _capabilities: Capability = Capability.LEDGER | Capability.SEEKING
-    _mesh: int = NO_MESH  # as announced in our latest pings
-    _refused_by: dict[Address, None] = field(default_factory=dict)  # reported, for lack of room
-    _unproven: set[Address] = field(default_factory=set)  # of the addresses being dialled
-    _has_changed: bool = False
-    _remembered: dict[PeerId, Address] = field(default_factory=dict)  # as they stand in the store
-    _is_catching_up: bool = True
-    outgoing_witnesses: tuple[PeerId, ...] = ()
-    """Their signatures may still be needed although they were removed."""
-    _skew_told_us: int | None = None
-    _turned_away: bool = False  # a peer, for lack of room, since links were renewed
-    _suspected_us: int = 0  # when links were last looked at
-    _asked_us: int = -WITNESS_REDIAL_US  # when a link was last asked where a witness is
-
-    def __post_init__(self) -> None:
-        self.address_book = AddressBook(self._own_id, self._config, self._random)
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        random: SeededRandom,
+        saver: Saver,
+        settling: Settling,
+        scope_of: Callable[[Address], str],
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._random = random
+        self._saver = saver
+        self._settling = settling
+        self._scope_of = scope_of
+        self.links: dict[LinkId, Link] = {}
+        self.by_peer: dict[PeerId, Link] = {}
+        """The link to each peer: if two processes have its key, to the one that lives for
+        certain."""
+        self.key_use = KeyUse()
+        self.dialling: dict[Address, None] = {}
+        self.has_left = False
+        self.when_lost: list[Callable[[Link], None]] = []
+        """Called when a link is gone, for what other parts keep of it."""
+        self.when_pinged: list[Callable[[Link], None]] = []
+        """Called about once a second for each link, for what may have to be asked again."""
+        self.relays: dict[PeerId, None] = {}
+        """The peers that have carried our latest tunnels."""
+        self.reached_ms: dict[str, int] = {}
+        """By scope: when another peer last dialled this one from there."""
+        self._capabilities: Capability = Capability.LEDGER | Capability.SEEKING
+        self._mesh = NO_MESH  # as announced in our latest pings
+        self._refused_by: dict[Address, None] = {}  # reported, for lack of room
+        self._unproven: set[Address] = set()  # of the addresses being dialled
+        self._has_changed = False
+        self._remembered: dict[PeerId, Address] = {}  # as they stand in the store
+        self._is_catching_up = True
+        self.outgoing_witnesses: tuple[PeerId, ...] = ()
+        """Their signatures may still be needed although they were removed."""
+        self._skew_told_us: int | None = None
+        self._turned_away = False  # a peer, for lack of room, since links were renewed
+        self._suspected_us = 0  # when links were last looked at
+        self._asked_us = -WITNESS_REDIAL_US  # when a link was last asked where a witness is
+        self.address_book = AddressBook(own_id, config, random)
         for name, action in (
             ("ping", self.ping),
             ("suspect", self.suspect),
@@ -152,7 +166,7 @@ class Peering(Part):
             ("peers", self.tell_peers),
             ("renew", self.renew),
         ):
-            self._outbox.add_timer(name, action)
+            outbox.add_timer(name, action)
 
     def start(self) -> None:
         self._suspected_us = self._outbox.now_us
@@ -709,12 +723,3 @@ class Peering(Part):
             elif link.dialled and now_us - link.opened_us > self._config.stood_us:
                 self.address_book.stood(link.peer_id)
                 self._refused_by.pop(link.address or b"", None)
-
-
-@dataclass(eq=False, repr=False)
-class LinkedPart(Part):
-    """A part that deals with links, and with what they bring for the store and the books."""
-
-    _saver: Saver
-    _settling: Settling
-    _peering: Peering

@@ -9,11 +9,12 @@ A witness pushes its own entries to all witnesses. Within its ``mesh`` they are 
 forwarded, and only a few links get their head, as a hint in case the push was lost.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from gossipbook.errors import BadSignature, ProtocolViolation, RemoteError
+from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.decoding import MAX_HEADS
 from gossipbook.gossip.fetching import Fetching, News, Span, cut_run
 from gossipbook.gossip.flow_control import is_congested
@@ -21,12 +22,14 @@ from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.interface import LinkId, Verified, Verify
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.mesh import NO_MESH
-from gossipbook.gossip.peering import LinkedPart
-from gossipbook.gossip.seal_pace import SealPace
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
+from gossipbook.gossip.write_queue import Saver
 from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import Entry, decode_run, encode_run
 from gossipbook.log.frontier import Head
-from gossipbook.randomness import random_subset
+from gossipbook.randomness import SeededRandom, random_subset
+from gossipbook.replica.replica import Replica
 
 TELL, PUSH, PUSH_TO_ALL = range(3)
 """The ways to spread a log that grew: tell every link; push to a few; push to every link."""
@@ -48,27 +51,47 @@ class _Checking(NamedTuple):
     spans: tuple[Span, ...]
 
 
-@dataclass(eq=False, repr=False)
-class Relay(LinkedPart):
+class Relay:
     """The entries being checked, and the logs that grew since the last round."""
 
-    _fetching: Fetching
-    _forks: Forks
-    _pace: SealPace
-    _checking: dict[int, _Checking] = field(default_factory=dict)
-    _checking_ids: dict[bytes, None] = field(default_factory=dict)
-    _fresh: dict[PeerId, int] = field(default_factory=dict)  # how to spread each log that grew
-    _reached: dict[PeerId, int] = field(default_factory=dict)  # of these, the mesh that has it
-    _announced: dict[PeerId, int] = field(default_factory=dict)  # lengths, as of the last round
-
-    def __post_init__(self) -> None:
-        self._last_round_us = -self._config.frame_gap_us
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        random: SeededRandom,
+        saver: Saver,
+        settling: Settling,
+        peering: Peering,
+        fetching: Fetching,
+        forks: Forks,
+        on_entry: Callable[[Entry], None],
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._random = random
+        self._saver = saver
+        self._settling = settling
+        self._peering = peering
+        self._fetching = fetching
+        self._forks = forks
+        self._on_entry = on_entry
+        self._checking: dict[int, _Checking] = {}
+        self._checking_ids: dict[bytes, None] = {}
+        self._fresh: dict[PeerId, int] = {}  # how to spread each log that grew
+        self._reached: dict[PeerId, int] = {}  # of these, the mesh that has it
+        self._announced: dict[PeerId, int] = {}  # lengths, as of the last round
+        self._last_round_us = -config.frame_gap_us
         self._own_round_us = 0  # our own entries gather until then
         self.verifying_bytes = PerLink(lambda _: 0)
         """The size of what the link sent and whose signatures are not checked yet."""
         self._is_complete = PerLink(lambda _: False)
         """Whether the link pushes its own entries to everyone."""
-        self._outbox.add_timer("push", self.push)
+        outbox.add_timer("push", self.push)
 
     # ---------------------------------------------------------------- entries in
 
@@ -183,7 +206,7 @@ class Relay(LinkedPart):
             for author in authors:
                 self._took(author, link, tell_only=checked.reply)
             if added.entries and self._replica.has_witnesses and not checked.reply:
-                self._pace.measure(added.entries[0])
+                self._on_entry(added.entries[0])
             self._forks.announce(added.proofs)
             has_own = self._own_id in authors and any(
                 entry.author == self._own_id for entry in added.entries

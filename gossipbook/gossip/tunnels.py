@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 
 from gossipbook.errors import BadSignature
 from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.decoding import read_bytes, read_int, read_peer_id, require
 from gossipbook.gossip.interface import (
     MAX_ADDRESS_BYTES,
@@ -29,9 +30,11 @@ from gossipbook.gossip.interface import (
     TunnelRequested,
 )
 from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
 from gossipbook.identity import Keypair, PeerId, verify
-from gossipbook.randomness import jittered
+from gossipbook.randomness import SeededRandom, jittered
+from gossipbook.replica.replica import Replica
 from gossipbook.util.limits import TokenBucket, drop_oldest
 
 MAX_RELAYS = 4
@@ -132,32 +135,48 @@ class _Witness:
     not_before_us: int = 0
 
 
-@dataclass(eq=False, repr=False)
-class Tunnels(LinkedPart):
+class Tunnels:
     """The search for missing witnesses, and this peer's service as a relay."""
 
-    _keypair: Keypair
-    _can_open: bool
-    """Whether the transport can open tunnels."""
-    _can_relay: bool
-    _others: dict[PeerId, _Witness] = field(default_factory=dict)
-    _missing_us: dict[PeerId, int] = field(default_factory=dict)  # since when
-    _seek_us: int = SEEK_US
-    _sought_us: int = -SEEK_US
-    _signed_ms: int = 0
-    _membership: object = None
-
-    def __post_init__(self) -> None:
-        self._can_relay &= self._config.relay_tunnels > 0
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        random: SeededRandom,
+        peering: Peering,
+        keypair: Keypair,
+        can_open: bool,
+        can_relay: bool,
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._random = random
+        self._peering = peering
+        self._keypair = keypair
+        self._can_open = can_open
+        """Whether the transport can open tunnels."""
+        self._can_relay = can_relay
+        self._others: dict[PeerId, _Witness] = {}
+        self._missing_us: dict[PeerId, int] = {}  # since when
+        self._seek_us = SEEK_US
+        self._sought_us = -SEEK_US
+        self._signed_ms = 0
+        self._membership: object = None
+        self._can_relay &= config.relay_tunnels > 0
         for flag, is_set in (
             (Capability.TUNNELS, self._can_open),
             (Capability.RELAY, self._can_relay),
         ):
-            self._peering.announce(flag, is_set, at_once=False)
-        self._outbox.add_timer("seek", self._seek)
-        self._outbox.add_timer("tunnel", self._open_tunnels)
-        self._peering.when_lost.append(self._on_lost)
-        self._peering.when_pinged.append(self._move_if_slow)
+            peering.announce(flag, is_set, at_once=False)
+        outbox.add_timer("seek", self._seek)
+        outbox.add_timer("tunnel", self._open_tunnels)
+        peering.when_lost.append(self._on_lost)
+        peering.when_pinged.append(self._move_if_slow)
 
     def heard_us(self, witness: PeerId) -> int | None:
         """Return when a ``Seeking`` last proved that this witness is online; None if none has."""

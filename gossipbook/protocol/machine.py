@@ -6,28 +6,8 @@ are told that it exists. *Anti-entropy* is slow and cannot fail: about once a se
 a hash over all it holds with one random link's, and fetches what is missing. It never stops, so a
 lost message is never a lasting gap, and nothing else has to be reliable.
 
-``GossipProtocol`` hands each input to the part that it concerns. Each part holds the messages,
-timers and state of one idea, and uses only the parts above it:
-
-    outbox        the outputs of a step, and the timers
-    settling      when the books are brought up to date
-    peering       which links to keep, whom to dial next, which links to end (address_book, link)
-    tunnels       how witnesses find each other, and connect through a relay
-    fetching      missing entries, and which link to ask for them          (requests, flow_control)
-    forks         where an author's log forks, and the proof of it
-    seal_pace     how long a leader waits for earlier entries
-    relay         entries that come in are checked, and passed on                            (mesh)
-    checkpoints   what history comes to, and what may be forgotten        (retention)
-    joining       where those go on from who come late                    (chunk_download)
-    agreed_sums   what each author traded, although the trades are forgotten
-    divergence    equal entries and different books
-    anti_entropy  the comparison with one link, about once a second
-    may_sign      whether this peer may sign, and why not
-    catching_up   whether all that the others held is here
-    backfill      this peer's copy of the ledger             (local_blocks, block_exchange)
-    activation    the upgrade from 0.3                                       (capabilities)
-    witnessing    votes and seals: what is final                           (sealing, seal_fetching)
-    signing       what becomes of submits                                    (own_log, backpressure)
+``GossipProtocol`` dispatches each input to the component that handles it; ``wiring.py`` constructs
+the components.
 
 It never asks for the time and never waits. Whatever takes time (writing, checking signatures) is an
 output with a token, and comes back as an input. ``interface`` lists both.
@@ -36,42 +16,33 @@ output with a token, and comes back as an input. ``interface`` lists both.
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from gossipbook.consensus.activation import Activation
-from gossipbook.consensus.engine import GetSeals, Seals, Votes, Witnessing
+from gossipbook.consensus.messages import GetSeals, Seals, Votes
 from gossipbook.consensus.witness_status import CannotVote
 from gossipbook.errors import GossipbookError, RemoteError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip import interface
-from gossipbook.gossip.anti_entropy import AllHeads, AntiEntropy, Compare, GetHeads
-from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.anti_entropy import AllHeads, Compare, GetHeads
 from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.divergence import Divergences
-from gossipbook.gossip.fetching import Fetching, GetEntries, News
-from gossipbook.gossip.forks import ForkProofs, Forks, GetIds, Ids
+from gossipbook.gossip.fetching import GetEntries, News
+from gossipbook.gossip.forks import ForkProofs, GetIds, Ids
 from gossipbook.gossip.link import Link
-from gossipbook.gossip.outbox import Outbox, Saver
-from gossipbook.gossip.peering import Goodbye, KeyInUse, Peering, Peers, Ping, Pong
-from gossipbook.gossip.relay import Relay
-from gossipbook.gossip.seal_pace import SealPace
-from gossipbook.gossip.tunnels import Seeking, TunnelCall, Tunnels
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Goodbye, KeyInUse, Peers, Ping, Pong
+from gossipbook.gossip.tunnels import Seeking, TunnelCall
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.clock import Instant
 from gossipbook.protocol.messages import decode_message, encode_message
+from gossipbook.protocol.wiring import Components
+from gossipbook.protocol.wiring import TransportTraits as TransportTraits
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.checkpoint import Vouched
 from gossipbook.replica.market import ReplicaSettings
 from gossipbook.replica.stored import StoredState, restored
-from gossipbook.signing.backpressure import Backpressure
-from gossipbook.signing.guard import Confirmation, Permission, Standing, YourHead
-from gossipbook.signing.own_log import OwnLog
-from gossipbook.signing.signer import Signing
-from gossipbook.sync.backfill import Backfill
-from gossipbook.sync.block_exchange import Block, BlockExchange, GetBlock
-from gossipbook.sync.checkpoints import Checkpoints, StateVotes
-from gossipbook.sync.local_blocks import LocalBlocks
-from gossipbook.sync.progress import CatchingUp
-from gossipbook.sync.state_sync import Chunk, GetChunk, GetHandovers, Handovers, Joining
-from gossipbook.sync.trade_totals import AgreedSums, GetSums, GetSumVotes, SumsPart, SumVotes
+from gossipbook.signing.head_check import YourHead
+from gossipbook.sync.block_exchange import Block, GetBlock
+from gossipbook.sync.checkpoints import StateVotes
+from gossipbook.sync.state_sync import Chunk, GetChunk, GetHandovers, Handovers
+from gossipbook.sync.trade_totals import GetSums, GetSumVotes, SumsPart, SumVotes
 
 
 class Rule(NamedTuple):
@@ -87,14 +58,6 @@ class Rule(NamedTuple):
     ignored. Votes cost something only if they are new, so those who take them count."""
     sender: Callable[[PeerId], bool] = lambda _: True
     """Whose messages count; others are ignored."""
-
-
-class TransportTraits(NamedTuple):
-    """The properties of a transport that the protocol depends on."""
-
-    opens_tunnels: bool = False
-    relays_tunnels: bool = False
-    scope_of: Callable[[interface.Address], str] = lambda _: interface.PUBLIC
 
 
 def one(_: Any) -> int:
@@ -140,157 +103,109 @@ class GossipProtocol:
         self._random = random
         self._outbox = outbox = Outbox(encode_message)
         self.statistics, self.clock = outbox.statistics, outbox.clock
-        common = (own_id, replica, config, outbox, random)
-        self._saver = saver = Saver(*common)
-        self._settling = settling = Settling(*common)
-        self._peering = peering = Peering(*common, saver, settling, transport.scope_of)
-        self.address_book = peering.address_book
-        for address in bootstrap:
-            self.address_book.add_bootstrap(address)
-        linked = (*common, saver, settling, peering)
-        self.tunnels = tunnels = Tunnels(
-            *linked,
-            _keypair=keypair,
-            _can_open=transport.opens_tunnels,
-            _can_relay=transport.relays_tunnels,
-        )
-        self._fetching = fetching = Fetching(*linked)
-        self._forks = forks = Forks(*linked)
-        pace = SealPace(*linked)
-        self._relay = relay = Relay(*linked, _fetching=fetching, _forks=forks, _pace=pace)
-        self.checkpoints = checkpoints = Checkpoints(*linked, _keypair=keypair)
-        checkpoints.restore(stored)
         if trusted is None and genesis.continues is not None:
             first = Vouched.first(genesis)
             trusted = first.number, first.root(genesis.network_id)
-        self._joining = joining = Joining(
-            *linked, _fetching=fetching, _checkpoints=checkpoints, trusted=trusted
+        components = Components(
+            keypair=keypair,
+            replica=replica,
+            config=config,
+            outbox=outbox,
+            random=random,
+            bootstrap=bootstrap,
+            stored=stored,
+            alone=alone,
+            trusted=trusted,
+            keep_trades_ms=keep_trades_ms,
+            backfill_bytes=backfill_bytes,
+            transport=transport,
         )
-        self.agreed_sums = agreed_sums = AgreedSums(
-            *linked, _keypair=keypair, _checkpoints=checkpoints
-        )
-        self.divergences = divergences = Divergences(*common)
-        peering.restore(stored.peers.items())
-        is_damaged = stored.own_suspect or replica.head(own_id).length < stored.own_length
-        is_new = len(self.address_book) == 0 if alone is None else alone
-        is_new &= replica.has_begun
-        standing = Standing.CONFIRMED if is_new and not is_damaged else Standing.UNCONFIRMED
-        permission = Permission(own_id, replica, outbox.clock, standing, is_damaged)
-        self._confirmation = confirmation = Confirmation(
-            *linked,
-            _permission=permission,
-            _alone=alone,
-            _length_written=stored.own_length,
-            _fetching=fetching,
-            _relay=relay,
-        )
-        self.own = own = OwnLog(keypair, replica, outbox.clock, config, permission)
-        self.activation = Activation(*linked, _own=own)
-        self.witnessing = witnessing = Witnessing(
-            *linked,
-            _keypair=keypair,
-            _permission=permission,
-            _fetching=fetching,
-            _joining=joining,
-            _activation=self.activation,
-            _agreed_sums=agreed_sums,
-            _tunnels=tunnels,
-            _pace=pace,
-        )
-        self._signing = signing = Signing(
-            *linked,
-            own=own,
-            _confirmation=confirmation,
-            _fetching=fetching,
-            _forks=forks,
-            _relay=relay,
-            _pace=pace,
-            _backpressure=Backpressure(*linked, _witnessing=witnessing),
-        )
-        self._anti_entropy = anti_entropy = AntiEntropy(
-            *linked,
-            _fetching=fetching,
-            _forks=forks,
-            _relay=relay,
-            _divergences=divergences,
-            _checkpoints=checkpoints,
-            _witnessing=witnessing,
-        )
-        self._catching_up = CatchingUp(
-            *linked,
-            _fetching=fetching,
-            _agreed_sums=agreed_sums,
-            _anti_entropy=anti_entropy,
-            _joining=joining,
-            _own=own,
-        )
-        self.blocks = blocks = LocalBlocks(
-            *common, _checkpoints=checkpoints, _keep_ms=keep_trades_ms
-        )
-        exchange = BlockExchange(*linked, _local=blocks)
-        self.backfill = backfill = Backfill(
-            *common,
-            _local=blocks,
-            _exchange=exchange,
-            _checkpoints=checkpoints,
-            _catching_up=self._catching_up,
-            _max_bytes=backfill_bytes,
-        )
-        self.witnessing.restore(stored, is_new=is_new)
-        self._on_input: dict[type, Callable[[Any], object]] = {
+        self._saver = components.saver
+        self._settling = components.settling
+        self._peering = components.peering
+        self._fetching = components.fetching
+        self._forks = components.forks
+        self._relay = components.relay
+        self._anti_entropy = components.anti_entropy
+        self._confirmation = components.confirmation
+        self._signing = components.signing
+        self._joining = components.joining
+        self._catching_up = components.catching_up
+        self._exchange = components.exchange
+        self.address_book = components.peering.address_book
+        self.tunnels = components.tunnels
+        self.divergences = components.divergences
+        self.own = components.own
+        self.checkpoints = components.checkpoints
+        self.agreed_sums = components.agreed_sums
+        self.blocks = components.blocks
+        self.backfill = components.backfill
+        self.activation = components.activation
+        self.witnessing = components.witnessing
+        self._on_input = self._input_handlers()
+        self._rules = self._message_rules()
+
+    def _input_handlers(self) -> dict[type, Callable[[Any], object]]:
+        return {
             interface.Received: self._on_received,
-            interface.TimerFired: lambda _: outbox.run_timers(),
+            interface.TimerFired: lambda _: self._outbox.run_timers(),
             interface.Verified: self._on_verified,
-            interface.Persisted: signing.on_persisted,
-            interface.PersistFailed: signing.on_persist_failed,
-            interface.PersistUndecided: signing.on_persist_undecided,
-            interface.Submit: signing.on_submit,
-            interface.Withdraw: lambda withdraw: own.withdraw(withdraw.token),
+            interface.Persisted: self._signing.on_persisted,
+            interface.PersistFailed: self._signing.on_persist_failed,
+            interface.PersistUndecided: self._signing.on_persist_undecided,
+            interface.Submit: self._signing.on_submit,
+            interface.Withdraw: lambda withdraw: self.own.withdraw(withdraw.token),
             interface.LinkUp: self._on_link_up,
-            interface.LinkDown: peering.on_link_down,
-            interface.DialFailed: peering.on_dial_failed,
-            interface.TunnelFailed: tunnels.on_failed,
-            interface.TunnelRequested: tunnels.on_requested,
+            interface.LinkDown: self._peering.on_link_down,
+            interface.DialFailed: self._peering.on_dial_failed,
+            interface.TunnelFailed: self.tunnels.on_failed,
+            interface.TunnelRequested: self.tunnels.on_requested,
             interface.Learn: self._on_learn,
-            interface.BlockRead: blocks.on_read,
-            interface.BlocksWritten: blocks.on_written,
-            interface.LedgerDamaged: lambda _: backfill.restart(),
-            interface.LoadBlock: backfill.on_load,
+            interface.BlockRead: self.blocks.on_read,
+            interface.BlocksWritten: self.blocks.on_written,
+            interface.LedgerDamaged: lambda _: self.backfill.restart(),
+            interface.LoadBlock: self.backfill.on_load,
             interface.Leave: self._on_leave,
         }
-        may_read = peering.may_read
-        self._rules: dict[type, Rule] = {
+
+    def _message_rules(self) -> dict[type, Rule]:
+        may_read = self._peering.may_read
+        return {
             News: Rule(self._on_news),
             GetEntries: Rule(self._on_get_entries, one, may_read),
             Compare: Rule(self._on_compare, one),
-            AllHeads: Rule(anti_entropy.on_all_heads, lambda heads: 1 + len(heads.heads) // 64),
-            GetHeads: Rule(anti_entropy.on_get_heads, one),
+            AllHeads: Rule(
+                self._anti_entropy.on_all_heads, lambda heads: 1 + len(heads.heads) // 64
+            ),
+            GetHeads: Rule(self._anti_entropy.on_get_heads, one),
             GetIds: Rule(self._on_get_ids, one),
-            Ids: Rule(forks.on_ids),
-            ForkProofs: Rule(forks.on_proofs, lambda proofs: len(proofs.proofs)),
-            Ping: Rule(peering.on_ping, one),
-            Pong: Rule(peering.on_pong),
-            Peers: Rule(peering.on_peers, lambda peers: int(not peers.peers)),
-            Goodbye: Rule(peering.on_goodbye),
-            YourHead: Rule(signing.on_your_head),
-            KeyInUse: Rule(signing.on_key_in_use),
+            Ids: Rule(self._forks.on_ids),
+            ForkProofs: Rule(self._forks.on_proofs, lambda proofs: len(proofs.proofs)),
+            Ping: Rule(self._peering.on_ping, one),
+            Pong: Rule(self._peering.on_pong),
+            Peers: Rule(self._peering.on_peers, lambda peers: int(not peers.peers)),
+            Goodbye: Rule(self._peering.on_goodbye),
+            YourHead: Rule(self._signing.on_your_head),
+            KeyInUse: Rule(self._signing.on_key_in_use),
             Votes: Rule(self.witnessing.on_votes),
             Seals: Rule(self._on_seals),
             GetSeals: Rule(self.witnessing.on_get_seals, one),
             CannotVote: Rule(self.witnessing.attendance.on_cannot_vote),
-            StateVotes: Rule(checkpoints.on_state_votes),
-            GetHandovers: Rule(joining.on_get_handovers, one),
-            Handovers: Rule(joining.on_handovers, for_votes),
-            GetChunk: Rule(joining.on_get_chunk, one, may_read),
-            Chunk: Rule(joining.on_chunk),
-            GetSumVotes: Rule(agreed_sums.on_get_votes, one),
-            SumVotes: Rule(agreed_sums.on_votes),
-            GetSums: Rule(agreed_sums.on_get_sums, one),
+            StateVotes: Rule(self.checkpoints.on_state_votes),
+            GetHandovers: Rule(self._joining.on_get_handovers, one),
+            Handovers: Rule(self._joining.on_handovers, for_votes),
+            GetChunk: Rule(self._joining.on_get_chunk, one, may_read),
+            Chunk: Rule(self._joining.on_chunk),
+            GetSumVotes: Rule(self.agreed_sums.on_get_votes, one),
+            SumVotes: Rule(self.agreed_sums.on_votes),
+            GetSums: Rule(self.agreed_sums.on_get_sums, one),
             SumsPart: Rule(self._on_sums_part),
-            GetBlock: Rule(exchange.on_get_block, sender=may_read),  # it has a budget of its own
-            Block: Rule(exchange.on_block),
-            Seeking: Rule(tunnels.on_seeking),
-            TunnelCall: Rule(tunnels.on_call, one),
+            GetBlock: Rule(
+                self._exchange.on_get_block, sender=may_read
+            ),  # it has a budget of its own
+            Block: Rule(self._exchange.on_block),
+            Seeking: Rule(self.tunnels.on_seeking),
+            TunnelCall: Rule(self.tunnels.on_call, one),
         }
 
     # ---------------------------------------------------------------- what the driver calls

@@ -12,7 +12,7 @@ into the array, and ``read`` makes a message of that. One of integers alone need
 from struct import error as StructError
 from typing import Any
 
-from gossipbook.consensus.engine import GetSeals, Seals, Votes
+from gossipbook.consensus.messages import GetSeals, Seals, Votes
 from gossipbook.consensus.witness_status import CannotVote
 from gossipbook.encoding import decode, encode
 from gossipbook.errors import ProtocolViolation
@@ -23,7 +23,7 @@ from gossipbook.gossip.forks import ForkProofs, GetIds, Ids
 from gossipbook.gossip.outbox import Message
 from gossipbook.gossip.peering import Goodbye, KeyInUse, Peers, Ping, Pong
 from gossipbook.gossip.tunnels import Seeking, TunnelCall
-from gossipbook.signing.guard import YourHead
+from gossipbook.signing.head_check import YourHead
 from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.sync.checkpoints import StateVotes
 from gossipbook.sync.state_sync import Chunk, GetChunk, GetHandovers, Handovers

@@ -14,13 +14,16 @@ quorum, or sees its backlog stall, and ``own_log`` never holds back cancels or a
 """
 
 from collections import deque
-from dataclasses import dataclass, field
+from collections.abc import Callable
 from typing import NamedTuple
 
-from gossipbook.consensus.engine import Witnessing
 from gossipbook.gossip.capabilities import Capability
-from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
+from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
+from gossipbook.replica.replica import Replica
 
 MIN_HORIZON_US = 1_000_000
 MAX_HORIZON_US = 20_000_000
@@ -34,17 +37,31 @@ class _Sample(NamedTuple):
     at_us: int
 
 
-@dataclass(eq=False, repr=False)
-class Backpressure(LinkedPart):
+class Backpressure:
     """The backlog of entries that this process has signed, and the rate at which it drains."""
 
-    _witnessing: Witnessing
-    _backlog: deque[_Sample] = field(default_factory=deque)
-    _backlog_bytes: int = 0
-    _drained: deque[_Sample] = field(default_factory=deque)
-    _drained_bytes: int = 0
-    _progress_us: int = 0  # when the backlog began, or last shrank
-    _horizon_us: int = MIN_HORIZON_US
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        peering: Peering,
+        has_stalled: Callable[[int], bool],
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._peering = peering
+        self._has_stalled = has_stalled
+        self._backlog: deque[_Sample] = deque()
+        self._backlog_bytes = 0
+        self._drained: deque[_Sample] = deque()
+        self._drained_bytes = 0
+        self._progress_us = 0  # when the backlog began, or last shrank
+        self._horizon_us = MIN_HORIZON_US
 
     def add(self, entry: Entry) -> None:
         """Count an own entry that has been persisted."""
@@ -77,8 +94,7 @@ class Backpressure(LinkedPart):
 
     def _is_draining(self) -> bool:
         """Seals that leave out our entries are not progress: waiting for them would never end."""
-        stalls_us = self._progress_us + self._witnessing.timeouts.stalled_us
-        return self._outbox.now_us < stalls_us and not self._witnessing.is_stalled
+        return not self._has_stalled(self._progress_us)
 
     def _can_reach_quorum(self) -> bool:
         """A witness counts its live links. Other peers rely on what linked witnesses announce."""

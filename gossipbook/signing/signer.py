@@ -6,14 +6,15 @@ Nothing leaves before the store has it::
                may_sign         backpressure       own_log
 """
 
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable
 
+from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.events import FellBehind
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.flow_control import slowest_round_trip_us
 from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.interface import (
-    FellBehind,
     Persisted,
     PersistFailed,
     PersistUndecided,
@@ -22,13 +23,18 @@ from gossipbook.gossip.interface import (
     Submitted,
 )
 from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import KeyInUse, LinkedPart
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import KeyInUse, Peering
 from gossipbook.gossip.relay import PUSH, PUSH_TO_ALL, Relay
-from gossipbook.gossip.seal_pace import SealPace
+from gossipbook.gossip.write_queue import Saver
+from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
+from gossipbook.log.entry import Entry
+from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import Write
 from gossipbook.signing.backpressure import Backpressure
-from gossipbook.signing.guard import IN_USE, Confirmation, YourHead
+from gossipbook.signing.guard import IN_USE
+from gossipbook.signing.head_check import Confirmation, YourHead
 from gossipbook.signing.own_log import OwnLog, Refusal
 
 CONFIRM_TRIPS = 4
@@ -36,22 +42,44 @@ CONFIRM_TRIPS = 4
 three for objections."""
 
 
-@dataclass(eq=False, repr=False)
-class Signing(LinkedPart):
+class Signing:
     """Takes submits to the store and to the others, once our log is confirmed."""
 
-    own: OwnLog
-    _confirmation: Confirmation
-    _fetching: Fetching
-    _forks: Forks
-    _relay: Relay
-    _pace: SealPace
-    _backpressure: Backpressure
-    _has_told_in_use: bool = False
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        saver: Saver,
+        settling: Settling,
+        peering: Peering,
+        own: OwnLog,
+        confirmation: Confirmation,
+        fetching: Fetching,
+        forks: Forks,
+        relay: Relay,
+        on_entry: Callable[[Entry], None],
+        backpressure: Backpressure,
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._saver = saver
+        self._settling = settling
+        self._peering = peering
+        self.own = own
+        self._confirmation = confirmation
+        self._fetching = fetching
+        self._forks = forks
+        self._relay = relay
+        self._on_entry = on_entry
+        self._backpressure = backpressure
+        self._has_told_in_use = False
         self._fetching.trust_own_claims(not self.own.permission.is_confirmed)
-        self._outbox.add_timer("confirm", self.check_may_sign)
+        outbox.add_timer("confirm", self.check_may_sign)
 
     # ---------------------------------------------------------------- may we sign?
 
@@ -153,7 +181,7 @@ class Signing(LinkedPart):
             for token, first_index in batch.submits:
                 self._outbox.put(Submitted(token, entry.id, entry.seq, first_index))
             self._backpressure.add(entry)
-            self._pace.measure(entry)
+            self._on_entry(entry)
             to_all = self._peering.is_linked_to_everyone
             self._relay.spread(self._own_id, PUSH_TO_ALL if to_all else PUSH)
         else:

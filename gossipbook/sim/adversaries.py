@@ -16,7 +16,7 @@ from dataclasses import KW_ONLY, dataclass, fields
 
 from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import BUY, MAX_COMMANDS, Instruction, Placement, encode_payload
-from gossipbook.consensus.engine import Votes
+from gossipbook.consensus.messages import Votes
 from gossipbook.encoding import MAX_INTEGER, encode
 from gossipbook.errors import RemoteError
 from gossipbook.gossip.anti_entropy import AllHeads, Compare
@@ -44,7 +44,7 @@ from gossipbook.log.frontier import Head
 from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, STATE, Seal, SealId, UpgradeSeal, Vote
 from gossipbook.protocol.messages import decode_message, encode_message
 from gossipbook.replica.checkpoint import Checkpoint, Vouched
-from gossipbook.signing.guard import YourHead
+from gossipbook.signing.head_check import YourHead
 from gossipbook.sim.simulated_peer import SimulatedPeer, World
 from gossipbook.sync.block_exchange import Block
 from gossipbook.sync.checkpoints import StateVotes

@@ -16,9 +16,10 @@ from heapq import heappop, heappush
 from typing import NamedTuple
 
 from gossipbook.gossip.interface import BlockLoaded, LoadBlock
-from gossipbook.gossip.outbox import Part
+from gossipbook.gossip.outbox import Outbox
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import LedgerBlock, Reference, anchors_within, decode_block
+from gossipbook.replica.replica import Replica
 from gossipbook.sync.block_exchange import PACE_US, BlockExchange
 from gossipbook.sync.checkpoints import Checkpoints
 from gossipbook.sync.local_blocks import LocalBlocks, OnBlock
@@ -51,23 +52,33 @@ class _Pass:
         heappush(self.queue, _Visit(-reference.span.latest_ms, symbol, reference))
 
 
-@dataclass(eq=False, repr=False)
-class Backfill(Part):
+class Backfill:
     """The pass in progress."""
 
-    _local: LocalBlocks
-    _exchange: BlockExchange
-    _checkpoints: Checkpoints
-    _catching_up: CatchingUp
-    _max_bytes: int | None
-    """For a ledger in bounded memory: a pass ends after so many bytes."""
-    _pass: _Pass = field(default_factory=_Pass)
-    _retry_us: int = RETRY_US
-    _step_us: int = 0  # the earliest time of the next step
-
-    def __post_init__(self) -> None:
-        self._outbox.add_timer("backfill", self._step)
-        self._outbox.add_timer("retry gaps", self._retry_gaps)
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        outbox: Outbox,
+        local: LocalBlocks,
+        exchange: BlockExchange,
+        checkpoints: Checkpoints,
+        catching_up: CatchingUp,
+        max_bytes: int | None,
+    ) -> None:
+        self._replica = replica
+        self._outbox = outbox
+        self._local = local
+        self._exchange = exchange
+        self._checkpoints = checkpoints
+        self._catching_up = catching_up
+        self._max_bytes = max_bytes
+        """For a ledger in bounded memory: a pass ends after so many bytes."""
+        self._pass = _Pass()
+        self._retry_us = RETRY_US
+        self._step_us = 0  # the earliest time of the next step
+        outbox.add_timer("backfill", self._step)
+        outbox.add_timer("retry gaps", self._retry_gaps)
         self.restart()
 
     @property

@@ -23,8 +23,10 @@ from gossipbook.gossip.flow_control import (
 )
 from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.link import Link, PerLink
-from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
 from gossipbook.ledger.tree import MAX_BLOCK_BYTES, block_id
+from gossipbook.randomness import SeededRandom
 from gossipbook.sync.local_blocks import LocalBlocks, OnBlock
 from gossipbook.util.limits import TokenBucket
 
@@ -86,16 +88,19 @@ class _LinkState:
     free_us: int = 0  # when it may be asked again
 
 
-@dataclass(eq=False, repr=False)
-class BlockExchange(LinkedPart):
+class BlockExchange:
     """The blocks that are being fetched."""
 
-    _local: LocalBlocks
-    _fetches: dict[bytes, _Fetch] = field(default_factory=dict)
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self, *, outbox: Outbox, random: SeededRandom, peering: Peering, local: LocalBlocks
+    ) -> None:
+        self._outbox = outbox
+        self._random = random
+        self._peering = peering
+        self._local = local
+        self._fetches: dict[bytes, _Fetch] = {}
         self._states = PerLink(lambda _: _LinkState())
-        self._outbox.add_timer("fetch blocks", self._advance)
+        outbox.add_timer("fetch blocks", self._advance)
 
     def fetch(self, id: bytes, then: OnBlock) -> None:
         """Ask the links for a block, one after another."""

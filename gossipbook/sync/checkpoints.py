@@ -11,18 +11,20 @@ again from the one before. If that comes out otherwise, it goes on from there.
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 from itertools import pairwise, takewhile
 from typing import Any, NamedTuple
 
 from gossipbook.errors import BadSignature
 from gossipbook.gossip.decoding import read_bytes, require
-from gossipbook.gossip.interface import Divergence
+from gossipbook.gossip.events import Divergence
 from gossipbook.gossip.link import Link, PerLink
-from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
+from gossipbook.gossip.write_queue import Saver
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.seal import STATE, SealId, Vote, pack_votes, unpack_votes, votes_needed
 from gossipbook.replica.checkpoint import Checkpoint, Vouched
+from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.sync.retention import PIN_US, Pins
 
@@ -48,26 +50,38 @@ class StateVotes(NamedTuple):
         return cls(read)
 
 
-@dataclass(eq=False, repr=False)
-class Checkpoints(LinkedPart):
+class Checkpoints:
     """The signatures that checkpoints have."""
 
-    _keypair: Keypair
-    vouched: dict[int, Vouched] = field(default_factory=dict)
-    """Those known to be right, by number. Votes are kept if a newcomer needs them."""
-    wrong: tuple[int, bytes] | None = None
-    """A checkpoint that we have wrong, and its right root: it is to be taken over."""
-    mended: Checkpoint | None = None
-    """One that turned out to be wrong here, as it should have been."""
-    _votes: dict[int, dict[tuple[PeerId, SealId], Vote]] = field(default_factory=dict)
-    """On checkpoints that are not vouched for yet."""
-    _checked: dict[int, None] = field(default_factory=dict)
-    """Those that we have made again."""
-    _seen: Checkpoint | None = None
-    pins: Pins = field(default_factory=Pins)
-
-    def __post_init__(self) -> None:
-        self._outbox.add_timer("prune", self.prune)
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        outbox: Outbox,
+        saver: Saver,
+        peering: Peering,
+        keypair: Keypair,
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._outbox = outbox
+        self._saver = saver
+        self._peering = peering
+        self._keypair = keypair
+        self.vouched: dict[int, Vouched] = {}
+        """Those known to be right, by number. Votes are kept if a newcomer needs them."""
+        self.wrong: tuple[int, bytes] | None = None
+        """A checkpoint that we have wrong, and its right root: it is to be taken over."""
+        self.mended: Checkpoint | None = None
+        """One that turned out to be wrong here, as it should have been."""
+        self._votes: dict[int, dict[tuple[PeerId, SealId], Vote]] = {}
+        """On checkpoints that are not vouched for yet."""
+        self._checked: dict[int, None] = {}
+        """Those that we have made again."""
+        self._seen: Checkpoint | None = None
+        self.pins = Pins()
+        outbox.add_timer("prune", self.prune)
         self.latest_of = PerLink(lambda _: 0)
         """The checkpoint up to which the link knows all to be right."""
 

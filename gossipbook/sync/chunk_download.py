@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from gossipbook.errors import ProtocolViolation
+from gossipbook.gossip.events import SyncProgress
 from gossipbook.gossip.flow_control import TRANSFER_TIMEOUT_US, Mark, Window, is_lost, timeout_us
-from gossipbook.gossip.interface import SyncProgress
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.identity import PeerId
 from gossipbook.replica.checkpoint import CHUNK_BYTES, Checkpoint, Contents, Vouched, chunk_hash

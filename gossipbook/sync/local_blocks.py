@@ -6,12 +6,13 @@ writes bypass the write queue of entries and votes, and never delay it.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import TypeAlias
 
+from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import BlockRead, BlocksWritten, ReadBlock, WriteBlocks
-from gossipbook.gossip.outbox import Part
+from gossipbook.gossip.outbox import Outbox
 from gossipbook.ledger.tree import LedgerBlock
+from gossipbook.replica.replica import Replica
 from gossipbook.sync.checkpoints import Checkpoints
 from gossipbook.util.limits import drop_oldest
 
@@ -22,23 +23,32 @@ MAX_UNWRITTEN = 32
 """Backfill pauses while so many fetched blocks wait for the disk."""
 
 
-@dataclass(eq=False, repr=False)
-class LocalBlocks(Part):
+class LocalBlocks:
     """The reads and the one write in flight."""
 
-    _checkpoints: Checkpoints
-    _keep_ms: int | None
-    """The retention period; None keeps everything."""
-    _fetched: dict[bytes, LedgerBlock] = field(default_factory=dict)  # until they are written
-    _reading: dict[bytes, list[OnBlock]] = field(default_factory=dict)
-    _writing: WriteBlocks | None = None
-    is_failing: bool = False
-    """Whether the latest write has failed. Nothing is pruned until one succeeds."""
-    _retry_us: int = 0
-    _retention_applied: int = 0  # at this checkpoint
-
-    def __post_init__(self) -> None:
-        self._outbox.add_timer("write blocks", self.look)
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        checkpoints: Checkpoints,
+        keep_ms: int | None,
+    ) -> None:
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._checkpoints = checkpoints
+        self._keep_ms = keep_ms
+        """The retention period; None keeps everything."""
+        self._fetched: dict[bytes, LedgerBlock] = {}  # until they are written
+        self._reading: dict[bytes, list[OnBlock]] = {}
+        self._writing: WriteBlocks | None = None
+        self.is_failing = False
+        """Whether the latest write has failed. Nothing is pruned until one succeeds."""
+        self._retry_us = 0
+        self._retention_applied = 0  # at this checkpoint
+        outbox.add_timer("write blocks", self.look)
 
     @property
     def horizon_ms(self) -> int:

@@ -21,12 +21,16 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from gossipbook.gossip.anti_entropy import AntiEntropy
+from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.events import CaughtUp, FellBehind
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.flow_control import round_trip_us, slowest_round_trip_us, timeout_us
-from gossipbook.gossip.interface import CaughtUp, FellBehind
 from gossipbook.gossip.link import Link, PerLink
-from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId
+from gossipbook.replica.replica import Replica
 from gossipbook.signing.own_log import OwnLog
 from gossipbook.sync.state_sync import Joining
 from gossipbook.sync.trade_totals import AgreedSums
@@ -50,24 +54,42 @@ class _Debt:
     is_given_up: bool = False
 
 
-@dataclass(eq=False, repr=False)
-class CatchingUp(LinkedPart):
+class CatchingUp:
     _fetching: Fetching
-    _agreed_sums: AgreedSums
-    _anti_entropy: AntiEntropy
-    _joining: Joining
-    _own: OwnLog
-    _looked_us: int = 0
 
-    def __post_init__(self) -> None:
-        knows_no_other = self._own.permission.is_confirmed and len(self._peering.address_book) == 0
+    def __init__(
+        self,
+        *,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        settling: Settling,
+        peering: Peering,
+        fetching: Fetching,
+        agreed_sums: AgreedSums,
+        anti_entropy: AntiEntropy,
+        joining: Joining,
+        own: OwnLog,
+    ) -> None:
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._settling = settling
+        self._peering = peering
+        self._fetching = fetching
+        self._agreed_sums = agreed_sums
+        self._anti_entropy = anti_entropy
+        self._joining = joining
+        self._own = own
+        self._looked_us = 0
+        knows_no_other = self._own.permission.is_confirmed and len(peering.address_book) == 0
         self.is_done = knows_no_other and self._has_own_log
         """A peer that knows no other has caught up as soon as it has its own log."""
         self._lacks_only_own_log = knows_no_other and not self.is_done
         self._debts = PerLink(
             lambda link: _Debt(link.opened_us, link.opened_us + self._config.patience_us)
         )
-        self._outbox.add_timer("catch up", self.go_on)
+        outbox.add_timer("catch up", self.go_on)
 
     @property
     def _has_own_log(self) -> bool:

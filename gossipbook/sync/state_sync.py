@@ -16,17 +16,21 @@ to a later one only if the download, or the replay of the history after it, has 
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from gossipbook.errors import BadSignature, ProtocolViolation, RemoteError
+from gossipbook.gossip.apply_scheduler import Settling
 from gossipbook.gossip.capabilities import Capability
+from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.decoding import read_bytes, read_int, require
+from gossipbook.gossip.events import SyncProgress
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.flow_control import timeout_us
-from gossipbook.gossip.interface import SyncProgress
 from gossipbook.gossip.link import Link, PerLink
-from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
+from gossipbook.gossip.write_queue import Saver
+from gossipbook.identity import PeerId
 from gossipbook.replica.checkpoint import (
     CHUNK_BYTES,
     Checkpoint,
@@ -35,6 +39,7 @@ from gossipbook.replica.checkpoint import (
     contents_hash,
     proven,
 )
+from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import Write
 from gossipbook.sync.checkpoints import Checkpoints
 from gossipbook.sync.chunk_download import ChunkDownload
@@ -103,21 +108,40 @@ class _Replay(NamedTuple):
     progress_us: int
 
 
-@dataclass(eq=False, repr=False)
-class Joining(LinkedPart):
+class Joining:
     """The checkpoint that is being fetched, and what others ask of ours."""
 
-    _fetching: Fetching
-    _checkpoints: Checkpoints
-    trusted: tuple[int, bytes] | None = None
-    """Number and root of a checkpoint that our user vouches for, until we have gone on from it or a
-    later one. Meanwhile no seals count: keys of former witnesses may have signed them."""
-    _goal: ChunkDownload | None = None
-    _replay: _Replay | None = None
-    _may_pause_us: int = 0
-
-    def __post_init__(self) -> None:
-        self._outbox.add_timer("chunks", self._go_on)
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        saver: Saver,
+        settling: Settling,
+        peering: Peering,
+        fetching: Fetching,
+        checkpoints: Checkpoints,
+        trusted: tuple[int, bytes] | None,
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._saver = saver
+        self._settling = settling
+        self._peering = peering
+        self._fetching = fetching
+        self._checkpoints = checkpoints
+        self.trusted = trusted
+        """Number and root of a checkpoint that our user vouches for, until we have gone on
+        from it or a later one. Meanwhile no seals count: keys of former witnesses may have signed
+        them."""
+        self._goal: ChunkDownload | None = None
+        self._replay: _Replay | None = None
+        self._may_pause_us = 0
+        outbox.add_timer("chunks", self._go_on)
         self._asked_us = PerLink[int | None](lambda _: None)
         self.history_begins = self._fetching.history_begins
         self._note_progress()

@@ -26,13 +26,17 @@ from typing import Any, Final, NamedTuple
 
 from gossipbook.errors import BadSignature, EncodingError, ProtocolViolation
 from gossipbook.gossip.decoding import read_bytes, read_int, require
+from gossipbook.gossip.events import Divergence
 from gossipbook.gossip.flow_control import is_lost, slowest_round_trip_us, timeout_us
-from gossipbook.gossip.interface import Divergence, LinkId
+from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.link import Link
-from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
 from gossipbook.identity import Keypair, PeerId, verify
 from gossipbook.log.seal import UpgradeSeal, votes_needed
+from gossipbook.randomness import SeededRandom
 from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.replica import Replica
 from gossipbook.replica.trade_sums import TradeSums, digest_of, most_bytes
 from gossipbook.sync.checkpoints import Checkpoints
 from gossipbook.util.limits import drop_oldest
@@ -160,26 +164,41 @@ class _Download:
     parts: dict[int, bytes] = field(default_factory=dict)
 
 
-@dataclass(eq=False, repr=False)
-class AgreedSums(LinkedPart):
+class AgreedSums:
     """The sums that the witnesses signed at the latest checkpoint, and ours beside them."""
 
-    _keypair: Keypair
-    _checkpoints: Checkpoints
-    _links: dict[LinkId, None] = field(default_factory=dict)  # that know these messages
-    _votes: dict[int, dict[SumVote, SumVote]] = field(default_factory=dict)  # by checkpoint
-    _refused: dict[bytes, None] = field(default_factory=dict)
-    _download: _Download | None = None
-    _required: tuple[int, int, bytes] | None = None  # number, since, digest: by an upgrade seal
-    _pinned_at: int = 0  # the number of an upgrade seal that we voted for
-    _seen: object = None
-    _gap_us: int = 0  # until it looks again; 0 once it has seen enough
-    _looking_since_us: int = 0
-    _lacking_since_us: int | None = None
-    _encoded: tuple[TradeSums, int, bytes, bytes] | None = None
-
-    def __post_init__(self) -> None:
-        self._outbox.add_timer("sums", self.go_on)
+    def __init__(
+        self,
+        *,
+        own_id: PeerId,
+        replica: Replica,
+        outbox: Outbox,
+        random: SeededRandom,
+        peering: Peering,
+        keypair: Keypair,
+        checkpoints: Checkpoints,
+    ) -> None:
+        self._own_id = own_id
+        self._replica = replica
+        self._outbox = outbox
+        self._random = random
+        self._peering = peering
+        self._keypair = keypair
+        self._checkpoints = checkpoints
+        self._links: dict[LinkId, None] = {}  # that know these messages
+        self._votes: dict[int, dict[SumVote, SumVote]] = {}  # by checkpoint
+        self._refused: dict[bytes, None] = {}
+        self._download: _Download | None = None
+        self._required: tuple[int, int, bytes] | None = (
+            None  # number, since, digest: by an upgrade seal
+        )
+        self._pinned_at = 0  # the number of an upgrade seal that we voted for
+        self._seen: object = None
+        self._gap_us = 0  # until it looks again; 0 once it has seen enough
+        self._looking_since_us = 0
+        self._lacking_since_us: int | None = None
+        self._encoded: tuple[TradeSums, int, bytes, bytes] | None = None
+        outbox.add_timer("sums", self.go_on)
         self._peering.when_lost.append(lambda link: self._links.pop(link.id, None))
 
     @property

@@ -4,7 +4,7 @@ import pytest
 from support.scenario import cluster_of, trade
 
 import gossipbook as gb
-from gossipbook.consensus.engine import MAX_VOTES
+from gossipbook.consensus.messages import MAX_VOTES
 from gossipbook.log.entry import encode_run, sign_entry
 from gossipbook.protocol.messages import KINDS, News, YourHead, encode_message
 

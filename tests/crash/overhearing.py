@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from crash.notes import Notebook, Voted
 
 import gossipbook as gb
-from gossipbook.consensus.engine import Votes
+from gossipbook.consensus.messages import Votes
 from gossipbook.gossip.interface import Input, Output, Received
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import Instant

@@ -43,8 +43,7 @@ class Side:
     def __init__(self, entries: list[Entry] = ENTRIES) -> None:
         self.replica = Replica(GENESIS)
         self.outbox = Outbox(encode_message)
-        random = SeededRandom(1)
-        self.part = Divergences(BOB, self.replica, CONFIG, self.outbox, random)
+        self.part = Divergences(replica=self.replica, config=CONFIG, outbox=self.outbox)
         self.read(entries)
 
     def read(self, entries: list[Entry]) -> None:

@@ -9,7 +9,7 @@ from reference.authors import TestAuthor
 from support.scenario import GENESIS, cluster_of, limit, trade
 
 import gossipbook as gb
-from gossipbook.consensus.engine import MAX_VOTES
+from gossipbook.consensus.messages import MAX_VOTES
 from gossipbook.consensus.voting import MAX_VIEWS_AHEAD
 from gossipbook.gossip.interface import Received
 from gossipbook.log.entry import EntryId, encode_run

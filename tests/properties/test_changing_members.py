@@ -12,7 +12,7 @@ from support.store_checks import VotesAgree
 from support.witness_stories import play_changing_story
 
 import gossipbook as gb
-from gossipbook.consensus.engine import Seals
+from gossipbook.consensus.messages import Seals
 from gossipbook.gossip.anti_entropy import Compare
 from gossipbook.protocol.messages import decode_message
 from gossipbook.randomness import SeededRandom

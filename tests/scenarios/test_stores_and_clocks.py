@@ -5,7 +5,7 @@ from support.repetition import repeated
 from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
-from gossipbook.consensus.engine import Seals
+from gossipbook.consensus.messages import Seals
 from gossipbook.log.seal import FINAL, NO_SEAL, Seal, SealedLog, Vote, pack_votes
 from gossipbook.protocol.messages import encode_message
 from gossipbook.sim.checkers import check_all, check_no_false_forks

@@ -6,11 +6,12 @@ a minimum age. If every author is linked, that age follows the round trips and t
 entries have arrived lately, which includes their authors' disks and clock errors.
 """
 
-from dataclasses import dataclass, field
-
-from gossipbook.gossip.peering import LinkedPart
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
+from gossipbook.replica.replica import Replica
 from gossipbook.replica.seal_builder import MIN_AGE_MS
 from gossipbook.util.limits import drop_oldest
 
@@ -27,11 +28,17 @@ FRESH_MS = 5
 QUIET_GAP_DIVISOR = 8
 
 
-@dataclass(eq=False, repr=False)
-class SealPace(LinkedPart):
+class SealPace:
     """The delays that entries have shown, and the waits that follow from them."""
 
-    _delays: dict[PeerId, tuple[int, int]] = field(default_factory=dict)  # (ms, when measured)
+    def __init__(
+        self, *, replica: Replica, config: GossipConfig, outbox: Outbox, peering: Peering
+    ) -> None:
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._peering = peering
+        self._delays: dict[PeerId, tuple[int, int]] = {}  # (ms, when measured)
 
     def measure(self, entry: Entry) -> None:
         """Note the age of an entry that has just arrived. An author's delay rises at once, and

@@ -1,0 +1,452 @@
+"""Events and status values that the protocol reports to the user."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Literal, TypeAlias
+
+from gossipbook.genesis import Genesis
+from gossipbook.identity import PeerId, short
+from gossipbook.log.fork import ForkProof
+from gossipbook.replica.market import Update
+from gossipbook.util.pickles import with_defaults_for_old_pickles
+
+
+class _Told:
+    """An event that can be told in words. Prompt and log write the same sentence."""
+
+    __slots__ = ()
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        """The event in one sentence, with the peers called by their names."""
+        raise NotImplementedError
+
+    def __str__(self) -> str:
+        return self.tell(short)
+
+
+@dataclass(frozen=True, slots=True)
+class PeerUp(_Told):
+    """A link to this peer stands."""
+
+    peer_id: PeerId
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return f"{name_of(self.peer_id)} is linked"
+
+
+@dataclass(frozen=True, slots=True)
+class PeerDown(_Told):
+    """The last link to this peer is gone; ``reason`` says why in words."""
+
+    peer_id: PeerId
+    reason: str
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return f"{name_of(self.peer_id)} is no longer linked: {self.reason}"
+
+
+@dataclass(frozen=True, slots=True)
+class CaughtUp(_Told):
+    """The books show all entries that the linked peers held when they were linked."""
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return "caught up: the books show what the linked peers hold"
+
+
+@dataclass(frozen=True, slots=True)
+class FellBehind(_Told):
+    """The books may lack orders that other peers hold, until the next ``CaughtUp``; ``reason`` says
+    why in words."""
+
+    reason: str
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return f"not caught up, so the books may lack orders: {self.reason}"
+
+
+@dataclass(frozen=True, slots=True)
+class ForkProven(_Told):
+    """An author signed two histories. Its entries from ``proof.seq`` on no longer count."""
+
+    proof: ForkProof
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return (
+            f"{name_of(self.proof.author)} signed two histories; its orders from number "
+            f"{self.proof.seq + 1} on no longer count"
+        )
+
+    def tell_author(self, name_of: Callable[[PeerId], str]) -> str:
+        """The sentence for the operator whose own key it is."""
+        return (
+            f"YOUR KEY IS FORKED: {self.tell(name_of)}. Stop all peers that use it, and start one "
+            "with a new key"
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class ClockSkew(_Told):
+    """This machine's clock is ``offset_us`` behind the median peer's: beyond what is corrected
+    (or no longer, if ``beyond_bound`` is False). Told again when it changes by seconds."""
+
+    offset_us: int
+    beyond_bound: bool
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        if not self.beyond_bound:
+            return "this machine's clock is near the other peers' again"
+        where = "behind" if self.offset_us > 0 else "ahead of"
+        return (
+            f"this machine's clock is {abs(self.offset_us) / 1e6:.1f} s {where} the other "
+            "peers': set it (NTP), or orders may be refused"
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Divergence(_Told):
+    """Two peers hold the same entries up to ``cut`` and different books.
+
+    - ``status``: "claimed" when it is first seen (the other peer may lie); "healed" if a replay of
+      our own history found our memory wrong and mended it; "unresolved" if it found us right.
+    - ``peer_id``: None if an engine that failed showed the damage, without another peer. ``detail``
+      then names the error, and the roots are empty.
+    - ``cut``: the number of a seal, or, without witnesses, a whole second since 1970.
+    - ``market``, ``side``, ``price_ticks``: the first difference, if our memory was wrong. Side and
+      price are None if only the history differs (counts and sums of past commands and trades).
+    - ``ours``, ``theirs``: the two roots, of the market or, if none is named, of all markets.
+    """
+
+    status: str
+    peer_id: PeerId | None
+    cut: int
+    market: str | None
+    side: str | None
+    price_ticks: int | None
+    ours: bytes
+    theirs: bytes
+    detail: str = ""
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        place = f"{self.market}"
+        if self.side is not None:
+            place += f", {self.side} side"
+        if self.price_ticks is not None:
+            place += f", price {self.price_ticks} ticks"
+        peer = "a peer" if self.peer_id is None else name_of(self.peer_id)
+        others = f"{peer} holds the same entries and other books at cut {self.cut}"
+        text = {
+            "claimed": f"{others}; checking ours",
+            "healed": f"our book was damaged in memory and has been mended: {place}",
+            "unresolved": f"{others}; ours were checked and are right",
+        }[self.status]
+        return f"{text} ({self.detail})" if self.detail else text
+
+
+@dataclass(frozen=True, slots=True)
+class DialRefused(_Told):
+    """The peer at ``address`` answers, but one of the two refuses the link: the other is in another
+    network, or is no member. Told once for each reason."""
+
+    address: str
+    reason: str
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return f"no link: {self.reason} ({self.address})"
+
+
+WitnessProblem: TypeAlias = Literal[
+    "away", "lost votes", "disk", "clock", "unconfirmed", "last word", "new store", "unknown"
+]
+"""The reason why a witness does not vote."""
+
+Absence: TypeAlias = Literal["offline", "unreachable", "indirect", "unknown"]
+"""The known state of a witness that is not linked."""
+
+StallCause: TypeAlias = Literal[
+    "no links", "behind", "faults", "offline", "outdated", "unreachable", "slow", "unknown"
+]
+"""The reason why nothing becomes final."""
+
+_PROBLEMS: dict[WitnessProblem, str] = {
+    "lost votes": "does not remember how it voted: its store is empty or an old copy",
+    "disk": "cannot write its votes: its disk is full or fails",
+    "clock": "has a wrong clock",
+    "unconfirmed": "waits for another peer to confirm its log",
+    "last word": "has given its last word, and never votes again",
+    "new store": "has a new store, and does not vote until enough others are linked to it",
+    "unknown": "cannot vote; its own `status` says more",
+}
+
+_ABSENCES: dict[Absence | None, str] = {
+    "unreachable": "is online, but not reachable from here",
+    "indirect": "is online; this peer is not a witness, and needs no link to it",
+    "unknown": "is not linked to this peer, which is not a witness and cannot tell if it is online",
+}
+
+
+@with_defaults_for_old_pickles(absence=None, lacks_quorum=False)
+@dataclass(frozen=True, slots=True)
+class WitnessStatus:
+    """A witness as one peer sees it. ``problem`` is why it does not vote; None if it does:
+
+    - "away": no link to it stands, since ``away_since``, or since this peer was opened if that is
+      None.
+    - "lost votes": it began with an empty store or an old copy, and must not vote before two more
+      seals are final.
+    - "disk": it cannot write.
+    - "clock": its clock is further off than peers correct.
+    - "unconfirmed": no other peer has confirmed its log yet.
+    - "last word": it has given its last word (``gossipbook last-word``).
+    - "new store": nothing is final yet, and too few witnesses have confirmed that to it.
+    - "unknown": it runs another version: 0.3 in an upgraded network, or a later one with a new
+      reason.
+
+    ``absence`` says what is known of a witness that is neither linked nor this peer:
+
+    - "offline": there is no sign of it. It is stopped, or cut off from all peers that this one
+      reaches. A witness that runs 0.3 gives no sign but its votes.
+    - "unreachable": a recent signature proves that it is online, but no link to it forms.
+    - "indirect": it is online, and this peer is not a witness, so it needs no link to it.
+    - "unknown": this peer is not a witness, and would get no sign of it in a quiet market.
+
+    ``lacks_quorum``: it is this peer or a linked one, and is itself linked to too few witnesses.
+    """
+
+    peer_id: PeerId
+    problem: WitnessProblem | None = None
+    away_since: datetime | None = None
+    absence: Absence | None = None
+    lacks_quorum: bool = False
+
+    @property
+    def is_online(self) -> bool | None:
+        """Whether it is known to run, linked or not; None if this peer cannot tell."""
+        if self.absence is None:
+            return self.problem != "away"
+        return None if self.absence == "unknown" else self.absence != "offline"
+
+    @property
+    def problem_in_words(self) -> str:
+        """The state as a sentence without the witness's name: "is away since 12:03 UTC"."""
+        if self.problem is None:
+            return "votes"
+        if self.problem != "away":
+            return _PROBLEMS[self.problem]
+        if self.absence in _ABSENCES:
+            return _ABSENCES[self.absence]
+        if self.away_since is None:
+            return "is away, and has not been linked since this peer was started"
+        return f"is away since {self.away_since:%Y-%m-%d %H:%M:%S} UTC"
+
+    def __str__(self) -> str:
+        return f"{short(self.peer_id)} {self.problem_in_words}"
+
+
+def is_merely_unlinked(witness: WitnessStatus) -> bool:
+    """Return whether it is "away" only because this peer is not a witness, which is no fault."""
+    return witness.problem == "away" and witness.absence in ("indirect", "unknown")
+
+
+def can_recover(witnesses: Iterable[WitnessStatus], needed: int) -> bool:
+    """Whether enough witnesses could decide again if all came back that are away, and all disks
+    and clocks were mended. Those that lost their votes could not."""
+    gone = ("lost votes", "last word")
+    return sum(witness.problem not in gone for witness in witnesses) >= needed
+
+
+LAST_RESORT = (
+    "Waiting cannot help: too few witnesses remember how they voted. Stop those that do, and run "
+    "`gossipbook last-word STORE --key KEY` there, then at one of them `gossipbook continue STORE "
+    "--word ...`: see docs/operations/recovery.md"
+)
+
+
+_CAUSES: dict[StallCause, str] = {
+    "no links": "this peer has no link to any other",
+    "behind": "other peers have later seals, which this one is still fetching",
+    "faults": "too few witnesses are able to vote",
+    "offline": "too few witnesses are online",
+    "outdated": "witnesses that run 0.3 cannot vote since the upgrade",
+    "unreachable": "witnesses that are online cannot reach each other",
+    "slow": "the links are slow",
+    "unknown": "no witness reports a fault, but their votes do not arrive here",
+}
+
+_REMEDIES: dict[StallCause, str] = {
+    "no links": "Check this machine's connection, start the other peers, or name one that runs "
+    "(`join HOST:PORT`)",
+    "behind": "Wait; if it lasts, `peers` shows whether the links are too slow for the order flow",
+    "faults": "Repair that at their machines, as docs/operations/troubleshooting.md describes",
+    "offline": "Start the witnesses that are offline; if they run, check their connections, and "
+    "`join` one of their peers",
+    "outdated": "Upgrade them",
+    "unreachable": "Open a TCP port at each (--listen, --advertise), or have them all join a peer "
+    "that relays: one with an open port and this release, without --no-relay",
+    "slow": "Wait, stop other traffic on the line, or choose witnesses with faster connections",
+    "unknown": "Run `health` at each witness: they may be unable to reach each other, or be "
+    "overloaded",
+}
+
+
+@with_defaults_for_old_pickles(witnesses=(), cause="unknown", round_trip_s=None)
+@dataclass(frozen=True, slots=True)
+class FinalityStalled(_Told):
+    """For seconds nothing has become final, although something waits for it. Trading goes on.
+
+    - ``present``: the witnesses that are linked, or are this peer.
+    - ``needed``: how many witnesses decide.
+    - ``witnesses``: whether each of them votes, and why not.
+    - ``cause``: "no links" at this peer; it is "behind" other peers; too many witnesses have
+      "faults", are "offline", or are "outdated" (0.3); they are online, but "unreachable" for each
+      other; the links are "slow", with ``round_trip_s``; or "unknown".
+
+    ``str()`` gives the cause and its remedy. The event comes again if another cause has taken over,
+    and with ``can_recover`` False if waiting cannot help because too few witnesses remember how
+    they voted.
+    """
+
+    present: int
+    needed: int
+    witnesses: tuple[WitnessStatus, ...] = ()
+    cause: StallCause = "unknown"
+    round_trip_s: float | None = None
+
+    @property
+    def can_recover(self) -> bool:
+        """Whether trades become final once the witnesses are back and mended."""
+        return not self.witnesses or can_recover(self.witnesses, self.needed)
+
+    @property
+    def cause_in_words(self) -> str:
+        """The cause, with the number of linked witnesses if this peer needs more."""
+        text = _CAUSES[self.cause]
+        if self.round_trip_s is not None:
+            return f"{text}: a round trip takes {self.round_trip_s:.1f} s"
+        needs_no_links = self.cause == "behind" or any(map(is_merely_unlinked, self.witnesses))
+        if self.present >= self.needed or needs_no_links:
+            return text
+        here = "1 witness is" if self.present == 1 else f"{self.present} witnesses are"
+        return f"{here} here, {self.needed} {'is' if self.needed == 1 else 'are'} needed; {text}"
+
+    @property
+    def remedy(self) -> str:
+        """The advice for an operator, as a sentence."""
+        return _REMEDIES[self.cause] if self.can_recover else LAST_RESORT
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        text = f"no trade becomes final: {self.cause_in_words}"
+        for witness in self.witnesses:
+            if witness.problem is not None and not is_merely_unlinked(witness):
+                text += f"; {name_of(witness.peer_id)} {witness.problem_in_words}"
+            elif witness.lacks_quorum and self.cause == "unreachable":
+                text += f"; {name_of(witness.peer_id)} is linked to too few witnesses"
+        return f"{text}. {self.remedy}"
+
+
+@dataclass(frozen=True, slots=True)
+class FinalityResumed(_Told):
+    """Trades become final again."""
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        return "trades become final again"
+
+
+@dataclass(frozen=True, slots=True)
+class MembersChanged(_Told):
+    """The members or the witnesses have changed. ``members`` and ``witnesses`` are all of them from
+    now on; ``members`` is None if everybody may write."""
+
+    members: tuple[PeerId, ...] | None
+    witnesses: tuple[PeerId, ...]
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        deciding = f"{len(self.witnesses)} decide what is final"
+        if self.members is None:
+            return f"the witnesses have changed: {deciding}"
+        return f"the members have changed: there are {len(self.members)}, and {deciding}"
+
+
+@dataclass(frozen=True, slots=True)
+class NetworkContinued(_Told):
+    """The witnesses have listed a market, or revised one. ``genesis`` has the present markets.
+
+    The network keeps its id, links, orders and history.
+    """
+
+    genesis: Genesis
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        markets = ", ".join(market.symbol for market in self.genesis.markets)
+        return f"the markets of {self.genesis.name!r} have changed, and are now {markets}"
+
+
+@dataclass(frozen=True, slots=True)
+class SyncProgress:
+    """The progress of a state sync: the download of a checkpoint that the witnesses certified.
+
+    - ``checkpoint``: the number of the checkpoint's seal.
+    - ``received_bytes``: how much of ``total_bytes`` is here and verified.
+    """
+
+    checkpoint: int
+    received_bytes: int
+    total_bytes: int
+
+    def __str__(self) -> str:
+        percent = 100 * self.received_bytes // max(1, self.total_bytes)
+        sizes = f"{self.received_bytes // 1_000:,} of {self.total_bytes // 1_000:,} kB"
+        return f"fetching checkpoint {self.checkpoint}: {sizes} ({percent}%)"
+
+
+@dataclass(frozen=True, slots=True)
+class UpgradeStatus:
+    """The state of a network's upgrade from 0.3, as one peer sees it.
+
+    - ``is_active``: whether the upgrade seal is final, so that the ledger is kept and markets
+      change in-band. A new network activates with its first seal.
+    - ``outdated``: the linked peers that run 0.3. After activation they receive no more seals.
+    - ``ready``: before activation, the linked witnesses that would vote for it now.
+    """
+
+    is_active: bool
+    outdated: tuple[PeerId, ...]
+    ready: tuple[PeerId, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Finality:
+    """The state of finality at a peer.
+
+    - ``seal``: the number of the latest seal.
+    - ``complete``: whether that seal leaves nothing that could change.
+    - ``stalled``: whether nothing has become final for seconds, although something waits for it.
+    - ``present``: the witnesses that are linked, or are this peer.
+    - ``needed``: how many of all ``witnesses`` decide.
+    """
+
+    seal: int
+    complete: bool
+    stalled: bool
+    present: int
+    needed: int
+    witnesses: int
+
+
+PeerEvent = (
+    PeerUp
+    | PeerDown
+    | CaughtUp
+    | FellBehind
+    | ForkProven
+    | ClockSkew
+    | Divergence
+    | DialRefused
+    | FinalityStalled
+    | FinalityResumed
+    | MembersChanged
+    | NetworkContinued
+)
+"""An event of a peer that is not about trading."""
+
+Event = Update | PeerEvent

@@ -1,0 +1,323 @@
+"""Constructs the components of the protocol, and gives each the collaborators that it uses.
+
+Each component owns the messages, timers and state of one mechanism. Components depend only on
+their own subsystem and on lower ones; what they need from a higher one is passed as a callback::
+
+    consensus   votes and seals: which entries are final
+    sync        checkpoints, pruning, state sync and the ledger
+    signing     this peer's own log
+    gossip      links, dissemination and anti-entropy
+
+Components register their callbacks with ``Peering`` when they are constructed, so the order of
+construction determines the order of some outputs.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+from gossipbook.consensus.activation import Activation
+from gossipbook.consensus.engine import Witnessing
+from gossipbook.consensus.pace import SealPace
+from gossipbook.gossip import interface
+from gossipbook.gossip.anti_entropy import AntiEntropy
+from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.divergence import Divergences
+from gossipbook.gossip.fetching import Fetching
+from gossipbook.gossip.forks import Forks
+from gossipbook.gossip.outbox import Outbox
+from gossipbook.gossip.peering import Peering
+from gossipbook.gossip.relay import Relay
+from gossipbook.gossip.tunnels import Tunnels
+from gossipbook.gossip.write_queue import Saver
+from gossipbook.identity import Keypair
+from gossipbook.randomness import SeededRandom
+from gossipbook.replica.replica import Replica
+from gossipbook.replica.stored import StoredState
+from gossipbook.signing.backpressure import Backpressure
+from gossipbook.signing.guard import Permission, Standing
+from gossipbook.signing.head_check import Confirmation
+from gossipbook.signing.own_log import OwnLog
+from gossipbook.signing.signer import Signing
+from gossipbook.sync.backfill import Backfill
+from gossipbook.sync.block_exchange import BlockExchange
+from gossipbook.sync.checkpoints import Checkpoints
+from gossipbook.sync.local_blocks import LocalBlocks
+from gossipbook.sync.progress import CatchingUp
+from gossipbook.sync.state_sync import Joining
+from gossipbook.sync.trade_totals import AgreedSums
+
+
+class TransportTraits(NamedTuple):
+    """The properties of a transport that the protocol depends on."""
+
+    opens_tunnels: bool = False
+    relays_tunnels: bool = False
+    scope_of: Callable[[interface.Address], str] = lambda _: interface.PUBLIC
+
+
+class Components:
+    """All components of one peer's protocol. The arguments are those of ``GossipProtocol``."""
+
+    def __init__(
+        self,
+        *,
+        keypair: Keypair,
+        replica: Replica,
+        config: GossipConfig,
+        outbox: Outbox,
+        random: SeededRandom,
+        bootstrap: Iterable[interface.Address],
+        stored: StoredState,
+        alone: bool | None,
+        trusted: tuple[int, bytes] | None,
+        keep_trades_ms: int | None,
+        backfill_bytes: int | None,
+        transport: TransportTraits,
+    ) -> None:
+        self._keypair = keypair
+        self._own_id = keypair.peer_id
+        self._replica = replica
+        self._config = config
+        self._outbox = outbox
+        self._random = random
+
+        self._build_overlay(bootstrap, transport)
+        self._build_dissemination()
+        self._build_state_sync(stored, trusted)
+        self.peering.restore(stored.peers.items())
+        is_new = self._build_own_log(stored, alone)
+        self._build_consensus()
+        self._build_signer()
+        self._build_anti_entropy()
+        self._build_ledger(keep_trades_ms, backfill_bytes)
+        self.witnessing.restore(stored, is_new=is_new)
+
+    def _build_overlay(
+        self, bootstrap: Iterable[interface.Address], transport: TransportTraits
+    ) -> None:
+        self.saver = Saver(
+            own_id=self._own_id, replica=self._replica, config=self._config, outbox=self._outbox
+        )
+        self.settling = Settling(replica=self._replica, config=self._config, outbox=self._outbox)
+        self.peering = Peering(
+            own_id=self._own_id,
+            replica=self._replica,
+            config=self._config,
+            outbox=self._outbox,
+            random=self._random,
+            saver=self.saver,
+            settling=self.settling,
+            scope_of=transport.scope_of,
+        )
+        for address in bootstrap:
+            self.peering.address_book.add_bootstrap(address)
+        self.tunnels = Tunnels(
+            own_id=self._own_id,
+            replica=self._replica,
+            config=self._config,
+            outbox=self._outbox,
+            random=self._random,
+            peering=self.peering,
+            keypair=self._keypair,
+            can_open=transport.opens_tunnels,
+            can_relay=transport.relays_tunnels,
+        )
+
+    def _build_dissemination(self) -> None:
+        self.fetching = Fetching(
+            own_id=self._own_id,
+            replica=self._replica,
+            config=self._config,
+            outbox=self._outbox,
+            random=self._random,
+            peering=self.peering,
+        )
+        self.forks = Forks(
+            replica=self._replica,
+            config=self._config,
+            outbox=self._outbox,
+            saver=self.saver,
+            settling=self.settling,
+            peering=self.peering,
+        )
+        self.pace = SealPace(
+            replica=self._replica, config=self._config, outbox=self._outbox, peering=self.peering
+        )
+        self.relay = Relay(
+            own_id=self._own_id,
+            replica=self._replica,
+            config=self._config,
+            outbox=self._outbox,
+            random=self._random,
+            saver=self.saver,
+            settling=self.settling,
+            peering=self.peering,
+            fetching=self.fetching,
+            forks=self.forks,
+            on_entry=self.pace.measure,
+        )
+
+    def _build_state_sync(self, stored: StoredState, trusted: tuple[int, bytes] | None) -> None:
+        self.checkpoints = Checkpoints(
+            own_id=self._own_id,
+            replica=self._replica,
+            outbox=self._outbox,
+            saver=self.saver,
+            peering=self.peering,
+            keypair=self._keypair,
+        )
+        self.checkpoints.restore(stored)
+        self.joining = Joining(
+            own_id=self._own_id,
+            replica=self._replica,
+            config=self._config,
+            outbox=self._outbox,
+            saver=self.saver,
+            settling=self.settling,
+            peering=self.peering,
+            fetching=self.fetching,
+            checkpoints=self.checkpoints,
+            trusted=trusted,
+        )
+        self.agreed_sums = AgreedSums(
+            own_id=self._own_id,
+            replica=self._replica,
+            outbox=self._outbox,
+            random=self._random,
+            peering=self.peering,
+            keypair=self._keypair,
+            checkpoints=self.checkpoints,
+        )
+
+    def _build_own_log(self, stored: StoredState, alone: bool | None) -> bool:
+        """Return whether the key counts as new, so that it cannot have signed anything before."""
+        own_length = self._replica.head(self._own_id).length
+        is_damaged = stored.own_suspect or own_length < stored.own_length
+        is_new = len(self.peering.address_book) == 0 if alone is None else alone
+        is_new &= self._replica.has_begun
+        standing = Standing.CONFIRMED if is_new and not is_damaged else Standing.UNCONFIRMED
+        clock = self._outbox.clock
+        self.permission = Permission(self._own_id, self._replica, clock, standing, is_damaged)
+        self.confirmation = Confirmation(
+            own_id=self._own_id,
+            replica=self._replica,
+            config=self._config,
+            outbox=self._outbox,
+            saver=self.saver,
+            peering=self.peering,
+            permission=self.permission,
+            alone=alone,
+            length_written=stored.own_length,
+            fetching=self.fetching,
+            relay=self.relay,
+        )
+        self.own = OwnLog(self._keypair, self._replica, clock, self._config, self.permission)
+        return is_new
+
+    def _build_consensus(self) -> None:
+        self.activation = Activation(
+            own_id=self._own_id,
+            replica=self._replica,
+            outbox=self._outbox,
+            settling=self.settling,
+            peering=self.peering,
+            own=self.own,
+        )
+        self.witnessing = Witnessing(
+            own_id=self._own_id,
+            replica=self._replica,
+            config=self._config,
+            outbox=self._outbox,
+            random=self._random,
+            saver=self.saver,
+            settling=self.settling,
+            peering=self.peering,
+            keypair=self._keypair,
+            permission=self.permission,
+            fetching=self.fetching,
+            joining=self.joining,
+            activation=self.activation,
+            agreed_sums=self.agreed_sums,
+            tunnels=self.tunnels,
+            pace=self.pace,
+        )
+
+    def _build_signer(self) -> None:
+        backpressure = Backpressure(
+            own_id=self._own_id,
+            replica=self._replica,
+            config=self._config,
+            outbox=self._outbox,
+            peering=self.peering,
+            has_stalled=self.witnessing.stalls.has_stalled,
+        )
+        self.signing = Signing(
+            own_id=self._own_id,
+            replica=self._replica,
+            config=self._config,
+            outbox=self._outbox,
+            saver=self.saver,
+            settling=self.settling,
+            peering=self.peering,
+            own=self.own,
+            confirmation=self.confirmation,
+            fetching=self.fetching,
+            forks=self.forks,
+            relay=self.relay,
+            on_entry=self.pace.measure,
+            backpressure=backpressure,
+        )
+
+    def _build_anti_entropy(self) -> None:
+        self.divergences = Divergences(
+            replica=self._replica, config=self._config, outbox=self._outbox
+        )
+        self.anti_entropy = AntiEntropy(
+            own_id=self._own_id,
+            replica=self._replica,
+            config=self._config,
+            outbox=self._outbox,
+            random=self._random,
+            settling=self.settling,
+            peering=self.peering,
+            fetching=self.fetching,
+            forks=self.forks,
+            relay=self.relay,
+            divergences=self.divergences,
+            view=lambda: self.witnessing.sealing.view,
+            checkpoint_number=lambda: self.checkpoints.number,
+        )
+        self.catching_up = CatchingUp(
+            replica=self._replica,
+            config=self._config,
+            outbox=self._outbox,
+            settling=self.settling,
+            peering=self.peering,
+            fetching=self.fetching,
+            agreed_sums=self.agreed_sums,
+            anti_entropy=self.anti_entropy,
+            joining=self.joining,
+            own=self.own,
+        )
+
+    def _build_ledger(self, keep_trades_ms: int | None, backfill_bytes: int | None) -> None:
+        self.blocks = LocalBlocks(
+            replica=self._replica,
+            config=self._config,
+            outbox=self._outbox,
+            checkpoints=self.checkpoints,
+            keep_ms=keep_trades_ms,
+        )
+        self.exchange = BlockExchange(
+            outbox=self._outbox, random=self._random, peering=self.peering, local=self.blocks
+        )
+        self.backfill = Backfill(
+            replica=self._replica,
+            outbox=self._outbox,
+            local=self.blocks,
+            exchange=self.exchange,
+            checkpoints=self.checkpoints,
+            catching_up=self.catching_up,
+            max_bytes=backfill_bytes,
+        )
