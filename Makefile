@@ -13,20 +13,20 @@ CONSTRAINTS ?= constraints.txt
 export PIP_CONSTRAINT = $(CONSTRAINTS)
 export PIP_BUILD_CONSTRAINT = $(CONSTRAINTS)
 
-# Tests start hundreds of Pythons. Without this, each compiles all modules anew where containers forbid it.
+# Tests start hundreds of interpreters. Without cached bytecode, each would compile every module again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-long latest lowest constraints check bench docs soak soak-crash soak-network soak-year fuzz setup clean
+.PHONY: help demo test test-long latest lowest constraints check check-js bench docs soak soak-crash soak-network soak-year fuzz setup clean
 .DEFAULT_GOAL := help
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 12
 
-setup: $(STAMP)  ## make or refresh the virtual environment
+setup: $(STAMP)  ## create or refresh the virtual environment
 
 $(DEMO): pyproject.toml constraints.txt
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || { \
-	  echo "gossipbook needs Python 3.11 or newer, but '$(PYTHON)' is `$(PYTHON) --version 2>&1 || echo not there`."; \
+	  echo "gossipbook needs Python 3.11 or newer, but '$(PYTHON)' is `$(PYTHON) --version 2>&1 || echo missing`."; \
 	  echo "Install a newer one, or name it: make $(MAKECMDGOALS) PYTHON=python3.12"; exit 1; }
 	@$(PYTHON) -c 'import venv, ensurepip' 2>/dev/null || { \
 	  echo "'$(PYTHON)' cannot make virtual environments: its venv or ensurepip module is missing."; \
@@ -41,10 +41,10 @@ $(STAMP): $(DEMO)
 	@$(PIP) --editable '.[dev,bench]'
 	@touch $@
 
-demo: $(DEMO)  ## watch peers trade through a partition, a kill and a cheat, and end up equal
+demo: $(DEMO)  ## watch peers trade through a partition, a crash and a Byzantine peer, and converge
 	@$(BIN)/gossipbook demo
 
-test: $(STAMP)  ## the tests (under two minutes on two cores)
+test: $(STAMP)  ## the tests (about two minutes on two cores)
 	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m "not long"
 
 test-long: $(VENV)/.long-installed  ## the slow tests: fault schedules, processes, benchmarks, docs, the page in a browser
@@ -73,11 +73,14 @@ constraints: $(STAMP)  ## write the newest release of everything into constraint
 	echo hatchling setuptools | tr ' ' '\n' | $(BIN)/uv pip compile --quiet pyproject.toml - --output-file constraints.txt \
 	  --upgrade --universal --all-extras --no-annotate --no-header
 
-check: $(STAMP)  ## ruff, mypy --strict and the import contract
+check: $(STAMP)  ## ruff, mypy --strict and the import contracts
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
+
+check-js:  ## lint the JavaScript (needs Node.js)
+	npx --yes @biomejs/biome@2.6.11 lint --error-on-warnings
 
 bench: $(STAMP)  ## a small form of every benchmark
 	$(BIN)/python -m bench --small
@@ -96,10 +99,10 @@ soak: $(STAMP)  ## fault schedules by the hour, simulated and on real peers; res
 soak-crash: $(STAMP)  ## kill a submitting peer, over and over; resumable (CRASH_KILLS=1000 CRASH_SCRIPTS=)
 	$(BIN)/python -m tests.crash.soak --kills $(or $(CRASH_KILLS),1000) $(if $(CRASH_SCRIPTS),--scripts)
 
-soak-network: $(STAMP)  ## five peer processes trade while links fail and kills come (NETWORK_MINUTES=10)
+soak-network: $(STAMP)  ## five peer processes trade while links fail and processes are killed (NETWORK_MINUTES=10)
 	$(BIN)/python -m tests.e2e.year --network --rate 10 --minutes $(or $(NETWORK_MINUTES),10)
 
-soak-year: $(STAMP)  ## friends trade while disks, keys and clocks fail, and follow the advice (YEAR_MINUTES=60)
+soak-year: $(STAMP)  ## peers trade while disks, keys and clocks fail, and are repaired as their errors advise (YEAR_MINUTES=60)
 	$(BIN)/python -m tests.e2e.year --minutes $(or $(YEAR_MINUTES),60)
 
 fuzz: $(VENV)/.fuzz-installed  ## coverage-guided fuzzing of everything that reads bytes; resumable (FUZZ_INPUTS=1000000)

@@ -69,6 +69,7 @@ async function readFills() {
 /** The strategy: lower both prices when long, raise them when short, and stop at the limit. */
 function quotes(tick, lot) {
   const middle = price - (spread * state.quantity) / limit;
+  // biome-ignore lint/complexity/useMathMinMax: Math.min rejects BigInt
   const atMost = (room) => roundDown(room < size ? room : size, lot);
   const bid = roundDown(middle - spread / 2n, tick);
   const ask = roundUp(middle + spread / 2n, tick);

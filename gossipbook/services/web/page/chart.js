@@ -36,8 +36,12 @@ export function setUpChart(length, choose, redraw) {
       return make("label", {}, input, make("span", {}, value));
     }),
   );
-  canvas.onpointermove = ({ offsetX }) => redraw((pointerX = offsetX));
-  canvas.onpointerleave = () => redraw((pointerX = null));
+  const movePointer = (x) => {
+    pointerX = x;
+    redraw();
+  };
+  canvas.onpointermove = ({ offsetX }) => movePointer(offsetX);
+  canvas.onpointerleave = () => movePointer(null);
 }
 
 export function drawChart({ view, market }) {
