@@ -5,11 +5,13 @@ author's own peer, before it signs. Of what came before a checkpoint, the checkp
 calls of which an order rests, and the latest one of each author.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from itertools import groupby
+from operator import itemgetter
 from struct import Struct
 from typing import NamedTuple
 
+from gossipbook.book.level import Key
 from gossipbook.errors import EncodingError
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
@@ -25,6 +27,39 @@ class Call(NamedTuple):
     seq: int
     first: int
     length: int
+
+
+class SealedCalls:
+    """The calls of the latest checkpoint and those sealed since, by author and ``client_id``."""
+
+    def __init__(self, calls: Iterable[Call]) -> None:
+        self._calls: dict[tuple[PeerId, int], Call] = {}
+        self.add(calls)
+
+    def __len__(self) -> int:
+        return len(self._calls)
+
+    def __iter__(self) -> Iterator[Call]:
+        return iter(self._calls.values())
+
+    def add(self, calls: Iterable[Call]) -> None:
+        """Add calls. Each replaces an earlier one with the same author and ``client_id``."""
+        self._calls |= {(call.author, call.client_id): call for call in calls}
+
+    def prune(self, *, resting: Container[Key], is_closed: Callable[[PeerId], bool]) -> None:
+        """Sort the calls for a checkpoint, and keep only those with a resting order and the one
+        with each author's highest ``client_id``. Authors with closed logs keep none."""
+        calls, self._calls = sorted(self._calls.items(), key=itemgetter(0)), {}
+        latest = {call.author: call for _, call in calls}
+        closed = {author for author in latest if is_closed(author)}
+        for key, call in calls:
+            author, _, seq, first, length = call
+            if author not in closed and (
+                (author, seq, first) in resting
+                or any((author, seq, first + at) in resting for at in range(1, length))
+                or latest[author] is call
+            ):
+                self._calls[key] = call
 
 
 def calls_in(entry: Entry) -> Iterator[Call]:

@@ -17,9 +17,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from heapq import heappop, heappush
 from itertools import pairwise
-from operator import itemgetter
 from typing import Any, NamedTuple, TypeVar
 
 from gossipbook.book.accounts import Sums
@@ -30,17 +28,16 @@ from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_book import Book
 from gossipbook.book.reports import CommandRecord
-from gossipbook.errors import InvalidEntry, PositionUnknown
-from gossipbook.genesis import Genesis, time_at
+from gossipbook.errors import InvalidEntry
+from gossipbook.genesis import Genesis
 from gossipbook.histogram import Histogram
 from gossipbook.identity import PeerId, short
 from gossipbook.ledger.query import Snapshot
 from gossipbook.ledger.tree import Segment
 from gossipbook.log.author_log import AuthorLog, LogBegin, Offered
-from gossipbook.log.clock import LogicalClock, hlc_at, hlc_milliseconds
+from gossipbook.log.clock import LogicalClock, hlc_at
 from gossipbook.log.entry import (
     KIND_COMMANDS,
-    MAX_NAMES,
     MAX_SEQ,
     NO_ENTRY,
     Entry,
@@ -53,22 +50,21 @@ from gossipbook.log.merge import merge_key
 from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, Vote
 from gossipbook.merkle import hash_bytes
 from gossipbook.replica.audit import Audit
-from gossipbook.replica.calls import Call, calls_in
+from gossipbook.replica.calls import SealedCalls, calls_in
 from gossipbook.replica.checkpoint import CarriedLog, Checkpoint
 from gossipbook.replica.cuts import Cuts, SealCuts, SecondCuts
+from gossipbook.replica.delivery import DeliveryQueue
 from gossipbook.replica.extension import Extension
 from gossipbook.replica.ledger_state import LedgerState
 from gossipbook.replica.market import MarketReplica, ReplicaSettings, Update
-from gossipbook.replica.market_table import CommandsByMarket, MarketTable, Revision
+from gossipbook.replica.market_table import CommandsByMarket, MarketTable
 from gossipbook.replica.missed_orders import Gap, MissedOrders, terms_in_gap
-from gossipbook.replica.pruned import Late, Past, newest
+from gossipbook.replica.pruned import Late, Past
+from gossipbook.replica.queries import Queries
 from gossipbook.replica.sealed import SealedHistory
 from gossipbook.replica.trade_sums import (
     NOTHING,
-    Forgotten,
-    SumsByAuthor,
     TradeSums,
-    add_sums,
     digest_of,
 )
 from gossipbook.replica.unwritten_blocks import UnwrittenBlocks
@@ -119,12 +115,13 @@ class Replica:
         """How many commands each settling took back, of those that took back any."""
         self.latest_undo = 0
         """How many commands the latest settling of a market took back."""
-        self.held_back_count = 0
+        self.delivery = DeliveryQueue(
+            tolerance_ms=self.settings.tolerance_ms, is_causal=self.has_witnesses
+        )
         self.rebuilt_count = 0
         self.change_count = 0
         """Grows whenever entries or proofs come in, or the time of an entry has come."""
         self._faults: list[tuple[str, str]] = []
-        self._latest_hlc = 0  # later ones are dated ahead
         self.unwritten = UnwrittenBlocks()
         self.past = Past(genesis.origin, owner)
         self._begin(checkpoint or Checkpoint.of(genesis))
@@ -141,9 +138,9 @@ class Replica:
         self.table: MarketTable = self.sealed.table
         self.genesis = self.table.genesis
         self._stretch_lengths: dict[int, int] = {}  # by the checkpoint that ends each
-        self._history_begin = checkpoint  # the markets know what happened after it
-        self._calls = _by_client_id(state.calls)  # of the latest checkpoint, and sealed since
+        self._calls = SealedCalls(state.calls)
         self.logs: dict[PeerId, AuthorLog] = {}
+        self.delivery.reset(self.logs)
         self.frontier = Frontier()
         self.entry_count = 0
         self.wanted: dict[PeerId, int] = {}
@@ -154,6 +151,14 @@ class Replica:
                 zip(self.table.latest, checkpoint.market_parts, strict=True)
             )
         ]
+        self.queries = Queries(
+            markets=self._markets,
+            checkpoints=self.checkpoints,
+            table=self.table,
+            past=self.past,
+            announced=self._announced,
+            settings=self.settings,
+        )
         common: dict[str, Any] = {"_markets": self._markets, "_settings": self.settings}
         self.cuts: Cuts = (
             SealCuts(**common, _sealed=self.sealed)
@@ -163,18 +168,12 @@ class Replica:
         self.unsettled_commands = 0
         """How many commands have come in since the last settling."""
         self._dirty: dict[int, None] = {}  # market indices with something to settle
-        self._applied: dict[PeerId, int] = {}  # how much of each log was handed to the markets
-        self._blocked: dict[PeerId, None] = {}  # authors of whom that is not all
-        self._not_due: list[tuple[int, PeerId]] = []  # their next entries that are dated ahead
-        self._due_hlc: dict[PeerId, int] = {}  # the same by author; what else is in the heap is old
-        self._wait_for: dict[PeerId, dict[PeerId, None]] = {}  # authors whose next entry names him
         self._unsealed: dict[PeerId, None] = {}
         self._forked: dict[PeerId, None] = {}  # and not closed
-        self._tips: dict[PeerId, int] = {}  # unsealed heads that no other leads to
         proofs = {proof.author: proof for proof in state.proofs}
         for author, begin, is_closed in state.logs:
             log = self.logs[author] = self._new_log(author, begin)
-            self._applied[author] = begin.length
+            self.delivery.set_applied_length(author, begin.length)
             if is_closed:
                 log.close(proofs.get(author))
             self._note_head(author, begin.length)
@@ -188,7 +187,7 @@ class Replica:
         An entry that can never belong to the set is left out, and the result says why.
         """
         result = Added([], [])
-        self._latest_hlc = hlc_at(local_ms + self.settings.tolerance_ms)
+        self.delivery.set_time(local_ms)
         invalid: InvalidEntry | None = None
         for entry in entries:
             try:
@@ -203,7 +202,7 @@ class Replica:
     def add_proof(self, proof: ForkProof, *, local_ms: int) -> Added:
         """Take a checked fork proof. Raises InvalidEntry if its author may not write."""
         result = Added([], [])
-        self._latest_hlc = hlc_at(local_ms + self.settings.tolerance_ms)
+        self.delivery.set_time(local_ms)
         self._take(proof.author, self._log(proof.author).convict(proof), result)
         return result
 
@@ -224,11 +223,8 @@ class Replica:
 
     @property
     def expected_genesis(self) -> Genesis:
-        """The network with the markets that its file announces, while the seals here have not come
-        so far. Nothing is signed or matched by these."""
-        known, announced = self.genesis.revisions, self._announced.revisions
-        is_behind = len(known) < len(announced) and known == announced[: len(known)]
-        return self._announced if is_behind else self.genesis
+        """See ``Queries.expected_genesis``."""
+        return self.queries.expected_genesis
 
     @property
     def members_may_change(self) -> bool:
@@ -237,50 +233,9 @@ class Replica:
 
     def release(self, local_ms: int) -> None:
         """Hand the entries whose time has come to the merge."""
-        self._latest_hlc = hlc_at(local_ms + self.settings.tolerance_ms)
-        while self._not_due and self._not_due[0][0] <= self._latest_hlc:
-            hlc, author = heappop(self._not_due)
-            if self._due_hlc.get(author) == hlc:
-                del self._due_hlc[author]
-                self._advance(author)
-
-    @property
-    def next_release_ms(self) -> int | None:
-        """The local time at which the next held-back entry is due, or None."""
-        if not self._not_due:
-            return None
-        return hlc_milliseconds(self._not_due[0][0]) - self.settings.tolerance_ms + 1
-
-    @property
-    def held_count(self) -> int:
-        return sum(self.logs[author].length - self._applied[author] for author in self._blocked)
-
-    def held_ids(self) -> frozenset[EntryId]:
-        """The entries that are not applied yet: they are dated in the future, or name what is not
-        here."""
-        return frozenset(
-            entry.id
-            for author in self._blocked
-            for entry in self.logs[author].between(self._applied[author], self.logs[author].length)
-        )
-
-    def applied_length(self, author: PeerId) -> int:
-        """The length up to which an author's log was handed to the markets."""
-        return self._applied.get(author, 0)
-
-    def first_waiting(self, author: PeerId) -> list[Entry]:
-        """The first entry of an author that is here and not applied yet, if there is one."""
-        at = self._applied.get(author, 0)
-        return self.logs[author].between(at, at + 1) if author in self._blocked else []
-
-    def missing_names(self, entries: Iterable[Entry]) -> dict[PeerId, int]:
-        """The logs, and how much of them, that these entries name and that are not here."""
-        missing: dict[PeerId, int] = {}
-        for entry in entries if self.has_witnesses else ():
-            for author, length in entry.names:
-                if self.head(author).length < length:
-                    missing[author] = max(length, missing.get(author, 0))
-        return missing
+        self.delivery.set_time(local_ms)
+        for author in self.delivery.take_due_authors():
+            self._advance(author)
 
     # ---------------------------------------------------------------- settling
 
@@ -362,29 +317,6 @@ class Replica:
         waiting = [self._markets[index].earliest_settle_us() for index in self._dirty]
         return min(waiting, default=0 if self.sealed.checkpoint_is_due else None)
 
-    def snapshot(self) -> list[Update]:
-        """The history of each market, as far as it is kept, as one update for a new reader."""
-        return [self.history(market.symbol) for market in self.expected_genesis.markets]
-
-    def history(self, market: str) -> Update:
-        """Everything that is known to have happened in a market, as one update."""
-        replica, begin = self.market(market), self._history_begin
-        if replica.index >= len(begin.market_parts) or begin.number == 0:
-            return replica.history()
-        sums = self.past.sums_at(begin.number)
-        assert sums is not None, "a checkpoint is kept without its sums"
-        trades = range(begin.totals[replica.index].trades)
-        forgotten = self._forgotten(replica.index, begin.number, sums.markets, trades)
-        return replace(replica.history(), forgotten=forgotten)
-
-    def _forgotten(
-        self, index: int, number: int, sums: Sequence[SumsByAuthor], trades: range = range(0)
-    ) -> Forgotten:
-        """Describe a market's share of these sums, which are in the units of checkpoint
-        ``number``."""
-        market, latest = self.past.markets_at(number)[index], self._history_begin.latest_entry_ms
-        return Forgotten(market, time_at(latest), sums[index], self.past.is_agreed, trades)
-
     def late_sums(self) -> list[Update]:
         """The news for readers if the sums of forgotten trades are known only now."""
         untold, first = self.past.take_untold(), self.checkpoints[0]
@@ -392,7 +324,8 @@ class Replica:
             return []
         return [
             replace(
-                market.nothing_new(), forgotten=self._forgotten(market.index, first.number, untold)
+                market.nothing_new(),
+                forgotten=self.queries.pruned_trades(market.index, first.number, untold),
             )
             for market in self._markets[: len(first.market_parts)]
         ]
@@ -447,69 +380,8 @@ class Replica:
     # ---------------------------------------------------------------- what comes out
 
     def market(self, symbol: str) -> MarketReplica:
-        """One market; an empty one if it is only announced yet. Raises UnknownMarket, naming the
-        ones there are."""
-        if self.genesis.lists(symbol):
-            return self._markets[self.genesis.market_index(symbol)]
-        expected = self.expected_genesis
-        revision = Revision(expected.market(symbol), expected.revision_of(symbol), {})
-        return MarketReplica(revision, expected.market_index(symbol), self.settings)
-
-    def ledger(self, symbol: str) -> Snapshot:
-        """Return a market's ledger up to the latest seal that is settled. Raises UnknownMarket."""
-        market, anchors = self.market(symbol), self.past.anchors.get(symbol, ())
-        return LedgerState(self.checkpoints[-1], self.genesis).snapshot(market, anchors)
-
-    def book(self, market: str) -> Book:
-        return self.market(market).engine.book()
-
-    def trades(self, market: str, last: int | None = None, *, final: bool = False) -> list[Trade]:
-        return self.market(market).trades(last, final=final)
-
-    def commands(self, market: str) -> list[CommandRecord]:
-        """(command_id, command, outcome, time) in merge order."""
-        return self.market(market).commands()
-
-    def order(self, order_id: OrderId) -> OrderStatus | None:
-        """The order's status; None if this peer has not applied it, or has forgotten it."""
-        return self.market(order_id.market).status_of(order_id[1:]) or self.closed_order(order_id)
-
-    def closed_order(self, order_id: OrderId) -> OrderStatus | None:
-        """The status of an own order that closed in pruned history, if it is remembered."""
-        closed = self._closed_before() if order_id.author == self.past.owner else ()
-        return next((order for order in closed if order.order_id == order_id), None)
-
-    def closed_orders(self, markets: Iterable[str], last: int | None) -> tuple[OrderStatus, ...]:
-        """The newest ``last`` (all if None) of the owner's orders that were rejected or have ended,
-        oldest first."""
-        assert self.past.owner is not None, "a replica remembers the orders of its owner"
-        replicas = {symbol: self.market(symbol) for symbol in markets}
-        closed = [order for order in self._closed_before() if order.order_id.market in replicas]
-        for market in replicas.values():
-            closed += market.closed_by(self.past.owner, last)
-        return newest(closed, last)
-
-    def _closed_before(self) -> tuple[OrderStatus, ...]:
-        return self.past.closed(self._history_begin.number)
-
-    def traded(self, market: MarketReplica, author: PeerId, *, final: bool) -> Sums:
-        """An author's trades in a market, summed since counting began. Raises PositionUnknown."""
-        self._require_sums()
-        before = self.past.traded(market.index, author)
-        return add_sums(before, market.sums_of(author, final=final))
-
-    @property
-    def counted_since(self) -> datetime:
-        """The time at which counting began. Raises PositionUnknown."""
-        self._require_sums()
-        return time_at(self.past.since_ms)
-
-    def _require_sums(self) -> None:
-        if not self.past.is_agreed:
-            raise PositionUnknown(
-                "this peer has gone on from a checkpoint, and does not know yet who traded how "
-                "much before it; wait_until_caught_up() waits for the sums that witnesses signed"
-            )
+        """See ``Queries.market``."""
+        return self.queries.market(symbol)
 
     def book_root(self) -> bytes:
         """One hash over all markets as they stand."""
@@ -575,7 +447,7 @@ class Replica:
             [
                 entry.time_ms
                 for log in logs
-                if self.applied_length(log.author) > log.sealed_length
+                if self.delivery.applied_length(log.author) > log.sealed_length
                 for entry in log.between(log.sealed_length, log.sealed_length + 1)
             ],
             default=None,
@@ -594,20 +466,9 @@ class Replica:
         """Those who are proven to have forked, and whose logs no seal has closed yet."""
         return list(self._forked) if self.has_witnesses else []
 
-    def names(self, own_id: PeerId) -> tuple[Name, ...]:
-        """The heads that our next entry answers: unsealed ones that we have applied, but for those
-        that another one leads to."""
-        if not self.has_witnesses:
-            return ()
-        self._tips = {
-            author: length
-            for author, length in self._tips.items()
-            if length > self.logs[author].sealed_length
-        }
-        tips = [
-            tip for tip in self._tips.items() if tip[0] != own_id and tip[0] not in self._forked
-        ]
-        return tuple(sorted(tips[-MAX_NAMES:]))
+    def next_dependencies(self, own_id: PeerId) -> tuple[Name, ...]:
+        """Return the causal dependencies for the next entry of ``own_id``."""
+        return self.delivery.tips(own_id, forked=self._forked)
 
     def holds(self, seal: Seal) -> bool:
         """Whether all that a seal covers is here."""
@@ -655,9 +516,7 @@ class Replica:
             assert run is not None, f"seal {seal.number} covers entries that are not here"
             added, voided = log.seal(run)
             self._void(author, voided)
-            for entry in run[max(0, self.applied_length(author) - run[0].seq) :]:
-                self._merge(entry)
-            self._applied[author] = max(length, self.applied_length(author))
+            self._merge(self.delivery.deliver_sealed(author, run))
             self._note_head(author, len(added) - len(voided))
             self.wanted.pop(author, None)
             covered += run
@@ -668,7 +527,7 @@ class Replica:
         counts = [sum(len(of) for _, of in self.commands_in(entry)) for entry in covered]
         for entry, count in zip(covered, counts, strict=True):
             if count and entry.client_ids:
-                self._calls |= _by_client_id(calls_in(entry))
+                self._calls.add(calls_in(entry))
         removed = self.sealed.advance(
             seal,
             covered,
@@ -702,7 +561,7 @@ class Replica:
             self._markets.append(MarketReplica(self.table.latest[index], index, self.settings))
         for author in self._unsealed:
             log = self.logs[author]
-            for entry in log.between(log.sealed_length, self.applied_length(author)):
+            for entry in log.between(log.sealed_length, self.delivery.applied_length(author)):
                 if any(number >= known_count for number, _ in entry.decoded):
                     self._add_to_markets(entry)
 
@@ -723,7 +582,7 @@ class Replica:
                 self.logs[author] = self._new_log(author)
             voided = self.logs[author].close(proof)
             self._void(author, voided)
-            self._applied[author] = self.logs[author].length
+            self.delivery.set_applied_length(author, self.logs[author].length)
             self._forked.pop(author, None)
             self._note_head(author, -len(voided))
         closing = [_closing_entry(author, seal) for author in sorted(ended)]
@@ -754,17 +613,19 @@ class Replica:
         ]
         proofs = [log.proof for _, log in sorted(self.logs.items()) if log.is_closed and log.proof]
         before = self.checkpoints[-1].vouched.root(self.genesis.network_id)
-        self._forget_calls()
-        state = self.sealed.state(before, logs, self._calls.values(), proofs)
+        if self._calls:
+            resting = set[Key]().union(*[market.engine.carried_keys() for market in self._markets])
+            self._calls.prune(resting=resting, is_closed=self.is_closed)
+        state = self.sealed.state(before, logs, self._calls, proofs)
         parts = [state.encode(), *[market.begin for market in self._markets]]
         checkpoint = Checkpoint(number, witnesses, tuple(parts), self.sealed.deciders)
         if self.is_upgraded:
             checkpoint = checkpoint.extended(self._extension(segments))
         self.checkpoints.append(checkpoint)
         self._stretch_lengths[number] = self.sealed.stretch.length
-        self._history_begin = self.history_begin(self.checkpoints)
+        self.queries.history_start = self.history_begin(self.checkpoints)
         for market in self._markets:
-            market.prune(self._history_begin.number)
+            market.prune(self.queries.history_start.number)
         self._begin_stretch()
         self.cuts.forget()
         return [update for update in updates if update is not None] + self.late_sums()
@@ -787,23 +648,6 @@ class Replica:
             if length >= self.genesis.checkpoint_every or count == MAX_STRETCHES:
                 return earlier
         return checkpoints[0]
-
-    def _forget_calls(self) -> None:
-        """Keep, sorted, only the calls of which an order rests, and each author's latest."""
-        if not self._calls:
-            return
-        calls, self._calls = sorted(self._calls.items(), key=itemgetter(0)), {}
-        latest = {call.author: call for _, call in calls}
-        closed = {author for author in latest if self.is_closed(author)}
-        resting: set[Key] = set().union(*[market.engine.carried_keys() for market in self._markets])
-        for name, call in calls:
-            author, _, seq, first, length = call
-            if author not in closed and (
-                (author, seq, first) in resting
-                or any((author, seq, first + at) in resting for at in range(1, length))
-                or latest[author] is call
-            ):
-                self._calls[name] = call
 
     def _begin_stretch(self) -> None:
         """Count the commands until the next checkpoint."""
@@ -978,6 +822,69 @@ class Replica:
             return audit.market.heal(audit.engine, audit.entries, watched=self.watched)
         return audit.market.rebuild(watched=self.watched)  # our damage had cancelled other orders
 
+    # ---------------------------------------------------------------- moved entry points
+
+    @property
+    def next_release_ms(self) -> int | None:
+        return self.delivery.next_release_ms
+
+    @property
+    def held_count(self) -> int:
+        return self.delivery.held_count
+
+    @property
+    def held_back_count(self) -> int:
+        return self.delivery.held_back_count
+
+    def held_ids(self) -> frozenset[EntryId]:
+        return self.delivery.held_ids()
+
+    def applied_length(self, author: PeerId) -> int:
+        return self.delivery.applied_length(author)
+
+    def first_waiting(self, author: PeerId) -> list[Entry]:
+        return self.delivery.first_waiting(author)
+
+    def missing_names(self, entries: Iterable[Entry]) -> dict[PeerId, int]:
+        return self.delivery.missing_dependencies(entries)
+
+    def names(self, own_id: PeerId) -> tuple[Name, ...]:
+        return self.next_dependencies(own_id)
+
+    def snapshot(self) -> list[Update]:
+        return self.queries.snapshot()
+
+    def history(self, market: str) -> Update:
+        return self.queries.history(market)
+
+    def ledger(self, symbol: str) -> Snapshot:
+        return self.queries.ledger(symbol)
+
+    def book(self, market: str) -> Book:
+        return self.queries.book(market)
+
+    def trades(self, market: str, last: int | None = None, *, final: bool = False) -> list[Trade]:
+        return self.queries.trades(market, last, final=final)
+
+    def commands(self, market: str) -> list[CommandRecord]:
+        return self.queries.commands(market)
+
+    def order(self, order_id: OrderId) -> OrderStatus | None:
+        return self.queries.order(order_id)
+
+    def closed_order(self, order_id: OrderId) -> OrderStatus | None:
+        return self.queries.closed_order(order_id)
+
+    def closed_orders(self, markets: Iterable[str], last: int | None) -> tuple[OrderStatus, ...]:
+        return self.queries.closed_orders(markets, last)
+
+    def traded(self, market: MarketReplica, author: PeerId, *, final: bool) -> Sums:
+        return self.queries.traded(market, author, final=final)
+
+    @property
+    def counted_since(self) -> datetime:
+        return self.queries.counted_since
+
     # ---------------------------------------------------------------- helpers
 
     def _log(self, author: PeerId) -> AuthorLog:
@@ -999,17 +906,15 @@ class Replica:
 
     def _take(self, author: PeerId, offered: Offered, result: Added) -> None:
         self.cuts.took(self.logs[author], offered.added, has_forked=offered.proof is not None)
-        self._void(author, offered.voided)
+        if offered.voided:
+            self._void(author, offered.voided)
         if offered.proof is not None:
             self._forked[author] = None
             result.proofs.append(offered.proof)
         if offered.added or offered.voided or offered.proof is not None:
             result.entries.extend(offered.added)
             self._note_head(author, len(offered.added) - len(offered.voided))
-            self._advance(author)
-            if author in self._blocked:
-                held_from = self._applied[author]
-                self.held_back_count += sum(entry.seq >= held_from for entry in offered.added)
+            self._advance(author, offered.added)
 
     def _note_head(self, author: PeerId, grown_by: int) -> None:
         """An author's log has changed."""
@@ -1022,53 +927,19 @@ class Replica:
         else:
             self._unsealed.pop(author, None)
 
-    def _advance(self, author: PeerId) -> None:
-        """Hand to the markets what can be applied of a log, and of those that waited for it."""
+    def _advance(self, author: PeerId, arrived: Iterable[Entry] = ()) -> None:
+        """Merge the entries that have become deliverable after a change to an author's log."""
         self.change_count += 1
-        ready = [author]
-        while ready:
-            author = ready.pop()
-            log, at = self.logs[author], self._applied.get(author, 0)
-            length = log.length
-            while at < length and self._is_ready(entry := log.entries[at - log.first]):
-                self._merge(entry)
-                at += 1
-            self._applied[author] = at
-            if at < length:
-                self._blocked[author] = None
-            else:
-                self._blocked.pop(author, None)
-            ready += self._wait_for.pop(author, ())
-
-    def _is_ready(self, entry: Entry) -> bool:
-        """Whether the next entry of a log is due, and all that it names was applied. If not, it is
-        looked at again when that has changed."""
-        hlc = merge_key(entry)[0]
-        if hlc > self._latest_hlc:
-            if self._due_hlc.get(entry.author) != hlc:
-                self._due_hlc[entry.author] = hlc
-                heappush(self._not_due, (hlc, entry.author))
-            return False
-        for author, length in entry.names if self.has_witnesses else ():
-            log = self.logs.get(author)
-            if (
-                self.applied_length(author) < length
-                and not (log is not None and log.is_closed)
-                and not (log is not None and log.forked_at is not None and log.forked_at < length)
-            ):
-                self._wait_for.setdefault(author, {})[entry.author] = None
-                return False
-        return True
+        self._merge(self.delivery.advance(author, arrived))
 
     def head(self, author: PeerId) -> Head:
         """The length up to which this replica holds an author's log."""
         return self.frontier.get(author)
 
-    def _merge(self, entry: Entry) -> None:
-        self.clock.observe(merge_key(entry)[0])
-        if self.has_witnesses:
-            self._note_tip(entry)
-        self._add_to_markets(entry)
+    def _merge(self, delivered: Iterable[Entry]) -> None:
+        for entry in delivered:
+            self.clock.observe(merge_key(entry)[0])
+            self._add_to_markets(entry)
 
     def _add_to_markets(self, entry: Entry) -> None:
         for market_index, commands in self.commands_in(entry):
@@ -1076,34 +947,16 @@ class Replica:
             self._dirty[market_index] = None
             self.unsettled_commands += len(commands)
 
-    def _note_tip(self, entry: Entry) -> None:
-        for author, length in entry.names:
-            if self._tips.get(author, length + 1) <= length:
-                del self._tips[author]
-        self._tips.pop(entry.author, None)  # the latest stands last
-        self._tips[entry.author] = entry.seq + 1
-
-    def _void(self, author: PeerId, entries: Iterable[Entry]) -> None:
-        """Entries of one author do not count any more."""
-        for entry in entries:
-            if entry.seq < self.applied_length(author):
-                for market_index, _ in self.commands_in(entry):
-                    self._markets[market_index].order.remove(entry)
-                    self._dirty[market_index] = None
-                for named, length in entry.names:  # nothing leads there any more
-                    self._tips[named] = max(length, self._tips.get(named, 0))
-        if entries:
-            first = min(entry.seq for entry in entries)
-            self._applied[author] = min(first, self.applied_length(author))
-            self._tips.pop(author, None)
+    def _void(self, author: PeerId, entries: Sequence[Entry]) -> None:
+        """Remove an author's voided entries from the markets."""
+        for entry in self.delivery.retract(author, entries):
+            for market_index, _ in self.commands_in(entry):
+                self._markets[market_index].order.remove(entry)
+                self._dirty[market_index] = None
 
     def commands_in(self, entry: Entry) -> CommandsByMarket:
         """The entry's commands by market index, in present units."""
         return self.table.commands_in(entry)
-
-
-def _by_client_id(calls: Iterable[Call]) -> dict[tuple[PeerId, int], Call]:
-    return {(call.author, call.client_id): call for call in calls}
 
 
 def _closing_entry(author: PeerId, seal: Seal) -> Entry:

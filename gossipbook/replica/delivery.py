@@ -1,0 +1,189 @@
+"""Causal delivery: holds log entries back until they may be applied to the markets.
+
+An entry is delivered once its predecessor has been delivered, its timestamp is due by the local
+clock, and, in a network with witnesses, its causal dependencies (``Entry.names``) have been
+delivered.
+"""
+
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from heapq import heappop, heappush
+
+from gossipbook.identity import PeerId
+from gossipbook.log.author_log import AuthorLog
+from gossipbook.log.clock import hlc_at, hlc_milliseconds
+from gossipbook.log.entry import MAX_NAMES, Entry, EntryId, Name
+from gossipbook.log.merge import merge_key
+
+
+class DeliveryQueue:
+    """The hold-back queue of a replica: the delivered prefix of each log, and what blocks the rest.
+
+    Entries up to ``tolerance_ms`` ahead of the local clock are due. Dependencies are ignored unless
+    ``is_causal``.
+    """
+
+    def __init__(self, *, tolerance_ms: int, is_causal: bool) -> None:
+        self._tolerance_ms = tolerance_ms
+        self._is_causal = is_causal
+        self._latest_hlc = 0  # the latest timestamp that is due
+        self.held_back_count = 0
+        """The number of entries that could not be delivered on arrival."""
+        self.reset({})
+
+    def reset(self, logs: Mapping[PeerId, AuthorLog]) -> None:
+        """Switch to another set of logs, of which nothing has been delivered."""
+        self._logs = logs
+        self._applied: dict[PeerId, int] = {}  # the delivered length of each log
+        self._blocked: dict[PeerId, None] = {}  # authors with undelivered entries
+        self._not_due: list[tuple[int, PeerId]] = []  # a heap of their future-dated next entries
+        self._due_hlc: dict[PeerId, int] = {}  # the same by author; other heap items are stale
+        self._dependents: dict[PeerId, dict[PeerId, None]] = {}  # authors blocked on each author
+        self._tips: dict[PeerId, int] = {}  # unsealed heads on which no delivered entry depends
+
+    # ---------------------------------------------------------------- delivery
+
+    def set_time(self, local_ms: int) -> None:
+        """Set the local time that decides which entries are due."""
+        self._latest_hlc = hlc_at(local_ms + self._tolerance_ms)
+
+    def take_due_authors(self) -> Iterator[PeerId]:
+        """Yield each author whose future-dated next entry has become due."""
+        while self._not_due and self._not_due[0][0] <= self._latest_hlc:
+            hlc, author = heappop(self._not_due)
+            if self._due_hlc.get(author) == hlc:
+                del self._due_hlc[author]
+                yield author
+
+    def advance(self, author: PeerId, arrived: Iterable[Entry] = ()) -> list[Entry]:
+        """Deliver and return the ready entries of a log, and of the logs that waited for it.
+
+        ``arrived`` are the log's new entries, for ``held_back_count``.
+        """
+        delivered: list[Entry] = []
+        ready = [author]
+        while ready:
+            current = ready.pop()
+            log, seq = self._logs[current], self._applied.get(current, 0)
+            length = log.length
+            while seq < length and self._is_ready(entry := log.entries[seq - log.first]):
+                if self._is_causal:
+                    self._update_tips(entry)
+                delivered.append(entry)
+                seq += 1
+            self._applied[current] = seq
+            if seq < length:
+                self._blocked[current] = None
+            else:
+                self._blocked.pop(current, None)
+            ready += self._dependents.pop(current, ())
+        if author in self._blocked:
+            held_from = self._applied[author]
+            self.held_back_count += sum(entry.seq >= held_from for entry in arrived)
+        return delivered
+
+    def deliver_sealed(self, author: PeerId, sealed: Sequence[Entry]) -> Sequence[Entry]:
+        """Deliver and return the undelivered ones of a log's newly sealed entries, due or not."""
+        applied = self.applied_length(author)
+        delivered = sealed[max(0, applied - sealed[0].seq) :]
+        for entry in delivered if self._is_causal else ():
+            self._update_tips(entry)
+        self._applied[author] = max(sealed[-1].seq + 1, applied)
+        return delivered
+
+    def retract(self, author: PeerId, voided: Sequence[Entry]) -> list[Entry]:
+        """Withdraw the voided entries of a log, and return those that had been delivered."""
+        if not voided:
+            return []
+        applied = self.applied_length(author)
+        delivered = [entry for entry in voided if entry.seq < applied]
+        for entry in delivered:
+            for dependency, length in entry.names:  # these heads are tips again
+                self._tips[dependency] = max(length, self._tips.get(dependency, 0))
+        self._applied[author] = min(applied, *[entry.seq for entry in voided])
+        self._tips.pop(author, None)
+        return delivered
+
+    def set_applied_length(self, author: PeerId, length: int) -> None:
+        """Mark a log as delivered up to ``length``, at a checkpoint or when the log is closed."""
+        self._applied[author] = length
+
+    def _is_ready(self, entry: Entry) -> bool:
+        """Return whether a log's next entry can be delivered. If not, record what it waits for."""
+        hlc = merge_key(entry)[0]
+        if hlc > self._latest_hlc:
+            if self._due_hlc.get(entry.author) != hlc:
+                self._due_hlc[entry.author] = hlc
+                heappush(self._not_due, (hlc, entry.author))
+            return False
+        for author, length in entry.names if self._is_causal else ():
+            if self._applied.get(author, 0) < length and self._may_reach(author, length):
+                self._dependents.setdefault(author, {})[entry.author] = None
+                return False
+        return True
+
+    def _may_reach(self, author: PeerId, length: int) -> bool:
+        """Return whether a log can still grow to ``length``: no closing or fork cuts it short."""
+        log = self._logs.get(author)
+        if log is None:
+            return True
+        return not log.is_closed and (log.forked_at is None or log.forked_at >= length)
+
+    def _update_tips(self, entry: Entry) -> None:
+        for author, length in entry.names:
+            if self._tips.get(author, length + 1) <= length:
+                del self._tips[author]
+        self._tips.pop(entry.author, None)  # keeps the tips in order of delivery
+        self._tips[entry.author] = entry.seq + 1
+
+    # ---------------------------------------------------------------- inspection
+
+    def applied_length(self, author: PeerId) -> int:
+        """Return the length up to which an author's log has been delivered."""
+        return self._applied.get(author, 0)
+
+    @property
+    def next_release_ms(self) -> int | None:
+        """The local time at which the next future-dated entry is due, or None."""
+        if not self._not_due:
+            return None
+        return hlc_milliseconds(self._not_due[0][0]) - self._tolerance_ms + 1
+
+    @property
+    def held_count(self) -> int:
+        """The number of entries that are currently held back."""
+        return sum(self._logs[author].length - self._applied[author] for author in self._blocked)
+
+    def held_ids(self) -> frozenset[EntryId]:
+        """Return the ids of the entries that are currently held back."""
+        logs = [self._logs[author] for author in self._blocked]
+        return frozenset(
+            entry.id for log in logs for entry in log.between(self._applied[log.author], log.length)
+        )
+
+    def first_waiting(self, author: PeerId) -> list[Entry]:
+        """Return an author's first held-back entry, as a list of at most one."""
+        seq = self.applied_length(author)
+        return self._logs[author].between(seq, seq + 1) if author in self._blocked else []
+
+    def missing_dependencies(self, entries: Iterable[Entry]) -> dict[PeerId, int]:
+        """Return the log lengths, by author, that these entries depend on and the replica lacks."""
+        missing: dict[PeerId, int] = {}
+        for entry in entries if self._is_causal else ():
+            for author, length in entry.names:
+                log = self._logs.get(author)
+                if (0 if log is None else log.length) < length:
+                    missing[author] = max(length, missing.get(author, 0))
+        return missing
+
+    def tips(self, own_id: PeerId, *, forked: Container[PeerId]) -> tuple[Name, ...]:
+        """Return the newest delivered, unsealed heads on which no other entry depends, except those
+        of ``own_id`` and of ``forked`` authors."""
+        if not self._is_causal:
+            return ()
+        self._tips = {
+            author: length
+            for author, length in self._tips.items()
+            if length > self._logs[author].sealed_length
+        }
+        tips = [tip for tip in self._tips.items() if tip[0] != own_id and tip[0] not in forked]
+        return tuple(sorted(tips[-MAX_NAMES:]))

@@ -1,0 +1,160 @@
+"""Read access to a replica: books, orders, history, positions and the ledger.
+
+A query combines what the markets retain with the summary of pruned history (``pruned.py``).
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from datetime import datetime
+
+from gossipbook.book.accounts import Sums
+from gossipbook.book.commands import OrderId
+from gossipbook.book.events import OrderStatus, Trade
+from gossipbook.book.order_book import Book
+from gossipbook.book.reports import CommandRecord
+from gossipbook.errors import PositionUnknown
+from gossipbook.genesis import Genesis, time_at
+from gossipbook.identity import PeerId
+from gossipbook.ledger.query import Snapshot
+from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.ledger_state import LedgerState
+from gossipbook.replica.market import MarketReplica, ReplicaSettings, Update
+from gossipbook.replica.market_table import MarketTable, Revision
+from gossipbook.replica.pruned import Past, newest
+from gossipbook.replica.trade_sums import Forgotten, SumsByAuthor, add_sums
+
+
+class Queries:
+    """The read side of a replica, valid until the replica installs another checkpoint.
+
+    ``markets`` and ``checkpoints`` are the replica's live lists. ``announced`` is the network as
+    its file describes it.
+    """
+
+    def __init__(
+        self,
+        *,
+        markets: Sequence[MarketReplica],
+        checkpoints: Sequence[Checkpoint],
+        table: MarketTable,
+        past: Past,
+        announced: Genesis,
+        settings: ReplicaSettings,
+    ) -> None:
+        self._markets = markets
+        self._checkpoints = checkpoints
+        self._table = table
+        self._past = past
+        self._announced = announced
+        self._settings = settings
+        self.history_start = checkpoints[0]
+        """The checkpoint after which the markets retain every event."""
+
+    # ---------------------------------------------------------------- markets
+
+    @property
+    def expected_genesis(self) -> Genesis:
+        """The current network, or the announced one while the local seals lag behind its market
+        revisions. Announced revisions are never used for signing or matching."""
+        genesis = self._table.genesis
+        known, announced = genesis.revisions, self._announced.revisions
+        is_behind = len(known) < len(announced) and known == announced[: len(known)]
+        return self._announced if is_behind else genesis
+
+    def market(self, symbol: str) -> MarketReplica:
+        """Return a market; an empty one if it is announced but not listed yet. Raises
+        UnknownMarket."""
+        genesis = self._table.genesis
+        if genesis.lists(symbol):
+            return self._markets[genesis.market_index(symbol)]
+        expected = self.expected_genesis
+        revision = Revision(expected.market(symbol), expected.revision_of(symbol), {})
+        return MarketReplica(revision, expected.market_index(symbol), self._settings)
+
+    def book(self, market: str) -> Book:
+        return self.market(market).engine.book()
+
+    # ---------------------------------------------------------------- history
+
+    def trades(self, market: str, last: int | None = None, *, final: bool = False) -> list[Trade]:
+        return self.market(market).trades(last, final=final)
+
+    def commands(self, market: str) -> list[CommandRecord]:
+        """Return the retained commands of a market with their outcomes, in merge order."""
+        return self.market(market).commands()
+
+    def ledger(self, symbol: str) -> Snapshot:
+        """Return a market's ledger up to the latest applied seal. Raises UnknownMarket."""
+        market, anchors = self.market(symbol), self._past.anchors.get(symbol, ())
+        return LedgerState(self._checkpoints[-1], self._table.genesis).snapshot(market, anchors)
+
+    def snapshot(self) -> list[Update]:
+        """Return the retained history of each market as one update, for a new subscriber."""
+        return [self.history(market.symbol) for market in self.expected_genesis.markets]
+
+    def history(self, symbol: str) -> Update:
+        """Return the retained history of a market and its pruned trade totals, as one update."""
+        market, start = self.market(symbol), self.history_start
+        if market.index >= len(start.market_parts) or start.number == 0:
+            return market.history()
+        sums = self._past.sums_at(start.number)
+        assert sums is not None, "a retained checkpoint has no trade totals"
+        trades = range(start.totals[market.index].trades)
+        forgotten = self.pruned_trades(market.index, start.number, sums.markets, trades)
+        return replace(market.history(), forgotten=forgotten)
+
+    def pruned_trades(
+        self, index: int, number: int, sums: Sequence[SumsByAuthor], trades: range = range(0)
+    ) -> Forgotten:
+        """Return the summary of the pruned trades of market ``index``. ``sums`` are the totals of
+        all markets, in the units of checkpoint ``number``."""
+        market, latest_ms = self._past.markets_at(number)[index], self.history_start.latest_entry_ms
+        return Forgotten(market, time_at(latest_ms), sums[index], self._past.is_agreed, trades)
+
+    # ---------------------------------------------------------------- orders
+
+    def order(self, order_id: OrderId) -> OrderStatus | None:
+        """Return an order's status; None if it has not been applied, or has been pruned."""
+        return self.market(order_id.market).status_of(order_id[1:]) or self.closed_order(order_id)
+
+    def closed_order(self, order_id: OrderId) -> OrderStatus | None:
+        """Return the status of an own order that closed in pruned history, if it was retained."""
+        closed = self._closed_in_pruned_history() if order_id.author == self._past.owner else ()
+        return next((order for order in closed if order.order_id == order_id), None)
+
+    def closed_orders(self, symbols: Iterable[str], last: int | None) -> tuple[OrderStatus, ...]:
+        """Return the owner's newest ``last`` closed or rejected orders (all if None), oldest
+        first."""
+        assert self._past.owner is not None, "a replica without an owner has no own orders"
+        markets = {symbol: self.market(symbol) for symbol in symbols}
+        closed = [
+            order for order in self._closed_in_pruned_history() if order.order_id.market in markets
+        ]
+        for market in markets.values():
+            closed += market.closed_by(self._past.owner, last)
+        return newest(closed, last)
+
+    def _closed_in_pruned_history(self) -> tuple[OrderStatus, ...]:
+        return self._past.closed(self.history_start.number)
+
+    # ---------------------------------------------------------------- positions
+
+    def traded(self, market: MarketReplica, author: PeerId, *, final: bool) -> Sums:
+        """Return an author's trade totals in a market since ``counted_since``. Raises
+        PositionUnknown."""
+        self._require_sums()
+        before = self._past.traded(market.index, author)
+        return add_sums(before, market.sums_of(author, final=final))
+
+    @property
+    def counted_since(self) -> datetime:
+        """The time from which trade totals are counted. Raises PositionUnknown."""
+        self._require_sums()
+        return time_at(self._past.since_ms)
+
+    def _require_sums(self) -> None:
+        if not self._past.is_agreed:
+            raise PositionUnknown(
+                "this peer has gone on from a checkpoint, and does not know yet who traded how "
+                "much before it; wait_until_caught_up() waits for the sums that witnesses signed"
+            )
