@@ -85,7 +85,7 @@ def take_what_is_open(replica: Replica) -> None:
     """Seal all that was applied. Who holds the same makes the same seals: their time comes from the
     entries. A clock could be ahead of all others, and nothing would be sealed until they caught up.
     """
-    sealed, applied = replica.sealed, replica.applied_length
+    sealed, applied = replica.sealed, replica.delivery.applied_length
     heads = [log.begin_at(applied(author)).hlc for author, log in replica.logs.items()]
     time_ms = hlc_milliseconds(max(heads, default=0)) + MIN_AGE_MS + 1
     # A network that has sealed nothing ends with an empty seal: 0 stands for the beginning.

@@ -69,7 +69,7 @@ class NextSeal:
         log = self._replica.logs[author]
         if log.proof is not None:
             return 0
-        return min(self._replica.applied_length(author), log.length_below(newest_hlc))
+        return min(self._replica.delivery.applied_length(author), log.length_below(newest_hlc))
 
     def _leave_out_answers(self, lengths: dict[PeerId, int], forked: list[PeerId]) -> None:
         """Shorten the logs until nothing in them names what would stay outside."""
@@ -136,7 +136,10 @@ class NextSeal:
                 return "it covers what is not here"
             if length <= log.sealed_length or log.proof is not None or log.is_closed:
                 return "it covers a log that has not grown, or has forked"
-            if self._replica.applied_length(author) < length or log.length_below(latest) < length:
+            if (
+                self._replica.delivery.applied_length(author) < length
+                or log.length_below(latest) < length
+            ):
                 return "it covers what is not due"
             if not all(
                 self._names_are_in(entry, lengths, closing)

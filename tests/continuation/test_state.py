@@ -57,7 +57,7 @@ def terms(cluster: Cluster, *markets: gb.Market) -> gb.Genesis:
 def book_of(genesis: gb.Genesis, peer: SimulatedPeer, write) -> list[object]:  # type: ignore[no-untyped-def]
     stored = type(peer.store)()
     stored.add(write)
-    book = replica_of(genesis, stored, peer.peer_id).book("TEA")
+    book = replica_of(genesis, stored, peer.peer_id).queries.book("TEA")
     return [(of.order_id, of.side, of.price, of.quantity) for of in book.orders]
 
 

@@ -66,7 +66,7 @@ class Story:
         heads = []
         for author, log in replica.logs.items():
             length = log.sealed_length + random.below(1 + log.length - log.sealed_length)
-            length = min(length, replica.applied_length(author))
+            length = min(length, replica.delivery.applied_length(author))
             if length > log.sealed_length:
                 heads.append(SealedLog(author, length, log.entries[length - 1 - log.first].id))
         if heads:
@@ -115,7 +115,7 @@ def test_whatever_comes_late_orders_end_as_if_all_had_come_in_order(
             story.seal()
             story.settle()
             sealed_ms = story.seals[-1].time_ms if story.seals else 0
-            for trade in story.replica.trades("TEA", final=True):
+            for trade in story.replica.queries.trades("TEA", final=True):
                 trades.setdefault(trade.identity, sealed_ms)
                 for fill in trade.fills:
                     at_ms = trades[trade.identity]

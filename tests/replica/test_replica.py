@@ -62,10 +62,10 @@ def answers(replica: Replica) -> list[object]:
     """Everything that two converged replicas must agree on."""
     found: list[object] = [replica.frontier.root(), replica.book_root(), replica.entry_count]
     for market in ("AAA", "BBB"):
-        book = replica.book(market)
+        book = replica.queries.book(market)
         found += [book.bids, book.asks, book.orders, book.root]
-        found += [replica.trades(market), replica.commands(market)]
-    found.append([update.events for update in replica.snapshot()])
+        found += [replica.queries.trades(market), replica.queries.commands(market)]
+    found.append([update.events for update in replica.queries.snapshot()])
     return found
 
 
@@ -164,10 +164,10 @@ def test_any_order_and_batching_equals_a_naive_replay_of_the_set(
             replica.cuts.recent(local_ms=local_ms, count=16)
     settled(replica)
     for market, naive in zip(GENESIS.markets, naive_markets(entries), strict=True):
-        assert replica.book(market.symbol).root == naive.root()
+        assert replica.queries.book(market.symbol).root == naive.root()
         history = [event for events in naive.events for event in events]
         assert [
-            e for u in replica.snapshot() if u.market == market.symbol for e in u.events
+            e for u in replica.queries.snapshot() if u.market == market.symbol for e in u.events
         ] == history
     assert answers(replica) == answers(filled(reversed(entries)))
 
@@ -225,7 +225,7 @@ def test_updates_truncate_take_back_and_append_to_what_a_snapshot_says() -> None
                     for event in update.events:
                         assert event.identity not in events
                         events[event.identity] = event
-        for snapshot in replica.snapshot():
+        for snapshot in replica.queries.snapshot():
             assert snapshot.position == 0 and not snapshot.undone
             assert held[snapshot.market] == {event.identity: event for event in snapshot.events}
 
@@ -255,13 +255,13 @@ def test_a_trade_that_no_longer_happens_is_undone_and_counted_as_busted() -> Non
         [maker.write(buy(10), hlc=at(10)), taker.write(sell(10), hlc=at(30))], local_ms=LATER_MS
     )
     settled(replica)
-    (before,) = replica.trades("AAA")
+    (before,) = replica.queries.trades("AAA")
     assert before.taker == CommandId("AAA", taker.author, 0, 0)
     replica.add([thief.write(sell(10), hlc=at(20))], local_ms=LATER_MS)
     (update,) = settled(replica)
     assert update.undone == (before,)
     assert replica.busted_count == 1
-    (after,) = replica.trades("AAA")
+    (after,) = replica.queries.trades("AAA")
     assert after.taker == CommandId("AAA", thief.author, 0, 0)
 
 
@@ -293,14 +293,14 @@ def test_an_entry_is_held_back_until_its_time_less_the_tolerance() -> None:
     entry = TestAuthor(1).write(buy(10), hlc=at(5_000))
     replica = Replica(GENESIS)
     assert replica.add([entry], local_ms=START_MS).entries == [entry]
-    assert replica.held_count == 1 and replica.frontier.get(entry.author).length == 1
+    assert replica.delivery.held_count == 1 and replica.frontier.get(entry.author).length == 1
     assert replica.clock.high_water == 0  # it poisons nothing
-    due_ms = replica.next_release_ms
+    due_ms = replica.delivery.next_release_ms
     assert due_ms is not None
     settled(replica, local_ms=START_MS + 4_749)
-    assert not replica.commands("AAA")
+    assert not replica.queries.commands("AAA")
     settled(replica, local_ms=START_MS + 4_750)
-    assert len(replica.commands("AAA")) == 1 and replica.held_count == 0
+    assert len(replica.queries.commands("AAA")) == 1 and replica.delivery.held_count == 0
     assert due_ms - (START_MS + 4_750) in (0, 1)
     assert replica.clock.high_water == at(5_000)
 
@@ -308,8 +308,8 @@ def test_an_entry_is_held_back_until_its_time_less_the_tolerance() -> None:
 def test_an_entry_of_the_farthest_future_is_in_the_frontier_and_in_no_book() -> None:
     entry = TestAuthor(1).write(buy(10), hlc=(1 << 63) - 1)
     replica = filled([entry])
-    assert replica.entry_count == 1 and not replica.commands("AAA")
-    assert replica.held_count == 1 and replica.held_back_count == 1
+    assert replica.entry_count == 1 and not replica.queries.commands("AAA")
+    assert replica.delivery.held_count == 1 and replica.delivery.held_back_count == 1
 
 
 def test_a_held_back_entry_that_a_fork_voids_is_never_applied() -> None:
@@ -320,7 +320,7 @@ def test_a_held_back_entry_that_a_fork_voids_is_never_applied() -> None:
     replica.add([first], local_ms=START_MS)
     replica.add([second_branch], local_ms=START_MS)
     settled(replica)
-    assert replica.entry_count == 0 and not replica.commands("AAA")
+    assert replica.entry_count == 0 and not replica.queries.commands("AAA")
 
 
 def test_a_fork_takes_back_orders_and_trades_from_the_fork_on() -> None:
@@ -331,16 +331,18 @@ def test_a_fork_takes_back_orders_and_trades_from_the_fork_on() -> None:
     replica.watched = True
     replica.add([kept, trade, victim.write(sell(10), hlc=at(20))], local_ms=LATER_MS)
     settled(replica)
-    assert len(replica.trades("AAA")) == 1
+    assert len(replica.queries.trades("AAA")) == 1
     other = cheat.branch(1).write(buy(3), hlc=at(15))
     proof = prove_fork(GENESIS.network_id, signed_header(trade), signed_header(other))
     assert proof is not None
     added = replica.add_proof(proof, local_ms=LATER_MS)
     assert added.proofs == [proof] and replica.proofs() == [proof]
     (update,) = settled(replica)
-    assert replica.trades("AAA") == [] and replica.busted_count == 1
+    assert replica.queries.trades("AAA") == [] and replica.busted_count == 1
     assert update.position == 1
-    assert [order.quantity for order in replica.book("AAA").orders if order.side == "buy"] == [7]
+    assert [
+        order.quantity for order in replica.queries.book("AAA").orders if order.side == "buy"
+    ] == [7]
     assert replica.frontier.get(cheat.author).forked_at == 1
     assert replica.add_proof(proof, local_ms=LATER_MS).proofs == []
 
@@ -349,11 +351,11 @@ def test_a_payload_that_does_not_decode_counts_and_touches_no_market() -> None:
     author = TestAuthor(1)
     entries = [author.write(payload=b"\xff"), author.write(buy(10), hlc=at(1))]
     replica = filled(entries)
-    assert replica.entry_count == 2 and len(replica.commands("AAA")) == 1
+    assert replica.entry_count == 2 and len(replica.queries.commands("AAA")) == 1
     unknown_market = TestAuthor(2).write(buy(10, market=2), buy(10))
     replica.add([unknown_market], local_ms=LATER_MS)
     settled(replica)
-    assert replica.entry_count == 3 and len(replica.commands("AAA")) == 1
+    assert replica.entry_count == 3 and len(replica.queries.commands("AAA")) == 1
 
 
 def test_an_entry_of_a_stranger_is_refused_where_members_are_fixed() -> None:
@@ -378,12 +380,12 @@ def test_an_invalid_entry_does_not_keep_the_others_out() -> None:
 def test_unknown_markets_and_orders_are_told_apart() -> None:
     replica = filled([TestAuthor(1).write(buy(10))])
     with pytest.raises(UnknownMarket):
-        replica.book("CCC")
+        replica.queries.book("CCC")
     with pytest.raises(UnknownMarket):
-        replica.order(CommandId("CCC", TestAuthor(1).author, 0, 0))
-    status = replica.order(CommandId("AAA", TestAuthor(1).author, 0, 0))
+        replica.queries.order(CommandId("CCC", TestAuthor(1).author, 0, 0))
+    status = replica.queries.order(CommandId("AAA", TestAuthor(1).author, 0, 0))
     assert status is not None and status.state == "open"
-    assert replica.order(CommandId("AAA", TestAuthor(1).author, 9, 0)) is None
+    assert replica.queries.order(CommandId("AAA", TestAuthor(1).author, 9, 0)) is None
 
 
 # ---------------------------------------------------------------- pacing
@@ -409,9 +411,9 @@ def test_an_expensive_replay_makes_the_next_one_wait_three_times_its_cost() -> N
     due_us = replica.next_settle_us()
     assert due_us is not None
     replica.settle(now_us=due_us - 1, local_ms=LATER_MS)
-    assert len(replica.commands("AAA")) == 201 and replica.needs_settling
+    assert len(replica.queries.commands("AAA")) == 201 and replica.needs_settling
     replica.settle(now_us=due_us, local_ms=LATER_MS)
-    assert len(replica.commands("AAA")) == 202 and not replica.needs_settling
+    assert len(replica.queries.commands("AAA")) == 202 and not replica.needs_settling
 
 
 def test_backdated_entries_at_full_rate_buy_a_bounded_share_of_work() -> None:
@@ -424,7 +426,7 @@ def test_backdated_entries_at_full_rate_buy_a_bounded_share_of_work() -> None:
     work_us = 2 * replica.undone_count * REPLAY_COST_US
     assert 0 < work_us < 1_000_000 // 3
     settled(replica)
-    assert len(replica.commands("AAA")) == 2_000
+    assert len(replica.queries.commands("AAA")) == 2_000
 
 
 def test_a_cheap_undo_never_waits() -> None:
@@ -461,7 +463,7 @@ def test_a_cut_that_a_held_back_entry_lies_below_is_not_told() -> None:
     back_ms = START_MS + 10_000
     replica.add([late], local_ms=back_ms)
     settled(replica, local_ms=back_ms)
-    assert replica.held_count == 1
+    assert replica.delivery.held_count == 1
     assert replica.cuts.at(second(38)) is None
     settled(replica)
     replica.cuts.recent(local_ms=START_MS + 40_000, count=16)
@@ -568,8 +570,10 @@ def test_an_answer_waits_for_its_question_only_where_there_are_witnesses(
     replica = Replica(genesis)
     replica.add([answer], local_ms=LATER_MS)
     settled(replica)
-    assert len(replica.commands("AAA")) == (0 if has_witnesses else 1)
-    assert replica.missing_names([answer]) == ({asking.author: 1} if has_witnesses else {})
+    assert len(replica.queries.commands("AAA")) == (0 if has_witnesses else 1)
+    assert replica.delivery.missing_dependencies([answer]) == (
+        {asking.author: 1} if has_witnesses else {}
+    )
     replica.add([question], local_ms=LATER_MS)
     settled(replica)
-    assert len(replica.trades("AAA")) == 1 and replica.held_ids() == frozenset()
+    assert len(replica.queries.trades("AAA")) == 1 and replica.delivery.held_ids() == frozenset()
