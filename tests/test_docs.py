@@ -1,9 +1,8 @@
-"""The pages of ``docs/`` keep their word: their code runs, their links lead somewhere, and the
-reference lists every public name.
+"""Documentation tests: code examples run, links resolve, and the reference lists every public name.
 
-A page's Python blocks become one file, each on the lines on which it stands in the page, and pytest
-runs that file: from top to bottom, then the tests in it. So a failure names the page's own line. A
-block marked ``text`` is what the code above it prints.
+A page's Python blocks are written to one file, at the line numbers that they have in the page, so a
+failure reports the page's own line. pytest imports that file and then runs the tests in it. A block
+marked ``text`` is the expected output of the code above it.
 """
 
 import importlib
@@ -30,18 +29,25 @@ PAGES_WITH_CODE = [
     "guides/markets.md",
     "tutorial.md",
 ]
+PAGES_OUTSIDE_DOCS = [
+    "README.md",
+    "CONTRIBUTING.md",
+    "CHANGELOG.md",
+    "bench/README.md",
+    "examples/README.md",
+]
 
 NOTHING_COLLECTED = 5
-"""What pytest exits with when a file ran from top to bottom and holds no tests."""
+"""pytest's exit status for a file that imports successfully and contains no tests."""
 
 
-def test_only_the_pages_that_are_run_hold_python() -> None:
+def test_every_page_with_python_blocks_is_executed() -> None:
     assert [page for page in PAGES if "```python\n" in text_of(page)] == PAGES_WITH_CODE
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("page", PAGES_WITH_CODE)
-def test_the_code_of_a_page_runs_and_prints_what_the_page_says(page: str, tmp_path: Path) -> None:
+def test_page_code_runs_and_prints_documented_output(page: str, tmp_path: Path) -> None:
     file = tmp_path / f"test_{Path(page).stem}.py"
     file.write_text(code_of(page))
     options = ["-q", "-s", "-W", "error", "-p", "no:cacheprovider"]
@@ -49,28 +55,32 @@ def test_the_code_of_a_page_runs_and_prints_what_the_page_says(page: str, tmp_pa
     tests = re.findall(r"^(?:async )?def test_|^Test\w+ = ", code_of(page), re.MULTILINE)
     assert done.returncode == (0 if tests else NOTHING_COLLECTED), done.stdout + done.stderr
     assert not tests or f"{len(tests)} passed" in done.stdout, done.stdout
-    at = 0
-    for promised in blocks_of(page, "text"):
-        found = done.stdout.find(promised, at)
-        assert found >= 0, f"{page} says that this is printed:\n{promised}\nit is:\n{done.stdout}"
-        at = found + len(promised)
+    offset = 0
+    for expected in blocks_of(page, "text"):
+        found = done.stdout.find(expected, offset)
+        assert found >= 0, f"{page} documents this output:\n{expected}\nactual:\n{done.stdout}"
+        offset = found + len(expected)
 
 
-@pytest.mark.parametrize("page", PAGES)
-def test_links_lead_to_a_file_and_a_heading(page: str) -> None:
-    for target, anchor in re.findall(r"\]\(([^)#\s]*)(?:#([^)\s]*))?\)", text_of(page)):
+@pytest.mark.parametrize("page", [*(f"docs/{page}" for page in PAGES), *PAGES_OUTSIDE_DOCS])
+def test_links_resolve_to_existing_files_and_headings(page: str) -> None:
+    source = ROOT / page
+    broken = []
+    for target, anchor in re.findall(r"\]\(([^)#\s]*)(?:#([^)\s]*))?\)", source.read_text()):
         if "://" in target:
             continue
-        file = (DOCS / page).parent / target if target else DOCS / page
-        assert file.exists(), f"{page} points at {target}, which is not there"
-        if anchor:
-            assert anchor in anchors_of(file.read_text()), f"{page} points at {target}#{anchor}"
+        file = source.parent / target if target else source
+        if not file.exists():
+            broken.append(target)
+        elif anchor and anchor not in anchors_of(file.read_text()):
+            broken.append(f"{target}#{anchor}")
+    assert not broken, f"{page} has broken links: {', '.join(broken)}"
 
 
 @pytest.mark.parametrize(
     "module", ["gossipbook", "gossipbook.sim", "gossipbook.sim.strategies", "gossipbook.testing"]
 )
-def test_the_reference_lists_every_public_name(module: str) -> None:
+def test_reference_lists_every_public_name(module: str) -> None:
     listed = names_in_the_reference()
     public = importlib.import_module(module)
     missing = [
@@ -81,28 +91,28 @@ def test_the_reference_lists_every_public_name(module: str) -> None:
     assert not missing, f"docs/reference/ does not list {', '.join(missing)} of {module}"
 
 
-def test_the_reference_has_the_signatures_and_first_sentences_of_today() -> None:
+def test_generated_reference_is_up_to_date() -> None:
     done = run_python(DOCS / "write_reference.py", "--check")
     assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.parametrize("name", ["adversaries", "checkers"])
-def test_what_the_reference_lists_by_module_has_words_for_all(name: str) -> None:
+def test_modules_listed_whole_have_docstrings_for_all_public_names(name: str) -> None:
     assert f"gossipbook.sim.{name}" in names_in_the_reference()
     module = importlib.import_module(f"gossipbook.sim.{name}")
     public = [
-        thing
-        for thing_name, thing in vars(module).items()
-        if (inspect.isclass(thing) or inspect.isfunction(thing))
-        and thing.__module__ == module.__name__
-        and not thing_name.startswith("_")
+        member
+        for member_name, member in vars(module).items()
+        if (inspect.isclass(member) or inspect.isfunction(member))
+        and member.__module__ == module.__name__
+        and not member_name.startswith("_")
     ]
     assert public
-    assert [thing.__name__ for thing in public if not thing.__doc__] == []
+    assert [member.__name__ for member in public if not member.__doc__] == []
 
 
 @pytest.mark.long
-def test_the_site_builds_without_a_warning(tmp_path: Path) -> None:
+def test_site_builds_without_warnings(tmp_path: Path) -> None:
     for needed in ("sphinx", "myst_parser", "furo"):
         if importlib.util.find_spec(needed) is None:
             pytest.skip(f"{needed} is not installed; the extra docs brings it")
@@ -113,7 +123,7 @@ def test_the_site_builds_without_a_warning(tmp_path: Path) -> None:
     peers = (site / "reference/peers.html").read_text()
     assert 'id="gossipbook.open_peer"' in peers
     assert 'id="gossipbook.Peer.submit"' in peers
-    # Types in signatures lead to where the reference has them, whichever module defines them.
+    # Types in signatures link to their reference entry, whichever module defines them.
     assert 'href="orders.html#gossipbook.Genesis"' in peers
     assert 'href="peers.html#gossipbook.PeerId"' in (site / "reference/events.html").read_text()
 
@@ -130,7 +140,7 @@ def blocks_of(page: str, language: str) -> list[str]:
 
 
 def code_of(page: str) -> str:
-    """The Python blocks, and an empty line for every other line of the page."""
+    """Return the page's Python blocks, with every other line of the page left empty."""
     lines = []
     inside = False
     for line in text_of(page).splitlines():
@@ -142,13 +152,13 @@ def code_of(page: str) -> str:
 
 
 def anchors_of(text: str) -> set[str]:
-    """The headings as GitHub and MyST spell them in links."""
+    """Return the anchors that GitHub and MyST generate for the headings."""
     headings = re.findall(r"^#+ (.+)$", text, re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 def names_in_the_reference() -> set[str]:
-    """The full names that the directives of ``docs/reference`` list."""
+    """Return the qualified names that the directives in ``docs/reference`` list."""
     names = set()
     for page in PAGES:
         module = ""
@@ -161,7 +171,7 @@ def names_in_the_reference() -> set[str]:
 
 
 def is_listed_elsewhere(module: object, name: str, listed: set[str]) -> bool:
-    """Whether it is another name for something that is listed, such as ``sim.Link``."""
+    """Return whether the name is an alias of a listed object, such as ``sim.Link``."""
     return any(
         getattr(module, name) is getattr(importlib.import_module(home), name, None)
         and f"{home}.{name}" in listed
