@@ -1,7 +1,7 @@
-"""The examples of upgrade, market table and ledger in docs/reference/wire.md.
+"""The test vectors for the upgrade seal, market table and ledger in docs/reference/wire.md.
 
-Each is derived from the page's text with cbor2 and BLAKE3 alone, and compared with what a replica
-makes of the same entries.
+Each is derived from the specification with cbor2 and BLAKE3 alone, and compared with what a replica
+computes from the same entries.
 """
 
 from struct import pack
@@ -39,7 +39,7 @@ def tagged_hash(tag: str, data: bytes) -> bytes:
 
 
 def sums(lots: int, *other_markets: bytes) -> bytes:
-    """Alice has bought this many lots of AAA from Bob, at 100 ticks."""
+    """Return the encoded trade totals after Alice has bought `lots` of AAA from Bob at 100 ticks."""
     quantity, value = lots.to_bytes(16), (100 * lots).to_bytes(32)
     rows = BOB + bytes(16) + quantity + bytes(32) + value
     rows += ALICE + quantity + bytes(16) + value + bytes(32)
@@ -51,7 +51,7 @@ def reference(block: bytes, rank: int, *span: int) -> bytes:
 
 
 def derived() -> dict[str, bytes]:
-    """Return the examples as the page's text defines them."""
+    """Return the vectors by name, derived from the specification."""
     alice, bob = examples.LATER_AUTHORS
     logs = BOB + (4).to_bytes(8) + bob.entries[3].id + ALICE + (4).to_bytes(8) + alice.entries[3].id
     digest = tagged_hash("gossipbook/1 trade sums", NETWORK + (1).to_bytes(8) + sums(2))
@@ -98,11 +98,11 @@ def derived() -> dict[str, bytes]:
 
 
 @pytest.mark.parametrize("name", derived())
-def test_example_follows_from_the_text(name: str) -> None:
+def test_vector_follows_specification(name: str) -> None:
     assert BLOCKS[name] == derived()[name]
 
 
-def test_ping_carries_the_flags() -> None:
+def test_ping_token_carries_capability_flags() -> None:
     token = ping_token(Capability.LEDGER | Capability.READY, 7)
     assert encode_message(Ping(token, START_MS * 1_000)) == BLOCKS["ping-with-flags"]
     assert (flags_in(token), flags_in(7)) == (3, 0)
@@ -123,7 +123,7 @@ def test_upgrade_seal_round_trips() -> None:
     assert seal.id == tagged_hash("gossipbook/1 seal", NETWORK + BLOCKS["upgrade-seal"])
 
 
-def test_replica_makes_the_extension_and_the_blocks() -> None:
+def test_replica_produces_documented_extension_and_blocks() -> None:
     first, second, third = examples.UPGRADED.checkpoints[1:]
     assert first.extension is None and first.parts[-1] == BLOCKS["market-part"]
     assert len(second.parts) == 4 and second.parts[-1] == BLOCKS["extension"]
@@ -135,9 +135,9 @@ def test_replica_makes_the_extension_and_the_blocks() -> None:
     assert pack_references(third.extension.ledgers[0].roots) == BLOCKS["parent-reference"]
 
 
-def test_rows_decode_to_the_trades() -> None:
+def test_ledger_rows_decode_to_trades() -> None:
     rows = Rows.decode(BLOCKS["rows"])
-    trades = [rows.trade(place) for place in range(rows.count)]
+    trades = [rows.trade(index) for index in range(rows.count)]
     assert rows.first == 1
     assert [(trade.taker, trade.maker, trade.price, trade.quantity) for trade in trades] == [
         (("AAA", BOB, seq, 0), ("AAA", ALICE, 0, 0), 100, 1) for seq in (1, 2)

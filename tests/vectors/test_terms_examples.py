@@ -1,5 +1,6 @@
-"""The examples of funds and hours in docs/reference/wire.md, derived from the page's text with
-cbor2."""
+"""The test vectors for funds and hours in docs/reference/wire.md, derived from the specification
+with cbor2.
+"""
 
 from datetime import UTC, datetime
 
@@ -17,7 +18,7 @@ from gossipbook.replica.membership import Replace
 from gossipbook.replica.revising import revised
 
 ALICE, BOB = BLOCKS["alice"], BLOCKS["bob"]
-HEIR = Keypair.from_seed(b"\3" * 32).peer_id
+NEW_KEY = Keypair.from_seed(b"\3" * 32).peer_id
 OPENS_MS, CLOSES_MS = 1_767_225_600_000, 1_767_229_200_000
 MARKET = Market(
     "AAA",
@@ -28,32 +29,32 @@ MARKET = Market(
 )
 
 
-def test_market_with_terms() -> None:
+def test_market_with_funds_and_hours_round_trips() -> None:
     rows = bytes(32) + (1_000).to_bytes(8) + bytes(8) + ALICE + bytes(8) + (5).to_bytes(8)
     data = BLOCKS["funded-market"]
     assert data == cbor2.dumps([b"AAA", b"0.5", b"1", 0, OPENS_MS, CLOSES_MS, rows])
     assert encode(MARKET.fields()) == data and Market.read_strictly(cbor2.loads(data)) == MARKET
 
 
-def test_holdings_after_a_trade_and_the_replacement_of_a_key() -> None:
+def test_holdings_match_vector_after_trade_and_key_replacement() -> None:
     rows = [
         BOB + BOB + (-200).to_bytes(32, signed=True) + (2).to_bytes(32),
         ALICE + bytes(96),
-        HEIR + ALICE + (200).to_bytes(32) + (-2).to_bytes(32, signed=True),
+        NEW_KEY + ALICE + (200).to_bytes(32) + (-2).to_bytes(32, signed=True),
     ]
     assert BLOCKS["holdings"] == b"".join(sorted(rows))
     engine = MatchingEngine(MARKET)
     engine.apply((ALICE, 0, 0), Placement(0, SELL, 100, 2, GTC), OPENS_MS)
     assert len(cbor2.loads(engine.carried())) == 4
     engine.apply((BOB, 0, 0), Placement(0, BUY, 100, 2, GTC), OPENS_MS)
-    replaced = [Replace(ALICE, HEIR)]
+    replaced = [Replace(ALICE, NEW_KEY)]
     part = revised(engine.carried(), MARKET, MARKET, sealed_ms=OPENS_MS, replaced=replaced)
     assert cbor2.loads(part)[1:] == [1, b"", b"", BLOCKS["holdings"]]
     assert decode_market(part).encode() == part
-    assert MatchingEngine(MARKET, begin=part).available(HEIR) == Funds(quantity=3, cash=100)
+    assert MatchingEngine(MARKET, begin=part).available(NEW_KEY) == Funds(quantity=3, cash=100)
 
 
-def test_outcome_codes_of_the_terms() -> None:
+def test_market_closed_and_insufficient_funds_have_documented_codes() -> None:
     engine = MatchingEngine(MARKET)
     for seq, time_ms in enumerate((OPENS_MS - 1, OPENS_MS)):
         engine.apply((ALICE, seq, 0), Placement(0, SELL, 100, 6, GTC), time_ms)

@@ -1,4 +1,4 @@
-"""Every example in docs/reference/wire.md means what the page says, and is what the code writes."""
+"""The test vectors in docs/reference/wire.md match their descriptions and the code's encodings."""
 
 import io
 from base64 import b64encode
@@ -50,15 +50,15 @@ MEMBERS = sorted([ALICE, BOB])
 NETWORK = BLOCKS["network-id"]
 
 
-def test_every_block_of_the_page_is_read() -> None:
+def test_every_hex_block_is_parsed() -> None:
     assert len(BLOCKS) == PAGE.count("```hex ") == 103
 
 
-def test_keys_are_those_of_the_seeds() -> None:
+def test_example_keys_derive_from_their_seeds() -> None:
     assert (BLOCKS["alice"], BLOCKS["bob"]) == (ALICE, BOB)
 
 
-def test_genesis() -> None:
+def test_genesis_and_network_id_match_vectors() -> None:
     genesis = Genesis.decode(BLOCKS["genesis"])
     assert genesis == Genesis("test", [Market("AAA"), Market("BBB")], start=1_767_225_600_000)
     assert genesis == GENESIS and genesis.encode() == BLOCKS["genesis"]
@@ -69,7 +69,7 @@ def test_genesis() -> None:
     assert blake3(b"\x14gossipbook/1 network" + BLOCKS["genesis"]).digest() == NETWORK
 
 
-def test_payload() -> None:
+def test_payloads_round_trip() -> None:
     commands = (
         Placement(0, 0, 6_400_001, 5_000, 0),
         Placement(1, 1, 0, 300, 1),
@@ -83,7 +83,7 @@ def test_payload() -> None:
     assert encode_payload([ends], [7]) == BLOCKS["payload-of-a-call"]
 
 
-def test_header_id_and_signature() -> None:
+def test_entry_header_id_and_signature_match_vectors() -> None:
     header = Header.decode(BLOCKS["header"])
     assert header.encode() == BLOCKS["header"]
     assert (header.author, header.seq, header.kind) == (ALICE, 1, 0)
@@ -100,16 +100,16 @@ def test_header_id_and_signature() -> None:
     assert bindings.crypto_sign_open(BLOCKS["signature"] + signed, ALICE) == signed
 
 
-def test_run() -> None:
+def test_run_round_trips_with_chained_entries() -> None:
     entries = decode_run(BLOCKS["run"], NETWORK)
     assert encode_run(entries) == BLOCKS["run"]
-    assert [(one.author, one.seq) for one in entries] == [(ALICE, 0), (ALICE, 1)]
+    assert [(entry.author, entry.seq) for entry in entries] == [(ALICE, 0), (ALICE, 1)]
     assert entries[1].prev == entries[0].id
     assert (entries[0].names, entries[1].names) == ((), ((BOB, 1),))
     assert (entries[1].id, entries[1].signature) == (BLOCKS["entry-id"], BLOCKS["signature"])
 
 
-def test_fork_proof() -> None:
+def test_fork_proof_round_trips_and_verifies() -> None:
     proof = ForkProof.decode(BLOCKS["fork-proof"], NETWORK)
     proof.check(NETWORK)
     assert (proof.author, proof.seq) == (ALICE, 1)
@@ -117,14 +117,14 @@ def test_fork_proof() -> None:
     assert BLOCKS["header"] in (proof.first.header.encode(), proof.second.header.encode())
 
 
-def test_head() -> None:
+def test_head_record_round_trips() -> None:
     (head,) = unpack_heads(BLOCKS["head"])
     assert head == Head(ALICE, 2, BLOCKS["entry-id"], None)  # type: ignore[arg-type]
     assert pack_heads([head]) == BLOCKS["head"] and len(BLOCKS["head"]) == 80
 
 
-def test_seal_vote_and_certificate() -> None:
-    """Read by hand, with Python's own tools for bytes."""
+def test_seal_vote_and_certificate_follow_specification() -> None:
+    """Derive the vectors with cbor2, BLAKE3 and libsodium, independently of the seal code."""
     market = [b"AAA", b"1", b"1", 0]
     fields = [3, b"sealed", START_MS, [market], MEMBERS, MEMBERS, 0, 1]
     network = blake3(b"\x14gossipbook/1 network" + cbor2.dumps(fields)).digest()
@@ -139,14 +139,14 @@ def test_seal_vote_and_certificate() -> None:
     assert BLOCKS["seal-id"] == seal_id
     votes = [BLOCKS["vote"], BLOCKS["certificate"][:141], BLOCKS["certificate"][141:]]
     for vote, kind, witness in zip(votes, (0, 1, 1), (ALICE, ALICE, BOB), strict=True):
-        question = (1).to_bytes(8) + bytes(4) + bytes([kind]) + seal_id
-        assert vote[:77] == question + witness
-        signed = b"gossipbook/1 vote\0" + network + question
+        vote_fields = (1).to_bytes(8) + bytes(4) + bytes([kind]) + seal_id
+        assert vote[:77] == vote_fields + witness
+        signed = b"gossipbook/1 vote\0" + network + vote_fields
         assert len(signed) == 95 and (kind or signed == BLOCKS["vote-signs"])
         assert bindings.crypto_sign_open(vote[77:] + signed, witness) == signed
 
 
-def test_seals_are_read_and_written_as_the_page_has_them() -> None:
+def test_seal_and_certificate_round_trip() -> None:
     network = BLOCKS["sealed-network-id"]
     seal = Seal.decode(BLOCKS["seal"], network)
     assert seal.encode() == BLOCKS["seal"] and seal.id == BLOCKS["seal-id"]
@@ -155,7 +155,7 @@ def test_seals_are_read_and_written_as_the_page_has_them() -> None:
     assert FinalSeal(seal, certificate).is_certified([ALICE, BOB], 2, network)
 
 
-def test_change_of_members() -> None:
+def test_membership_change_round_trips() -> None:
     assert BLOCKS["change"] == cbor2.dumps([0, CAROL, 1])
     assert decode_change(BLOCKS["change"]) == Admit(CAROL, witness=True)
     sealed = Genesis.decode(BLOCKS["sealed-genesis"])
@@ -164,8 +164,10 @@ def test_change_of_members() -> None:
     assert (approval.kind, approval.payload) == (1, BLOCKS["change"])
 
 
-def test_checkpoint() -> None:
-    """Summed up by hand: Alice buys 5 lots at 100 and Bob has sold 2, for his key is the lower."""
+def test_checkpoint_follows_specification() -> None:
+    """Derive the checkpoint by hand. Bob has the lower key, so his sell of 2 lots at 100 comes
+    first, and Alice's buy of 5 fills it.
+    """
     alice, bob = examples.WITNESSES
     keys = b"".join(MEMBERS)
     logs = [
@@ -175,46 +177,48 @@ def test_checkpoint() -> None:
     packed = b"".join(
         [key + n.to_bytes(8) + id_ + t.to_bytes(8) + b"\0" for key, n, id_, t in logs]
     )
-    first = [BLOCKS["seal-id"], START_MS + 2_000, root_of(0, first_part_of_the_genesis(), b"")]
+    first = [BLOCKS["seal-id"], START_MS + 2_000, root_of(0, genesis_first_part(), b"")]
     first += [keys, [keys], [ALICE + BLOCKS["change"]], packed, b""]
     assert BLOCKS["first-part"] == cbor2.dumps(first)
     sums = [(2, 8), (1, 8), (0, 8), (2, 16), (200, 32), (0, 16)]
     order = [(0, 8), (0, 2), (100, 8), (2, 16), (3, 8), (1, 8), (0, 1), (0, 8)]
     order += [(START_MS + 1_000, 8)]
-    assert BLOCKS["market-part"] == cbor2.dumps([packed_in(sums), 2, ALICE + packed_in(order), b""])
+    assert BLOCKS["market-part"] == cbor2.dumps(
+        [pack_integers(sums), 2, ALICE + pack_integers(order), b""]
+    )
     parts = BLOCKS["first-part"], BLOCKS["market-part"]
     assert BLOCKS["contents"] == contents_of(*parts)
     assert BLOCKS["checkpoint.hash"] == root_of(1, *parts)
-    question = (1).to_bytes(8) + bytes(4) + b"\3" + BLOCKS["checkpoint.hash"]
-    signed = b"gossipbook/1 vote\0" + BLOCKS["sealed-network-id"] + question
+    vote_fields = (1).to_bytes(8) + bytes(4) + b"\3" + BLOCKS["checkpoint.hash"]
+    signed = b"gossipbook/1 vote\0" + BLOCKS["sealed-network-id"] + vote_fields
     vote = BLOCKS["state-vote"]
-    assert vote[:77] == question + ALICE
+    assert vote[:77] == vote_fields + ALICE
     assert bindings.crypto_sign_open(vote[77:] + signed, ALICE) == signed
 
 
-def first_part_of_the_genesis() -> bytes:
+def genesis_first_part() -> bytes:
     keys = b"".join(MEMBERS)
     return cbor2.dumps([bytes(32), 0, bytes(32), keys, [keys], [], b"", b""])
 
 
-def packed_in(fields: list[tuple[int, int]]) -> bytes:
+def pack_integers(fields: list[tuple[int, int]]) -> bytes:
     return b"".join([value.to_bytes(size) for value, size in fields])
 
 
 def contents_of(*parts: bytes) -> bytes:
-    """Of parts that are one chunk each, or empty."""
+    """Return the encoded contents of a checkpoint whose parts have at most one chunk each."""
     hashes = [blake3(b"\x12gossipbook/1 chunk" + part).digest() for part in parts if part]
     return cbor2.dumps([[len(part) for part in parts], b"".join(hashes)])
 
 
 def root_of(number: int, *parts: bytes) -> bytes:
-    """Of a checkpoint of "sealed" after which Alice and Bob decide."""
+    """Return the root of a checkpoint of the network "sealed", with Alice and Bob as witnesses."""
     contents = blake3(b"\x15gossipbook/1 contents" + contents_of(*parts)).digest()
     hashed = BLOCKS["sealed-network-id"] + number.to_bytes(8) + b"".join(MEMBERS) + contents
     return blake3(b"\x17gossipbook/1 checkpoint" + hashed).digest()
 
 
-def test_a_checkpoint_is_read_and_written_as_the_page_has_it() -> None:
+def test_checkpoint_round_trips() -> None:
     sealed = Genesis.decode(BLOCKS["sealed-genesis"])
     parts = BLOCKS["first-part"], BLOCKS["market-part"]
     checkpoint = Checkpoint(1, tuple(MEMBERS), parts)
@@ -227,8 +231,10 @@ def test_a_checkpoint_is_read_and_written_as_the_page_has_it() -> None:
     assert checkpoint.encode() == stored and Checkpoint.decode(stored) == checkpoint
 
 
-def test_network_that_goes_on() -> None:
-    """Its first checkpoint is the last one of "sealed", with that one's root and an empty BBB."""
+def test_continued_genesis_follows_specification() -> None:
+    """The first checkpoint of the new network is the last one of "sealed", with that checkpoint's
+    root as its previous root, and an empty market BBB.
+    """
     listed = [b"BBB", b"1", b"1", 0]
     assert BLOCKS["listing"] == cbor2.dumps([3, listed])
     assert decode_listing(BLOCKS["listing"]) == SignedListing(Market("BBB"), None, is_legacy=True)
@@ -247,22 +253,22 @@ def test_network_that_goes_on() -> None:
     assert genesis.continues is not None and genesis.encode() == BLOCKS["continued-genesis"]
 
 
-def test_last_word() -> None:
-    said = ALICE + (1).to_bytes(8) + BLOCKS["seal-id"] + bytes(36)
-    signed = b"gossipbook/1 last word\0" + BLOCKS["sealed-network-id"] + said + bytes(64)
-    signature = BLOCKS["last-word"].removeprefix(said)
+def test_last_word_signature_verifies() -> None:
+    body = ALICE + (1).to_bytes(8) + BLOCKS["seal-id"] + bytes(36)
+    signed = b"gossipbook/1 last word\0" + BLOCKS["sealed-network-id"] + body + bytes(64)
+    signature = BLOCKS["last-word"].removeprefix(body)
     assert bindings.crypto_sign_open(signature + signed, ALICE) == signed
     line = b64encode(BLOCKS["last-word"]).decode()
     word = LastWord.parse(line)
     assert len(line) == 232 == len(str(word)) and word.is_good(BLOCKS["sealed-network-id"])
 
 
-def test_handovers() -> None:
-    """What the question gets: checkpoint 0 without votes, and the latest with those of both."""
+def test_handovers_message_holds_genesis_and_latest_certificate() -> None:
+    """Checkpoint 0 has no votes, and checkpoint 1 has the votes of both witnesses."""
     keys, parts = b"".join(MEMBERS), (BLOCKS["first-part"], BLOCKS["market-part"])
     hashes = [
         blake3(b"\x15gossipbook/1 contents" + contents).digest()
-        for contents in (contents_of(first_part_of_the_genesis(), b""), contents_of(*parts))
+        for contents in (contents_of(genesis_first_part(), b""), contents_of(*parts))
     ]
     kind, contents, first, latest = cbor2.loads(BLOCKS["Handovers"])
     assert (kind, contents) == (18, BLOCKS["contents"])
@@ -275,7 +281,7 @@ def test_handovers() -> None:
     assert bindings.crypto_sign_open(votes[218:] + signed, BOB) == signed
 
 
-def test_tape() -> None:
+def test_empty_tape_round_trips() -> None:
     hashed = [b"\x13gossipbook/1 market", BLOCKS["empty.hash"] * 2, bytes(88)]
     nothing = blake3(b"\x15gossipbook/1 outcomes").digest()
     markets = [
@@ -284,8 +290,8 @@ def test_tape() -> None:
     ]
     root = blake3(b"\x11gossipbook/1 book" + b"".join(markets)).digest()
     frames = [BLOCKS["genesis"], b"", cbor2.dumps([0, root])]
-    by_hand = b"".join([len(frame).to_bytes(4) + frame for frame in frames])
-    assert BLOCKS["tape"] == b"gossipbook tape 2\n" + by_hand
+    expected_frames = b"".join([len(frame).to_bytes(4) + frame for frame in frames])
+    assert BLOCKS["tape"] == b"gossipbook tape 2\n" + expected_frames
     reader = TapeReader(io.BytesIO(BLOCKS["tape"]))
     assert list(reader.read()) == [] and reader.end == (0, root) and reader.genesis == GENESIS
     file = io.BytesIO()
@@ -293,7 +299,7 @@ def test_tape() -> None:
     assert file.getvalue() == BLOCKS["tape"]
 
 
-def test_handshake() -> None:
+def test_handshake_frames_round_trip_and_verify() -> None:
     dialler = Hello(NETWORK, ALICE, b"\xd1" * 32, BOB, b":7000", (4,))
     listener = Hello(NETWORK, BOB, b"\xd2" * 32, None, b"203.0.113.5:7000", (4,))
     for name, hello in (("dialler-hello", dialler), ("listener-hello", listener)):
@@ -314,7 +320,7 @@ def test_handshake() -> None:
     assert BLOCKS["refusal"] == bytes.fromhex("8302005820") + NETWORK
 
 
-def test_leg_hello_names_the_other_witness() -> None:
+def test_leg_hello_targets_other_witness() -> None:
     data = BLOCKS["leg-hello"]
     assert data == cbor2.dumps([0, [1_000], NETWORK, ALICE, b"\xd1" * 32, BOB, b""])
     hello = decode_hello(data)
@@ -332,7 +338,7 @@ def test_seeking_signs_keys_and_time_but_no_address() -> None:
 
 
 @pytest.mark.parametrize("kind", range(len(KINDS)))
-def test_message(kind: int) -> None:
+def test_message_round_trips(kind: int) -> None:
     data = BLOCKS[KINDS[kind].__name__]
     message = decode_message(data, max_size=1 << 20)
     assert message == examples.EXAMPLES[kind]
@@ -341,7 +347,7 @@ def test_message(kind: int) -> None:
     assert data[1:].startswith(head) and 0x80 <= data[0] < 0x98
 
 
-def test_what_is_said_about_single_messages() -> None:
+def test_message_vectors_contain_their_documented_values() -> None:
     assert BLOCKS["run"] in BLOCKS["News"] and BLOCKS["fork-proof"] in BLOCKS["ForkProofs"]
     assert BLOCKS["YourHead"].endswith(BLOCKS["head"])
     assert BLOCKS["Goodbye"] == b"\x81\x0b"
@@ -359,9 +365,11 @@ def test_what_is_said_about_single_messages() -> None:
     assert BLOCKS["TunnelCall"] == cbor2.dumps([30, ALICE])
 
 
-def test_sums_of_trades() -> None:
-    """Read by hand: 500 lots at 6,400 ticks went from Bob to Alice."""
-    (lots, nothing), (value, free) = ((n.to_bytes(size), bytes(size)) for n, size in SUMS_BY_HAND)
+def test_trade_total_messages_follow_specification() -> None:
+    """Derive the vectors by hand: Bob sold 500 lots to Alice at 6,400 ticks."""
+    (lots, nothing), (value, free) = (
+        (n.to_bytes(size), bytes(size)) for n, size in TOTALS_AND_SIZES
+    )
     rows = BOB + nothing + lots + free + value + ALICE + lots + nothing + value + free
     sums = cbor2.dumps([0, START_MS, rows])
     hashed = b"\x17gossipbook/1 trade sums" + BLOCKS["sealed-network-id"] + (1).to_bytes(8) + sums
@@ -374,17 +382,17 @@ def test_sums_of_trades() -> None:
     assert bindings.crypto_sign_open(vote[80:] + signed, ALICE) == signed
 
 
-SUMS_BY_HAND = (500, 16), (500 * 6_400, 32)
+TOTALS_AND_SIZES = (500, 16), (500 * 6_400, 32)
 
 
 @pytest.mark.parametrize("name", [name for name in BLOCKS if f"{name}.hash" in BLOCKS])
-def test_a_hash_is_that_of_the_bytes_before_it(name: str) -> None:
+def test_hash_vector_is_blake3_of_its_tagged_input(name: str) -> None:
     data = BLOCKS[name]
     assert blake3(data).digest() == BLOCKS[f"{name}.hash"]
     assert data[1 : 1 + data[0]].startswith(b"gossipbook/1 ")
 
 
-def test_merkle_tree() -> None:
+def test_merkle_roots_match_vectors() -> None:
     tree = MerkleTree(1)
     assert tree.root() == EMPTY_ROOT == BLOCKS["empty.hash"]
     tree.set(b"\x12", b"\xaa" * 32)
@@ -394,14 +402,14 @@ def test_merkle_tree() -> None:
     assert tree.subtree_root(b"\x01\x02") == BLOCKS["leaf.hash"]
 
 
-def test_frontier() -> None:
+def test_frontier_root_matches_vector() -> None:
     frontier = Frontier()
     frontier.set(Head(ALICE, 2, BLOCKS["entry-id"]))  # type: ignore[arg-type]
     assert frontier.tree().get(ALICE) == BLOCKS["frontier-leaf.hash"]
     assert frontier.root() == BLOCKS["frontier-root"]
 
 
-def test_book() -> None:
+def test_book_digests_match_vectors() -> None:
     records = [order_record((ALICE, 0, 0), 5), order_record((BOB, 3, 1), 7)]
     assert all(len(record) == 50 for record in records)
     assert flat_digest(100, records) == BLOCKS["level.hash"]

@@ -1,4 +1,4 @@
-"""The hexadecimal examples of docs/reference/wire.md, by name."""
+"""The hexadecimal test vectors in docs/reference/wire.md, by name."""
 
 import re
 from pathlib import Path
