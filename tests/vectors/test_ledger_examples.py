@@ -39,7 +39,7 @@ def tagged_hash(tag: str, data: bytes) -> bytes:
 
 
 def sums(lots: int, *other_markets: bytes) -> bytes:
-    """Return the encoded trade totals after Alice has bought `lots` of AAA from Bob at 100 ticks."""
+    """Return the encoded totals after Alice has bought `lots` of AAA from Bob at 100 ticks."""
     quantity, value = lots.to_bytes(16), (100 * lots).to_bytes(32)
     rows = BOB + bytes(16) + quantity + bytes(32) + value
     rows += ALICE + quantity + bytes(16) + value + bytes(32)
