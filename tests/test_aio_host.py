@@ -75,17 +75,23 @@ loop.run_until_complete(open_peer(store=Store()))
 loop.run_until_complete(open_peer())
 atexit.register(lambda: loop.run_until_complete(stack.aclose()))
 """,
-    "finalizer uses the peer": """
+}
+
+# At exit, the globals are one garbage cycle whose finalizers run in no defined order. The loop's
+# finalizer closes the loop, so the client's finalizer needs a loop of its own.
+FINALIZER = """
 class Client:
     def __del__(self):
+        own_loop = asyncio.new_event_loop()
         try:
-            loop.run_until_complete(peer.root())
-        except gb.PeerClosed:
-            loop.run_until_complete(stack.aclose())
+            own_loop.run_until_complete(peer.root())
+        except gb.PeerClosed as error:
+            own_loop.run_until_complete(stack.aclose())
+            print(error)
+        own_loop.close()
 client = Client()
 loop.run_until_complete(open_peer())
-""",
-}
+"""
 
 
 @pytest.mark.long
@@ -93,3 +99,11 @@ loop.run_until_complete(open_peer())
 def test_process_with_an_open_peer_exits_quietly(ending: str, tmp_path: Path) -> None:
     done = run_python("-c", PROGRAM + ENDINGS[ending], cwd=tmp_path)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("ending", ["", "loop.close()"], ids=["loop is open", "loop is closed"])
+def test_finalizer_that_uses_the_peer_at_exit_gets_peer_closed(ending: str) -> None:
+    done = run_python("-c", PROGRAM + FINALIZER + ending)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert "the interpreter is exiting" in done.stdout
