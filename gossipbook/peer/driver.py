@@ -12,10 +12,8 @@ in order. Work that takes time is done by a task, and its result comes back as a
          v           '-- a task per bulk   Verified                   signatures in a worker thread
      carry out
 
-A frame leaves at once, until the connection is full. Then frames wait in a queue, which drops
-pushes above 1 MiB (gossip brings their entries another way) and gives the link up above 16 MiB, for
-its other end does not read. Writes that wait for the store take no more memory than the replica,
-which holds the same entries. Subscribers have buffers of their own (``subscriptions``).
+The tasks are in ``writer``, ``dialer``, ``connections`` and ``ledger_io``. Subscribers have buffers
+of their own (``subscriptions``).
 
 Cancellation. The tasks run shielded until ``close``, because a task that uses the peer may be
 cancelled and still have orders to submit. When the driver ends, it writes what waits for the store
@@ -24,11 +22,9 @@ and answers every submit that it took.
 
 from __future__ import annotations
 
-import logging
 import os
 from collections import deque
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import datetime
 from math import inf
@@ -37,68 +33,30 @@ import trio
 
 from gossipbook.book.payload import Instruction
 from gossipbook.errors import (
-    ConnectionLost,
     GossipbookError,
     PeerClosed,
-    RemoteError,
-    Unreachable,
-    WriteRolledBack,
     WriteUndecided,
 )
 from gossipbook.genesis import time_at
 from gossipbook.gossip import interface as gossip
-from gossipbook.gossip.flow_control import slowest_round_trip_us
-from gossipbook.gossip.interface import PUBLIC, Address, LinkId
-from gossipbook.histogram import Histogram
-from gossipbook.identity import PeerId, short
 from gossipbook.log.clock import Instant
-from gossipbook.log.entry import Entry
 from gossipbook.log.verification import Verifier
+from gossipbook.peer.connections import FAREWELL_S, FLUSH_POLL_S, Connections
+from gossipbook.peer.dialer import Dialer
 from gossipbook.peer.event_log import EventLog
 from gossipbook.peer.junction import Junction
 from gossipbook.peer.ledger_io import LedgerIo
 from gossipbook.peer.subscriptions import Audience
-from gossipbook.peer_view import COMMIT_TIMES_S
+from gossipbook.peer.writer import Writer
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.replica.market import Update
-from gossipbook.replica.stored import Write
 from gossipbook.storage.interface import LedgerStore, OpenStore
-from gossipbook.transport.interface import Connection, Endpoint, TunnelEndpoint
+from gossipbook.transport.interface import Endpoint, TunnelEndpoint
 from gossipbook.util.clocks import is_virtual_time
-from gossipbook.util.limits import drop_oldest
-
-log = logging.getLogger("gossipbook.links")
-
-DROP_PUSHES_ABOVE_BYTES = 1024 * 1024
-GIVE_UP_ABOVE_BYTES = 16 * 1024 * 1024
 
 BULK_SIGNATURES = 16
 """From so many signatures on, a worker thread checks them, while all other tasks go on. Handing
 over fewer costs more than it saves."""
-
-TURN_US = 2_000
-"""The time for which one link's frames may be handled before other tasks have a turn."""
-
-READ_UP_TO_BYTES = 64 * 1024
-"""The most bytes of a link that may wait for their signatures to be checked, before no more is read
-from it. So the sender waits, instead of sending dropped entries again, and forged entries are
-noticed before many more are decoded."""
-
-ALL_QUEUES_BYTES = 16 * GIVE_UP_ABOVE_BYTES
-"""Beyond this sum, a link is dropped where it would otherwise only lose its pushes."""
-
-FLUSH_POLL_S = 0.005
-
-LOOK_AGAIN_S = 1.0
-"""The pause before a failed store is tried again."""
-
-SLOW_DIAL_S = 20.0
-"""A dial that has timed out for the protocol runs on for so long, one for each address. Its line
-may be slow, while a fresh dial finds a peer that was unreachable sooner."""
-
-FAREWELL_S = 1.0
-"""The time for which a closing link may still send its queue; a peer that leaves adds the slowest
-round trip."""
 
 PROGRESS_S = 10.0
 """The time between two log lines about a state sync."""
@@ -110,23 +68,6 @@ class PendingSubmit:
 
     answered: trio.Event = field(default_factory=trio.Event)
     answer: gossip.Submitted | GossipbookError | None = None
-
-
-@dataclass(slots=True, eq=False)
-class _Link:
-    """A connection and the frames that wait to be sent over it."""
-
-    connection: Connection
-    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
-    is_full: bool = False
-    """Whether the connection takes nothing at present: frames wait in ``outgoing``."""
-    outgoing: deque[bytes] = field(default_factory=deque)
-    queued_bytes: int = 0
-    closing: bool = False
-    drop_reason: str = ""
-    lost_because: str = "the connection closed"
-    violation: bool = False
-    wake: trio.lowlevel.ParkingLot = field(default_factory=trio.lowlevel.ParkingLot)
 
 
 class Driver:
@@ -147,11 +88,16 @@ class Driver:
         self.junction = Junction(protocol, self.give)
         self.updates: Audience[Update] = Audience()
         self.events: Audience[gossip.PeerEvent] = Audience()
-        self.queue_drops = 0
-        self.commits = Histogram(COMMIT_TIMES_S)
-        """The durations of the store's transactions, in seconds."""
         self.log = EventLog(protocol.own_id)
-        self._own = {"own": short(protocol.own_id)}  # for log records
+        self.writer = Writer(store=store, give=self.give)
+        self.connections = Connections(protocol=protocol, give=self.give, event_log=self.log)
+        self.dialer = Dialer(
+            protocol=protocol,
+            endpoint=endpoint,
+            connections=self.connections,
+            give=self.give,
+            emit=self._emit,
+        )
         self.damage = store.stored.damage
         self.started = trio.Event()
         self.sealed = trio.lowlevel.ParkingLot()
@@ -159,7 +105,6 @@ class Driver:
         self.closing = False
         """Nothing more is submitted; what was taken is finished."""
         self.closed = False
-        self._store = store
         self.endpoint = endpoint
         if endpoint is not None:
             endpoint.admits = protocol.may_link
@@ -167,27 +112,14 @@ class Driver:
         self._verifier = verifier
         self._threads = not is_virtual_time()
         self._checkers = trio.CapacityLimiter(max(1, (os.cpu_count() or 1) - 1))
-        self._verified = trio.lowlevel.ParkingLot()
-        self._links: dict[LinkId, _Link] = {}
-        self._next_link = 1
         self._next_submit = 1
         self._submits: dict[int, PendingSubmit] = {}
-        self._writes: list[gossip.Persist] = []
-        self._writer = trio.lowlevel.ParkingLot()
         self._timer = trio.CancelScope()
         self._timer_s: float = inf
-        self.refusals: dict[Address, gossip.DialRefused] = {}
-        """The latest refusal by address, until a dial there succeeds."""
-        self._unreachable: set[Address] = set()  # among the addresses that the user named
-        self._dials: dict[Address, list[trio.CancelScope]] = {}  # oldest first
         self._inputs: deque[gossip.Input] = deque()
         self._handling = False
         self._nursery: trio.Nursery | None = None
         self._scope = trio.CancelScope(shield=True)
-        self._flushing: dict[_Link, None] = {}  # closing links that still send their queues
-        self._said_goodbye = False
-        self._farewell_s = FAREWELL_S
-        self._written = trio.Event()
 
     # ---------------------------------------------------------------- for the peer
 
@@ -198,7 +130,7 @@ class Driver:
             with self._scope:
                 async with trio.open_nursery() as self._nursery:
                     self._nursery.start_soon(self._run_timer)
-                    self._nursery.start_soon(self._run_writer)
+                    self._nursery.start_soon(self.writer.run)
                     self._nursery.start_soon(self._log_progress)
                     if self.endpoint is not None:
                         self._nursery.start_soon(self._accept, self.endpoint)
@@ -217,18 +149,13 @@ class Driver:
         Whatever was handed to the store is written. Not to be cancelled: shield it.
         """
         self.closing = True
+        self.writer.stop_retrying()
         with trio.move_on_after(FAREWELL_S):
             while orderly and self.protocol.own.in_flight is not None and not self.closed:
                 await trio.sleep(FLUSH_POLL_S)
         if orderly:
-            self._farewell_s += slowest_round_trip_us(self.protocol.links) / 1e6
-            self.give(gossip.Leave())
-            with trio.move_on_after(self._farewell_s):
-                while self._flushing:
-                    await trio.sleep(FLUSH_POLL_S)
-        self._said_goodbye = True
-        self._writer.unpark_all()
-        await self._written.wait()
+            await self.connections.leave()
+        await self.writer.drain()
         self.settle()
         self._scope.cancel()
         self._end()
@@ -236,7 +163,7 @@ class Driver:
     def _end(self) -> None:
         """Mark the driver as closed, and wake all waiting tasks."""
         self.closed = self.closing = True
-        self._written.set()
+        self.writer.mark_stopped()
         self.sealed.unpark_all()
         self.ledger.close()
         self.updates.end()
@@ -272,11 +199,6 @@ class Driver:
         """Bring the books up to date, for a reader."""
         if not self.closed:
             self._carry_out(self.protocol.settle_now(self.now()))
-
-    def queued_bytes(self, link: LinkId) -> int:
-        """The bytes that wait to be sent over a link."""
-        known = self._links.get(link)
-        return 0 if known is None else known.queued_bytes
 
     def now(self) -> Instant:
         """Trio's clock for timers, the wall clock for entries; both in microseconds."""
@@ -320,7 +242,7 @@ class Driver:
         for output in outputs:
             kind = type(output)
             if kind is gossip.Send:
-                self._send(output)  # type: ignore[arg-type]
+                self.connections.send(output)  # type: ignore[arg-type]
             elif kind is gossip.SetTimer:
                 self._set_timer(output.at_us)  # type: ignore[union-attr]
             else:
@@ -332,8 +254,7 @@ class Driver:
             case gossip.Verify():
                 self._verify(output)
             case gossip.Persist():
-                self._writes.append(output)
-                self._writer.unpark_all()
+                self.writer.enqueue(output)
             case gossip.Emit(event):
                 self._emit(event)
             case gossip.Submitted(token):
@@ -341,11 +262,11 @@ class Driver:
             case gossip.Refused(token, error):
                 self._answer(token, error)
             case gossip.Dial():
-                self._nursery.start_soon(self._dial, output)
+                self._nursery.start_soon(self.dialer.dial, output)
             case gossip.OpenTunnel():
-                self._nursery.start_soon(self._open_tunnel, output)
+                self._nursery.start_soon(self.dialer.open_tunnel, output)
             case gossip.DropLink(link, reason, violation):
-                self._drop(link, reason, violation)
+                self.connections.drop(link, reason, violation)
             case gossip.ReadBlock():
                 self._nursery.start_soon(self.ledger.read, output)
             case gossip.WriteBlocks():
@@ -360,39 +281,6 @@ class Driver:
         if pending is not None:
             pending.answer = answer
             pending.answered.set()
-
-    def _send(self, send: gossip.Send) -> None:
-        link = self._links.get(send.link)
-        if link is None or link.closing:
-            return
-        if not link.is_full:
-            link.is_full = not link.connection.send_now((send.data,))
-            if link.is_full:
-                link.wake.unpark_all()
-            return
-        if send.droppable and link.queued_bytes > DROP_PUSHES_ABOVE_BYTES:
-            self.queue_drops += 1
-            return
-        link.outgoing.append(send.data)
-        link.queued_bytes += len(send.data)
-        if link.queued_bytes > GIVE_UP_ABOVE_BYTES or self._takes_too_much_of_all(link):
-            link.lost_because = f"it has not read the last {link.queued_bytes:,} bytes"
-            link.scope.cancel()  # LinkDown follows
-
-    def _takes_too_much_of_all(self, link: _Link) -> bool:
-        if link.queued_bytes <= DROP_PUSHES_ABOVE_BYTES:
-            return False
-        return sum(other.queued_bytes for other in self._links.values()) > ALL_QUEUES_BYTES
-
-    def _drop(self, link_id: LinkId, reason: str, violation: bool) -> None:
-        link = self._links.pop(link_id, None)
-        if link is not None:
-            if violation:
-                link.connection.penalize()
-            link.closing, link.drop_reason = True, reason
-            self._flushing[link] = None
-            link.scope.deadline = trio.current_time() + self._farewell_s
-            link.wake.unpark_all()
 
     def _set_timer(self, at_us: int) -> None:
         self._timer_s = at_us / 1e6
@@ -432,216 +320,17 @@ class Driver:
             if (progress := self.protocol.sync_progress) is not None:
                 self.log.syncing(progress)
 
-    async def _run_writer(self) -> None:
-        """Write all that waits in one transaction, and then all that came meanwhile."""
-        while True:
-            while self._writes:
-                writes, self._writes = self._writes, []
-                failure = await self._write(writes)
-                if failure is None:
-                    for write in writes:
-                        self.give(gossip.Persisted(write.token))
-                else:
-                    self._writes.clear()
-                    self.give(gossip.PersistFailed(writes[0].token, failure))
-            if self._said_goodbye:
-                self._written.set()
-                return
-            await self._writer.park()
-
-    async def _write(self, writes: Sequence[gossip.Persist]) -> str | None:
-        """Make one transaction. Returns the reason if it failed."""
-        write = Write.merged(persist.write for persist in writes)
-        started_s = trio.current_time()
-        try:
-            await self._store.write(write)
-        except WriteRolledBack as error:
-            return str(error)
-        except WriteUndecided as error:
-            self.give(gossip.PersistUndecided(writes[0].token, str(error)))
-            return await self._find_out(write.entries, str(error))
-        self.commits.add(trio.current_time() - started_s)
-        return None
-
-    async def _find_out(self, entries: Sequence[Entry], reason: str) -> str | None:
-        """Read the store until it shows whether it holds a write. Returns the reason if it does
-        not.
-
-        If the peer is closed before, it writes nothing more, and its next start reads the store.
-        """
-        while not self.closing:
-            await trio.sleep(LOOK_AGAIN_S)
-            try:
-                return None if await self._store.was_written(entries) else reason
-            except WriteUndecided as error:
-                reason = str(error)
-        self._written.set()
-        await trio.sleep_forever()
-        raise AssertionError("the driver has ended")
-
     async def _verify_in_thread(self, verify: gossip.Verify) -> None:
         verified = await trio.to_thread.run_sync(
             self._verifier.check, verify.entries, abandon_on_cancel=True, limiter=self._checkers
         )
         self.give(gossip.Verified(verify.token, verified))
-        self._verified.unpark_all()
+        self.connections.resume_reading()
 
     async def _accept(self, endpoint: Endpoint) -> None:
         assert self._nursery is not None
         while True:
             connection = await endpoint.accept()
-            self._nursery.start_soon(self._run_link, connection, connection.address, False)
-
-    async def _dial(self, dial: gossip.Dial) -> None:
-        address, where, is_reported = dial.address, gossip.shown(dial.address), False
-        timeout_s = self.protocol.config.dial_timeout_us / 1e6
-        scope = trio.CancelScope(deadline=trio.current_time() + timeout_s + SLOW_DIAL_S)
-        dials = self._dials.setdefault(address, [])
-        dials.append(scope)
-
-        def report(problem: str) -> None:
-            nonlocal is_reported
-            if not is_reported:
-                is_reported = True
-                self.give(gossip.DialFailed(address, problem))
-
-        async def time_out() -> None:
-            await trio.sleep(timeout_s)
-            if dials[0] is not scope:
-                scope.cancel()
-            self._tell_unreachable(address, f"nobody answers at {where}")
-            report(f"nobody answers at {where}")
-
-        outcome: Connection | str = ""
-        with scope:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(time_out)
-                outcome = await self._connect(dial)
-                nursery.cancel_scope.cancel()
-        dials.remove(scope)
-        if not dials:
-            del self._dials[address]
-        if isinstance(outcome, str):
-            report(outcome)
-            return
-        for other in dials:
-            other.cancel()
-        self.refusals.pop(address, None)
-        self._unreachable.discard(address)
-        await self._run_link(outcome, address, True)
-
-    async def _connect(self, dial: gossip.Dial) -> Connection | str:
-        """Return a connection, or why there is none."""
-        try:
-            return "" if self.endpoint is None else await self.endpoint.dial(*dial)
-        except Unreachable as error:
-            self._tell_unreachable(dial.address, str(error))
-            return str(error)
-        except RemoteError as error:
-            self._tell_refusal(dial.address, str(error))
-            return f"no link to {gossip.shown(dial.address)}: {error}"
-
-    async def _open_tunnel(self, tunnel: gossip.OpenTunnel) -> None:
-        assert isinstance(self.endpoint, TunnelEndpoint), "the protocol was told that it is one"
-        witness, relay, address, timeout_us = tunnel
-        connection = None
-        with trio.move_on_after(timeout_us / 1e6), suppress(Unreachable, RemoteError):
-            connection = await self.endpoint.open_tunnel(address, relay, witness)
-        if connection is None:
-            self.give(gossip.TunnelFailed(witness, relay))
-        else:
-            await self._run_link(connection, None, False, relay)
-
-    def _tell_unreachable(self, address: Address, reason: str) -> None:
-        """Log that no peer answers at an address that the user named: once, until one has
-        answered."""
-        if address not in self._unreachable and self.protocol.address_book.is_bootstrap(address):
-            self._unreachable.add(address)
-            log.warning(
-                "%s; it is tried again", reason, extra={**self._own, "address": address.decode()}
+            self._nursery.start_soon(
+                self.connections.run_link, connection, connection.address, False
             )
-
-    def _tell_refusal(self, address: Address, reason: str) -> None:
-        refusal = gossip.DialRefused(gossip.shown(address), reason)
-        if self.refusals.get(address) != refusal:
-            self.refusals[address] = refusal
-            drop_oldest(self.refusals, self.protocol.config.address_book_limit)
-            self._emit(refusal)
-
-    async def _run_link(
-        self,
-        connection: Connection,
-        address: Address | None,
-        dialled: bool,
-        via: PeerId | None = None,
-    ) -> None:
-        """One link, from its first frame to its last."""
-        link_id = self._next_link
-        self._next_link += 1
-        link = self._links[link_id] = _Link(connection)
-        process = getattr(connection, "process", b"")  # a user's transport may lack it
-        scope = getattr(connection, "scope", PUBLIC)
-        scope = scope if isinstance(scope, str) else PUBLIC
-        self.give(gossip.LinkUp(link_id, connection.peer_id, address, dialled, process, via, scope))
-        if link.drop_reason:
-            now_s = trio.current_time()
-            self.log.refused(connection.peer_id, link.drop_reason, address, now_s)
-        try:
-            with link.scope:
-                async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._receive_frames, link_id, link, nursery.cancel_scope)
-                    await self._send_frames(link)
-                    nursery.cancel_scope.cancel()
-        finally:
-            with trio.CancelScope(shield=True, deadline=trio.current_time() + FAREWELL_S):
-                await connection.aclose()
-            self._flushing.pop(link, None)
-        if self._links.pop(link_id, None) is not None:
-            self.give(gossip.LinkDown(link_id, link.lost_because, link.violation))
-
-    async def _send_frames(self, link: _Link) -> None:
-        """Send what could not leave at once, until the link is to be closed."""
-        try:
-            while True:
-                while link.is_full:
-                    frames = list(link.outgoing)
-                    link.outgoing.clear()
-                    await link.connection.send(frames)
-                    link.queued_bytes -= sum(map(len, frames))
-                    link.is_full = bool(link.outgoing)
-                if link.closing:
-                    return
-                await link.wake.park()
-        except ConnectionLost:
-            pass
-
-    async def _receive_frames(self, link_id: LinkId, link: _Link, scope: trio.CancelScope) -> None:
-        try:
-            while not link.closing:
-                turn_began_us = 0
-                for frame in await _receive(link.connection):
-                    self.give(gossip.Received(link_id, frame))
-                    now_us = self.protocol.now_us
-                    turn_began_us = turn_began_us or now_us
-                    if now_us - turn_began_us > TURN_US:
-                        await trio.lowlevel.checkpoint()
-                        turn_began_us = 0
-                while self.protocol.verifying_bytes(link_id) > READ_UP_TO_BYTES:
-                    await self._verified.park()
-        except ConnectionLost:
-            scope.cancel()
-        except RemoteError as error:
-            link.lost_because, link.violation = str(error), True
-            link.connection.penalize()
-            scope.cancel()
-
-
-async def _receive(connection: Connection) -> Sequence[bytes]:
-    """Receive the next frames. An unforeseen exception of a transport ends this link only."""
-    try:
-        return await connection.receive()
-    except (ConnectionLost, RemoteError):
-        raise
-    except Exception as error:
-        log.exception("the link to %s failed", short(connection.peer_id))
-        raise ConnectionLost(f"the transport failed: {error!r}") from error

@@ -606,7 +606,10 @@ class Peer(PeerView):
         audience = self._driver.events
         await trio.lowlevel.checkpoint()
         self._require_open()
-        standing: list[PeerEvent] = [*map(PeerUp, self.peers()), *self._driver.refusals.values()]
+        standing: list[PeerEvent] = [
+            *map(PeerUp, self.peers()),
+            *self._driver.dialer.refusals.values(),
+        ]
         subscription: Subscription[PeerEvent] = Subscription(buffer, standing)
         audience.add(subscription)
         try:
@@ -722,17 +725,17 @@ class Peer(PeerView):
         return self._driver.protocol.replica
 
     def _queue_drops(self) -> int:
-        return self._driver.queue_drops
+        return self._driver.connections.queue_drops
 
     def _queued_bytes(self, link: LinkId) -> int:
-        return self._driver.queued_bytes(link)
+        return self._driver.connections.queued_bytes(link)
 
     def _relayed(self) -> tuple[int, int]:
         junction = self._driver.junction
         return junction.tunnel_count, junction.relayed_bytes
 
     def _commit_times(self) -> Distribution:
-        return self._driver.commits.distribution()
+        return self._driver.writer.commits.distribution()
 
     def _require_open(self) -> None:
         if self._driver.closed:

@@ -33,13 +33,9 @@ import gossipbook as gb
 from gossipbook.errors import ConnectionLost, WriteUndecided
 from gossipbook.log.entry import NO_ENTRY, Entry, EntryId, encode_run
 from gossipbook.log.frontier import Head
-from gossipbook.peer.driver import (
-    BULK_SIGNATURES,
-    DROP_PUSHES_ABOVE_BYTES,
-    FAREWELL_S,
-    GIVE_UP_ABOVE_BYTES,
-    LOOK_AGAIN_S,
-)
+from gossipbook.peer.connections import DROP_PUSHES_ABOVE_BYTES, FAREWELL_S, GIVE_UP_ABOVE_BYTES
+from gossipbook.peer.driver import BULK_SIGNATURES
+from gossipbook.peer.writer import RETRY_S
 from gossipbook.protocol.messages import (
     AllHeads,
     GetEntries,
@@ -233,7 +229,7 @@ async def ask_for_bytes(one: Stranger, size_bytes: int) -> None:
 
 
 async def test_stuck_reader_is_dropped_sooner_when_all_queues_are_full(monkeypatch) -> None:
-    monkeypatch.setattr("gossipbook.peer.driver.ALL_QUEUES_BYTES", 2 * DROP_PUSHES_ABOVE_BYTES)
+    monkeypatch.setattr("gossipbook.peer.connections.ALL_QUEUES_BYTES", 2 * DROP_PUSHES_ABOVE_BYTES)
     network = gb.MemoryNetwork()
     async with linked_peers(1, network=network) as (alice,), deaf_reader(network, dial="0") as deaf:
         await until(lambda: alice.entry_count == 2, "the large entries are here")
@@ -395,7 +391,7 @@ async def test_while_a_write_is_undecided_nothing_is_signed_and_its_outcome_hold
         assert alice.entry_count == bob.entry_count == 1, "nobody hears of it yet"
         assert len(store) == 1 + stands
         store.broken = False
-        await trio.sleep(2 * LOOK_AGAIN_S)
+        await trio.sleep(2 * RETRY_S)
         assert alice.entry_count == 1 + stands, "it counts exactly if it is there"
         receipt = await alice.submit(limit(price=70))
         assert receipt.command_id.seq == 1 + stands
@@ -413,7 +409,7 @@ async def test_a_peer_closes_while_a_write_is_undecided() -> None:
         with pytest.raises(WriteUndecided):
             await alice.submit(limit())
         before_s = trio.current_time()
-    assert trio.current_time() - before_s <= LOOK_AGAIN_S + 0.1
+    assert trio.current_time() - before_s <= RETRY_S + 0.1
     store.broken = False
     async with gb.open_peer(GENESIS, keypair(1), store=store) as alice:
         assert alice.entry_count == 1, "the next start has looked"

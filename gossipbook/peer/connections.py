@@ -1,0 +1,209 @@
+"""The driver's links: a send queue and two tasks for each connection.
+
+A frame is sent immediately, unless the connection's buffer is full. Then frames wait in a queue.
+Above 1 MiB the queue drops pushes, whose entries anti-entropy delivers later. Above 16 MiB the link
+is closed, because the remote peer is not reading.
+"""
+
+import logging
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+
+import trio
+
+from gossipbook.errors import ConnectionLost, RemoteError
+from gossipbook.gossip import interface as gossip
+from gossipbook.gossip.flow_control import slowest_round_trip_us
+from gossipbook.gossip.interface import PUBLIC, Address, LinkId
+from gossipbook.identity import PeerId, short
+from gossipbook.peer.event_log import EventLog
+from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.transport.interface import Connection
+
+log = logging.getLogger("gossipbook.links")
+
+DROP_PUSHES_ABOVE_BYTES = 1024 * 1024
+GIVE_UP_ABOVE_BYTES = 16 * 1024 * 1024
+
+TURN_US = 2_000
+"""The time for which one link's frames may be handled before other tasks have a turn."""
+
+READ_UP_TO_BYTES = 64 * 1024
+"""The most bytes of a link that may wait for their signatures to be checked, before no more is read
+from it. So the sender waits, instead of sending dropped entries again, and forged entries are
+noticed before many more are decoded."""
+
+ALL_QUEUES_BYTES = 16 * GIVE_UP_ABOVE_BYTES
+"""Beyond this sum, a link is dropped where it would otherwise only lose its pushes."""
+
+FLUSH_POLL_S = 0.005
+
+FAREWELL_S = 1.0
+"""The time for which a closing link may still send its queue; a peer that leaves adds the slowest
+round trip."""
+
+
+@dataclass(slots=True, eq=False)
+class _Link:
+    """A connection and the frames that wait to be sent over it."""
+
+    connection: Connection
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    is_full: bool = False
+    """Whether the connection takes nothing at present: frames wait in ``outgoing``."""
+    outgoing: deque[bytes] = field(default_factory=deque)
+    queued_bytes: int = 0
+    closing: bool = False
+    drop_reason: str = ""
+    lost_because: str = "the connection closed"
+    violation: bool = False
+    wake: trio.lowlevel.ParkingLot = field(default_factory=trio.lowlevel.ParkingLot)
+
+
+class Connections:
+    """The open links of one peer. Received frames and link changes are passed to ``give``."""
+
+    def __init__(
+        self, *, protocol: GossipProtocol, give: Callable[[gossip.Input], None], event_log: EventLog
+    ) -> None:
+        self.queue_drops = 0
+        """The number of pushes that were dropped because a send queue was full."""
+        self._protocol = protocol
+        self._give = give
+        self._event_log = event_log
+        self._links: dict[LinkId, _Link] = {}
+        self._next_link = 1
+        self._flushing: dict[_Link, None] = {}  # closing links that are still sending their queues
+        self._farewell_s = FAREWELL_S
+        self._verified = trio.lowlevel.ParkingLot()
+
+    def queued_bytes(self, link: LinkId) -> int:
+        """The bytes that wait to be sent over a link."""
+        known = self._links.get(link)
+        return 0 if known is None else known.queued_bytes
+
+    def send(self, send: gossip.Send) -> None:
+        link = self._links.get(send.link)
+        if link is None or link.closing:
+            return
+        if not link.is_full:
+            link.is_full = not link.connection.send_now((send.data,))
+            if link.is_full:
+                link.wake.unpark_all()
+            return
+        if send.droppable and link.queued_bytes > DROP_PUSHES_ABOVE_BYTES:
+            self.queue_drops += 1
+            return
+        link.outgoing.append(send.data)
+        link.queued_bytes += len(send.data)
+        if link.queued_bytes > GIVE_UP_ABOVE_BYTES or self._takes_too_much_of_all(link):
+            link.lost_because = f"it has not read the last {link.queued_bytes:,} bytes"
+            link.scope.cancel()  # LinkDown follows
+
+    def _takes_too_much_of_all(self, link: _Link) -> bool:
+        if link.queued_bytes <= DROP_PUSHES_ABOVE_BYTES:
+            return False
+        return sum(other.queued_bytes for other in self._links.values()) > ALL_QUEUES_BYTES
+
+    def drop(self, link_id: LinkId, reason: str, violation: bool) -> None:
+        link = self._links.pop(link_id, None)
+        if link is not None:
+            if violation:
+                link.connection.penalize()
+            link.closing, link.drop_reason = True, reason
+            self._flushing[link] = None
+            link.scope.deadline = trio.current_time() + self._farewell_s
+            link.wake.unpark_all()
+
+    def resume_reading(self) -> None:
+        """Wake the links that paused reading until signatures were verified."""
+        self._verified.unpark_all()
+
+    async def leave(self) -> None:
+        """Send goodbyes, and wait a bounded time for the send queues to drain."""
+        self._farewell_s += slowest_round_trip_us(self._protocol.links) / 1e6
+        self._give(gossip.Leave())
+        with trio.move_on_after(self._farewell_s):
+            while self._flushing:
+                await trio.sleep(FLUSH_POLL_S)
+
+    async def run_link(
+        self,
+        connection: Connection,
+        address: Address | None,
+        dialled: bool,
+        via: PeerId | None = None,
+    ) -> None:
+        """One link, from its first frame to its last."""
+        link_id = self._next_link
+        self._next_link += 1
+        link = self._links[link_id] = _Link(connection)
+        process = getattr(connection, "process", b"")  # a user's transport may lack it
+        scope = getattr(connection, "scope", PUBLIC)
+        scope = scope if isinstance(scope, str) else PUBLIC
+        self._give(
+            gossip.LinkUp(link_id, connection.peer_id, address, dialled, process, via, scope)
+        )
+        if link.drop_reason:
+            now_s = trio.current_time()
+            self._event_log.refused(connection.peer_id, link.drop_reason, address, now_s)
+        try:
+            with link.scope:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._receive_frames, link_id, link, nursery.cancel_scope)
+                    await self._send_frames(link)
+                    nursery.cancel_scope.cancel()
+        finally:
+            with trio.CancelScope(shield=True, deadline=trio.current_time() + FAREWELL_S):
+                await connection.aclose()
+            self._flushing.pop(link, None)
+        if self._links.pop(link_id, None) is not None:
+            self._give(gossip.LinkDown(link_id, link.lost_because, link.violation))
+
+    async def _send_frames(self, link: _Link) -> None:
+        """Send what could not leave at once, until the link is to be closed."""
+        try:
+            while True:
+                while link.is_full:
+                    frames = list(link.outgoing)
+                    link.outgoing.clear()
+                    await link.connection.send(frames)
+                    link.queued_bytes -= sum(map(len, frames))
+                    link.is_full = bool(link.outgoing)
+                if link.closing:
+                    return
+                await link.wake.park()
+        except ConnectionLost:
+            pass
+
+    async def _receive_frames(self, link_id: LinkId, link: _Link, scope: trio.CancelScope) -> None:
+        try:
+            while not link.closing:
+                turn_began_us = 0
+                for frame in await _receive(link.connection):
+                    self._give(gossip.Received(link_id, frame))
+                    now_us = self._protocol.now_us
+                    turn_began_us = turn_began_us or now_us
+                    if now_us - turn_began_us > TURN_US:
+                        await trio.lowlevel.checkpoint()
+                        turn_began_us = 0
+                while self._protocol.verifying_bytes(link_id) > READ_UP_TO_BYTES:
+                    await self._verified.park()
+        except ConnectionLost:
+            scope.cancel()
+        except RemoteError as error:
+            link.lost_because, link.violation = str(error), True
+            link.connection.penalize()
+            scope.cancel()
+
+
+async def _receive(connection: Connection) -> Sequence[bytes]:
+    """Receive the next frames. An unforeseen exception of a transport ends this link only."""
+    try:
+        return await connection.receive()
+    except (ConnectionLost, RemoteError):
+        raise
+    except Exception as error:
+        log.exception("the link to %s failed", short(connection.peer_id))
+        raise ConnectionLost(f"the transport failed: {error!r}") from error

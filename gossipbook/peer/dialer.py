@@ -1,0 +1,122 @@
+"""The driver's outgoing connections: dials addresses, opens tunnels, and reports failures."""
+
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+
+import trio
+
+from gossipbook.errors import RemoteError, Unreachable
+from gossipbook.gossip import interface as gossip
+from gossipbook.gossip.interface import Address
+from gossipbook.identity import short
+from gossipbook.peer.connections import Connections
+from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.transport.interface import Connection, Endpoint, TunnelEndpoint
+from gossipbook.util.limits import drop_oldest
+
+log = logging.getLogger("gossipbook.links")
+
+SLOW_DIAL_S = 20.0
+"""A dial that has timed out for the protocol runs on for so long, one for each address. Its line
+may be slow, while a fresh dial finds a peer that was unreachable sooner."""
+
+
+class Dialer:
+    """The executor of ``Dial`` and ``OpenTunnel``. A successful call runs until its link closes."""
+
+    def __init__(
+        self,
+        *,
+        protocol: GossipProtocol,
+        endpoint: Endpoint | None,
+        connections: Connections,
+        give: Callable[[gossip.Input], None],
+        emit: Callable[[gossip.Event], None],
+    ) -> None:
+        self.refusals: dict[Address, gossip.DialRefused] = {}
+        """The latest refusal by address, until a dial there succeeds."""
+        self._protocol = protocol
+        self._endpoint = endpoint
+        self._connections = connections
+        self._give = give
+        self._emit = emit
+        self._own = {"own": short(protocol.own_id)}  # for log records
+        self._unreachable: set[Address] = set()  # among the addresses that the user named
+        self._dials: dict[Address, list[trio.CancelScope]] = {}  # oldest first
+
+    async def dial(self, dial: gossip.Dial) -> None:
+        address, where, is_reported = dial.address, gossip.shown(dial.address), False
+        timeout_s = self._protocol.config.dial_timeout_us / 1e6
+        scope = trio.CancelScope(deadline=trio.current_time() + timeout_s + SLOW_DIAL_S)
+        dials = self._dials.setdefault(address, [])
+        dials.append(scope)
+
+        def report(problem: str) -> None:
+            nonlocal is_reported
+            if not is_reported:
+                is_reported = True
+                self._give(gossip.DialFailed(address, problem))
+
+        async def time_out() -> None:
+            await trio.sleep(timeout_s)
+            if dials[0] is not scope:
+                scope.cancel()
+            self._tell_unreachable(address, f"nobody answers at {where}")
+            report(f"nobody answers at {where}")
+
+        outcome: Connection | str = ""
+        with scope:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(time_out)
+                outcome = await self._connect(dial)
+                nursery.cancel_scope.cancel()
+        dials.remove(scope)
+        if not dials:
+            del self._dials[address]
+        if isinstance(outcome, str):
+            report(outcome)
+            return
+        for other in dials:
+            other.cancel()
+        self.refusals.pop(address, None)
+        self._unreachable.discard(address)
+        await self._connections.run_link(outcome, address, True)
+
+    async def _connect(self, dial: gossip.Dial) -> Connection | str:
+        """Return a connection, or why there is none."""
+        try:
+            return "" if self._endpoint is None else await self._endpoint.dial(*dial)
+        except Unreachable as error:
+            self._tell_unreachable(dial.address, str(error))
+            return str(error)
+        except RemoteError as error:
+            self._tell_refusal(dial.address, str(error))
+            return f"no link to {gossip.shown(dial.address)}: {error}"
+
+    async def open_tunnel(self, tunnel: gossip.OpenTunnel) -> None:
+        assert isinstance(self._endpoint, TunnelEndpoint), "the protocol was told that it is one"
+        witness, relay, address, timeout_us = tunnel
+        connection = None
+        with trio.move_on_after(timeout_us / 1e6), suppress(Unreachable, RemoteError):
+            connection = await self._endpoint.open_tunnel(address, relay, witness)
+        if connection is None:
+            self._give(gossip.TunnelFailed(witness, relay))
+        else:
+            await self._connections.run_link(connection, None, False, relay)
+
+    def _tell_unreachable(self, address: Address, reason: str) -> None:
+        """Log that no peer answers at an address that the user named: once, until one has
+        answered."""
+        if address not in self._unreachable and self._protocol.address_book.is_bootstrap(address):
+            self._unreachable.add(address)
+            log.warning(
+                "%s; it is tried again", reason, extra={**self._own, "address": address.decode()}
+            )
+
+    def _tell_refusal(self, address: Address, reason: str) -> None:
+        refusal = gossip.DialRefused(gossip.shown(address), reason)
+        if self.refusals.get(address) != refusal:
+            self.refusals[address] = refusal
+            drop_oldest(self.refusals, self._protocol.config.address_book_limit)
+            self._emit(refusal)

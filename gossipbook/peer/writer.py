@@ -1,0 +1,101 @@
+"""The driver's write queue: persists the protocol's writes in order, with group commit.
+
+The queue has no bound of its own: it takes no more memory than the replica, which holds the same
+entries.
+"""
+
+from collections.abc import Callable, Sequence
+
+import trio
+
+from gossipbook.errors import WriteRolledBack, WriteUndecided
+from gossipbook.gossip import interface as gossip
+from gossipbook.histogram import Histogram
+from gossipbook.log.entry import Entry
+from gossipbook.peer_view import COMMIT_TIMES_S
+from gossipbook.replica.stored import Write
+from gossipbook.storage.interface import OpenStore
+
+RETRY_S = 1.0
+"""The interval at which the store is asked for the outcome of an undecided write."""
+
+
+class Writer:
+    """The task that executes ``Persist`` outputs, and passes their outcomes to ``give``."""
+
+    def __init__(self, *, store: OpenStore, give: Callable[[gossip.Input], None]) -> None:
+        self.commits = Histogram(COMMIT_TIMES_S)
+        """The durations of the store's transactions, in seconds."""
+        self._store = store
+        self._give = give
+        self._queue: list[gossip.Persist] = []
+        self._wake = trio.lowlevel.ParkingLot()
+        self._may_retry = True
+        self._is_draining = False
+        self._stopped = trio.Event()
+
+    def enqueue(self, write: gossip.Persist) -> None:
+        """Queue a write for the next transaction."""
+        self._queue.append(write)
+        self._wake.unpark_all()
+
+    async def run(self) -> None:
+        """Commit all queued writes in one transaction, and repeat until ``drain``."""
+        while True:
+            while self._queue:
+                writes, self._queue = self._queue, []
+                failure = await self._commit(writes)
+                if failure is None:
+                    for write in writes:
+                        self._give(gossip.Persisted(write.token))
+                else:
+                    self._queue.clear()
+                    self._give(gossip.PersistFailed(writes[0].token, failure))
+            if self._is_draining:
+                self._stopped.set()
+                return
+            await self._wake.park()
+
+    def stop_retrying(self) -> None:
+        """Give up on an undecided write from now on, so that a failed disk cannot block closing."""
+        self._may_retry = False
+
+    async def drain(self) -> None:
+        """Wait until the queue is empty or an undecided write is given up. ``run`` then stops."""
+        self._is_draining = True
+        self._wake.unpark_all()
+        await self._stopped.wait()
+
+    def mark_stopped(self) -> None:
+        """Release ``drain`` because ``run`` was cancelled or has failed."""
+        self._may_retry = False
+        self._stopped.set()
+
+    async def _commit(self, writes: Sequence[gossip.Persist]) -> str | None:
+        """Run one transaction. Return the reason if it failed."""
+        write = Write.merged(persist.write for persist in writes)
+        started_s = trio.current_time()
+        try:
+            await self._store.write(write)
+        except WriteRolledBack as error:
+            return str(error)
+        except WriteUndecided as error:
+            self._give(gossip.PersistUndecided(writes[0].token, str(error)))
+            return await self._resolve_undecided(write.entries, str(error))
+        self.commits.add(trio.current_time() - started_s)
+        return None
+
+    async def _resolve_undecided(self, entries: Sequence[Entry], reason: str) -> str | None:
+        """Poll the store for the outcome of an undecided write. Return the reason if it failed.
+
+        If the peer closes first, nothing more is written, and its next start reads the outcome.
+        """
+        while self._may_retry:
+            await trio.sleep(RETRY_S)
+            try:
+                return None if await self._store.was_written(entries) else reason
+            except WriteUndecided as error:
+                reason = str(error)
+        self._stopped.set()
+        await trio.sleep_forever()
+        raise AssertionError("the writer has stopped")
