@@ -10,7 +10,7 @@ of them have begun. Only this module needs Hypothesis (extra ``testing``).
 """
 
 import sys
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any, ClassVar
@@ -29,20 +29,10 @@ from gossipbook.book.commands import (
     SIDES,
     LimitOrder,
     MarketOrder,
-    OrderId,
 )
 from gossipbook.book.events import Trade
 from gossipbook.book.order_types import GTC, ORDER_TYPES
-from gossipbook.errors import (
-    ClockError,
-    GossipbookError,
-    IdentityForked,
-    NotAMember,
-    NotConverged,
-    OwnHeadUnconfirmed,
-)
 from gossipbook.genesis import SELF_TRADE_POLICIES, Genesis, Market
-from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.sim.checkers import check_all
 from gossipbook.sim.cluster import Cluster, checked_dialable
 from gossipbook.sim.faults import (
@@ -64,11 +54,12 @@ from gossipbook.sim.faults import (
     Partition,
     Undialable,
 )
+from gossipbook.sim.runner import NEVER_MS as NEVER_MS
+from gossipbook.sim.runner import ScheduleRun, StepPlayer, run_schedule
 from gossipbook.sim.schedule import (
     Begin,
     Calm,
     CancelNth,
-    Downtime,
     End,
     FaultState,
     Intent,
@@ -78,9 +69,8 @@ from gossipbook.sim.schedule import (
     Step,
     Submit,
     SubmitNowait,
-    resolve,
 )
-from gossipbook.sim.simulated_peer import SimulatedPeer
+from gossipbook.sim.schedule import resolve as resolve
 from gossipbook.transport.link_model import Link, link_between
 
 __all__ = [
@@ -120,11 +110,6 @@ __all__ = [
     "orders",
     "run_schedule",
 ]
-
-NEVER_MS = 86_400_000
-"""Nothing waits for entries dated more than a day ahead: only cheats write them."""
-
-WORTH_WAITING_MS = 5_000
 
 TICKS, LOTS = (97, 103), (1, 9)
 """The default least and greatest price and quantity of orders."""
@@ -378,235 +363,6 @@ def _draw_partition(draw: st.DrawFn, peers: int) -> Partition:
     return Partition(tuple(sorted(group)), draw(st.booleans()))
 
 
-# ---------------------------------------------------------------- playing a schedule
-
-
-class _Player:
-    """Carries out steps in a cluster."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        self.cluster = cluster
-        self.genesis = cluster.genesis
-        self.placed: dict[int, list[OrderId]] = {}
-        self.tally: dict[str, int] = dict.fromkeys(
-            ("undone", "held back", "audits", "rebuilt", "refused", "throttled"), 0
-        )
-        self.world = FaultState(len(cluster.peers))
-        self._receipts_seen = 0
-
-    def play_step(self, step: Step) -> None:
-        match step:
-            case Submit(peer, intents):
-                self._submit(peer, intents, wait=True)
-            case SubmitNowait(peer, intents):
-                self._submit(peer, intents, wait=False)
-            case RunFor(milliseconds):
-                self.cluster.run_for(milliseconds / 1000)
-            case Begin(fault):
-                self._begin(fault)
-            case End(number):
-                self._end(number)
-
-    def end_faults(self) -> None:
-        """End every fault that is in force."""
-        for number in list(self.world.open_faults):
-            self._end(number)
-        self.cluster.heal()
-
-    def _submit(self, index: int, intents: Sequence[Intent], *, wait: bool) -> None:
-        peer = self.cluster.peers[index]
-        if not peer.alive:
-            return
-        self._note_receipts()
-        placed = [order for order in self.placed.get(index, []) if order.author == peer.peer_id]
-        commands = [
-            resolve(intent, author=peer.peer_id, placed=placed, genesis=self.genesis)
-            for intent in intents
-        ]
-        if not wait:
-            self.cluster.submit_nowait(index, commands)
-            return
-        try:
-            self.cluster.submit(index, commands)
-        except (IdentityForked, ClockError, NotAMember, OwnHeadUnconfirmed):
-            self.tally["refused"] += 1
-        except GossipbookError:
-            if not peer.store.failing:
-                raise
-            self.tally["refused"] += 1
-
-    def _note_receipts(self) -> None:
-        receipts = self.cluster.receipts
-        indices = {peer.peer_id: peer.index for peer in self.cluster.peers}
-        for receipt in receipts[self._receipts_seen :]:
-            if receipt.order_id == receipt.command_id:
-                index = indices[receipt.order_id.author]
-                self.placed.setdefault(index, []).append(receipt.order_id)
-        self._receipts_seen = len(receipts)
-
-    def _begin(self, fault: Fault) -> None:
-        if isinstance(fault, Downtime):
-            self._count(self.cluster.peers[fault.peer])
-        self.world.begin(fault)
-        fault.begin(self.cluster)
-
-    def _end(self, number: int) -> None:
-        self._note_receipts()  # while their authors' keys are still in use
-        self.world.end(number).end(self.cluster)
-
-    def _count(self, peer: SimulatedPeer) -> None:
-        """Add the counters of one life of a peer to the tally."""
-        if peer.alive:
-            replica, statistics = peer.replica, peer.running.statistics
-            self.tally["undone"] += replica.undone_count
-            self.tally["held back"] += replica.held_back_count
-            self.tally["rebuilt"] += replica.rebuilt_count
-            self.tally["audits"] += statistics.audits
-            self.tally["throttled"] += statistics.throttled_requests
-
-
-class ScheduleRun(_Player):
-    """One schedule being played in a cluster.
-
-    ``tally`` counts the effects of the faults, over all lives of all peers; ``placed`` are the
-    orders by peer.
-    """
-
-    cluster_type: ClassVar[type[Cluster]] = Cluster
-
-    def __init__(
-        self, schedule: Schedule, genesis: Genesis, seed: int, *, witnesses: int = 0
-    ) -> None:
-        self.schedule = schedule
-        super().__init__(
-            self.cluster_type(
-                genesis,
-                peers=schedule.peers,
-                seed=seed,
-                link=schedule.link,
-                store_delay=schedule.store_delay,
-                verify_delay=schedule.verify_delay,
-                witnesses=witnesses or schedule.witnesses,
-                dialable=schedule.dialable,
-            )
-        )
-
-    def play(self) -> Cluster:
-        """Play all steps, then ``calm``. Raises NotConverged, with the transcript."""
-        self.play_steps()
-        self.calm()
-        return self.cluster
-
-    def play_steps(self) -> None:
-        for step in self.schedule.steps:
-            self.play_step(step)
-
-    def calm(self, *, deadline: float = 240.0) -> None:
-        """End every fault, mend the links, set the clocks right, and wait until all are equal."""
-        cluster = self.cluster
-        self.end_faults()
-        cluster.set_link(Link())
-        self._set_clocks_forward()
-        self._converge(deadline)
-        self._set_clocks_forward()  # for entries that were on their way to a disk, too
-        self._wait_for_held_entries()
-        if any(peer.corrupted for peer in cluster.peers):
-            self._wait_for_healing()
-        self._converge(deadline)
-        for peer in cluster.peers:
-            self._count(peer)
-
-    # ------------------------------------------------------------ afterwards
-
-    def _converge(self, deadline: float) -> None:
-        try:
-            self.cluster.run_until_converged(deadline)
-        except NotConverged as error:
-            if self._restart_damaged() or self._set_clocks_forward():  # a queued submit signed late
-                return self._converge(deadline)
-            raise NotConverged(f"{error}\n\n{self.cluster.transcript()}") from None
-
-    def _restart_damaged(self) -> bool:
-        """Restart damaged peers if finality has stalled, and return whether there were any. Without
-        new seals no peer notices damage in the latest part of its history, and only a restart
-        repairs it."""
-        damaged = [
-            peer
-            for peer in self.cluster.correct_peers
-            if peer.corrupted and peer.finality is not None and peer.finality.stalled
-        ]
-        for peer in damaged:
-            self.cluster.crash(peer.index)
-            self.cluster.restart(peer.index)
-            peer.corrupted = False
-        return bool(damaged)
-
-    def _set_clocks_forward(self) -> bool:
-        """If entries are dated far ahead, set all clocks forward together instead of waiting.
-
-        Authors whose clock was wrong have applied their own entries; the others hold them back.
-        Returns whether the clocks were changed.
-        """
-        cluster = self.cluster
-        running = [peer for peer in cluster.peers if peer.alive]
-        ahead_ms = self._longest_wait_ms(running)
-        offset_us = running[0].clock_offset_us
-        is_far_ahead = ahead_ms - offset_us // 1000 > WORTH_WAITING_MS
-        if is_far_ahead:
-            # Pongs under way still show the old clocks: leave room for the greatest correction.
-            for peer in cluster.peers:
-                cluster.set_clock_offset(peer.index, ahead_ms // 1000 + 120)
-        return is_far_ahead
-
-    def _wait_for_held_entries(self) -> None:
-        """Wait for entries that all peers hold back, so that they are applied, too."""
-        cluster = self.cluster
-        for _ in range(120):
-            never_ms = (cluster.epoch_us + cluster.now_us) // 1000 + NEVER_MS
-            due_ms = [peer.replica.next_release_ms for peer in cluster.correct_peers]
-            if all(at_ms is None or at_ms > never_ms for at_ms in due_ms):
-                break
-            cluster.run_for(0.5)
-
-    def _longest_wait_ms(self, peers: list[SimulatedPeer]) -> int:
-        """The time until the last of the peers' entries is due by a right clock."""
-        now_ms = (self.cluster.epoch_us + self.cluster.now_us) // 1000
-        waits_ms = [
-            hlc_milliseconds(entry.effective_hlc) - now_ms
-            for peer in peers
-            for entry in peer.replica.merged_entries()
-        ]
-        return max([wait_ms for wait_ms in waits_ms if wait_ms < NEVER_MS], default=0)
-
-    def _wait_for_healing(self) -> None:
-        """Wait until damaged memory is repaired: peers notice it when they compare cuts, which are
-        2 s old then.
-
-        Cheats count here: what they signed was false, but their memory is sound.
-        """
-        for _ in range(120):
-            self.cluster.run_for(1.0)
-            peers = [peer for peer in self.cluster.peers if peer.alive]
-            if all(self._agree(peer, peers[0]) for peer in peers[1:]):
-                return
-
-    def _agree(self, peer: SimulatedPeer, other: SimulatedPeer) -> bool:
-        return all(
-            peer.book(market.symbol).orders == other.book(market.symbol).orders
-            and peer.trades(market.symbol) == other.trades(market.symbol)
-            for market in self.genesis.markets
-        )
-
-
-def run_schedule(schedule: Schedule, genesis: Genesis, seed: int = 0) -> Cluster:
-    """Play a schedule, end its faults, and wait until all correct peers are equal.
-
-    ``genesis`` must be the network for whose markets the schedule was drawn. Returns the converged
-    cluster. Raises NotConverged with what differs and the cluster's transcript.
-    """
-    return ScheduleRun(schedule, genesis, seed).play()
-
-
 # ---------------------------------------------------------------- a machine to build on
 
 
@@ -682,7 +438,7 @@ class ClusterMachine(RuleBasedStateMachine):
             watched=True,
         )
         self.cluster.run_for(0.5)
-        self._player = _Player(self.cluster)
+        self._player = StepPlayer(self.cluster)
         self._calm_since = (0, 0)
         self._bot_calls: list[str] = []
         self._error_before = sys.exc_info()[1]
