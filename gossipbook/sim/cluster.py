@@ -16,11 +16,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
-from heapq import heappop, heappush
-from struct import Struct
 from typing import Any
-
-from blake3 import blake3
 
 from gossipbook.book.commands import Command
 from gossipbook.book.payload import Instruction, to_instructions
@@ -30,7 +26,7 @@ from gossipbook.errors import GossipbookError, NotAMember, NotConverged, UsageEr
 from gossipbook.genesis import Genesis
 from gossipbook.gossip import interface as gossip
 from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import Address, LinkId
+from gossipbook.gossip.interface import LinkId
 from gossipbook.identity import Keypair, short
 from gossipbook.log.verification import Verifier
 from gossipbook.merkle import hash_bytes
@@ -44,40 +40,42 @@ from gossipbook.replica.stand_ins import joined_by
 from gossipbook.sim import approvals
 from gossipbook.sim.adversaries import Equivocator
 from gossipbook.sim.arrivals import Arrival, Arrivals
-from gossipbook.sim.connection import Connection, End
 from gossipbook.sim.corruption import corrupt
+from gossipbook.sim.counters import ClusterCounters as ClusterCounters
 from gossipbook.sim.explain import explain_differences
+from gossipbook.sim.network import Network, address_of
 from gossipbook.sim.relays import Relays
+from gossipbook.sim.scheduler import (
+    CALL,
+    CLOSED,
+    CONNECTED,
+    CONNECTED_LATE,
+    DIAL_FAILED,
+    FRAME,
+    LEDGER,
+    SUBMIT,
+    TIMER,
+    VERIFIED,
+    WRITE_DONE,
+    Scheduler,
+)
 from gossipbook.sim.sent_message import SentMessage
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.transport.link_model import (
     NO_PARTITION,
     Chances,
     Link,
-    LinkModel,
     Links,
     Partition,
     checked_links,
-    link_between,
-    trip_us,
 )
 
 DEFAULT_EPOCH_MS = 1_767_225_600_000
 """2026-01-01 UTC: simulated clocks start here, or at the network's start if that is later."""
 FULL_MESH_PEERS = 9
 BOOTSTRAP_PEERS = 4
-QUEUE_LIMIT_US = 2_000_000
-"""A link with a bandwidth drops pushes that would wait longer than this before they go."""
-SLOW_DIAL_US = 20_000_000
-"""As in the driver: one dial for each address runs on for so long after its timeout."""
 CONVERGENCE_CHECK_US = 50_000
 CUTS_COMPARED = 4
-
-_TRACE = Struct(">QIBI").pack
-
-# Kinds of events, and of lines in the trace.
-_FRAME, _TIMER, _LANDED, _VERIFIED, _CONNECTED, _DIAL_FAILED, _CLOSED, _CALL, _LEDGER = range(9)
-_CONNECTED_LATE = 9
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,23 +102,6 @@ class ClusterReport:
     peers: tuple[PeerReport, ...]
     messages: int
     bytes: int
-
-
-@dataclass(slots=True)
-class ClusterCounters:
-    """Counts of what happened so far; tests assert with them that faults had an effect."""
-
-    steps: int = 0
-    messages: int = 0
-    message_bytes: int = 0
-    messages_lost: int = 0  # by the link model
-    messages_cut: int = 0  # by a partition, or because the receiver was down
-    messages_dropped: int = 0  # from a full queue
-    unpersisted_entries_lost: int = 0
-    crashes: int = 0
-    writes_failed: int = 0
-    commands_undone: int = 0  # by lives of peers that are over
-    relayed_bytes: int = 0  # copied from one leg of a tunnel to the other
 
 
 @dataclass(slots=True)
@@ -187,18 +168,16 @@ class Cluster:
         self.genesis = genesis = genesis.origin
         """The network, with the latest markets that any peer has; after ``continue_network``, the
         new one."""
-        self.link = self.usual_link = Link() if link is None else checked_links(link)
+        self.usual_link = Link() if link is None else checked_links(link)
         self.usually_dialable = checked_dialable(dialable, peers)
         self.config = config or GossipConfig()
         self.settings = settings or ReplicaSettings()
         self.watched = watched
         self.peers: list[SimulatedPeer] = []
-        self._addresses: dict[Address, int] = {}
         self.counters = ClusterCounters()
         self.receipts: list[Receipt] = []
         """Every receipt that ``submit`` and ``submit_nowait`` gave out."""
         self.epoch_us = max(DEFAULT_EPOCH_MS, genesis.start_ms) * 1_000
-        self.now_us = 0
         self._random = SeededRandom(seed)
         self._chances = Chances(self._random.child("network"))
         """Separate for each direction between two peers, each peer's disk and its signature checks,
@@ -207,17 +186,26 @@ class Cluster:
         """Chance for adversaries and faults, apart from the network's."""
         self._store_delay_us = delay_range_us(store_delay, "store_delay")
         self._verify_delay_us = delay_range_us(verify_delay, "verify_delay")
-        self._heap: list[tuple[int, int, int, int, int, Any]] = []
-        self._serial = 0
         self._verifier = Verifier()
-        self._partition = NO_PARTITION
-        self._relays = Relays(self)
+        self._scheduler = Scheduler()
+        self._network = Network(
+            links=self.usual_link,
+            peers=self.peers,
+            scheduler=self._scheduler,
+            chances=self._chances,
+            counters=self.counters,
+            deliver=self._give,
+        )
+        self._relays = Relays(
+            network=self._network,
+            scheduler=self._scheduler,
+            counters=self.counters,
+            deliver=self._give,
+        )
         self._pending: dict[tuple[int, int], PendingSubmit] = {}  # by (peer, token)
         self._next_submit = 1
         self._approvals = approvals.Approvals()
-        self._trace = blake3()
         self._checks: list[Callable[[Cluster], object]] = []
-        self._message_hooks: list[Callable[[SentMessage], object]] = []
         self._arrivals = Arrivals() if track_arrivals else None
         self._hearing_from = 0  # the sender of the latest frame that came to a peer
         more = ", keypairs=keypairs" * bool(keypairs) + ", track_arrivals=True" * track_arrivals
@@ -310,7 +298,7 @@ class Cluster:
         delay_us = _microseconds(seconds, "run_for")
         if delay_us < 0:
             raise UsageError(f"run_for({seconds!r}): time does not run backwards")
-        self._run_until(self.now_us + delay_us)
+        self._scheduler.run_until(self.now_us + delay_us, self.step)
 
     def run_until_converged(self, deadline: float = 60.0) -> ClusterReport:
         """Run until all correct peers that are up hold equal frontiers and equal books.
@@ -322,11 +310,16 @@ class Cluster:
         while self._approvals.pending or not hold_equal_books(self.correct_peers):
             if self.now_us >= deadline_us:
                 differences = explain_differences(
-                    self.correct_peers, self.genesis.markets, self._partition, now_s=self.now
+                    self.correct_peers,
+                    self.genesis.markets,
+                    self._network.partition,
+                    now_s=self.now,
                 )
                 lines = [f"not converged after {deadline} simulated seconds:", differences]
                 raise NotConverged("\n".join([*lines, *self._approvals.describe()]))
-            self._run_until(min(self.now_us + CONVERGENCE_CHECK_US, deadline_us))
+            self._scheduler.run_until(
+                min(self.now_us + CONVERGENCE_CHECK_US, deadline_us), self.step
+            )
         return self.report(since_us=started_us)
 
     def partition(self, group: Iterable[int], *more: Iterable[int], one_way: bool = False) -> None:
@@ -346,25 +339,18 @@ class Cluster:
             groups.append(members)
         source = ", ".join(f"{{{', '.join(map(str, sorted(one)))}}}" for one in groups)
         self.log_call(f"cluster.partition({source}, one_way={one_way})")
-        self._partition = Partition(tuple(groups), one_way)
+        self._network.partition = Partition(tuple(groups), one_way)
 
     def heal(self) -> None:
         """End the partition; without one, nothing happens."""
         self.log_call("cluster.heal()")
-        self._partition = NO_PARTITION
+        self._network.partition = NO_PARTITION
 
     def set_link(self, link: Links) -> None:
         """Change the link between all peers, open connections included. A function gives it for
         each direction, as for ``Cluster(link=...)``."""
-        self.link = checked_links(link)
+        self._network.set_links(checked_links(link))
         self.log_call(f"cluster.set_link({_source(link)})")
-        for peer in self.peers:
-            for connection in peer.connections.values():
-                (one, other), (there, back) = connection.ends, connection.models
-                connection.models = (
-                    there.successor(link_between(link, one.peer, other.peer)),
-                    back.successor(link_between(link, other.peer, one.peer)),
-                )
 
     def set_dialable(self, index: int, dialable: bool) -> None:
         """Put a peer behind NAT, or open its port. Behind NAT it can dial, but dials to it are
@@ -504,7 +490,7 @@ class Cluster:
         pictures and counts. It may read everything, and must not change the cluster."""
         if not callable(hook):
             raise UsageError(f"on_message({hook!r}): give a function that takes a message")
-        self._message_hooks.append(hook)
+        self._network.message_hooks.append(hook)
 
     # ================================================================ what users read
 
@@ -514,9 +500,27 @@ class Cluster:
         return self.now_us / 1_000_000
 
     @property
+    def now_us(self) -> int:
+        """Simulated microseconds since the start."""
+        return self._scheduler.now_us
+
+    @now_us.setter
+    def now_us(self, now_us: int) -> None:
+        self._scheduler.now_us = now_us
+
+    @property
+    def link(self) -> Links:
+        """The current `Link` between all peers, or the function that returns one per direction."""
+        return self._network.links
+
+    @link.setter
+    def link(self, link: Links) -> None:
+        self._network.links = link
+
+    @property
     def trace_hash(self) -> bytes:
         """A hash over all events so far: equal hashes mean equal histories."""
-        return self._trace.digest()
+        return self._scheduler.trace_hash
 
     @property
     def correct_peers(self) -> list[SimulatedPeer]:
@@ -607,12 +611,12 @@ class Cluster:
 
     def is_cut(self, sender: int, receiver: int) -> bool:
         """Whether the partition cuts ``receiver`` off from ``sender``."""
-        return self._partition.cuts(sender, receiver)
+        return self._network.partition.cuts(sender, receiver)
 
     @property
     def partitioned(self) -> frozenset[object]:
         """The peers in the groups of the present partition; empty without one."""
-        return self._partition.members
+        return self._network.partition.members
 
     def settle(self, index: int) -> None:
         """Bring a peer's books up to date."""
@@ -636,7 +640,7 @@ class Cluster:
 
     def call_at(self, delay_s: float, action: Callable[[], None]) -> None:
         """Run ``action`` in so many simulated seconds."""
-        self._push(self.now_us + round(delay_s * 1_000_000), _CALL, 0, 0, action)
+        self._scheduler.call_later(round(delay_s * 1_000_000), action)
 
     def log_call(self, line: str) -> None:
         """Add a call to the transcript, after the time that has passed since the last one."""
@@ -649,75 +653,78 @@ class Cluster:
 
     def step(self) -> bool:
         """Carry out the earliest event; False if there is none."""
-        if not self._heap:
+        event = self._scheduler.pop()
+        if event is None:
             return False
-        at_us, _, kind, index, incarnation, what = heappop(self._heap)
-        self.now_us = at_us
+        _, _, kind, index, incarnation, what = event
         self.counters.steps += 1
-        if kind == _CALL:
+        if kind == CALL:
             what()
         else:
             peer = self.peers[index]
-            if peer.incarnation == incarnation and peer.alive:
+            is_current = peer.incarnation == incarnation and peer.protocol is not None
+            if is_current and kind == FRAME:
+                sender, link, data = what
+                self._receive(peer, sender, link, data)
+            elif is_current:
                 self._step_peer(peer, kind, what)
-            elif kind == _FRAME:
+            elif kind == FRAME:
                 self.counters.messages_cut += 1
         for check in self._checks:
             check(self)
         return True
 
-    def _step_peer(self, peer: SimulatedPeer, kind: int, what: Any) -> None:
-        if kind == _FRAME:
-            sender, link, data = what
-            if self.is_cut(sender, peer.index):
-                self.counters.messages_cut += 1
-                return
-            self._trace.update(_TRACE(self.now_us, peer.index, kind, len(data)) + data)
-            if (connection := peer.connections.get(link)) is not None:
-                sender = sender if connection.beyond is None else connection.beyond
-            elif self._relays.carries(peer, link):
-                self._relays.forward(peer, link, data)
-                return
-            self._hearing_from = sender
-            if self._arrivals is not None:
-                self._arrivals.heard(peer, sender, data, self.now)
-            self._give(peer, gossip.Received(link, data))
+    def _receive(self, peer: SimulatedPeer, sender: int, link: LinkId, data: bytes) -> None:
+        if self._network.partition.cuts(sender, peer.index):
+            self.counters.messages_cut += 1
             return
-        if kind == _TIMER and self.now_us != peer.timer_us:
+        self._scheduler.record(peer.index, FRAME, len(data), data)
+        if (connection := peer.connections.get(link)) is not None:
+            sender = sender if connection.beyond is None else connection.beyond
+        elif self._relays.carries(peer, link):
+            self._relays.forward(peer, link, data)
+            return
+        self._hearing_from = sender
+        if self._arrivals is not None:
+            self._arrivals.heard(peer, sender, data, self.now)
+        self._give(peer, gossip.Received(link, data))
+
+    def _step_peer(self, peer: SimulatedPeer, kind: int, what: Any) -> None:
+        if kind == TIMER and self._scheduler.now_us != peer.timer_us:
             return  # a later SetTimer has replaced this one
-        self._trace.update(_TRACE(self.now_us, peer.index, kind, 0))
-        if kind == _TIMER:
+        self._scheduler.record(peer.index, kind)
+        if kind == TIMER:
             peer.timer_us = -1
             self._give(peer, gossip.TimerFired())
-        elif kind == _LANDED:
+        elif kind == WRITE_DONE:
             # A submit may have made the write land early; the count tells.
             if peer.store.pending and peer.store.pending[0].token <= what:
                 self._land(peer)
-        elif kind == _VERIFIED:
+        elif kind == VERIFIED:
             sender, verified = what
             self._give(peer, verified)
             if self._arrivals is not None:
                 self._arrivals.checked(peer, sender, verified.entries, self.now)
-        elif kind == _LEDGER:
+        elif kind == LEDGER:
             self._give(peer, self._use_ledger(peer, what))
-        elif kind == _CONNECTED:
-            if not self._connect(peer, what):
-                self._fail_dial(peer, what)
-        elif kind == _CONNECTED_LATE and peer.slow_dials.get(what) == self.now_us:
-            self._connect(peer, what)
-        elif kind == _DIAL_FAILED:
-            self._fail_dial(peer, what)
-        elif kind == _CLOSED and peer.connections.pop(what, None) is not None:
+        elif kind == CONNECTED:
+            if not self._network.complete_dial(peer, what):
+                self._network.fail_dial(peer, what)
+        elif kind == CONNECTED_LATE and peer.slow_dials.get(what) == self.now_us:
+            self._network.complete_dial(peer, what)
+        elif kind == DIAL_FAILED:
+            self._network.fail_dial(peer, what)
+        elif kind == CLOSED and peer.connections.pop(what, None) is not None:
             self._give(peer, gossip.LinkDown(what))
-        elif kind == _CLOSED and self._relays.carries(peer, what):
+        elif kind == CLOSED and self._relays.carries(peer, what):
             self._relays.on_closed(peer, what)
 
     def _give(self, peer: SimulatedPeer, what: gossip.Input) -> None:
-        self._carry_out(peer, peer.running.handle(what, peer.now(self.now_us)))
+        self._carry_out(peer, peer.running.handle(what, peer.now(self._scheduler.now_us)))
 
     def _carry_out(self, peer: SimulatedPeer, outputs: list[gossip.Output]) -> None:
         for output in outputs:
-            if peer.alive:
+            if peer.protocol is not None:  # avoids the property `alive` on the hot path
                 self._carry_out_one(peer, output)
 
     def _carry_out_one(self, peer: SimulatedPeer, output: gossip.Output) -> None:
@@ -725,8 +732,8 @@ class Cluster:
             case gossip.Send():
                 self._transmit(peer, output)
             case gossip.SetTimer(at_us):
-                peer.timer_us = max(at_us, self.now_us)
-                self._push(peer.timer_us, _TIMER, peer.index, peer.incarnation, None)
+                peer.timer_us = max(at_us, self._scheduler.now_us)
+                self._scheduler.schedule(peer.timer_us, TIMER, peer)
             case gossip.Verify():
                 self._verify(peer, output)
             case gossip.Persist():
@@ -745,14 +752,14 @@ class Cluster:
                 if pending is not None:
                     pending.error = error
             case gossip.Dial(address, _):
-                self._dial(peer, address)
+                self._network.dial(peer, address, self.config.dial_timeout_us)
             case gossip.OpenTunnel():
                 self._relays.open(peer, output)
             case gossip.DropLink(link, _):
-                self._close(peer, link)
+                self._network.close(peer, link)
             case gossip.ReadBlock() | gossip.WriteBlocks():
                 delay_us = self._chances.of(peer.index, "ledger").between(*self._store_delay_us)
-                self._push(self.now_us + delay_us, _LEDGER, peer.index, peer.incarnation, output)
+                self._scheduler.schedule(self.now_us + delay_us, LEDGER, peer, output)
             case gossip.BlockLoaded():
                 peer.loaded_blocks[output.id] = output
             case _:
@@ -763,137 +770,16 @@ class Cluster:
         if is_same and len(genesis.revisions) > len(self.genesis.revisions):
             self.genesis = genesis
 
-    def _push(self, at_us: int, kind: int, index: int, incarnation: int, what: Any) -> None:
-        self._serial += 1
-        heappush(self._heap, (at_us, self._serial, kind, index, incarnation, what))
-
-    def _run_until(self, until_us: int) -> None:
-        heap = self._heap
-        while heap and heap[0][0] <= until_us:
-            self.step()
-        self.now_us = max(self.now_us, until_us)
-
-    # ================================================================ network
-
     def _transmit(self, peer: SimulatedPeer, send: gossip.Send) -> None:
         connection = peer.connections.get(send.link)
         if connection is None:
             return
         if peer.outgoing is not None and not peer.outgoing(send.data):
             return
-        self._send(peer, connection, send)
-
-    def _send(self, peer: SimulatedPeer, connection: Connection, send: gossip.Send) -> None:
-        other, model = connection.other_end(peer.index)
-        if send.droppable and model.busy_until_us > self.now_us + QUEUE_LIMIT_US:
-            self.counters.messages_dropped += 1
-            return
-        arrive_us = self._send_over(model, peer, send, other)
-        frame = (peer.index, other.link, send.data)
-        for at_us in arrive_us:
-            self._push(at_us, _FRAME, other.peer, other.incarnation, frame)
-        if self._message_hooks:
-            arrives_s = tuple([at_us / 1_000_000 for at_us in arrive_us])
-            message = SentMessage(peer.index, other.peer, self.now, arrives_s, send.data)
-            for hook in self._message_hooks:
-                hook(message)
-
-    def _send_over(
-        self, model: LinkModel, peer: SimulatedPeer, send: gossip.Send, other: End
-    ) -> tuple[int, ...]:
-        """The arrival times of a message that is sent now."""
-        counters, size_bytes = self.counters, len(send.data)
-        counters.messages += 1
-        counters.message_bytes += size_bytes
-        arrivals = model.arrivals(size_bytes, self.now_us)
-        if not arrivals:
-            counters.messages_lost += 1
-            return ()
-        if self.is_cut(peer.index, other.peer):
-            counters.messages_cut += 1
-            return ()
-        receiver = self.peers[other.peer]
-        if receiver.incarnation != other.incarnation:
-            if receiver.alive:  # its new life knows nothing of this connection: a reset comes back
-                self._push(arrivals[0], _CLOSED, peer.index, peer.incarnation, send.link)
-            counters.messages_cut += 1
-            return ()
-        return arrivals
-
-    def _dial(self, peer: SimulatedPeer, address: Address) -> None:
-        timeout_us = self.now_us + self.config.dial_timeout_us
-        target = self._addresses.get(address)  # None if a cheat made the address up
-        ends_us = given_up_us = timeout_us + SLOW_DIAL_US
-        if target is not None and self._can_dial(peer.index, target):
-            ends_us = min(ends_us, self.now_us + self._handshake_us(peer.index, target))
-            if ends_us <= timeout_us:
-                kind = _CONNECTED if self.peers[target].alive else _DIAL_FAILED
-                self._push(ends_us, kind, peer.index, peer.incarnation, address)
-                return
-        self._push(timeout_us, _DIAL_FAILED, peer.index, peer.incarnation, address)
-        if target is not None and peer.slow_dials.get(address, 0) <= timeout_us:
-            peer.slow_dials[address] = ends_us
-            if ends_us < given_up_us:
-                self._push(ends_us, _CONNECTED_LATE, peer.index, peer.incarnation, address)
-
-    def _can_dial(self, index: int, target: int) -> bool:
-        return self.peers[target].dialable and not self._is_cut_in_a_direction(index, target)
-
-    def _handshake_us(self, index: int, target: int) -> int:
-        """TCP, TLS and the signed hellos take about three trips."""
-        return 3 * trip_us(link_between(self.link, index, target), self._chances.of(index, target))
-
-    def _is_cut_in_a_direction(self, index: int, other: int) -> bool:
-        return self.is_cut(index, other) or self.is_cut(other, index)
-
-    def _fail_dial(self, peer: SimulatedPeer, address: Address) -> None:
-        self._give(peer, gossip.DialFailed(address, f"nobody answers at {gossip.shown(address)}"))
-
-    def _connect(self, peer: SimulatedPeer, address: Address) -> bool:
-        """End a dial's handshake, and return whether a connection came of it."""
-        target = self.peers[self._addresses[address]]
-        is_reached = target.alive and self._can_dial(peer.index, target.index)
-        if not is_reached or target.network != peer.network:
-            return False
-        peer.slow_dials.pop(address, None)
-        connection = self._new_connection(peer, target)
-        near, far = connection.ends
-        peer.connections[near.link] = connection
-        target.connections[far.link] = connection
-        own_address = _address(peer.index)
-        for at, to, where in ((far, near, own_address), (near, far, address)):
-            one, other = self.peers[at.peer], self.peers[to.peer]
-            dialled, process = at is near, to.incarnation.to_bytes(8)
-            self._give(one, gossip.LinkUp(at.link, other.peer_id, where, dialled, process=process))
-        return True
-
-    def _new_connection(self, peer: SimulatedPeer, target: SimulatedPeer) -> Connection:
-        models = self._model(peer.index, target.index), self._model(target.index, peer.index)
-        return Connection((self._new_end(peer), self._new_end(target)), models)
+        self._network.send(peer, connection, send)
 
     def _relayed_by(self, peer: SimulatedPeer) -> tuple[int, int]:
         return self._relays.relayed(peer)
-
-    def _model(self, sender: int, receiver: int) -> LinkModel:
-        link = link_between(self.link, sender, receiver)
-        return LinkModel(link, self._chances.of(sender, receiver))
-
-    def _new_end(self, peer: SimulatedPeer) -> End:
-        link = peer.next_link
-        peer.next_link += 1
-        return End(peer.index, peer.incarnation, link)
-
-    def _close(self, peer: SimulatedPeer, link: LinkId) -> None:
-        connection = peer.connections.pop(link, None)
-        if connection is not None:
-            self._send_close(peer, connection)
-
-    def _send_close(self, peer: SimulatedPeer, connection: Connection) -> None:
-        connection.open = False
-        other, model = connection.other_end(peer.index)
-        arrivals = model.arrivals(40, self.now_us)
-        if arrivals and not self.is_cut(peer.index, other.peer):
-            self._push(arrivals[0], _CLOSED, other.peer, other.incarnation, other.link)
 
     # ================================================================ disks and signatures
 
@@ -902,7 +788,7 @@ class Cluster:
         delay_us = self._chances.of(peer.index, "disk").between(*self._store_delay_us)
         store.last_landing_us = max(store.last_landing_us, self.now_us + delay_us)
         store.pending.append(persist)
-        self._push(store.last_landing_us, _LANDED, peer.index, peer.incarnation, persist.token)
+        self._scheduler.schedule(store.last_landing_us, WRITE_DONE, peer, persist.token)
 
     def _land(self, peer: SimulatedPeer) -> None:
         store = peer.store
@@ -927,7 +813,7 @@ class Cluster:
         delay_us = self._chances.of(peer.index, "checks").between(*self._verify_delay_us)
         # Handed in later, even without a delay: the other outputs of this step come first.
         what = self._hearing_from, verified
-        self._push(self.now_us + delay_us, _VERIFIED, peer.index, peer.incarnation, what)
+        self._scheduler.schedule(self.now_us + delay_us, VERIFIED, peer, what)
 
     # ================================================================ submits
 
@@ -948,7 +834,7 @@ class Cluster:
         self._next_submit += 1
         pending = PendingSubmit(token, peer, instructions)
         self._pending[index, token] = pending
-        self._trace.update(_TRACE(self.now_us, index, 255, token))
+        self._scheduler.record(index, SUBMIT, token)
         self._give(peer, gossip.Submit(token, instructions, approval, call, is_urgent))
         return pending
 
@@ -980,7 +866,7 @@ class Cluster:
         peer = SimulatedPeer(self, index, keypair)
         peer.dialable = self.usually_dialable is None or index in self.usually_dialable
         self.peers.append(peer)
-        self._addresses[_address(index)] = index
+        self._network.listen(peer)
         return peer
 
     def _keypair(self, index: int) -> Keypair:
@@ -999,7 +885,7 @@ class Cluster:
             peer.network,
             peer.keypair,
             random=self._random.child(f"peer {peer.index} life {peer.incarnation}"),
-            bootstrap=[_address(contact) for contact in contacts],
+            bootstrap=[address_of(contact) for contact in contacts],
             stored=peer.store.copy(),
             alone=alone,
             config=self.config,
@@ -1057,10 +943,6 @@ class Cluster:
         if type(index) is not int or not 0 <= index < len(self.peers):
             raise UsageError(f"there is no peer {index!r}; peers are 0 to {len(self.peers) - 1}")
         return self.peers[index]
-
-
-def _address(index: int) -> Address:
-    return str(index).encode()
 
 
 def _call(method: str, index: int, command: object, client_id: int | None) -> str:

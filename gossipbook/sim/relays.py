@@ -12,13 +12,15 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Protocol
 
 from gossipbook.gossip import interface as gossip
 from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.tunnels import BURST_US, CALL_AGAIN_US, WAIT_US
 from gossipbook.identity import PeerId
 from gossipbook.sim.connection import Connection
+from gossipbook.sim.counters import ClusterCounters
+from gossipbook.sim.network import Network
+from gossipbook.sim.scheduler import Scheduler
 from gossipbook.sim.simulated_peer import SimulatedPeer
 
 
@@ -62,30 +64,21 @@ class _Junction:
     relayed_bytes: int = 0
 
 
-class _Cluster(Protocol):
-    """The clock, the peers and the connections of a cluster, as far as tunnels use them."""
-
-    now_us: int
-    peers: list[SimulatedPeer]
-    counters: Any
-    _addresses: dict[gossip.Address, int]
-
-    def call_at(self, delay_s: float, action: Callable[[], None]) -> None: ...
-    def is_cut(self, sender: int, receiver: int) -> bool: ...
-    def _is_cut_in_a_direction(self, index: int, other: int) -> bool: ...
-    def _can_dial(self, index: int, target: int) -> bool: ...
-    def _handshake_us(self, index: int, target: int) -> int: ...
-    def _new_connection(self, peer: SimulatedPeer, target: SimulatedPeer) -> Connection: ...
-    def _give(self, peer: SimulatedPeer, what: gossip.Input) -> None: ...
-    def _send(self, peer: SimulatedPeer, connection: Connection, send: gossip.Send) -> None: ...
-    def _send_close(self, peer: SimulatedPeer, connection: Connection) -> None: ...
-
-
 class Relays:
     """All tunnels of a cluster."""
 
-    def __init__(self, cluster: _Cluster) -> None:
-        self._cluster = cluster
+    def __init__(
+        self,
+        *,
+        network: Network,
+        scheduler: Scheduler,
+        counters: ClusterCounters,
+        deliver: Callable[[SimulatedPeer, gossip.Input], None],
+    ) -> None:
+        self._network = network
+        self._scheduler = scheduler
+        self._counters = counters
+        self._deliver = deliver
         self._junctions: dict[int, _Junction] = defaultdict(_Junction)
 
     def relayed(self, relay: SimulatedPeer) -> tuple[int, int]:
@@ -107,16 +100,15 @@ class Relays:
 
     def open(self, peer: SimulatedPeer, request: gossip.OpenTunnel) -> None:
         """Dial the relay. ``LinkUp`` or ``TunnelFailed`` follows within the request's timeout."""
-        cluster, leg = self._cluster, _Leg(peer, peer.peer_id, peer.incarnation, request)
-        cluster.call_at(request.timeout_us / 1e6, lambda: self._fail(leg))
-        index = cluster._addresses.get(request.address)
-        if index is not None and cluster._can_dial(peer.index, index):
-            relay = cluster.peers[index]
-            delay_us = cluster._handshake_us(peer.index, index)
-            cluster.call_at(delay_us / 1e6, lambda: self._arrive(relay, leg))
+        leg = _Leg(peer, peer.peer_id, peer.incarnation, request)
+        self._scheduler.call_later(request.timeout_us, lambda: self._fail(leg))
+        relay = self._network.peer_at(request.address)
+        if relay is not None and self._network.can_dial(peer, relay):
+            delay_us = self._network.handshake_us(peer, relay)
+            self._scheduler.call_later(delay_us, lambda: self._arrive(relay, leg))
 
     def _arrive(self, relay: SimulatedPeer, leg: _Leg) -> None:
-        if not (leg.is_opening and self._cluster._can_dial(leg.peer.index, relay.index)):
+        if not (leg.is_opening and self._network.can_dial(leg.peer, relay)):
             return
         if not self._admits(relay, leg):
             self._fail(leg)
@@ -124,15 +116,14 @@ class Relays:
         legs, pair = self._junctions[relay.index].legs, _pair(leg)
         if pair in legs:
             self._end(relay, legs[pair])
-        legs[pair], leg.heard_us = leg, self._cluster.now_us
+        legs[pair], leg.heard_us = leg, self._scheduler.now_us
         self._expire(relay, leg)
         other = self._waiting(relay, leg)
         if other is None:
             self._call(relay, leg)
             return
         leg.other, other.other = other, leg
-        hops = leg.peer.index, other.peer.index
-        delay_us = sum(self._cluster._handshake_us(index, relay.index) for index in hops)
+        delay_us = sum(self._network.handshake_us(end.peer, relay) for end in (leg, other))
         self._later(delay_us, relay, leg, self._splice)
 
     def _admits(self, relay: SimulatedPeer, leg: _Leg) -> bool:
@@ -155,21 +146,21 @@ class Relays:
         if leg.other is None and not leg.is_opening:
             self._end(relay, leg)
         elif leg.other is None:
-            self._cluster._give(relay, gossip.TunnelRequested(*_pair(leg)))
+            self._deliver(relay, gossip.TunnelRequested(*_pair(leg)))
             self._later(CALL_AGAIN_US, relay, leg, self._call)
 
     def _splice(self, relay: SimulatedPeer, leg: _Leg) -> None:
         """The end-to-end handshake is over: give both witnesses their link."""
-        cluster, other = self._cluster, leg.other
+        other = leg.other
         assert other is not None
-        if any(cluster._is_cut_in_a_direction(end.peer.index, relay.index) for end in (leg, other)):
+        if any(self._network.is_cut_either_way(end.peer, relay) for end in (leg, other)):
             return  # both time out
         if not (leg.is_opening and other.is_opening):
             self._end(relay, leg)
             return
         ups = []
         for near, far in ((leg, other), (other, leg)):
-            near.connection = connection = cluster._new_connection(near.peer, relay)
+            near.connection = connection = self._network.new_connection(near.peer, relay)
             near.is_answered, connection.beyond = True, far.peer.index
             link, relay_link = (end.link for end in connection.ends)
             near.peer.connections[link] = connection
@@ -178,19 +169,19 @@ class Relays:
             up = gossip.LinkUp(link, far.peer.peer_id, None, False, process, relay.peer_id)
             ups.append((near.peer, up))
         for peer, up in ups:
-            cluster._give(peer, up)
+            self._deliver(peer, up)
 
     def _fail(self, leg: _Leg) -> None:
         if leg.is_opening:
             leg.is_answered = True
             failed = gossip.TunnelFailed(leg.request.witness, leg.request.relay)
-            self._cluster._give(leg.peer, failed)
+            self._deliver(leg.peer, failed)
 
     # ---------------------------------------------------------------- copying and closing
 
     def forward(self, relay: SimulatedPeer, link: LinkId, data: bytes) -> None:
         """Copy a frame that has come over a leg to the other leg, within the relay's limits."""
-        junction, now_us = self._junctions[relay.index], self._cluster.now_us
+        junction, now_us = self._junctions[relay.index], self._scheduler.now_us
         leg, config = junction.by_link[link], relay.running.config
         if not relay.running.tunnels.may_relay(*_pair(leg)):
             self._end(relay, leg)
@@ -200,11 +191,9 @@ class Relays:
         def send(relay: SimulatedPeer, leg: _Leg) -> None:
             assert leg.other is not None and leg.other.connection is not None
             junction.relayed_bytes += len(data)
-            self._cluster.counters.relayed_bytes += len(data)
+            self._counters.relayed_bytes += len(data)
             connection = leg.other.connection
-            self._cluster._send(
-                relay, connection, gossip.Send(connection.ends[1].link, data, False)
-            )
+            self._network.send(relay, connection, gossip.Send(connection.ends[1].link, data, False))
 
         pause_us = max(
             leg.rate.take(len(data), config.tunnel_bytes_per_s, now_us),
@@ -218,7 +207,7 @@ class Relays:
         self._later(0, relay, leg, self._end)  # after the frames that came before
 
     def _expire(self, relay: SimulatedPeer, leg: _Leg) -> None:
-        left_us = leg.heard_us + WAIT_US - self._cluster.now_us
+        left_us = leg.heard_us + WAIT_US - self._scheduler.now_us
         if left_us > 0:
             self._later(left_us, relay, leg, self._expire)
         else:
@@ -233,8 +222,8 @@ class Relays:
             del junction.legs[_pair(end)]
             if end.connection is not None:
                 del junction.by_link[end.connection.ends[1].link]
-                self._cluster._send_close(relay, end.connection)
-            elif not self._cluster.is_cut(relay.index, end.peer.index):
+                self._network.send_close(relay, end.connection)
+            elif not self._network.partition.cuts(relay.index, end.peer.index):
                 self._fail(end)
 
     def _later(
@@ -250,7 +239,7 @@ class Relays:
             if self._junctions[relay.index].legs.get(_pair(leg)) is leg:
                 action(relay, leg)
 
-        self._cluster.call_at(delay_us / 1e6, act)
+        self._scheduler.call_later(delay_us, act)
 
 
 def _pair(leg: _Leg) -> tuple[PeerId, PeerId]:

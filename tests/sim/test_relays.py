@@ -8,8 +8,7 @@ from gossipbook.gossip.peering import Pong
 from gossipbook.peer import driver, junction
 from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.membership import Remove
-from gossipbook.sim import cluster as simulator
-from gossipbook.sim import relays
+from gossipbook.sim import network, relays
 
 HOP = gb.Link(latency=(0.025, 0.025))
 
@@ -41,7 +40,7 @@ def hops_of_probes(cluster, count=1):
 
 
 def test_limits_are_those_of_real_peers():
-    simulated = relays.WAIT_US, relays.CALL_AGAIN_US, relays.BURST_US, simulator.SLOW_DIAL_US
+    simulated = relays.WAIT_US, relays.CALL_AGAIN_US, relays.BURST_US, network.SLOW_DIAL_US
     real = junction.WAIT_S, junction.CALL_AGAIN_S, junction.BURST_S, driver.SLOW_DIAL_S
     assert [time_us / 1e6 for time_us in simulated] == list(real)
 

@@ -1,0 +1,224 @@
+"""The simulated network: addresses, dials, connections, frames and partitions.
+
+Each direction of a connection has a ``LinkModel``, which decides whether and when a frame arrives.
+The network turns those decisions into events for the scheduler.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from gossipbook.gossip import interface as gossip
+from gossipbook.gossip.interface import Address, LinkId
+from gossipbook.sim.connection import Connection, End
+from gossipbook.sim.counters import ClusterCounters
+from gossipbook.sim.scheduler import (
+    CLOSED,
+    CONNECTED,
+    CONNECTED_LATE,
+    DIAL_FAILED,
+    FRAME,
+    Scheduler,
+)
+from gossipbook.sim.sent_message import SentMessage
+from gossipbook.sim.simulated_peer import SimulatedPeer
+from gossipbook.transport.link_model import (
+    NO_PARTITION,
+    Chances,
+    LinkModel,
+    Links,
+    link_between,
+    trip_us,
+)
+
+QUEUE_LIMIT_US = 2_000_000
+"""A link with limited bandwidth drops a droppable frame that would be queued longer than this."""
+SLOW_DIAL_US = 20_000_000
+"""The time for which a dial continues after its timeout; one per address, as in the driver."""
+CLOSE_BYTES = 40
+"""The size of the packet that closes a connection."""
+
+
+class Network:
+    """The connections between the peers of a cluster.
+
+    ``peers`` is the cluster's own list, which grows as peers join. ``deliver`` passes an input to
+    a peer's protocol.
+    """
+
+    def __init__(
+        self,
+        *,
+        links: Links,
+        peers: Sequence[SimulatedPeer],
+        scheduler: Scheduler,
+        chances: Chances,
+        counters: ClusterCounters,
+        deliver: Callable[[SimulatedPeer, gossip.Input], None],
+    ) -> None:
+        self.links = links
+        self.partition = NO_PARTITION
+        self.message_hooks: list[Callable[[SentMessage], object]] = []
+        self._listeners: dict[Address, SimulatedPeer] = {}
+        self._peers = peers
+        self._scheduler = scheduler
+        self._chances = chances
+        self._counters = counters
+        self._deliver = deliver
+
+    # ---------------------------------------------------------------- topology
+
+    def listen(self, peer: SimulatedPeer) -> None:
+        """Register a new peer under its address."""
+        self._listeners[address_of(peer.index)] = peer
+
+    def peer_at(self, address: Address) -> SimulatedPeer | None:
+        """Return the peer with this address, or None for one that an adversary has made up."""
+        return self._listeners.get(address)
+
+    def set_links(self, links: Links) -> None:
+        """Change the properties of all links, including those of open connections."""
+        self.links = links
+        for peer in self._peers:
+            for connection in peer.connections.values():
+                (near, far), (there, back) = connection.ends, connection.models
+                connection.models = (
+                    there.successor(link_between(links, near.peer, far.peer)),
+                    back.successor(link_between(links, far.peer, near.peer)),
+                )
+
+    def is_cut_either_way(self, peer: SimulatedPeer, other: SimulatedPeer) -> bool:
+        """Return whether the partition blocks at least one direction between two peers."""
+        cuts = self.partition.cuts
+        return cuts(peer.index, other.index) or cuts(other.index, peer.index)
+
+    def can_dial(self, peer: SimulatedPeer, target: SimulatedPeer) -> bool:
+        """Return whether neither NAT nor the partition blocks a dial from a peer to ``target``."""
+        return target.dialable and not self.is_cut_either_way(peer, target)
+
+    # ---------------------------------------------------------------- frames
+
+    def send(self, peer: SimulatedPeer, connection: Connection, send: gossip.Send) -> None:
+        """Send a frame over a connection: schedule its arrivals, and call the message hooks."""
+        now_us = self._scheduler.now_us
+        other, model = connection.other_end(peer.index)
+        if send.droppable and model.busy_until_us > now_us + QUEUE_LIMIT_US:
+            self._counters.messages_dropped += 1
+            return
+        arrive_us = self._arrival_times_us(model, peer, send, other)
+        frame = (peer.index, other.link, send.data)
+        for at_us in arrive_us:
+            self._scheduler.push(at_us, FRAME, other.peer, other.incarnation, frame)
+        if self.message_hooks:
+            arrives_s = tuple([at_us / 1_000_000 for at_us in arrive_us])
+            message = SentMessage(peer.index, other.peer, now_us / 1_000_000, arrives_s, send.data)
+            for hook in self.message_hooks:
+                hook(message)
+
+    def _arrival_times_us(
+        self, model: LinkModel, peer: SimulatedPeer, send: gossip.Send, other: End
+    ) -> tuple[int, ...]:
+        """Count a frame that is sent now, and return its arrival times: none if it is lost."""
+        counters, size_bytes = self._counters, len(send.data)
+        counters.messages += 1
+        counters.message_bytes += size_bytes
+        arrivals = model.arrivals(size_bytes, self._scheduler.now_us)
+        if not arrivals:
+            counters.messages_lost += 1
+            return ()
+        if self.partition.cuts(peer.index, other.peer):
+            counters.messages_cut += 1
+            return ()
+        receiver = self._peers[other.peer]
+        if receiver.incarnation != other.incarnation:
+            if receiver.alive:  # it has restarted, and answers the stale connection with a reset
+                self._scheduler.schedule(arrivals[0], CLOSED, peer, send.link)
+            counters.messages_cut += 1
+            return ()
+        return arrivals
+
+    # ---------------------------------------------------------------- dials
+
+    def dial(self, peer: SimulatedPeer, address: Address, timeout_us: int) -> None:
+        """Start a dial. A handshake that outlasts the timeout is reported as failed, and may still
+        complete within ``SLOW_DIAL_US``."""
+        scheduler, target = self._scheduler, self.peer_at(address)
+        deadline_us = scheduler.now_us + timeout_us
+        ends_us = given_up_us = deadline_us + SLOW_DIAL_US
+        if target is not None and self.can_dial(peer, target):
+            ends_us = min(ends_us, scheduler.now_us + self.handshake_us(peer, target))
+            if ends_us <= deadline_us:
+                kind = CONNECTED if target.alive else DIAL_FAILED
+                scheduler.schedule(ends_us, kind, peer, address)
+                return
+        scheduler.schedule(deadline_us, DIAL_FAILED, peer, address)
+        if target is not None and peer.slow_dials.get(address, 0) <= deadline_us:
+            peer.slow_dials[address] = ends_us
+            if ends_us < given_up_us:
+                scheduler.schedule(ends_us, CONNECTED_LATE, peer, address)
+
+    def handshake_us(self, peer: SimulatedPeer, target: SimulatedPeer) -> int:
+        """Draw the duration of a handshake: three one-way trips, for TCP, TLS and signed hellos."""
+        link = link_between(self.links, peer.index, target.index)
+        return 3 * trip_us(link, self._chances.of(peer.index, target.index))
+
+    def fail_dial(self, peer: SimulatedPeer, address: Address) -> None:
+        """Report a failed dial to the peer that started it."""
+        reason = f"nobody answers at {gossip.shown(address)}"
+        self._deliver(peer, gossip.DialFailed(address, reason))
+
+    def complete_dial(self, peer: SimulatedPeer, address: Address) -> bool:
+        """Finish a dial's handshake, and return whether it established a connection."""
+        target = self._listeners[address]
+        is_reached = target.alive and self.can_dial(peer, target)
+        if not is_reached or target.network != peer.network:
+            return False
+        peer.slow_dials.pop(address, None)
+        connection = self.new_connection(peer, target)
+        near, far = connection.ends
+        peer.connections[near.link] = connection
+        target.connections[far.link] = connection
+        own_address = address_of(peer.index)
+        for local, remote, remote_address in ((far, near, own_address), (near, far, address)):
+            remote_id, process = self._peers[remote.peer].peer_id, remote.incarnation.to_bytes(8)
+            up = gossip.LinkUp(
+                local.link, remote_id, remote_address, local is near, process=process
+            )
+            self._deliver(self._peers[local.peer], up)
+        return True
+
+    # ---------------------------------------------------------------- connections
+
+    def new_connection(self, peer: SimulatedPeer, target: SimulatedPeer) -> Connection:
+        """Return a connection with a new link id at each end. The caller registers it."""
+        models = self._model(peer.index, target.index), self._model(target.index, peer.index)
+        return Connection((_new_end(peer), _new_end(target)), models)
+
+    def close(self, peer: SimulatedPeer, link: LinkId) -> None:
+        """Close one of a peer's links, if it still exists."""
+        connection = peer.connections.pop(link, None)
+        if connection is not None:
+            self.send_close(peer, connection)
+
+    def send_close(self, peer: SimulatedPeer, connection: Connection) -> None:
+        """Mark a connection as closed, and notify its other end. The notification can be lost."""
+        connection.open = False
+        other, model = connection.other_end(peer.index)
+        arrivals = model.arrivals(CLOSE_BYTES, self._scheduler.now_us)
+        if arrivals and not self.partition.cuts(peer.index, other.peer):
+            self._scheduler.push(arrivals[0], CLOSED, other.peer, other.incarnation, other.link)
+
+    def _model(self, sender: int, receiver: int) -> LinkModel:
+        link = link_between(self.links, sender, receiver)
+        return LinkModel(link, self._chances.of(sender, receiver))
+
+
+def address_of(index: int) -> Address:
+    """Return the address of the peer with this index."""
+    return str(index).encode()
+
+
+def _new_end(peer: SimulatedPeer) -> End:
+    link = peer.next_link
+    peer.next_link += 1
+    return End(peer.index, peer.incarnation, link)
