@@ -1,15 +1,15 @@
-"""The upgrade from 0.3: decides when witnesses finalize the upgrade seal.
+"""Upgrade activation: decides when witnesses finalize the upgrade seal.
 
-0.3 cannot follow that seal, so a witness is *ready* for it only if one of these holds:
+Release 0.3 cannot follow that seal, so a witness is *ready* for it only if one of these holds:
 
 - It has had no link to a 0.3 peer for ten minutes, or since it started in a new network.
 - Every member is linked to it, and is upgraded.
 - Its operator has approved ``Upgrade``, or a listing has a quorum.
 
 Pings announce readiness. A leader proposes the upgrade seal once a quorum is ready. If that fails,
-it proposes plain seals for a while, so a witness that lies about its readiness cannot stall
+it proposes plain seals for a while, so a witness that misreports its readiness cannot stall
 finality, unless it and the witnesses that still run 0.3 exceed the tolerated faults together.
-Safety depends on none of this: to consensus the upgrade seal is a value like any other.
+None of this affects safety: to consensus the upgrade seal is a value like any other.
 
 Until then each witness repeats the approvals that checkpoints drop (``replica/own_approvals.py``).
 """
@@ -26,8 +26,10 @@ from gossipbook.replica.own_approvals import OwnApprovals
 from gossipbook.replica.replica import Replica
 from gossipbook.signing.own_log import OwnLog
 
-CALM_US = 600_000_000
-"""Long enough for a 0.3 peer that is merely being restarted to come back."""
+QUIET_PERIOD_US = 600_000_000
+"""The time without a link to a 0.3 peer after which a witness is ready. It is long enough for such
+a peer to finish a restart.
+"""
 
 RETRY_US = 5_000_000
 LONGEST_RETRY_US = 600_000_000
@@ -36,7 +38,7 @@ finality a view timeout."""
 
 
 class Activation:
-    """This witness's readiness for the upgrade seal, and that of the others."""
+    """Tracks which witnesses are ready for the upgrade seal, and decides when to propose it."""
 
     def __init__(
         self,
@@ -55,7 +57,7 @@ class Activation:
         self._peering = peering
         self._own = own
         self.is_ready = False
-        self._calm_us: int | None = None  # from when on no 0.3 peer has been seen for long enough
+        self._quiet_until_us: int | None = None  # the end of the quiet period
         self._proposed_number = 0  # the seal for which we last proposed the upgrade
         self._pause_us = 0
         self._retry_us = 0
@@ -63,14 +65,14 @@ class Activation:
         self._approvals = OwnApprovals(replica, own_id)
 
     def look(self) -> None:
-        """At the end of each step: announce a change of readiness, and repeat dropped approvals."""
+        """Announce a change of readiness, and resubmit approvals that a checkpoint has dropped."""
         replica = self._replica
         self._approvals.read_log()
         position = replica.sealed.number, replica.checkpoints[-1].number
         if position != self._repeated_at and self._may_sign:
             self._repeated_at = position
             self._repeat_approvals()
-        is_ready = not replica.is_upgraded and self._judge_readiness()
+        is_ready = not replica.is_upgraded and self._evaluate_readiness()
         if is_ready != self.is_ready:
             self.is_ready = is_ready
             self._peering.announce(Capability.READY, is_ready, at_once=not replica.is_upgraded)
@@ -90,27 +92,27 @@ class Activation:
         if not self._may_propose:
             return False
         if self._is_new_network and not self._approvals.requests_upgrade:
-            return False  # its first seal will do
+            return False  # the first seal will be the upgrade seal anyway
         return len(self._ready_witnesses()) >= self._replica.sealed.membership.quorum
 
     def upgraded(self, seal: Seal, view: int) -> Seal:
-        """Return the seal to propose in this view: the draft, or its upgrade."""
+        """Return the seal to propose in this view: the draft, or an upgrade seal made from it."""
         membership = self._replica.sealed.membership
-        # One of the first f + 1 leaders is correct. If it has failed, so would the later ones.
+        # One of the first f + 1 leaders is correct. If its proposal failed, so would later ones.
         is_early = view <= len(membership.witnesses) - membership.quorum
         if (self._may_propose and self._is_new_network) or (self.is_due and is_early):
-            return UpgradeSeal.of(seal, self._replica.genesis.network_id, *self._sums())
+            return UpgradeSeal.of(seal, self._replica.genesis.network_id, *self._totals_digest())
         return seal
 
     def note_proposal(self, seal: UpgradeSeal) -> None:
-        """Begin the pause that follows if this proposal of ours fails."""
+        """Start the backoff that applies if our proposal of the upgrade seal fails."""
         self._proposed_number = seal.number
         self._pause_us = min(2 * self._pause_us or RETRY_US, LONGEST_RETRY_US)
         self._retry_us = self._outbox.now_us + self._pause_us
 
     def accepts(self, seal: UpgradeSeal) -> bool:
         """Return whether this witness would vote for this upgrade seal."""
-        return self.is_ready and (seal.sums_since, seal.sums_digest) == self._sums()
+        return self.is_ready and (seal.sums_since, seal.sums_digest) == self._totals_digest()
 
     @property
     def _may_propose(self) -> bool:
@@ -120,7 +122,7 @@ class Activation:
             and self._replica.sealed.number >= self._proposed_number
         )
 
-    def _sums(self) -> tuple[int, bytes]:
+    def _totals_digest(self) -> tuple[int, bytes]:
         self._settling.settle_for_seal()  # a checkpoint may be due
         return self._replica.past.digest_at(self._replica.checkpoints[-1].number)
 
@@ -130,19 +132,19 @@ class Activation:
     def _is_new_network(self) -> bool:
         return self._replica.sealed.number <= self._replica.genesis.first_seal
 
-    def _judge_readiness(self) -> bool:
+    def _evaluate_readiness(self) -> bool:
         replica, now_us = self._replica, self._outbox.now_us
-        if self._calm_us is None:
-            self._calm_us = now_us if self._is_new_network else now_us + CALM_US
+        if self._quiet_until_us is None:
+            self._quiet_until_us = now_us if self._is_new_network else now_us + QUIET_PERIOD_US
         if any(link.is_outdated for link in self._peering.links.values()):
-            self._calm_us = now_us + CALM_US
+            self._quiet_until_us = now_us + QUIET_PERIOD_US
         membership = replica.sealed.membership
         if self._own_id not in membership.witnesses or replica.sealed.listed:
             return False
         if not (replica.has_begun and replica.past.is_agreed):
             return False
         return (
-            now_us >= self._calm_us
+            now_us >= self._quiet_until_us
             or self._approvals.requests_upgrade
             or self._are_all_upgraded()
             or any(not listing.missing for listing in replica.table.pending(membership.quorum))

@@ -1,9 +1,9 @@
-"""Brings votes and seals to the disk and to the others, and takes in what is final.
+"""Consensus engine: persists and broadcasts votes, and commits finalized seals.
 
-``sealing`` has the rules of the agreement. A vote is on the disk, with all that it rests on, before
-it leaves and before it counts here. Witnesses send their votes to all witnesses; everybody else
-gets each seal with its certificate. A peer that has missed something learns of it by the next vote,
-or by the seal number that every ``Compare`` carries. Nothing is sent while nothing waits.
+``voting.py`` has the rules. A vote is persisted, with everything that justifies it, before it is
+sent or counted. Witnesses send their votes to all witnesses; other peers receive each seal with its
+certificate. A peer detects that it has missed a message from the next vote, or from the seal number
+in every ``Compare``. No messages are sent while there is nothing to seal.
 """
 
 from collections.abc import Sequence
@@ -53,16 +53,17 @@ from gossipbook.signing.guard import Permission
 from gossipbook.sync.state_sync import Joining
 from gossipbook.sync.trade_totals import AgreedSums
 
-VOTES_A_TOKEN = 16
-"""A link may make us check so many signatures for one question of its budget: 0.2 s of each second
-at most."""
+VOTES_PER_TOKEN = 16
+"""The signature checks that one token of a link's rate limit pays for. This bounds the cost of a
+link to 0.2 s of processor time per second.
+"""
 FIRST_RESENDS = 3
 """The first resend in a view goes to this many witnesses of the mesh; their answers usually fill
 the gap. Later ones go to all."""
 
 
 class Witnessing:
-    """The agreement under way, and the seals that are final."""
+    """Runs consensus on the next seal, and exchanges finalized seals with linked peers."""
 
     def __init__(
         self,
@@ -99,16 +100,16 @@ class Witnessing:
         self._activation = activation
         self._agreed_sums = agreed_sums
         self._pace = pace
-        self._has_news = False
+        self._has_new_input = False
         self._seen_changes = 0
-        self._not_before_us = 0  # the next seal begins no earlier
-        self._told_us = 0  # when all votes were last told
-        self._fetched_us = -NEVER  # when entries of a seal were last asked for
-        self._hurry_until = 0  # seals up to this number may be empty
-        self._ask: Link | None = None  # it knows of a seal or a vote that we have not seen
-        self._highest_voted = 0  # the highest seal number in the votes of the link to ask
-        self._membership: Membership | None = None  # as we knew it last
-        self._began_us = NEVER  # when this life did
+        self._not_before_us = 0  # the earliest start of the next seal
+        self._resent_us = 0  # when votes were last resent
+        self._fetched_us = -NEVER  # when the entries of a seal were last requested
+        self._empty_seals_until = 0  # seals up to this number may be empty
+        self._link_to_ask: Link | None = None  # a link that has a seal or vote that we lack
+        self._highest_voted = 0  # the highest seal number in that link's votes
+        self._membership: Membership | None = None  # as of the previous seal
+        self._began_us = NEVER  # when this process started
         self._next_seal = NextSeal(replica)
         self.timeouts = seal_timeouts(config, (), 0)
         self.sealing = Sealing(own_id, self, self.timeouts.view_us)
@@ -131,19 +132,19 @@ class Witnessing:
             diagnose=self.attendance.diagnose,
         )
         self._backlog = SealFetching(replica=replica, config=config, outbox=outbox, peering=peering)
-        outbox.add_timer("seal", self.go_on)
-        outbox.add_timer("seal an end", self.go_on)
-        outbox.add_timer("seal fetch", self.go_on)
+        outbox.add_timer("seal", self._advance)
+        outbox.add_timer("seal expiry", self._advance)
+        outbox.add_timer("seal fetch", self._advance)
         outbox.add_timer("ask seals", self._ask_seals)
 
     @property
     def witnesses(self) -> tuple[PeerId, ...]:
-        """The witnesses that decide on the next seal."""
+        """The witnesses that decide the next seal."""
         return self._replica.sealed.membership.witnesses
 
     @property
     def quorum(self) -> int:
-        """The number of them that is enough."""
+        """The number of votes that a certificate needs."""
         return self._replica.sealed.membership.quorum
 
     @property
@@ -152,33 +153,37 @@ class Witnessing:
         return self.stalls.is_stalled
 
     def begin(self, *, after_seal: bool = False) -> None:
-        """On to the next seal: after one, or after a checkpoint that we took over."""
+        """Start consensus on the next seal, after a seal was committed or a checkpoint
+        installed."""
         latest = self._replica.sealed.number
         self.sealing.begin(latest + 1, self.witnesses, self.quorum)
         self._adapt_timeouts()
-        self._has_news = True
+        self._has_new_input = True
         before, self._membership = self._membership, self._replica.sealed.membership
         if before is not None:
-            self._look_at_members(before, after_seal=after_seal)
+            self._on_membership(before, after_seal=after_seal)
         ahead = [link for link in self._peering.links.values() if link.seal_number > latest]
-        if ahead and self._ask is None:
+        if ahead and self._link_to_ask is None:
             source = self._backlog.source
             self._ask_soon(source if source and source in ahead else self._random.choice(ahead))
 
     def _adapt_timeouts(self) -> None:
-        """Follow the nearest quorum. Once every leader has failed, follow the slowest witness: a
-        near one may answer pings and withhold its votes."""
+        """Adapt the timeouts to the nearest quorum, or to the slowest witness once every leader has
+        failed: a nearby Byzantine witness may answer pings and withhold its votes.
+        """
         has_rotated = self.sealing.view >= len(self.witnesses)
         needed = len(self.witnesses) if has_rotated else self.quorum - 1
         round_trips_us = [link.round_trip_us for link in self._witness_links()]
         self.timeouts = seal_timeouts(self._config, round_trips_us, needed)
         self.sealing.patience_us = self.timeouts.view_us
 
-    # ---------------------------------------------------------------- the start
+    # ---------------------------------------------------------------- startup
 
     def restore(self, stored: StoredState, *, is_new: bool) -> None:
-        """Take the votes of the store; its seals have been taken in. ``is_new``: nobody has seen
-        our key yet, so we cannot have voted."""
+        """Restore the stored votes; the replica has already applied the stored seals.
+
+        ``is_new`` means that the key has never been used, so it cannot have voted.
+        """
         self.begin()
         number = self.sealing.number
         self.sealing.seals = {seal.id: seal for seal in stored.seals if seal.number >= number}
@@ -195,23 +200,24 @@ class Witnessing:
             self._vote_from(1)
 
     def forget(self) -> None:
-        """Our store is an old one: we may have voted, and do not know how."""
+        """Stop voting because the store is stale: it may lack votes that this key has cast."""
         self._vote_from(NEVER)
 
     def _vote_from(self, number: int) -> None:
-        """Vote on this seal and later ones; the store remembers it over restarts. After its last
-        word a witness never votes."""
+        """Persist the first seal number to vote on. A witness that has signed its last word never
+        votes again.
+        """
         if self.sealing.votes_from != number and self.sealing.votes_from < SAID:
             self.sealing.votes_from = number
             self._saver.add_write(Write(votes_from=number))
-            self._has_news = True
+            self._has_new_input = True
 
-    # ---------------------------------------------------------------- what the logs say
+    # ---------------------------------------------------------------- proposals
 
     def draft(self) -> Seal | None:
         if self._outbox.now_us < self._not_before_us:
             return None
-        may_be_empty = self._hurries or self._seals_an_end
+        may_be_empty = self._allows_empty_seal or self._must_seal_expiry
         if not may_be_empty and self._replica.oldest_unsealed_ms() is None:
             return None
         seal = self._next_seal.draft(
@@ -222,7 +228,7 @@ class Witnessing:
         return self._activation.upgraded(seal, self.sealing.view)
 
     def might_propose(self, seal: Seal) -> bool:
-        may_be_empty = self._hurries or self._next_seal.ends_order_by(seal.time_ms)
+        may_be_empty = self._allows_empty_seal or self._next_seal.ends_order_by(seal.time_ms)
         if isinstance(seal, UpgradeSeal):
             if self._replica.is_upgraded or not self._activation.accepts(seal):
                 return False
@@ -239,70 +245,70 @@ class Witnessing:
         return seal.time_ms < self._outbox.local_ms - self.timeouts.max_age_ms
 
     @property
-    def _hurries(self) -> bool:
-        return self._replica.sealed.number < self._hurry_until
+    def _allows_empty_seal(self) -> bool:
+        return self._replica.sealed.number < self._empty_seals_until
 
     @property
-    def _seals_an_end(self) -> bool:
-        """Whether nothing waits but an order whose time is over: an empty seal makes that final.
+    def _must_seal_expiry(self) -> bool:
+        """Whether an empty seal is needed to finalize the expiry of an order.
 
-        If too few others are linked, the end waits for the next entry: an agreement that cannot end
-        would only hold that up.
+        Without a linked quorum, the expiry waits for the next entry: a consensus round that cannot
+        finish would only delay that entry.
         """
-        agreeing = self._present
+        present = self._present
         return (
-            agreeing >= self.quorum
+            present >= self.quorum
             and self._replica.oldest_unsealed_ms() is None
             and self._next_seal.ends_order_by(self._outbox.local_ms)
         )
 
-    # ---------------------------------------------------------------- going on
+    # ---------------------------------------------------------------- voting
 
     def look(self) -> None:
-        """At the end of each step: entries or votes may have come that the agreement waited for."""
+        """Advance consensus if the step has brought new entries or votes."""
         replica = self._replica
         if not replica.has_witnesses or self._peering.has_left:
             return
         if self._began_us == NEVER:
             self._began_us = self._outbox.now_us
             self.attendance.restart_timers()
-        if not self._hurries and not replica.is_upgraded and self._activation.is_due:
-            self._hurry_until, self._has_news = replica.sealed.number + 1, True
+        if not self._allows_empty_seal and not replica.is_upgraded and self._activation.is_due:
+            self._empty_seals_until, self._has_new_input = replica.sealed.number + 1, True
         if replica.change_count != self._seen_changes:
             self._seen_changes = replica.change_count
-            self._has_news |= self.sealing.since_us is not None or bool(self.sealing.votes)
+            self._has_new_input |= self.sealing.since_us is not None or bool(self.sealing.votes)
             if self._outbox.due_us("seal") is None:
                 self._schedule(is_first=True)
             self.stalls.watch()
         if self.sealing.votes_from == NEVER and self._own_id in self.witnesses:
-            self._remember_by_others()
-        if self._has_news:
-            self.go_on()
+            self._find_safe_seal_number()
+        if self._has_new_input:
+            self._advance()
 
-    def go_on(self) -> None:
-        """Sign what may be signed, and take in what is final."""
-        self._has_news = False
+    def _advance(self) -> None:
+        """Sign every vote that the rules permit, and commit every decided seal."""
+        self._has_new_input = False
         now_us = self._outbox.now_us
         if self.sealing.since_us is None or self.timeouts.view_us > self._config.seal_patience_us:
             self._adapt_timeouts()
         while True:
-            if self._take_decided() or self._count_early_seal():
+            if self._commit_decided() or self._count_early_seal():
                 continue
-            knows_itself = self._permission.is_confirmed or self._permission.is_forked
-            vote = self.sealing.next_vote(now_us) if knows_itself else None
+            is_head_checked = self._permission.is_confirmed or self._permission.is_forked
+            vote = self.sealing.next_vote(now_us) if is_head_checked else None
             if vote is None:
                 break
             self._sign(vote)
         since_us = self.sealing.since_us
-        if since_us is not None and now_us >= self._tell_again_us(since_us):
-            self._resend_votes(is_first=self._told_us <= since_us)
+        if since_us is not None and now_us >= self._next_resend_us(since_us):
+            self._resend_votes(is_first=self._resent_us <= since_us)
         self._fetch_proposed()
         self._schedule()
 
     def _resend_votes(self, *, is_first: bool) -> None:
         """Send all votes of this view again, since some may have been lost. Witnesses outside our
         mesh always get them: we may be their only path to the others."""
-        self._told_us = self._outbox.now_us
+        self._resent_us = self._outbox.now_us
         self._adapt_timeouts()
         links = self._witness_links()
         if is_first:
@@ -310,11 +316,12 @@ class Witnessing:
             outside = [link for link in links if not self._peering.is_in_mesh(link)]
             links = outside + random_subset(inside, FIRST_RESENDS, self._random)
         for link in links:
-            self._tell_votes(link)
+            self._send_votes(link)
 
     def _fetch_proposed(self) -> None:
-        """Request the entries that keep us from accepting a proposal. Whoever accepted it holds
-        them, and their pushes should have arrived before it."""
+        """Request the missing entries of a proposal from the witnesses that accepted it. Their
+        pushes would normally have arrived before the proposal.
+        """
         if self._outbox.now_us < self._fetched_us + self.timeouts.fetch_us:
             return
         for seal in self.sealing.pending_proposals():
@@ -328,71 +335,74 @@ class Witnessing:
                     self._outbox.after("seal fetch", self.timeouts.fetch_us)
 
     def _schedule(self, *, is_first: bool = False) -> None:
-        """Choose the time to look again if nothing comes. ``is_first``: no draft has been tried
-        with the new entries, which on a long line are old enough when they arrive."""
+        """Set the timer for the next attempt to advance.
+
+        ``is_first`` means that no draft has been tried with the new entries. On a slow link they
+        may already have the minimum age when they arrive.
+        """
         now_us, since_us = self._outbox.now_us, self.sealing.since_us
         if since_us is not None:
-            at_us = self._tell_again_us(since_us)
+            at_us = self._next_resend_us(since_us)
             late_us = self.sealing.late_at_us()
             if late_us is not None and late_us > now_us:
                 at_us = min(at_us, late_us)
             if self.timeouts.view_us > self._config.seal_patience_us:  # the links may recover
                 at_us = min(at_us, now_us + self._config.ping_us)
         elif self._own_id not in self.witnesses:
-            return  # others begin
+            return  # only witnesses start a view
         else:
             oldest_ms = self._replica.oldest_unsealed_ms()
-            if oldest_ms is None and not self._hurries:
+            if oldest_ms is None and not self._allows_empty_seal:
                 self._outbox.reset("seal", None)
-                self._schedule_end()
+                self._schedule_expiry()
                 return
             age_ms = self._outbox.local_ms - (oldest_ms or 0)
             wait_us = max(0, self._pace.min_age_ms() + 1 - age_ms) * 1_000
             at_us = max(now_us + wait_us, self._not_before_us)
-            if at_us <= now_us and not is_first:  # it is old enough, and still cannot be sealed
+            if at_us <= now_us and not is_first:  # old enough, but still not sealable
                 at_us = now_us + self.timeouts.resend_us
         self._outbox.reset("seal", max(at_us, now_us + 1_000))
 
-    def _schedule_end(self) -> None:
-        """Nothing waits. When will an order have ended so long ago that a seal makes it final?"""
+    def _schedule_expiry(self) -> None:
+        """Set the timer for the empty seal that finalizes the next order expiry."""
         replica, outbox = self._replica, self._outbox
         due_ms = self._next_seal.next_end_due_ms()
-        if replica.needs_settling:  # the books may show such an order then
-            outbox.reset("seal an end", outbox.now_us + 2 * self._config.seal_gap_us)
+        if replica.needs_settling:  # pending entries may add expiring orders
+            outbox.reset("seal expiry", outbox.now_us + 2 * self._config.seal_gap_us)
         elif due_ms is None:
-            outbox.reset("seal an end", None)
+            outbox.reset("seal expiry", None)
         else:
             wait_us = (due_ms - outbox.local_ms) * 1_000
-            if wait_us <= 0:  # too few witnesses are here
+            if wait_us <= 0:  # no quorum is linked
                 wait_us = self.timeouts.resend_us
-            outbox.reset("seal an end", outbox.now_us + min(wait_us, LONGEST_HOLD_US))
+            outbox.reset("seal expiry", outbox.now_us + min(wait_us, LONGEST_HOLD_US))
 
-    def _tell_again_us(self, since_us: int) -> int:
-        """Twice as long after the begin of the view each time."""
-        told_us = max(since_us, self._told_us)
-        return told_us + max(self.timeouts.resend_us, told_us - since_us)
+    def _next_resend_us(self, since_us: int) -> int:
+        """Return the time of the next resend, with exponential backoff within a view."""
+        resent_us = max(since_us, self._resent_us)
+        return resent_us + max(self.timeouts.resend_us, resent_us - since_us)
 
     def _sign(self, vote: Vote) -> None:
-        """Write a vote with all that it rests on; then send it."""
+        """Sign a vote, persist it with its seal and justification, and then broadcast it."""
         signed = vote.signed_by(self._keypair, self._replica.genesis.network_id)
         seal = self.sealing.seals.get(vote.value)
         if isinstance(seal, UpgradeSeal):
             self._agreed_sums.pin(seal)
             if vote.kind == ACCEPT and self.sealing.leader(vote.view) == self._own_id:
                 self._activation.note_proposal(seal)
-        rests_on: list[Vote] = []
+        justification: list[Vote] = []
         if vote.kind == FINAL:
             accepted = self.sealing.votes[vote.number][vote.view, ACCEPT, vote.value]
-            rests_on = list(accepted.values())
+            justification = list(accepted.values())
         write = Write(
             asides=[] if seal is None else self._asides(seal),
             seals=[] if seal is None else [seal],
-            votes=[signed, *rests_on],
+            votes=[signed, *justification],
         )
-        self._saver.save_now(write, partial(self._send, signed))
+        self._saver.save_now(write, partial(self._broadcast, signed))
 
     def _asides(self, seal: Seal) -> list[Entry]:
-        """The entries that a seal covers on branches that do not count."""
+        """Return the entries that a seal covers on non-canonical branches of forked logs."""
         asides: list[Entry] = []
         for author, length, head_id in seal.logs:
             log = self._replica.logs.get(author)
@@ -400,10 +410,10 @@ class Witnessing:
                 asides += log.run_to(length, head_id) or ()
         return asides
 
-    def _send(self, vote: Vote) -> None:
-        """The vote is on the disk."""
+    def _broadcast(self, vote: Vote) -> None:
+        """Count our own vote, which has been persisted, and send it to the other witnesses."""
         self.sealing.count([vote])
-        self._has_news = True
+        self._has_new_input = True
         seal = self.sealing.seals.get(vote.value)
         proposes = vote.kind == ACCEPT and self.sealing.leader(vote.view) == self._own_id
         seals = (seal.encode(),) if proposes and seal is not None else ()
@@ -415,19 +425,21 @@ class Witnessing:
         by_peer = self._peering.by_peer
         return [by_peer[witness] for witness in self.witnesses if witness in by_peer]
 
-    # ---------------------------------------------------------------- what is final
+    # ---------------------------------------------------------------- committing seals
 
-    def _take_decided(self) -> bool:
-        """Take in the next seal, if it is final and all that it covers is here."""
+    def _commit_decided(self) -> bool:
+        """Commit the next seal if it is decided and all its entries are here. Return whether it
+        was.
+        """
         decided = self.sealing.decided()
         if decided is None:
             return False
         value, certificate = decided
         seal = self.sealing.seals.get(value)
         if seal is None:
-            return False  # ``_ask_seals`` gets it
+            return False  # ``_ask_seals`` requests it
         if seal.parent != self._replica.sealed.id:
-            return False  # too many witnesses lie: we keep the history that was final first
+            return False  # more than f witnesses are Byzantine: keep the chain that was final first
         if not self._replica.holds(seal):
             self._fetch(seal)
             return False
@@ -445,22 +457,23 @@ class Witnessing:
         self.stalls.on_seal()
         self._settling.schedule()
         if self._replica.watched:
-            self._settling.end_orders()  # the seal may have made the end of an order final
+            self._settling.end_orders()  # the seal may have finalized an expiry
         for link in list(self._peering.links.values()):
             has_voted = link.peer_id in self._replica.sealed.deciders
             if not has_voted and link.seal_number == seal.number - 1:
-                self._show_seals(link)
+                self._send_seals(link)
         return True
 
     def _is_admitted_now(self, after_seal: bool) -> bool:
-        """Whether the latest seal, which admits us, is younger than this life of ours: we cannot
-        have voted in an earlier one. Our clock may have been corrected since."""
+        """Return whether the latest seal, which admits this witness, was made after this process
+        started, allowing for clock error. If so, no earlier process can have voted with this key.
+        """
         seal_age_ms = self._outbox.local_ms - self._replica.sealed.time_ms
-        life_ms = (self._outbox.now_us - self._began_us) // 1_000
-        return after_seal and seal_age_ms + MAX_CLOCK_ERROR_MS < life_ms
+        uptime_ms = (self._outbox.now_us - self._began_us) // 1_000
+        return after_seal and seal_age_ms + MAX_CLOCK_ERROR_MS < uptime_ms
 
-    def _look_at_members(self, before: Membership, *, after_seal: bool) -> None:
-        """Has it changed who may write or decide?"""
+    def _on_membership(self, before: Membership, *, after_seal: bool) -> None:
+        """React to a change of members or witnesses, if there was one."""
         members, witnesses = before.members, before.witnesses
         after = self._replica.sealed.membership
         if (after.members, after.witnesses) == (members, witnesses):
@@ -468,7 +481,7 @@ class Witnessing:
         if self._own_id not in witnesses and self._is_admitted_now(after_seal):
             self._vote_from(1)  # we have just been admitted, and never voted
         elif witnesses != after.witnesses and self.sealing.number < self.sealing.votes_from:
-            self.forget()  # others must say now what we may have voted for
+            self.forget()  # the new witnesses must bound what we may have voted on
         if witnesses != after.witnesses and self._replica.sealed.checkpoint_is_due:
             self._peering.still_need(witnesses)
         self._outbox.emit(MembersChanged(after.members, after.witnesses))
@@ -476,7 +489,7 @@ class Witnessing:
         self._peering.part_with_strangers()
 
     def _fetch(self, seal: Seal) -> None:
-        """Ask for what a final seal covers and is not here, on the branch that it names."""
+        """Request the missing entries of a decided seal, on the branch that the seal commits to."""
         now_us = self._outbox.now_us
         links = [
             link for link in self._peering.links.values() if link.seal_number >= seal.number
@@ -501,51 +514,56 @@ class Witnessing:
         if wanted:
             self._outbox.send(self._random.choice(links).id, GetEntries(tuple(wanted[:64])))
 
-    # ---------------------------------------------------------------- votes and seals of others
+    # ---------------------------------------------------------------- incoming messages
 
     def on_votes(self, link: Link, message: Votes) -> None:
         if not self._replica.has_witnesses:
-            raise ProtocolViolation("there are no witnesses in this network")
+            raise ProtocolViolation("received Votes in a network without witnesses")
         if self._joining.trusted is not None:
-            return  # our user wants us to go on from a certain checkpoint
+            return  # the trusted checkpoint must be installed first
         sealing, network_id = self.sealing, self._replica.genesis.network_id
         wanted = sealing.wanted(message.votes)
-        if not self._peering.may_ask(link, 1 + len(wanted) // VOTES_A_TOKEN):
+        if not self._peering.may_ask(link, 1 + len(wanted) // VOTES_PER_TOKEN):
             return
         if not all(vote.is_good(network_id) for vote in wanted):
-            raise BadSignature("it sent a vote that its witness did not sign")
-        news = sealing.count(wanted)
-        self._has_news |= bool(news)
+            raise BadSignature("received a vote with an invalid signature")
+        counted = sealing.count(wanted)
+        self._has_new_input |= bool(counted)
         for data in message.seals:
             seal = Seal.decode(data, network_id)
             if seal.id not in sealing.seals and sealing.is_named(seal):
                 sealing.seals[seal.id] = seal
-                self._has_news = True
+                self._has_new_input = True
         latest = max(vote.number for vote in message.votes)
         if latest < sealing.number:
             if not (_is_straggler(message) and self._peering.is_in_mesh(link)):
                 self._help_lagging(link, message, latest)
         elif latest > sealing.number or any(
-            vote.kind != SKIP and vote.value not in sealing.seals for vote in news
+            vote.kind != SKIP and vote.value not in sealing.seals for vote in counted
         ):
             self._ask_soon(link, latest)
 
     def _help_lagging(self, link: Link, message: Votes, number: int) -> None:
-        """Send the seal to a witness that still votes on it. It gets no later ones: its votes may
-        have waited in a queue, and if it is further behind, it asks."""
-        if any(vote.kind != FINAL for vote in message.votes):  # else it has it in a moment
+        """Send a finalized seal to a witness that is still voting on it.
+
+        Later seals are not sent: its votes may only have been delayed, and it will request more if
+        it is further behind.
+        """
+        # Otherwise it is about to commit the seal.
+        if any(vote.kind != FINAL for vote in message.votes):
             link.seal_number = number - 1
-            self._show_seals(link, most=1)
+            self._send_seals(link, most=1)
 
     def _ask_soon(self, link: Link, voted_number: int = 0) -> None:
-        """It knows more than we do, which may clear up by itself."""
-        self._highest_voted = max(voted_number, self._highest_voted if self._ask else 0)
-        self._ask = link
+        """Schedule a request to a link that is ahead. Messages in flight may close the gap
+        first."""
+        self._highest_voted = max(voted_number, self._highest_voted if self._link_to_ask else 0)
+        self._link_to_ask = link
         self._outbox.after("ask seals", self._config.seal_ask_us)
 
     def _ask_seals(self) -> None:
-        """Something odd did not clear up by itself: we have missed a word."""
-        link, self._ask = self._ask, None
+        """Request seals from the link that was ahead, if the gap is still open."""
+        link, self._link_to_ask = self._link_to_ask, None
         if link is None or link.id not in self._peering.links:
             return
         number = self.sealing.number
@@ -555,7 +573,8 @@ class Witnessing:
 
     @property
     def _has_next_seal(self) -> bool:
-        """Whether the next seal is certified and here; it may wait for its entries."""
+        """Whether the next seal and its certificate have arrived; its entries may still be
+        missing."""
         decided = self.sealing.decided()
         return decided is not None and decided[0] in self.sealing.seals
 
@@ -564,62 +583,62 @@ class Witnessing:
         if link.seal_number <= ours:
             if not has_next:
                 self._outbox.send(link.id, GetSeals(ours))
-        elif ours >= self._joining.history_begins[link]:  # else ``joining`` fetches a checkpoint
+        elif ours >= self._joining.history_begins[link]:  # otherwise state sync takes its place
             for number in self._backlog.plan(link, has_next=has_next):
                 self._outbox.send(link.id, GetSeals(number))
 
     def on_number(self, link: Link, number: int, view: int) -> None:
-        """The link tells which seal is its latest, and in which view it votes on the next."""
+        """Handle a link's latest seal number and current view: send or request what is missing."""
         ours = self._replica.sealed.number
         link.seal_number = number
         if number < ours:
             is_far = self._replica.checkpoints[0].number <= number < ours - SEALS_AT_ONCE
             if is_far and link.has(Capability.LEDGER):
-                link.seal_number = ours - 1  # it requests the rest, which may be on its way
-            self._show_seals(link)
+                link.seal_number = ours - 1  # it requests the earlier seals itself
+            self._send_seals(link)
         elif number > ours >= self._joining.history_begins[link]:
             self._request_seals(link)
-        elif link.peer_id in self.witnesses:  # it may have been cut off until now
-            self._tell_votes(link, view)
+        elif link.peer_id in self.witnesses:  # it may have been partitioned until now
+            self._send_votes(link, view)
 
-    def on_get_seals(self, link: Link, question: GetSeals) -> None:
+    def on_get_seals(self, link: Link, request: GetSeals) -> None:
         ours = self._replica.sealed.number
-        link.seal_number = question.number
-        if question.has_forgotten and link.peer_id in self.witnesses:
-            self._hurry_until = max(self._hurry_until, min(question.number, ours) + 2)
-            self.attendance.forgot(link.peer_id, question.number + 3)
-            self._has_news = True
-        if question.number < ours:
-            self._show_seals(link)
-        elif question.number == ours:
-            self._tell_votes(link)
+        link.seal_number = request.number
+        if request.has_lost_votes and link.peer_id in self.witnesses:
+            self._empty_seals_until = max(self._empty_seals_until, min(request.number, ours) + 2)
+            self.attendance.forgot(link.peer_id, request.number + 3)
+            self._has_new_input = True
+        if request.number < ours:
+            self._send_seals(link)
+        elif request.number == ours:
+            self._send_votes(link)
 
-    def _show_seals(self, link: Link, *, most: int = SEALS_AT_ONCE) -> None:
-        """The seals that the link lacks, some at a time; it asks for more."""
+    def _send_seals(self, link: Link, *, most: int = SEALS_AT_ONCE) -> None:
+        """Send the next batch of seals that the link lacks. It requests further batches itself."""
         seals = self._replica.seals
-        held = self._replica.sealed.number - len(seals)  # the last that is not here
-        if link.seal_number < held:
-            return  # it goes on from a checkpoint
-        first = link.seal_number - held
+        pruned = self._replica.sealed.number - len(seals)  # the last pruned seal
+        if link.seal_number < pruned:
+            return  # it needs state sync
+        first = link.seal_number - pruned
         lacking = seals[first : first + most]
-        shown: list[tuple[bytes, bytes]] = []
+        batch: list[tuple[bytes, bytes]] = []
         size_bytes = 0
         for seal, certificate in lacking:
             if not _can_read(link, seal):
                 break
             data, votes = seal.encode(), pack_votes(certificate)
             size_bytes += len(data) + len(votes)
-            if shown and size_bytes > self._config.reply_bytes:
+            if batch and size_bytes > self._config.reply_bytes:
                 break
-            shown.append((data, votes))
-        if shown and link.serving.take(size_bytes, self._outbox.now_us):
-            link.seal_number += len(shown)
-            self._outbox.send(link.id, Seals(tuple(shown)))
+            batch.append((data, votes))
+        if batch and link.serving.take(size_bytes, self._outbox.now_us):
+            link.seal_number += len(batch)
+            self._outbox.send(link.id, Seals(tuple(batch)))
 
     def on_seals(self, link: Link, message: Seals) -> int:
         """Apply or buffer final seals. Return the size of those that have become final here."""
         if not self._replica.has_witnesses:
-            raise ProtocolViolation("there are no witnesses in this network")
+            raise ProtocolViolation("received Seals in a network without witnesses")
         if self._joining.trusted is not None:
             return 0
         network_id, before = self._replica.genesis.network_id, self._replica.sealed.number
@@ -628,9 +647,9 @@ class Witnessing:
         }
         self._backlog.add(link, seals)
         while self._count_early_seal():
-            self._take_decided()
+            self._commit_decided()
         link.seal_number = max(link.seal_number, *seals)
-        self._has_news = True
+        self._has_new_input = True
         ours = self._replica.sealed.number
         if link.id in self._peering.links and (
             link.seal_number > ours + 1 or (len(seals) > 1 and max(seals) == ours)
@@ -648,7 +667,7 @@ class Witnessing:
             if not FinalSeal(seal, certificate).is_certified(
                 self.witnesses, self.quorum, network_id
             ):
-                raise ProtocolViolation(f"seal {seal.number} without a quorum's votes")
+                raise ProtocolViolation(f"seal {seal.number} has no valid quorum certificate")
         except RemoteError as error:
             self._peering.punish(link, str(error))
         else:
@@ -656,11 +675,11 @@ class Witnessing:
             self.sealing.count(certificate)
         return True
 
-    def _tell_votes(self, link: Link, view: int | None = None) -> None:
-        """Tell a witness in this view where the agreement stands; by default, in the one before
-        ours.
+    def _send_votes(self, link: Link, view: int | None = None) -> None:
+        """Send the votes that a witness in ``view`` may lack; by default, the view before ours.
 
-        The seals that we voted for come first: liars may have named large ones, to fill the frame.
+        The seals that we voted for come first, because Byzantine witnesses may have proposed large
+        ones to fill the frame.
         """
         sealing = self.sealing
         known = sealing.lacking(sealing.view - 1 if view is None else view)[:MAX_VOTES]
@@ -682,11 +701,12 @@ class Witnessing:
 
     # ---------------------------------------------------------------- lost votes
 
-    def _remember_by_others(self) -> None:
-        """Our store is empty, and our key may have voted: find out on which seals.
+    def _find_safe_seal_number(self) -> None:
+        """Find the first seal that is safe to vote on after this witness has lost its votes.
 
-        To vote on a seal we had the one before, for which a quorum had said "final". Of a quorum of
-        others one is honest and among these, and it had the one before that.
+        A vote on seal n means that we held seal n - 1, for which a quorum voted "final". Any quorum
+        of other witnesses includes a correct one of those voters, which held seal n - 2. So if a
+        quorum reports no seal beyond ours, we cannot have voted more than two seals ahead.
         """
         if not self._replica.has_begun:
             return
@@ -697,33 +717,34 @@ class Witnessing:
             if links and all(0 <= link.seal_number <= ours for link in links):
                 self._vote_from(ours + 1)
             return
-        told = [link for link in self._witness_links() if 0 <= link.seal_number <= ours]
+        reporting = [link for link in self._witness_links() if 0 <= link.seal_number <= ours]
         needed = min(self.quorum, len(self.witnesses) - 1) if has_seals else self.quorum - 1
-        if len(told) >= needed:
-            self._vote_from(ours + 3 if has_seals else 1)  # 1: the network begins
+        if len(reporting) >= needed:
+            self._vote_from(ours + 3 if has_seals else 1)  # 1: the network is new
             for link in self._witness_links() if has_seals else ():
-                self._outbox.send(link.id, GetSeals(ours, has_forgotten=True))
+                self._outbox.send(link.id, GetSeals(ours, has_lost_votes=True))
 
-    # ---------------------------------------------------------------- is it going on?
+    # ---------------------------------------------------------------- status
 
     @property
     def _present(self) -> int:
         return self._count_present(self.witnesses)
 
     def _count_present(self, witnesses: Sequence[PeerId]) -> int:
-        """Count ourselves and the linked ones. After the upgrade seal, 0.3 peers cannot vote."""
+        """Count this witness and the linked ones. After the upgrade seal, 0.3 peers cannot vote."""
         links = map(self._peering.by_peer.get, witnesses)
         is_upgraded = self._replica.is_upgraded
         linked = sum(not (is_upgraded and link.is_outdated) for link in links if link is not None)
         return linked + (self._own_id in witnesses)
 
     def would_stall(self, change: MemberChange) -> bool:
-        """Whether too few witnesses were here to decide if this change held."""
+        """Return whether this membership change would leave fewer linked witnesses than a
+        quorum."""
         after = self._replica.sealed.membership.changed(change)
         return self._count_present(after.witnesses) < after.quorum
 
     def status(self) -> Finality | None:
-        """The state of finality; None if there are no witnesses."""
+        """Return the state of finality, or None if the network has no witnesses."""
         if not self.witnesses:
             return None
         return Finality(
@@ -737,8 +758,9 @@ class Witnessing:
 
 
 def _is_straggler(message: Votes) -> bool:
-    """Return whether this is one fresh vote for a seal, which the quorum did not wait for. The
-    votes that decided it are then on their way to the sender, too."""
+    """Return whether this is a single late vote that the quorum did not wait for. The votes that
+    decided the seal are then already in flight to the sender.
+    """
     return len(message.votes) == 1 and not message.seals and message.votes[0].kind != SKIP
 
 

@@ -13,11 +13,11 @@ from gossipbook.log.seal import (
 )
 
 MAX_VOTES = 900
-"""127 kB: fits a frame together with the largest seal."""
+"""The most votes in one message. They take 127 kB, which fits a frame with the largest seal."""
 
 
 class Votes(NamedTuple):
-    """Votes, and the seals that they are about, if the receiver may not know them."""
+    """Consensus votes, with the seals that they refer to if the receiver may lack them."""
 
     votes: tuple[Vote, ...]
     seals: tuple[bytes, ...] = ()
@@ -28,14 +28,14 @@ class Votes(NamedTuple):
     @classmethod
     def read(cls, votes: Any, *seals: Any) -> "Votes":
         read = unpack_votes(read_bytes(votes))
-        require(0 < len(read) <= MAX_VOTES, f"1 to {MAX_VOTES} votes a message")
-        require(all(vote.kind != STATE for vote in read), "votes on seals")
-        require(len(seals) <= SEALS_AT_ONCE, f"at most {SEALS_AT_ONCE} seals a message")
+        require(0 < len(read) <= MAX_VOTES, f"1 to {MAX_VOTES} votes per message")
+        require(all(vote.kind != STATE for vote in read), "consensus votes, not checkpoint votes")
+        require(len(seals) <= SEALS_AT_ONCE, f"at most {SEALS_AT_ONCE} seals per message")
         return cls(read, tuple(read_bytes(seal) for seal in seals))
 
 
 class Seals(NamedTuple):
-    """Final seals in their order: (seal, certificate), encoded."""
+    """Consecutive finalized seals, as encoded (seal, certificate) pairs."""
 
     seals: tuple[tuple[bytes, bytes], ...]
 
@@ -44,24 +44,28 @@ class Seals(NamedTuple):
 
     @classmethod
     def read(cls, *fields: Any) -> "Seals":
-        require(len(fields) % 2 == 0 and 0 < len(fields) <= 2 * SEALS_AT_ONCE, "seals in pairs")
+        require(
+            len(fields) % 2 == 0 and 0 < len(fields) <= 2 * SEALS_AT_ONCE,
+            f"1 to {SEALS_AT_ONCE} pairs of seal and certificate",
+        )
         pairs = zip(fields[::2], fields[1::2], strict=True)
         return cls(tuple((read_bytes(seal), read_bytes(votes)) for seal, votes in pairs))
 
 
 class GetSeals(NamedTuple):
-    """The sender's latest seal; asks for what comes after it.
+    """Requests the seals after ``number``, which is the sender's latest.
 
-    ``has_forgotten``: the sender lost its votes, and votes again two seals later.
+    ``has_lost_votes`` means that the sender lost its own votes and abstains from the next two
+    seals.
     """
 
     number: int
-    has_forgotten: bool = False
+    has_lost_votes: bool = False
 
     def fields(self) -> Iterable[Any]:
-        return (self.number, int(self.has_forgotten))
+        return (self.number, int(self.has_lost_votes))
 
     @classmethod
-    def read(cls, number: Any, has_forgotten: Any) -> "GetSeals":
-        require(has_forgotten in (0, 1), "a flag is 0 or 1")
-        return cls(read_int(number), bool(has_forgotten))
+    def read(cls, number: Any, has_lost_votes: Any) -> "GetSeals":
+        require(has_lost_votes in (0, 1), "a flag of 0 or 1")
+        return cls(read_int(number), bool(has_lost_votes))

@@ -1,9 +1,9 @@
-"""The pace of seals: how long a leader waits for earlier entries, and between two seals.
+"""Seal pacing: how long a leader waits for earlier entries, and between two seals.
 
 A seal fixes the order, so an entry that arrives after a later one was sealed loses its time
-priority, and its tentative trades may be rolled back. A leader therefore leaves out entries below
-a minimum age. If every author is linked, that age follows the round trips and the age at which
-entries have arrived lately, which includes their authors' disks and clock errors.
+priority, and its tentative trades may be rolled back. A leader therefore omits entries below a
+minimum age. If every author is linked, that age adapts to the round-trip times and to the recent
+arrival delays of entries, which include their authors' disk latency and clock error.
 """
 
 from gossipbook.gossip.config import GossipConfig
@@ -16,11 +16,11 @@ from gossipbook.replica.seal_builder import MIN_AGE_MS
 from gossipbook.util.limits import drop_oldest
 
 MARGIN_MS = 3
-"""Covers the rounding of timestamps, and the time for which own entries gather."""
+"""Covers the rounding of timestamps and the batching delay of own entries."""
 
-REMEMBERED_US = 60_000_000
+DELAY_RETENTION_US = 60_000_000
 MAX_AUTHORS = 64
-"""The delays of this many authors are kept, each for ``REMEMBERED_US`` after its latest entry."""
+"""The number of authors whose delay is tracked, each for ``DELAY_RETENTION_US``."""
 
 FRESH_MS = 5
 """An entry this young was probably submitted in response to the seal that is just being applied."""
@@ -29,7 +29,7 @@ QUIET_GAP_DIVISOR = 8
 
 
 class SealPace:
-    """The delays that entries have shown, and the waits that follow from them."""
+    """Measures the arrival delay of entries, and derives the leader's waiting times from it."""
 
     def __init__(
         self, *, replica: Replica, config: GossipConfig, outbox: Outbox, peering: Peering
@@ -41,7 +41,7 @@ class SealPace:
         self._delays: dict[PeerId, tuple[int, int]] = {}  # (ms, when measured)
 
     def measure(self, entry: Entry) -> None:
-        """Note the age of an entry that has just arrived. An author's delay rises at once, and
+        """Record the age of an entry that has just arrived. An author's delay rises at once, and
         falls by a quarter with each entry."""
         age_ms = min(self._outbox.local_ms - entry.time_ms, MIN_AGE_MS)
         before_ms, _ = self._delays.pop(entry.author, (0, 0))
@@ -51,14 +51,16 @@ class SealPace:
     def min_age_ms(self) -> int:
         """Return the age below which a leader leaves an entry to a later seal."""
         links = self._peering.links.values()
-        if not self._hears_every_author() or any(link.clock.offset_us is None for link in links):
+        if not self._is_linked_to_every_author() or any(
+            link.clock.offset_us is None for link in links
+        ):
             return MIN_AGE_MS
-        since_us = self._outbox.now_us - REMEMBERED_US
+        since_us = self._outbox.now_us - DELAY_RETENTION_US
         delays_ms = [delay_ms for delay_ms, at_us in self._delays.values() if at_us > since_us]
         trips_ms = [link.round_trip_us // 1_000 for link in links]
         return min(MIN_AGE_MS, MARGIN_MS + 2 * max(delays_ms + trips_ms, default=0))
 
-    def _hears_every_author(self) -> bool:
+    def _is_linked_to_every_author(self) -> bool:
         peering, membership = self._peering, self._replica.sealed.membership
         if membership.members is not None and len(membership.members) == len(membership.witnesses):
             return all(map(peering.is_in_mesh, peering.links.values()))
@@ -67,7 +69,7 @@ class SealPace:
     def gap_us(self) -> int:
         """Return the least time from the start of the seal just applied to that of the next.
 
-        The gap lets entries share a seal. If none has gathered meanwhile, the authors are probably
+        The gap lets entries share a seal. If none has arrived meanwhile, the authors are probably
         waiting for each seal, and a full gap would only slow them down.
         """
         oldest_ms = self._replica.oldest_unsealed_ms()

@@ -2,7 +2,7 @@
 
 ``GetSeals(n)`` is answered with up to 16 seals after n. A peer that is far behind keeps several
 such requests open at the link that last sent it seals. A seal can be verified only once the one
-before is final here, so each link has its own buffer, and a false seal displaces no true one.
+before is final here, so each link has its own buffer, and a forged seal cannot evict a valid one.
 """
 
 from collections.abc import Iterator
@@ -46,12 +46,13 @@ class EarlySeal(NamedTuple):
 @dataclass(eq=False)
 class _Requests:
     window: Window = field(default_factory=Window)
-    pending: dict[int, Mark] = field(default_factory=dict)  # by the first seal of the answer
-    answer_bytes: int = 1 << 30  # of the latest answer; one request at a time until there is one
+    # By the first seal of the expected reply.
+    pending: dict[int, Mark] = field(default_factory=dict)
+    answer_bytes: int = 1 << 30  # size of the latest reply; until the first, one request at a time
 
 
 class SealFetching:
-    """The seals that are on order, and those that wait for their turn."""
+    """Pending requests for seals, and the buffers of seals that arrived out of order."""
 
     def __init__(
         self, *, replica: Replica, config: GossipConfig, outbox: Outbox, peering: Peering
@@ -61,11 +62,11 @@ class SealFetching:
         self._outbox = outbox
         self._peering = peering
         self.source: Link | None = None
-        """The link that last sent a full answer."""
+        """The link that most recently sent a full batch of seals."""
         self._answered_us = 0
         self._buffers: dict[LinkId, dict[int, EarlySeal]] = {}
         self._requests = PerLink(lambda _: _Requests())
-        peering.when_lost.append(self._forget_link)
+        peering.when_lost.append(self._on_link_lost)
 
     def add(self, link: Link, seals: dict[int, EarlySeal]) -> None:
         """Buffer the seals of one message, by number."""
@@ -101,7 +102,7 @@ class SealFetching:
     def plan(self, link: Link, *, has_next: bool) -> Iterator[int]:
         """Yield the number of each ``GetSeals`` to send now to a link that is ahead.
 
-        ``has_next``: the next seal is here, and waits for its entries. Other links than the source
+        ``has_next``: the next seal has arrived and awaits its entries. Links other than the source
         are asked only for the next seal, and only once the source has stopped answering.
         """
         ours, now_us, requests = (
@@ -137,7 +138,7 @@ class SealFetching:
             if is_lost(link, mark.asked_us) or self._outbox.now_us >= mark.asked_us + wait_us:
                 del pending[first]
 
-    def _forget_link(self, link: Link) -> None:
+    def _on_link_lost(self, link: Link) -> None:
         self._buffers.pop(link.id, None)
         if link is self.source:
             self.source = None

@@ -1,7 +1,7 @@
 """Stall diagnosis: the most likely reason why nothing becomes final, and when to report it.
 
-Witnesses are struck off, those with the most certain obstacle first. The obstacle that leaves fewer
-than a quorum is the cause. So one witness that is offline is not blamed if the others would do.
+Witnesses are ruled out in the order of how certain their problem is. The problem that leaves fewer
+than a quorum is the cause. So an offline witness is not blamed if the others would suffice.
 """
 
 from collections.abc import Callable, Collection
@@ -15,11 +15,11 @@ from gossipbook.identity import PeerId
 from gossipbook.replica.replica import Replica
 
 SLOW_US = 1_000_000
-"""A seal takes several round trips, so from here on they alone can look like a stall."""
+"""The round-trip time from which latency alone can explain a stall: a seal takes several trips."""
 
 
 class Evidence(NamedTuple):
-    """One peer's knowledge during a stall."""
+    """The observations from which a peer diagnoses a stall."""
 
     witnesses: tuple[WitnessStatus, ...]
     needed: int
@@ -28,18 +28,18 @@ class Evidence(NamedTuple):
     is_behind: bool = False
     """Whether a link claims to have a later seal."""
     outdated: Collection[PeerId] = ()
-    """The witnesses that cannot read the present seals."""
+    """The witnesses that cannot read the current seal format."""
     seeking: Collection[PeerId] = ()
     """The unlinked witnesses that lack a link to at least one other."""
     round_trip_us: int = 0
-    """To the slowest witness that a quorum needs."""
+    """The round-trip time to the slowest witness that a quorum needs."""
 
 
 def diagnose(evidence: Evidence) -> FinalityStalled:
-    """Return the stall with its cause."""
+    """Return a ``FinalityStalled`` event with the most likely cause."""
     cause = _cause(evidence)
     if cause == "unknown":
-        evidence = _with_silent_ones_offline(evidence)
+        evidence = _assume_silent_offline(evidence)
         cause = _cause(evidence)
     if cause == "unknown" and _is_search_the_cause(evidence):
         cause = "unreachable"
@@ -73,8 +73,8 @@ def _cause(evidence: Evidence) -> StallCause:
     return "slow" if evidence.round_trip_us >= SLOW_US else "unknown"
 
 
-def _with_silent_ones_offline(evidence: Evidence) -> Evidence:
-    """A peer that is not a witness may have no sign of one that runs. But in a stall, those that
+def _assume_silent_offline(evidence: Evidence) -> Evidence:
+    """A non-witness may have no evidence of a running witness. But during a stall, those that
     are silent while others seek, or while all are silent, are most likely offline."""
     if not evidence.seeking and any(witness.is_online for witness in evidence.witnesses):
         return evidence

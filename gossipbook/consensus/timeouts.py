@@ -1,4 +1,4 @@
-"""The timeouts of consensus, which follow the round trips to the other witnesses."""
+"""Consensus timeouts, adapted to the round-trip times to the other witnesses."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -14,7 +14,7 @@ class SealTimeouts(NamedTuple):
     """The configured timeouts, extended as far as slow links require."""
 
     view_us: int
-    """For the first view of a seal."""
+    """The timeout of the first view of a seal."""
     resend_us: int
     fetch_us: int
     stalled_us: int
@@ -23,7 +23,7 @@ class SealTimeouts(NamedTuple):
 
 
 def seal_timeouts(config: GossipConfig, round_trips_us: Iterable[int], needed: int) -> SealTimeouts:
-    """Return the timeouts for a peer that must hear from the ``needed`` nearest of these links.
+    """Return the timeouts for a peer that needs replies from the ``needed`` nearest of these links.
 
     Witnesses beyond that number cannot extend them, however slowly they answer.
     """

@@ -1,29 +1,30 @@
-"""The agreement of witnesses on the next seal: one at a time, by three kinds of votes.
+"""The voting rules of BFT consensus: witnesses decide on one seal at a time.
 
-For each seal number there are views 0, 1, 2, ... with a leader each. A vote says::
+Each seal number has views 0, 1, 2, ... with one leader each. There are three kinds of votes::
 
-    accept x    I, or a quorum in an earlier view, hold on disk all that x covers; I have accepted
-                nothing else in this view
-    final x     a quorum accepted x in this view, and I have not skipped it
-    skip        nothing came of this view in time, and I said no "final" in it
+    accept x    the voter, or a quorum in an earlier view, has persisted all entries that x covers,
+                and the voter has accepted nothing else in this view
+    final x     a quorum accepted x in this view, and the voter has not skipped the view
+    skip        the view timed out, and the voter has not voted "final" in it
 
-A quorum of equal votes is a certificate. One of "final x" ends it: x is the next seal. A leader
-proposes by being the first to accept. The rules for a witness:
+A quorum of equal votes is a certificate. A "final x" certificate decides x as the next seal. The
+leader proposes a value by casting the first "accept" for it. A witness follows five rules:
 
-1. At most one "accept" in a view, for the value that the leader accepted.
-2. "final" and "skip" exclude each other in a view.
-3. "accept x" only if x is allowed: going back from the view before, each has a certificate to skip
-   it, until one has a certificate that accepts x, or view 0 is passed.
-4. A new seal is accepted if we might propose it ourselves; one that was certified before, always:
-   honest witnesses hold what it covers, on a branch that we may have no other way to get.
-5. On to the next view with a certificate to skip this one; or with one that accepts, once patience
-   is over or more have gone on than may lie.
+1. Cast at most one "accept" per view, for the value that the leader accepted.
+2. Never cast both "final" and "skip" in one view.
+3. Cast "accept x" only if x is allowed: every earlier view has a "skip" certificate, back to view 0
+   or to a view with an "accept x" certificate.
+4. Accept a new seal only if it is valid as a proposal of your own. Always accept one with an
+   earlier certificate: correct witnesses hold its entries, possibly on a branch of a fork that is
+   otherwise unavailable.
+5. Advance to the next view on a "skip" certificate. With an "accept" certificate, advance once the
+   view times out or f + 1 witnesses have voted in a higher view.
 
-Two quorums share an honest witness. So a view has one accepted value (1), and never both a "final
-x" and a "skip" certificate (2). If x is final in a view, only x is allowed in later ones (3). So a
-number has one final value. ``docs/design/replication.md`` has the argument in full.
+Safety: any two quorums share a correct witness. So a view has at most one "accept" certificate (1),
+and never both a "final" and a "skip" certificate (2). If x is final in one view, only x is allowed
+in later views (3). ``docs/design/consensus.md`` has the full argument.
 
-Nothing here sends, writes or checks a signature; ``witnessing`` does, and tells what is on disk.
+This module does no I/O and no cryptography; ``engine.py`` signs, verifies, persists and sends.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -35,29 +36,29 @@ from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, Seal, SealId, Vote
 from gossipbook.replica.stored import NEVER
 
 MAX_VIEWS_AHEAD = 8
-"""Votes for views further ahead are not kept."""
+"""Votes for views beyond this many after the current one are dropped."""
 
 
-What = tuple[int, int, SealId]
+Ballot = tuple[int, int, SealId]
 """The content of a vote: (view, kind, value)."""
 
 
 class History(Protocol):
-    """The questions that the agreement asks of the logs."""
+    """The proposals and validity checks that consensus needs from the logs."""
 
     def draft(self) -> Seal | None:
-        """The seal that we would propose now; None if there is nothing to seal."""
+        """Return the seal that this witness would propose now, or None if nothing is sealable."""
 
     def might_propose(self, seal: Seal) -> bool:
-        """Whether it is a seal that we could propose ourselves."""
+        """Return whether the seal would be valid as this witness's own proposal."""
 
     def is_outdated(self, seal: Seal) -> bool:
-        """Whether it was proposed so long ago that we shall never accept it as a new one."""
+        """Return whether the seal is too old ever to be accepted as a new proposal."""
 
 
 @dataclass(eq=False)
 class Sealing:
-    """One witness's view of the agreement on one seal number, and the votes for the next."""
+    """One witness's consensus state for the current seal number, and early votes for the next."""
 
     own_id: PeerId
     history: History
@@ -66,63 +67,69 @@ class Sealing:
     witnesses: tuple[PeerId, ...] = ()
     quorum: int = 1
     votes_from: int = 1
-    """We may have voted on seals before this one, and forgotten it."""
+    """The first seal number that is safe to vote on: own votes for lower ones may have been lost.
+    """
     view: int = 0
     since_us: int | None = None
-    """When this view began; None while there is nothing to seal."""
+    """The start of the current view; None while there is nothing to seal."""
     signed: dict[tuple[int, int, int], SealId] = field(default_factory=dict)
-    """Our own votes: value by (number, view, kind)."""
+    """This witness's own votes: the value by (number, view, kind)."""
     seals: dict[SealId, Seal] = field(default_factory=dict)
-    votes: dict[int, dict[What, dict[PeerId, Vote]]] = field(default_factory=dict)
-    """By number, then by (view, kind, value) and witness."""
+    votes: dict[int, dict[Ballot, dict[PeerId, Vote]]] = field(default_factory=dict)
+    """All counted votes, by seal number, ballot and witness."""
     _certified: dict[tuple[int, int], dict[int, list[SealId]]] = field(default_factory=dict)
-    """For which values a quorum has voted: by (number, kind) and view."""
+    """The values that have a certificate, by (number, kind) and view."""
     _first: dict[tuple[int, int, int, PeerId], SealId] = field(default_factory=dict)
     _absent: dict[PeerId, None] = field(default_factory=dict)
-    """Leaders who let their latest view pass, and were not heard since. Their views time out at
-    once, except for our own: the only witness would skip views for ever."""
+    """Leaders whose latest view was skipped and who have not voted since. Their views time out at
+    once. Our own views never do, or a sole witness would skip views forever.
+    """
 
     def begin(self, number: int, witnesses: Sequence[PeerId], quorum: int) -> None:
-        """The seals before this number are final."""
+        """Start consensus on this seal number, and drop the state of all lower ones."""
         self.number, self.witnesses, self.quorum = number, tuple(witnesses), quorum
         self.view, self.since_us = 0, None
         self.signed = {vote: x for vote, x in self.signed.items() if vote[0] >= number}
         self.seals = {x: seal for x, seal in self.seals.items() if seal.number >= number}
         self.votes = {at: votes for at, votes in self.votes.items() if at >= number}
         self._first = {vote: x for vote, x in self._first.items() if vote[0] >= number}
-        for votes in self.votes.values():  # who is no witness any more has voted for nothing
+        for votes in self.votes.values():  # the votes of removed witnesses no longer count
             for voters in votes.values():
                 for former in voters.keys() - set(self.witnesses):
                     del voters[former]
         self._certified.clear()
         for at, votes in self.votes.items():
-            for what in votes:
-                self._look_for_quorum(at, what)
+            for ballot in votes:
+                self._record_certificate(at, ballot)
 
-    # ---------------------------------------------------------------- what is known
+    # ---------------------------------------------------------------- votes and certificates
 
     def wanted(self, votes: Iterable[Vote]) -> list[Vote]:
-        """Return the votes that are worth a signature check: those that are new and may be kept.
-        A vote that only adds to a certificate is not, unless it shows that its witness is back."""
+        """Return the votes that are worth a signature check: those that are new and would be
+        counted.
+
+        A vote that only adds to a complete certificate is omitted, unless it shows that an absent
+        witness is back online.
+        """
         return [
             vote
-            for (number, what), voters in self._news(votes).items()
+            for (number, ballot), voters in self._group_new(votes).items()
             for vote in voters.values()
-            if self._is_near(vote) or self._is_quorum(number, what, voters)
-            if vote.witness in self._absent or not self._is_quorum(number, what, {})
+            if self._is_near(vote) or self._is_quorum(number, ballot, voters)
+            if vote.witness in self._absent or not self._is_quorum(number, ballot, {})
         ]
 
     def count(self, votes: Iterable[Vote]) -> list[Vote]:
-        """Take votes whose signatures are good; those that count and are news.
+        """Count votes with verified signatures, and return those that were new.
 
-        Of each witness the first vote of a kind in a view counts, and no view far ahead. Only a
-        quorum of equal votes counts whatever its members said besides, and in any view: so liars
-        can neither fill memory nor keep a certificate from us.
+        Only a witness's first vote of each kind in a view counts, and only in nearby views. A whole
+        certificate counts in any view, even if its signers equivocated. So Byzantine witnesses can
+        neither exhaust memory nor suppress a certificate.
         """
-        news: list[Vote] = []
-        for (number, what), voters in self._news(votes).items():
-            if not self._is_quorum(number, what, voters):
-                view, kind, value = what
+        counted: list[Vote] = []
+        for (number, ballot), voters in self._group_new(votes).items():
+            if not self._is_quorum(number, ballot, voters):
+                view, kind, value = ballot
                 voters = {
                     witness: vote
                     for witness, vote in voters.items()
@@ -130,16 +137,16 @@ class Sealing:
                     and self._first.setdefault((number, view, kind, witness), value) == value
                 }
             if voters:
-                self.votes.setdefault(number, {}).setdefault(what, {}).update(voters)
-                self._look_for_quorum(number, what)
-                news += voters.values()
-        for vote in news:
+                self.votes.setdefault(number, {}).setdefault(ballot, {}).update(voters)
+                self._record_certificate(number, ballot)
+                counted += voters.values()
+        for vote in counted:
             self._absent.pop(vote.witness, None)
-        return news
+        return counted
 
-    def _news(self, votes: Iterable[Vote]) -> dict[tuple[int, What], dict[PeerId, Vote]]:
-        """Votes of witnesses that are not here yet, equal ones together."""
-        equal: dict[tuple[int, What], dict[PeerId, Vote]] = {}
+    def _group_new(self, votes: Iterable[Vote]) -> dict[tuple[int, Ballot], dict[PeerId, Vote]]:
+        """Group the witnesses' votes that are not counted yet by seal number and ballot."""
+        equal: dict[tuple[int, Ballot], dict[PeerId, Vote]] = {}
         for vote in votes:
             if (
                 vote.number in (self.number, self.number + 1)
@@ -152,24 +159,24 @@ class Sealing:
     def _is_near(self, vote: Vote) -> bool:
         return vote.view <= self.view + MAX_VIEWS_AHEAD
 
-    def _is_quorum(self, number: int, what: What, voters: Mapping[PeerId, Vote]) -> bool:
-        """Whether these are enough, with those that are here."""
-        known = self.votes.get(number, {}).get(what, {})
+    def _is_quorum(self, number: int, ballot: Ballot, voters: Mapping[PeerId, Vote]) -> bool:
+        """Return whether these voters form a quorum together with those already counted."""
+        known = self.votes.get(number, {}).get(ballot, {})
         return len(known.keys() | voters.keys()) >= self.quorum
 
-    def _look_for_quorum(self, number: int, what: What) -> None:
-        view, kind, value = what
-        if len(self.votes[number][what]) >= self.quorum:
+    def _record_certificate(self, number: int, ballot: Ballot) -> None:
+        view, kind, value = ballot
+        if len(self.votes[number][ballot]) >= self.quorum:
             values = self._certified.setdefault((number, kind), {}).setdefault(view, [])
             if value not in values:
                 values.append(value)
 
     def is_named(self, seal: Seal) -> bool:
-        """Whether a vote for its number names it."""
-        return any(what[2] == seal.id for what in self.votes.get(seal.number, ()))
+        """Return whether any counted vote refers to this seal."""
+        return any(ballot[2] == seal.id for ballot in self.votes.get(seal.number, ()))
 
     def lacks_named_seal(self) -> bool:
-        """Return whether a vote on this number names a seal that is not here."""
+        """Return whether a vote on the current number refers to a seal that we do not hold."""
         named = self.votes.get(self.number, ())
         return any(kind != SKIP and value not in self.seals for _, kind, value in named)
 
@@ -184,11 +191,11 @@ class Sealing:
         return self.votes.get(self.number, {}).get((self.view, kind, value), {}).keys()
 
     def certified(self, view: int, kind: int) -> list[SealId]:
-        """The values for which a quorum has cast this kind of vote."""
+        """Return the values that have a certificate of this kind in this view."""
         return self._certified.get((self.number, kind), {}).get(view, [])
 
     def decided(self) -> tuple[SealId, tuple[Vote, ...]] | None:
-        """The next seal, if it is final, and its certificate."""
+        """Return the id and the certificate of the next seal, or None if it is not decided yet."""
         finals = self._certified.get((self.number, FINAL))
         if not finals:
             return None
@@ -196,14 +203,17 @@ class Sealing:
         return value, tuple(self.votes[self.number][view, FINAL, value].values())
 
     def lacking(self, view: int) -> list[Vote]:
-        """The votes that a witness in this view may have missed, the oldest first: those from there
-        on, and those of the last view before in which a value was accepted."""
+        """Return the votes that a witness in ``view`` may have missed, oldest first.
+
+        These are the votes of that view and later ones, and of the last earlier view with an
+        "accept" certificate.
+        """
         accepted = self._certified.get((self.number, ACCEPT), {})
         latest = max((at for at in accepted if at < view), default=view)
         wanted = [
-            (what[0], voters)
-            for what, voters in self.votes.get(self.number, {}).items()
-            if what[0] >= view or what[0] == latest
+            (ballot[0], voters)
+            for ballot, voters in self.votes.get(self.number, {}).items()
+            if ballot[0] >= view or ballot[0] == latest
         ]
         wanted.sort(key=lambda pair: pair[0])
         return [vote for _, voters in wanted for vote in voters.values()]
@@ -212,7 +222,7 @@ class Sealing:
         return self.witnesses[(self.number + view) % len(self.witnesses)]
 
     def is_allowed(self, view: int, value: SealId) -> bool:
-        """Whether no other value can have become final in an earlier view."""
+        """Return whether no other value can have been decided in an earlier view (rule 3)."""
         for earlier in range(view - 1, -1, -1):
             if value in self.certified(earlier, ACCEPT):
                 return True
@@ -220,19 +230,24 @@ class Sealing:
                 return False
         return True
 
-    # ---------------------------------------------------------------- what to do
+    # ---------------------------------------------------------------- voting
 
     @property
     def may_vote(self) -> bool:
-        """Whether we know how we voted on this seal. If all must sign, each certificate has a
-        vote by a witness that does; so there we need not."""
+        """Whether this witness can vote on the current seal without contradicting a lost vote.
+
+        If the quorum is all witnesses, lost votes are harmless: every certificate also needs the
+        vote of a witness that still has its own.
+        """
         all_must_sign = self.quorum == len(self.witnesses) > 1
-        knows = self.number >= self.votes_from or (all_must_sign and self.votes_from <= NEVER)
-        return self.own_id in self.witnesses and knows
+        is_safe = self.number >= self.votes_from or (all_must_sign and self.votes_from <= NEVER)
+        return self.own_id in self.witnesses and is_safe
 
     def next_vote(self, now_us: int) -> Vote | None:
-        """The next vote that the rules let us cast now, without its signature. It counts as signed
-        from now on; ``count`` it once it is on the disk."""
+        """Return the next vote that the rules permit, unsigned, or None if there is none.
+
+        The vote is recorded as signed at once. Pass it to ``count`` after it has been persisted.
+        """
         if self.own_id not in self.witnesses:
             return None
         while True:
@@ -252,11 +267,11 @@ class Sealing:
             self.since_us = now_us
 
     def late_at_us(self) -> int | None:
-        """The time at which patience with this view ends; None while there is nothing to seal.
+        """Return the time at which this view times out, or None while there is nothing to seal.
 
-        After half an hour it grows with the views, so that a day without a seal leaves 6,000 of
-        them, not 36,000. Had it grown earlier, a leader whose clock was wrong would hold up the
-        others for 9 s once it is right.
+        After half an hour the timeout grows with the view number, so a day without a seal takes
+        6,000 views instead of 36,000. If it grew earlier, a leader whose clock has been corrected
+        would still delay the others by 9 s.
         """
         if self.since_us is None:
             return None
@@ -265,7 +280,7 @@ class Sealing:
             return self.since_us
         return self.since_us + self.patience_us * max(1 << min(self.view, 2), self.view // 128)
 
-    def _is_late(self, now_us: int) -> bool:
+    def _has_timed_out(self, now_us: int) -> bool:
         late_us = self.late_at_us()
         return late_us is not None and now_us >= late_us
 
@@ -281,17 +296,17 @@ class Sealing:
             value = self._proposal()
             if value is not None:
                 return ACCEPT, value
-        if not has_ended and (self._is_late(now_us) or self._is_outdated()):
+        if not has_ended and (self._has_timed_out(now_us) or self._is_outdated()):
             return SKIP, NO_SEAL
         return None
 
     def _is_accepted_and_over(self, now_us: int) -> bool:
         if not self.certified(self.view, ACCEPT):
             return False
-        return self._is_late(now_us) or self._others_have_gone_on()
+        return self._has_timed_out(now_us) or self._should_catch_up_view()
 
-    def _others_have_gone_on(self) -> bool:
-        """Whether more witnesses vote in later views than may lie."""
+    def _should_catch_up_view(self) -> bool:
+        """Return whether at least f + 1 witnesses have voted in a higher view."""
         ahead: set[PeerId] = set()
         for (view, _, _), voters in self.votes.get(self.number, {}).items():
             if view > self.view:
@@ -299,13 +314,13 @@ class Sealing:
         return len(ahead) > len(self.witnesses) - self.quorum
 
     def _proposal(self) -> SealId | None:
-        """The value to accept in this view: the leader's choice, or ours if we lead."""
+        """Return the value to accept in this view: the leader's proposal, or ours if we lead."""
         if self.leader(self.view) == self.own_id:
             return self._choice()
         return next((value for value in self._proposed() if self._accepts(value)), None)
 
     def _proposed(self) -> list[SealId]:
-        """The value that the leader of this view has accepted."""
+        """Return the values that the leader of this view has accepted."""
         leader = self.leader(self.view)
         return [
             value
@@ -314,8 +329,9 @@ class Sealing:
         ]
 
     def _is_outdated(self) -> bool:
-        """Whether there is no use in waiting for this view: what its leader proposed came too late
-        to be accepted."""
+        """Return whether the leader's proposal is too old to accept, so that the view can be
+        skipped.
+        """
         seals = [self.seals.get(value) for value in self._proposed()]
         return any(
             seal is not None
@@ -328,7 +344,9 @@ class Sealing:
         return any(value in self.certified(earlier, ACCEPT) for earlier in range(self.view))
 
     def _choice(self) -> SealId | None:
-        """The latest value that an earlier view accepted, or all that can be sealed by now."""
+        """Return our proposal as leader: the latest value with an "accept" certificate, or a new
+        seal.
+        """
         for earlier in range(self.view - 1, -1, -1):
             for value in self.certified(earlier, ACCEPT):
                 return value if self._accepts(value) else None

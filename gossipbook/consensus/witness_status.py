@@ -1,9 +1,9 @@
-"""Witness status: which witnesses vote, why the others do not, and whether a quorum is left.
+"""Witness status: which witnesses vote, why the others do not, and whether a quorum remains.
 
-A peer sees for itself that a witness is not linked, or that its clock is off. What only the witness
-knows, it sends with each ping (``CannotVote``, and the flag ``NO_QUORUM``). A witness without a
-link counts as online while its signature is on a recent ``Seeking`` or seal. All this is for
-operators, and decides nothing.
+A peer observes directly that a witness is not linked, or that its clock is skewed. The witness
+reports other problems itself, with each ping (``CannotVote`` and the flag ``NO_QUORUM``). A witness
+without a link counts as online while its signature is on a recent ``Seeking`` message or seal. The
+status is only for operators, and does not affect consensus.
 """
 
 from datetime import datetime
@@ -31,7 +31,7 @@ from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import NEVER
 from gossipbook.signing.guard import Permission
 
-TOLD: tuple[WitnessProblem, ...] = (
+WIRE_PROBLEMS: tuple[WitnessProblem, ...] = (
     "unknown",
     "lost votes",
     "disk",
@@ -39,17 +39,18 @@ TOLD: tuple[WitnessProblem, ...] = (
     "last word",
     "new store",
 )
-"""A problem's place here is its number on the wire. Numbers of later versions read as the first."""
+"""A problem's index is its number on the wire. Unknown numbers are read as "unknown"."""
 
-SAID_FOR_PINGS = 3
-"""For so many pings a problem counts after it was told: some messages are lost."""
+REPORT_VALID_PINGS = 3
+"""A reported problem stays valid for this many ping intervals, since messages may be lost."""
 
 ONLINE_US = 15_000_000
-"""A signature proves for this long that a witness is online. One that lacks a quorum seeks every
-5 s at most, and the others answer at least every second time."""
+"""How long a signature proves that a witness is online. A witness without a quorum sends
+``Seeking`` at least every 5 s, and the others answer at least every second one.
+"""
 
 IN_FLIGHT_MS = 1_000
-"""A signature that arrives this soon after a link was lost may be older than the loss."""
+"""A signature that arrives this soon after a link was lost may predate the loss."""
 
 RECENT_SEALS = 32
 
@@ -57,17 +58,18 @@ LINKING_US = 3_000_000
 """Links and tunnels take this long to form, so a witness reports their lack only afterwards."""
 
 NO_QUORUM_US = 10_000_000
-"""A witness that has lacked a quorum for this long is unhealthy, even if nothing waits."""
+"""A witness that has lacked a quorum for this long is unhealthy, even with no unsealed entries."""
 
 
 class CannotVote(NamedTuple):
-    """The sender, a witness, casts no votes now; told with each ping while that is so."""
+    """Reports why the sending witness cannot vote. It accompanies each ping while the cause
+    lasts."""
 
     reason: int
 
 
 class Attendance:
-    """The state of each witness, as far as this peer knows."""
+    """Tracks the status of each witness, as observed by this peer."""
 
     def __init__(
         self,
@@ -91,14 +93,14 @@ class Attendance:
         self._permission = permission
         self._sealing = sealing
         self._tunnels = tunnels
-        self._linked_us = 0  # when enough witnesses were last linked
-        self._quorum_us = 0  # when enough of them last voted, too
+        self._linked_us = 0  # when a quorum was last linked
+        self._quorum_us = 0  # when a quorum was last able to vote
         self._checked_us = -1
         self._lost_ms: dict[PeerId, int] = {}  # when the last link was lost
-        self._told: dict[PeerId, tuple[WitnessProblem, int]] = {}  # until when
-        self._votes_from: dict[PeerId, int] = {}  # of those that lost their votes
+        self._reported: dict[PeerId, tuple[WitnessProblem, int]] = {}  # with their expiry
+        self._votes_from: dict[PeerId, int] = {}  # of witnesses that lost their votes
         peering.when_lost.append(self._note_lost)
-        peering.when_pinged.append(self._tell)
+        peering.when_pinged.append(self._report_own_problem)
 
     @property
     def _witnesses(self) -> tuple[PeerId, ...]:
@@ -109,7 +111,7 @@ class Attendance:
         return self._replica.sealed.membership.quorum
 
     def witnesses(self) -> tuple[WitnessStatus, ...]:
-        """Every witness, in the order of their keys."""
+        """Return the status of every witness, sorted by key."""
         return tuple(map(self._status, self._witnesses))
 
     def _status(self, witness: PeerId) -> WitnessStatus:
@@ -119,11 +121,11 @@ class Attendance:
         if link is not None:
             lacks_quorum = link.has(Capability.NO_QUORUM)
             return WitnessStatus(witness, self._problem_of(link), lacks_quorum=lacks_quorum)
-        # A witness that forgot its votes and went away again has still forgotten them.
-        problem: WitnessProblem = "lost votes" if self._has_forgotten(witness) else "away"
-        return WitnessStatus(witness, problem, self._away_since(witness), self._absence(witness))
+        # Lost votes remain the problem of a witness that has gone offline again.
+        problem: WitnessProblem = "lost votes" if self._has_lost_votes(witness) else "away"
+        return WitnessStatus(witness, problem, self._offline_since(witness), self._absence(witness))
 
-    def _away_since(self, witness: PeerId) -> datetime | None:
+    def _offline_since(self, witness: PeerId) -> datetime | None:
         lost_ms = self._lost_ms.get(witness)
         return None if lost_ms is None else time_at(lost_ms)
 
@@ -143,7 +145,7 @@ class Attendance:
         return "new store" if is_overdue and not self._sealing.may_vote else None
 
     def _problem_of(self, link: Link) -> WitnessProblem | None:
-        problem, until_us = self._told.get(link.peer_id, ("unknown", 0))
+        problem, until_us = self._reported.get(link.peer_id, ("unknown", 0))
         if self._outbox.now_us < until_us:
             return problem
         if link.is_outdated and self._replica.is_upgraded:
@@ -154,7 +156,7 @@ class Attendance:
         is_off = abs(offset_us - self._outbox.clock.median_us) > MAX_CORRECTION_US
         return "clock" if is_off else None
 
-    def _has_forgotten(self, witness: PeerId) -> bool:
+    def _has_lost_votes(self, witness: PeerId) -> bool:
         return self._sealing.number < self._votes_from.get(witness, 0)
 
     # ---------------------------------------------------------------- witnesses without a link
@@ -193,7 +195,7 @@ class Attendance:
     # ---------------------------------------------------------------- the quorum
 
     def restart_timers(self) -> None:
-        """Count the lack of a quorum from now: the peer has started, or a seal has proven one."""
+        """Restart the quorum timers, because the peer has started or a seal has proven a quorum."""
         self._linked_us = self._quorum_us = self._outbox.now_us
 
     @property
@@ -245,8 +247,9 @@ class Attendance:
         return diagnose(evidence)
 
     def _round_trip_us(self, links: list[Link], count: int) -> int:
-        """Return the time in which this many of the links answer. A link that has never answered
-        takes at least as long as it has stood."""
+        """Return the round-trip time of the ``count`` fastest links. For a link that has never
+        answered a ping, its age is the lower bound.
+        """
         trips_us = [
             link.round_trip_us
             if link.clock.offset_us is not None
@@ -255,27 +258,31 @@ class Attendance:
         ]
         return max(sorted(trips_us)[:count], default=0)
 
-    # ---------------------------------------------------------------- what links tell
+    # ---------------------------------------------------------------- problem reports
 
-    def _tell(self, link: Link) -> None:
+    def _report_own_problem(self, link: Link) -> None:
         if self._checked_us != self._outbox.now_us:  # once for each round of pings
             self._check_quorum()
         if self._own_id not in self._witnesses:
             return
         problem = self._own_problem()
-        if problem in TOLD:
-            self._outbox.send(link.id, CannotVote(TOLD.index(problem)))
+        if problem in WIRE_PROBLEMS:
+            self._outbox.send(link.id, CannotVote(WIRE_PROBLEMS.index(problem)))
 
     def on_cannot_vote(self, link: Link, message: CannotVote) -> None:
         if link.peer_id in self._witnesses:
-            problem = TOLD[message.reason] if message.reason < len(TOLD) else TOLD[0]
-            until_us = self._outbox.now_us + SAID_FOR_PINGS * self._config.ping_us
-            self._told[link.peer_id] = problem, until_us
+            problem = (
+                WIRE_PROBLEMS[message.reason]
+                if message.reason < len(WIRE_PROBLEMS)
+                else WIRE_PROBLEMS[0]
+            )
+            until_us = self._outbox.now_us + REPORT_VALID_PINGS * self._config.ping_us
+            self._reported[link.peer_id] = problem, until_us
             if problem == "lost votes":
                 self.forgot(link.peer_id, self._sealing.number + 1)
 
     def forgot(self, witness: PeerId, votes_from: int) -> None:
-        """The witness lost its votes, and votes again from this seal on."""
+        """Record that a witness lost its votes, and resumes voting at seal ``votes_from``."""
         self._votes_from[witness] = votes_from
 
     def _note_lost(self, link: Link) -> None:

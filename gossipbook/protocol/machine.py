@@ -1,16 +1,15 @@
-"""The gossip protocol of one peer, as a state machine that does no I/O.
+"""The protocol of one peer, as a state machine that does no I/O.
 
-The goal: every peer holds every valid entry, soon, whatever is lost on the way. Two mechanisms
-share the work. *Push* is fast and may fail: a new entry goes to a few random links, and the others
-are told that it exists. *Anti-entropy* is slow and cannot fail: about once a second a peer compares
-a hash over all it holds with one random link's, and fetches what is missing. It never stops, so a
-lost message is never a lasting gap, and nothing else has to be reliable.
+Its goal is eventual consistency: every peer receives every valid entry, whatever messages are lost.
+*Push* is fast and best-effort: a new entry is sent to a few random links and announced to the
+others. *Anti-entropy* is slow and reliable: about once a second a peer compares a hash of all its
+logs with one random link, and fetches what is missing. Anti-entropy never stops, so no other
+message needs reliable delivery.
 
 ``GossipProtocol`` dispatches each input to the component that handles it; ``wiring.py`` constructs
-the components.
-
-It never asks for the time and never waits. Whatever takes time (writing, checking signatures) is an
-output with a token, and comes back as an input. ``interface`` lists both.
+the components. It never reads a clock and never waits. Slow work, such as a write or a signature
+check, is an output with a token, and its result returns as an input. ``gossip/interface.py``
+defines both.
 """
 
 from collections.abc import Callable, Iterable
@@ -42,36 +41,37 @@ from gossipbook.signing.head_check import YourHead
 from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.sync.checkpoints import StateVotes
 from gossipbook.sync.state_sync import Chunk, GetChunk, GetHandovers, Handovers
-from gossipbook.sync.trade_totals import GetSums, GetSumVotes, SumsPart, SumVotes
+from gossipbook.sync.trade_totals import GetSumVotes, SumsPart, SumVotes
 
 
 class Rule(NamedTuple):
-    """The rule by which messages of one kind are taken.
+    """The handler, rate limit and access check for one kind of message.
 
-    A message that breaks a rule raises a RemoteError, whatever its kind: the link ends, and its
-    peer is banned for a minute.
+    A handler raises ``RemoteError`` for a protocol violation. That closes the link, and bans its
+    peer for a minute.
     """
 
     handle: Callable[[Link, Any], object]
     tokens: Callable[[Any], int] = lambda _: 0
-    """What a message costs its sender, of ``requests_per_s``. If nothing is left, the message is
-    ignored. Votes cost something only if they are new, so those who take them count."""
+    """The message's cost in the link's ``requests_per_s`` budget; it is ignored if that is
+    exhausted. Only new votes have a cost, so their handlers charge it.
+    """
     sender: Callable[[PeerId], bool] = lambda _: True
-    """Whose messages count; others are ignored."""
+    """Which senders are served; messages from others are ignored."""
 
 
-def one(_: Any) -> int:
-    """The tokens of a question that is cheap to answer."""
+def one_token(_: Any) -> int:
+    """Return the cost of a request that is cheap to answer."""
     return 1
 
 
-def for_votes(message: Handovers) -> int:
-    """Signatures are checked 16 a token."""
+def handover_tokens(message: Handovers) -> int:
+    """Return the cost of verifying handovers: one token per 16 signatures."""
     return 1 + sum(len(vouched.votes) for vouched in message.vouched) // 16
 
 
 class GossipProtocol:
-    """One peer's protocol. See ``interface`` for the driver's duties."""
+    """One peer's protocol state. ``gossip/interface.py`` lists the duties of its driver."""
 
     def __init__(
         self,
@@ -89,12 +89,13 @@ class GossipProtocol:
         backfill_bytes: int | None = None,
         transport: TransportTraits = TransportTraits(),  # noqa: B008  (immutable)
     ) -> None:
-        """``trusted``: number and root of a checkpoint that the user vouches for.
-        ``keep_trades_ms`` and ``backfill_bytes`` limit this peer's copy of the ledger."""
+        """``trusted`` is the number and root of a checkpoint that the user trusts.
+        ``keep_trades_ms`` and ``backfill_bytes`` limit this peer's copy of the ledger.
+        """
         stored = stored or StoredState()
         self.own_id = own_id = keypair.peer_id
         self.config = config = config or GossipConfig()
-        # Nothing that was applied before is held back again: the clock's floor is persisted.
+        # The persisted high-water mark ensures that no applied entry is held back after a restart.
         local_ms = stored.clock_high_water >> 16
         self.replica = replica = restored(
             genesis, stored, settings, local_ms=local_ms, owner=own_id
@@ -172,16 +173,16 @@ class GossipProtocol:
         may_read = self._peering.may_read
         return {
             News: Rule(self._on_news),
-            GetEntries: Rule(self._on_get_entries, one, may_read),
-            Compare: Rule(self._on_compare, one),
+            GetEntries: Rule(self._on_get_entries, one_token, may_read),
+            Compare: Rule(self._on_compare, one_token),
             AllHeads: Rule(
                 self._anti_entropy.on_all_heads, lambda heads: 1 + len(heads.heads) // 64
             ),
-            GetHeads: Rule(self._anti_entropy.on_get_heads, one),
-            GetIds: Rule(self._on_get_ids, one),
+            GetHeads: Rule(self._anti_entropy.on_get_heads, one_token),
+            GetIds: Rule(self._on_get_ids, one_token),
             Ids: Rule(self._forks.on_ids),
             ForkProofs: Rule(self._forks.on_proofs, lambda proofs: len(proofs.proofs)),
-            Ping: Rule(self._peering.on_ping, one),
+            Ping: Rule(self._peering.on_ping, one_token),
             Pong: Rule(self._peering.on_pong),
             Peers: Rule(self._peering.on_peers, lambda peers: int(not peers.peers)),
             Goodbye: Rule(self._peering.on_goodbye),
@@ -189,29 +190,26 @@ class GossipProtocol:
             KeyInUse: Rule(self._signing.on_key_in_use),
             Votes: Rule(self.witnessing.on_votes),
             Seals: Rule(self._on_seals),
-            GetSeals: Rule(self.witnessing.on_get_seals, one),
+            GetSeals: Rule(self.witnessing.on_get_seals, one_token),
             CannotVote: Rule(self.witnessing.attendance.on_cannot_vote),
             StateVotes: Rule(self.checkpoints.on_state_votes),
-            GetHandovers: Rule(self._joining.on_get_handovers, one),
-            Handovers: Rule(self._joining.on_handovers, for_votes),
-            GetChunk: Rule(self._joining.on_get_chunk, one, may_read),
+            GetHandovers: Rule(self._joining.on_get_handovers, one_token),
+            Handovers: Rule(self._joining.on_handovers, handover_tokens),
+            GetChunk: Rule(self._joining.on_get_chunk, one_token, may_read),
             Chunk: Rule(self._joining.on_chunk),
-            GetSumVotes: Rule(self.agreed_sums.on_get_votes, one),
+            GetSumVotes: Rule(self.agreed_sums.on_get_votes, one_token),
             SumVotes: Rule(self.agreed_sums.on_votes),
-            GetSums: Rule(self.agreed_sums.on_get_sums, one),
-            SumsPart: Rule(self._on_sums_part),
-            GetBlock: Rule(
-                self._exchange.on_get_block, sender=may_read
-            ),  # it has a budget of its own
+            # Block requests have their own rate limit.
+            GetBlock: Rule(self._exchange.on_get_block, sender=may_read),
             Block: Rule(self._exchange.on_block),
             Seeking: Rule(self.tunnels.on_seeking),
-            TunnelCall: Rule(self.tunnels.on_call, one),
+            TunnelCall: Rule(self.tunnels.on_call, one_token),
         }
 
-    # ---------------------------------------------------------------- what the driver calls
+    # ---------------------------------------------------------------- entry points
 
     def start(self, now: Instant) -> list[interface.Output]:
-        """The first outputs; call once, before ``handle``."""
+        """Return the initial outputs. Call this once, before ``handle``."""
         outbox, config = self._outbox, self.config
         outbox.now = now
         for name, interval_us in (
@@ -230,23 +228,24 @@ class GossipProtocol:
         return self._finish()
 
     def handle(self, what: interface.Input, now: Instant) -> list[interface.Output]:
-        """The outputs that follow from ``what``, in order. Never raises for remote input."""
+        """Process one input, and return its outputs in order. Never raises for remote input."""
         self._outbox.now = now
         self._on_input[type(what)](what)
         self._outbox.run_at_once()
         return self._finish()
 
     def settle_now(self, now: Instant) -> list[interface.Output]:
-        """Bring books up to date because they are about to be read."""
+        """Apply pending entries to the books, which are about to be read, and return the
+        outputs."""
         self._outbox.now = now
         self._settling.release()
         self._settling.settle()
         return self._finish()
 
     def _finish(self) -> list[interface.Output]:
-        """One look at the end of each step, instead of many on the way."""
+        """Run each component's end-of-step work, and return the outputs of the step."""
         if has_witnesses := self.replica.has_witnesses:
-            self._look_for_checkpoint()
+            self._install_checkpoint()
             self.activation.look()
             self.tunnels.look()
         self._signing.look()
@@ -268,9 +267,9 @@ class GossipProtocol:
             if genesis.markets != before.markets:
                 self._outbox.emit(interface.NetworkContinued(genesis))
 
-    def _look_for_checkpoint(self) -> None:
+    def _install_checkpoint(self) -> None:
         own_length = self._joining.go_on_if_ready()
-        if own_length is not None:  # we have gone on from a checkpoint
+        if own_length is not None:  # state sync has installed a checkpoint
             self.witnessing.begin()
             self.backfill.restart()
             self._anti_entropy.restart()
@@ -278,22 +277,22 @@ class GossipProtocol:
             if self.replica.head(self.own_id).length > own_length:
                 self._signing.came_back(None, own_length)
                 self.witnessing.forget()
-            self._signing.check_may_sign()  # the network may have begun with it
+            self._signing.check_may_sign()  # it may be the first state of a continued network
 
     def may_link(self, peer_id: PeerId, *, dialled: bool) -> bool:
-        """Whether to have a link with this peer."""
+        """Return whether a link to this peer is permitted."""
         return self._peering.may_link(peer_id, dialled=dialled)
 
-    # ---------------------------------------------------------------- what can be read
+    # ---------------------------------------------------------------- queries
 
     @property
     def genesis(self) -> Genesis:
-        """The network, with its present markets."""
+        """The genesis, with the current markets."""
         return self.replica.expected_genesis
 
     @property
     def links(self) -> list[Link]:
-        """The links that stand, by peer. Change nothing in them."""
+        """The open links, sorted by peer id. Callers must not modify them."""
         by_peer = self._peering.by_peer
         return [by_peer[peer_id] for peer_id in sorted(by_peer)]
 
@@ -302,12 +301,12 @@ class GossipProtocol:
         return sorted(self._peering.by_peer)
 
     def link_to(self, peer_id: PeerId) -> Link | None:
-        """Return the link to this peer, if there is one. Change nothing in it."""
+        """Return the link to this peer, if there is one. Callers must not modify it."""
         return self._peering.by_peer.get(peer_id)
 
     @property
     def reached_ms(self) -> dict[str, int]:
-        """By scope: when another peer last dialled this one from there."""
+        """The time of the latest inbound connection, by address scope."""
         return dict(self._peering.reached_ms)
 
     @property
@@ -322,7 +321,8 @@ class GossipProtocol:
 
     @property
     def caught_up(self) -> bool:
-        """Whether what the links held when they told us is here and settled."""
+        """Whether all entries that the links held at the first comparison are fetched and
+        applied."""
         return self._catching_up.is_done
 
     @property
@@ -331,20 +331,20 @@ class GossipProtocol:
         return self._joining.progress
 
     def submit_obstacle(self) -> GossipbookError | None:
-        """Why a submit would not be signed at once, and what to do; None if it would."""
+        """Return the error that would block a submit now, or None if it would be signed at once."""
         return self._confirmation.obstacle()
 
     def seen_by(self, seq: int) -> int:
-        """The number of linked peers that are known to hold our own entry ``seq``."""
-        links = list(self._peering.links.values())  # receipts ask from any thread
+        """Return the number of linked peers that are known to hold our own entry ``seq``."""
+        links = list(self._peering.links.values())  # a copy: receipts call this from any thread
         return sum(self._fetching.own_length_told[link] > seq for link in links)
 
     def verifying_bytes(self, link_id: interface.LinkId) -> int:
-        """The size of what this link sent and whose signatures are not checked yet."""
+        """Return the number of bytes from this link that await signature verification."""
         link = self._peering.links.get(link_id)
         return 0 if link is None else self._relay.verifying_bytes[link]
 
-    # ---------------------------------------------------------------- what concerns several parts
+    # ---------------------------------------------------------------- inputs for several components
 
     def _on_received(self, received: interface.Received) -> None:
         link = self._peering.links.get(received.link)
@@ -421,6 +421,6 @@ class GossipProtocol:
             self.witnessing.forget()
 
     def _on_get_ids(self, link: Link, wanted: GetIds) -> None:
-        if wanted.author == link.peer_id:  # it may have missed our first word
+        if wanted.author == link.peer_id:  # it may have missed our ``YourHead``
             self._confirmation.greet(link)
         self._forks.answer_ids(link, wanted)

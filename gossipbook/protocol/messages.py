@@ -1,12 +1,11 @@
-"""Every kind of message between peers, with its number on the wire.
+"""The wire encoding of messages, and the number of each message kind.
 
-A message is one CBOR array ``[kind, ...]`` of integers and byte strings. If a message carries
-many like records (heads, ids, cuts) they stand packed, fixed width and big endian, in one byte
-string. What is not exactly a message raises a RemoteError, which ends the link that it came from.
-``docs/reference/wire.md`` shows every byte.
+A message is one CBOR array ``[kind, ...]`` of integers and byte strings. Repeated records (heads,
+ids, cuts) are packed into one byte string, fixed-width and big-endian. A malformed frame raises a
+``RemoteError``, which closes its link. ``docs/reference/wire.md`` specifies the format.
 
-The kinds are defined with the part of the protocol that they belong to: ``fields`` says what goes
-into the array, and ``read`` makes a message of that. One of integers alone needs neither.
+Each kind is defined next to the component that handles it. Its ``fields`` method returns the
+array's items, and its ``read`` method parses them. A message of integers alone needs neither.
 """
 
 from struct import error as StructError
@@ -62,31 +61,32 @@ KINDS: tuple[Any, ...] = (
     Seeking,
     TunnelCall,
 )
-"""A kind's place here is its number: another order is another version of the links. `Rule` in
-``protocol`` says how each is taken. The kinds from ``GetBlock`` on need a capability."""
+"""A kind's index is its number on the wire, so the order is fixed for a link version. The kinds
+from ``GetBlock`` on are sent only to peers that announce the capability.
+"""
 
 _NUMBERS = {kind: number for number, kind in enumerate(KINDS)}
 
 
 def encode_message(message: Message) -> bytes:
-    """The frame that carries ``message``."""
+    """Return the frame for ``message``."""
     fields = getattr(message, "fields", lambda: message)
     return encode([_NUMBERS[type(message)], *fields()])
 
 
 def decode_message(data: bytes, *, max_size: int) -> Message:
-    """The message in a frame. Raises EncodingError or ProtocolViolation."""
+    """Parse a frame. Raise ``EncodingError`` or ``ProtocolViolation`` if it is malformed."""
     fields = decode(data, max_size=max_size)
     if not isinstance(fields, list) or not fields or not isinstance(fields[0], int):
-        raise ProtocolViolation("a message is an array that starts with its kind")
+        raise ProtocolViolation("expected a message: an array that starts with its kind")
     number = fields[0]
     if not 0 <= number < len(KINDS):
-        raise ProtocolViolation(f"no message is of kind {number}")
+        raise ProtocolViolation(f"unknown message kind {number}")
     try:
         read = getattr(
             KINDS[number], "read", lambda *numbers: KINDS[number](*map(read_int, numbers))
         )
         message: Message = read(*fields[1:])
     except (TypeError, ValueError, AttributeError, StructError, OverflowError):
-        raise ProtocolViolation(f"a message of kind {number} has the wrong fields") from None
+        raise ProtocolViolation(f"malformed fields in a message of kind {number}") from None
     return message

@@ -67,13 +67,13 @@ class Backpressure:
         """Count an own entry that has been persisted."""
         if not self._replica.has_witnesses:
             return
-        if not self._backlog:  # this entry meets no queue of ours, so it measures the path afresh
+        if not self._backlog:  # with no backlog ahead of it, this entry measures the latency anew
             self._progress_us, self._horizon_us = self._outbox.now_us, MAX_HORIZON_US
         self._backlog.append(_Sample(entry.seq, entry.size_bytes, self._outbox.now_us))
         self._backlog_bytes += entry.size_bytes
 
     def look(self) -> None:
-        """Move what has been sealed from the backlog to the window, and let the window slide."""
+        """Move sealed entries from the backlog to the window, and slide the window forward."""
         now_us, log = self._outbox.now_us, self._replica.logs.get(self._own_id)
         while self._backlog and log is not None and self._backlog[0].seq < log.sealed_length:
             sealed = self._backlog.popleft()
@@ -93,11 +93,11 @@ class Backpressure:
         return is_full and self._is_draining() and self._can_reach_quorum()
 
     def _is_draining(self) -> bool:
-        """Seals that leave out our entries are not progress: waiting for them would never end."""
+        """Return whether our entries are being sealed. Seals that omit them do not count."""
         return not self._has_stalled(self._progress_us)
 
     def _can_reach_quorum(self) -> bool:
-        """A witness counts its live links. Other peers rely on what linked witnesses announce."""
+        """Return whether a quorum is reachable, by our links or by what the witnesses announce."""
         now_us, membership = self._outbox.now_us, self._replica.sealed.membership
         live = [link for link in self._peering.by_peer.values() if link.is_heard(now_us)]
         witnesses = [link for link in live if link.peer_id in membership.witnesses]

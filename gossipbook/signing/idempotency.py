@@ -1,4 +1,4 @@
-"""An author's own calls with an id, looked up before a repeated one is signed."""
+"""Idempotency: looks up a ``client_id`` in the own log, so that a retry is not signed twice."""
 
 from collections.abc import Sequence
 
@@ -13,8 +13,10 @@ from gossipbook.replica.replica import Replica
 
 
 class OwnCalls:
-    """The calls in one author's log, and those that the oldest checkpoint held remembers. It reads
-    on in the log when it is asked."""
+    """An index by client id of one author's calls, from its log and from the oldest checkpoint.
+
+    Each lookup first indexes the entries that were appended since the previous one.
+    """
 
     def __init__(self, replica: Replica, author: PeerId) -> None:
         self._replica = replica
@@ -22,37 +24,39 @@ class OwnCalls:
         self._since: Checkpoint | None = None
         self._calls: dict[int, Call] = {}
         self._pruned: PrunedOrders | None = None  # decoded when a retry first needs it
-        self._latest_forgotten = 0
+        self._highest_pruned_id = 0
         self._highest_id = 0
-        self._read = 0
+        self._indexed_length = 0
 
     def find(self, client_id: int) -> Call | None:
-        """The call with this id; None if there was none. Raises ClientIdTooOld if nobody can
-        tell any more."""
-        self._read_on()
+        """Return the call with this id, or None if there was none.
+
+        Raise ``ClientIdTooOld`` if the id lies in pruned history.
+        """
+        self._index_new_entries()
         call = self._calls.get(client_id)
-        if call is None and client_id <= self._latest_forgotten:
+        if call is None and client_id <= self._highest_pruned_id:
             raise ClientIdTooOld(
-                f"client_id={client_id}: nobody can tell any more whether this call was placed. It "
-                f"is older than what peers remember, which begins after {self._latest_forgotten}; "
-                "look at your trades and open orders, and give new calls a higher id"
+                f"client_id={client_id} lies in pruned history, so it is unknown whether this call "
+                f"was placed: only ids after {self._highest_pruned_id} are retained. Check your "
+                "trades and open orders, and give new calls a higher id"
             )
         return call
 
     def highest_id(self) -> int:
         """Return the highest client id in the author's log; 0 if there is none."""
-        self._read_on()
-        return max(self._highest_id, self._latest_forgotten)
+        self._index_new_entries()
+        return max(self._highest_id, self._highest_pruned_id)
 
     def is_same(self, call: Call, commands: Sequence[Instruction]) -> bool:
-        """Return False if what is known of the call proves that it had other commands."""
+        """Return False if the retained data proves that the call had different commands."""
         if len(commands) != call.length:
             return False
         commands = [*map(self._replica.table.convert, commands)]
         if placed := self.commands_of(call):
             return self._matches_entry(call, commands, placed)
         if call.seq >= self._replica.logs[self._author].first:
-            return True  # the entry came back before the seal that lists its market's revision
+            return True  # the entry arrived before the seal that lists its market's revision
         if self._pruned is None:
             self._pruned = PrunedOrders(self._replica, self._author)
         return self._pruned.could_come_from(call, commands)
@@ -62,7 +66,7 @@ class OwnCalls:
     ) -> bool:
         log = self._replica.logs[self._author]
         (entry,) = log.between(call.seq, call.seq + 1)
-        # An entry that was signed again had its first signature before any entry of this network.
+        # A re-signed entry was first signed before any entry of this network.
         continues = self._replica.genesis.continues is not None
         first_signed_by_ms = log.entries[0].time_ms if continues else None
         for command, original in zip(commands, placed, strict=True):
@@ -82,29 +86,29 @@ class OwnCalls:
         return True
 
     def commands_of(self, call: Call) -> tuple[Instruction, ...]:
-        """The commands placed with it; none if only a checkpoint remembers it."""
+        """Return the commands of a call; none if its entry has been pruned."""
         log, commands = self._replica.logs.get(self._author), dict[int, Instruction]()
         for entry in log.between(call.seq, call.seq + 1) if log else ():
             for _, keyed in self._replica.commands_in(entry):
                 commands.update((index, command) for (_, _, index), command in keyed)
-        places = range(call.first, call.first + call.length)
-        return tuple([commands[index] for index in places]) if commands else ()
+        indexes = range(call.first, call.first + call.length)
+        return tuple([commands[index] for index in indexes]) if commands else ()
 
-    def _read_on(self) -> None:
+    def _index_new_entries(self) -> None:
         replica = self._replica
         if self._since is not replica.checkpoints[0]:
             self._since = replica.checkpoints[0]
             known = [call for call in self._since.calls if call.author == self._author]
             self._calls = {call.client_id: call for call in known}
-            self._latest_forgotten = max(self._calls, default=0)
+            self._highest_pruned_id = max(self._calls, default=0)
             self._pruned = None
-            self._read = 0
+            self._indexed_length = 0
         log = replica.logs.get(self._author)
         if log is None:
             return
-        for entry in log.between(self._read, log.length):
+        for entry in log.between(self._indexed_length, log.length):
             replica.commands_in(entry)  # which decodes its client ids
             for call in calls_in(entry):
                 self._calls[call.client_id] = call
                 self._highest_id = max(self._highest_id, call.client_id)
-        self._read = log.length
+        self._indexed_length = log.length

@@ -1,9 +1,9 @@
-"""Our own log: the entries made of submits.
+"""The peer's own log: batches submits into signed entries::
 
-    submits --> queue --batch--> signed, in flight --Persisted--> counts, is pushed
-                                        '--PersistFailed--> refused; the number is free
+    submits --> queue --batch--> signed, in flight --Persisted--> appended and pushed
+                                        '--PersistFailed--> refused; the seq is reused
 
-One entry is in flight at a time. ``may_sign`` tells whether the next one may be signed.
+At most one entry is in flight. ``guard.py`` decides whether the next one may be signed.
 """
 
 from dataclasses import dataclass, field
@@ -31,7 +31,7 @@ from gossipbook.signing.idempotency import OwnCalls
 
 class _Queued(NamedTuple):
     commands: tuple[Instruction, ...]
-    deadline_us: int  # by which our head must be confirmed
+    deadline_us: int  # for the head check
     approval: bytes
     client_id: int
     is_urgent: bool
@@ -39,13 +39,13 @@ class _Queued(NamedTuple):
 
     @property
     def is_query(self) -> bool:
-        """Whether it only asks what our log holds."""
+        """Whether the submit has nothing to sign, and only queries the own log."""
         return not (self.commands or self.approval)
 
 
 @dataclass(slots=True)
 class InFlight:
-    """The one entry that is being written, and the submits in it: (token, first index)."""
+    """The entry that is being persisted, and its submits as (token, first command index)."""
 
     entry: Entry
     submits: list[tuple[int, int]]
@@ -81,17 +81,18 @@ class OwnLog:
 
     @property
     def is_recovered(self) -> bool:
-        """Whether our log here holds all that this key has submitted: a peer has confirmed it, and
-        nothing of an earlier network waits to be signed again."""
+        """Whether the local log holds everything that this key has submitted: the head check has
+        passed, and no entry of a previous network awaits re-signing.
+        """
         return self.permission.is_log_known and not self.has_late_entries
 
     @property
     def has_late_entries(self) -> bool:
-        """Whether entries that an earlier network did not seal wait to be signed again."""
+        """Whether entries that a previous network left unsealed await re-signing."""
         return self._late() is not None
 
     def _late(self) -> Late | None:
-        """An entry of ours that the network before this one did not seal."""
+        """Return the next own entry that the previous network left unsealed, if any."""
         return self._replica.past.next_late(self._replica.head(self._keypair.peer_id).length)
 
     @property
@@ -104,26 +105,26 @@ class OwnLog:
 
     def submit(self, submit: Submit, now_us: int) -> None:
         token, commands, approval, client_id, is_urgent = submit
-        assert len(commands) <= MAX_COMMANDS, "submits are checked before"
+        assert len(commands) <= MAX_COMMANDS, "the caller validates the number of commands"
         deadline_us = now_us + self._config.confirm_timeout_us
         is_urgent |= bool(approval) or any(type(command) is Cancellation for command in commands)
         self._queue[token] = _Queued(commands, deadline_us, approval, client_id, is_urgent)
 
     def is_queued(self, token: int) -> bool:
-        """Whether a submit still waits to be taken into an entry."""
+        """Return whether a submit is still waiting to be batched into an entry."""
         return token in self._queue
 
     def withdraw(self, token: int) -> None:
         self._queue.pop(token, None)
 
     def next_deadline_us(self) -> int | None:
-        """The time at which the first submit gives up waiting to be confirmed or admitted."""
+        """Return when the first submit times out waiting for the head check or for admission."""
         if self.permission.is_granted or not self._queue:
             return None
         return min(queued.deadline_us for queued in self._queue.values())
 
     def expired(self, now_us: int) -> list[int]:
-        """The submits that waited too long for that; they leave the queue."""
+        """Remove and return the tokens of the submits that have timed out."""
         if self.permission.is_granted:
             return []
         late = [token for token, queued in self._queue.items() if queued.deadline_us <= now_us]
@@ -132,8 +133,10 @@ class OwnLog:
         return late
 
     def take_repeated(self) -> tuple[list[Submitted], list[Refusal]]:
-        """The answers to queries, and to calls with an id that are in our log already; and the
-        submits refused on the way. Nothing until our log is recovered."""
+        """Answer queries, and retries whose client id is already in the log (idempotency).
+
+        Return the answers and the refusals. Both are empty until the log is recovered.
+        """
         found: list[Submitted] = []
         refusals: list[Refusal] = []
         if self.is_recovered and self.in_flight is None:
@@ -157,8 +160,8 @@ class OwnLog:
             return None if queued.commands else Submitted(token, NO_ENTRY, 0, 0)
         if queued.commands and not self.calls.is_same(call, queued.commands):
             raise UsageError(
-                f"client_id={call.client_id} stands for other commands, which were placed before; "
-                "give each call an id of its own, higher than those before it"
+                f"client_id={call.client_id} was already used for different commands; "
+                "give each call a new id, higher than all previous ones"
             )
         entry_id = self._replica.logs[call.author].id_at(call.seq) or NO_ENTRY
         return Submitted(token, entry_id, call.seq, call.first)
@@ -166,8 +169,10 @@ class OwnLog:
     def take_batch(
         self, now: Instant, *, only_urgent: bool = False
     ) -> tuple[InFlight | None, list[Refusal]]:
-        """Sign the next entry, if one may be signed now; and the submits refused on the way.
-        With ``only_urgent``, orders stay in the queue."""
+        """Sign the next entry if signing is permitted. Return it, if any, and the refused submits.
+
+        With ``only_urgent``, only cancels and approvals leave the queue.
+        """
         permission = self.permission
         if (error := permission.undecided_error()) is not None:
             return None, self.refuse_all(error)
@@ -204,8 +209,9 @@ class OwnLog:
         return self.in_flight, []
 
     def _urgent_tokens(self) -> list[int]:
-        """Return the urgent submits. Client ids must rise along the log, so one with an id takes
-        the earlier submits with ids along."""
+        """Return the urgent submits. Client ids must increase along the log, so an urgent submit
+        with an id also selects all earlier submits with ids.
+        """
         tokens: list[int] = []
         takes_ids = False
         for token, queued in reversed(self._queue.items()):
@@ -215,19 +221,21 @@ class OwnLog:
         return tokens[::-1]
 
     def _can_wait(self, now: Instant) -> bool:
-        """Whether the time will let us sign before the first submit loses its patience."""
+        """Return whether the clock will permit signing before the first submit times out."""
         if not self._queue:
             return True
         if self._clock.uncorrected_lag_us and not self._clock.jump_us:
             return False
-        patience_us = min(queued.deadline_us for queued in self._queue.values()) - now.monotonic_us
-        return patience_us > (0 if self._clock.jump_us else self.permission.early_ms(now) * 1_000)
+        remaining_us = min(queued.deadline_us for queued in self._queue.values()) - now.monotonic_us
+        return remaining_us > (0 if self._clock.jump_us else self.permission.early_ms(now) * 1_000)
 
     def _take_payload(
         self, tokens: list[int], time_ms: int
     ) -> tuple[int, bytes, list[tuple[int, int]]]:
-        """Kind and payload of the next entry: the commands of as many submits as fit, or one
-        approval. And the submits: (token, first index)."""
+        """Dequeue as many submits as fit into one entry, or a single approval.
+
+        Return the entry's kind, its payload, and the submits as (token, first command index).
+        """
         commands: list[Instruction] = []
         client_ids: list[int] = []
         submits: list[tuple[int, int]] = []
@@ -235,8 +243,8 @@ class OwnLog:
         for token in tokens:
             queued = self._queue[token]
             if queued.client_id and queued.client_id in client_ids:
-                continue  # the same call again: it is answered once this entry has landed
-            more_bytes = 82 * len(queued.commands)  # no command takes more
+                continue  # a retry: it is answered once this entry is persisted
+            more_bytes = 82 * len(queued.commands)  # the largest encoded command
             if submits and (
                 queued.approval
                 or len(commands) + len(queued.commands) > MAX_COMMANDS
@@ -254,25 +262,27 @@ class OwnLog:
         return KIND_COMMANDS, payload, submits
 
     def landed(self) -> InFlight:
-        """The entry in flight is on disk."""
+        """Record that the entry in flight has been persisted, and return it."""
         self.permission.landed()
         return self._decide()
 
     def _decide(self) -> InFlight:
         batch = self.in_flight
-        assert batch is not None, "something was persisted that was not in flight"
+        assert batch is not None, "a write completed with no entry in flight"
         self.in_flight = None
         self.permission.write_decided()
         return batch
 
     def failed(self, reason: str) -> list[Refusal]:
-        """The write was rolled back: its submits are refused, and the seq is free."""
+        """Refuse the submits of a write that was rolled back. Its sequence number is reused."""
         error = WriteRolledBack(f"the store could not write the order, nothing was sent: {reason}")
         return [(token, error) for token, _ in self._decide().submits]
 
     def undecided(self, reason: str) -> list[Refusal]:
-        """It is not known whether the entry in flight is on disk: its submits are refused, and all
-        others until it is known. It keeps its seq, and counts if it turns out to be there."""
+        """Refuse all submits while the outcome of a write is unknown.
+
+        The entry in flight keeps its sequence number, and is appended if it turns out to be stored.
+        """
         self.permission.write_undecided(reason)
         submits: list[tuple[int, int]] = []
         if self.in_flight is not None:
@@ -282,7 +292,7 @@ class OwnLog:
         return [(token, error) for token, _ in submits] + self.refuse_all(error)
 
     def decided(self) -> None:
-        """It is known again what the store holds, with nothing of ours in flight."""
+        """Record that the store's state is known again, unless an own entry is still in flight."""
         if self.in_flight is None:
             self.permission.write_decided()
 

@@ -1,9 +1,7 @@
-"""Brings what is signed to the store, and then to the others.
+"""The signer: persists each own entry, and only then sends it::
 
-Nothing leaves before the store has it::
-
-    submit --> may we sign? --> is there room? --> sign --> store --> count it, push it, answer
-               may_sign         backpressure       own_log
+submit --> may we sign? --> is there room? --> sign --> persist --> apply, push, acknowledge
+           guard            backpressure       own_log
 """
 
 from collections.abc import Callable, Iterable
@@ -38,12 +36,13 @@ from gossipbook.signing.head_check import Confirmation, YourHead
 from gossipbook.signing.own_log import OwnLog, Refusal
 
 CONFIRM_TRIPS = 4
-"""The round trips that a submit waits beyond ``confirm_timeout_us``: one for the confirmation, and
-three for objections."""
+"""The round trips that a submit waits beyond ``confirm_timeout_us``: one for the head check, and
+three for objections.
+"""
 
 
 class Signing:
-    """Takes submits to the store and to the others, once our log is confirmed."""
+    """Signs, persists and pushes submits, once the head check has passed."""
 
     def __init__(
         self,
@@ -77,47 +76,48 @@ class Signing:
         self._relay = relay
         self._on_entry = on_entry
         self._backpressure = backpressure
-        self._has_told_in_use = False
+        self._has_reported_key_in_use = False
         self._fetching.trust_own_claims(not self.own.permission.is_confirmed)
         outbox.add_timer("confirm", self.check_may_sign)
 
-    # ---------------------------------------------------------------- may we sign?
+    # ---------------------------------------------------------------- the head check
 
     def on_your_head(self, link: Link, message: YourHead) -> None:
-        """The link tells what it holds of our own log."""
+        """Handle a link's report of how much of our log it holds."""
         self._confirmation.on_your_head(link, message)
         self.check_may_sign()
 
     def on_key_in_use(self, link: Link, message: KeyInUse) -> None:
-        """The link knows another process with our key."""
+        """Handle a link's report that another process uses our key."""
         self._confirmation.on_key_in_use(link, message)
         self.check_may_sign()
-        if not (self.own.permission.is_confirmed or self._has_told_in_use):
-            self._has_told_in_use = True
+        if not (self.own.permission.is_confirmed or self._has_reported_key_in_use):
+            self._has_reported_key_in_use = True
             self._outbox.emit(FellBehind(f"{IN_USE}; stop one of the two"))
 
     def came_back(self, link: Link | None, length_before: int) -> None:
-        """Entries of our own came from a peer."""
+        """Handle own entries that were missing locally and have arrived from a peer."""
         self._confirmation.came_back(link, length_before)
         self.check_may_sign()
 
     def look(self) -> None:
-        """At the end of each step: links or proofs may have changed what we may do."""
+        """Retry signing, since links or fork proofs may have changed during the step."""
         if self._peering.take_changes():
             self.check_may_sign()
         if self.own.has_work and self.own.in_flight is None:
-            self._next_batch()  # we may have been admitted, or its time has come
+            self._next_batch()  # we may have been admitted, or the clock has caught up
         self._fetching.trust_own_claims(not self.own.permission.is_confirmed)
 
     def resume(self) -> None:
-        """After consensus has had its turn in a step: a seal may have made room."""
+        """Sign waiting submits if a seal committed in this step has lifted the backpressure."""
         was_applied = self._backpressure.is_applied
         self._backpressure.look()
         if was_applied and self.own.in_flight is None:
             self._next_batch()
 
     def check_may_sign(self) -> None:
-        """Sign if the links confirm our log by now; refuse the submits that waited too long."""
+        """Start signing if the head check has passed, and refuse the submits that have timed
+        out."""
         slack_us = CONFIRM_TRIPS * slowest_round_trip_us(self._peering.links.values())
         expired = self.own.expired(self._outbox.now_us - slack_us)
         error = self._confirmation.obstacle() if expired else None
@@ -125,11 +125,11 @@ class Signing:
             self._refuse([(token, error) for token in expired])
         if self.own.permission.is_confirmed:
             if (deadline_us := self.own.next_deadline_us()) is not None:
-                self._outbox.at("confirm", deadline_us + slack_us)  # we are no member yet
+                self._outbox.at("confirm", deadline_us + slack_us)  # we are not a member yet
             return
         if self._confirmation.await_objections():
             self.own.permission.confirm()
-            self._has_told_in_use = False
+            self._has_reported_key_in_use = False
             self._outbox.reset("confirm", None)
             self._next_batch()
             return
@@ -139,7 +139,7 @@ class Signing:
             self._confirmation.ask_again()
             self._outbox.at("confirm", min(deadline_us + slack_us, now_us + retry_us))
 
-    # ---------------------------------------------------------------- what becomes of a submit
+    # ---------------------------------------------------------------- submits
 
     def on_submit(self, submit: Submit) -> None:
         self.own.submit(submit, self._outbox.now_us)
@@ -153,7 +153,7 @@ class Signing:
             self._outbox.put(submitted)
         self._refuse(refusals)
         if self._saver.is_failing and self.own.has_late_entries:
-            # They come first, and signing them again at once would loop until the disk has room.
+            # They take precedence, and re-signing them at once would loop while the disk is full.
             if (error := self._confirmation.obstacle()) is not None:
                 self._refuse(self.own.refuse_all(error))
             return
@@ -186,7 +186,7 @@ class Signing:
             self._relay.spread(self._own_id, PUSH_TO_ALL if to_all else PUSH)
         else:
             error = self._confirmation.obstacle()
-            assert error is not None, "our own entry does not count, yet nothing proves a fork"
+            assert error is not None, "our own entry was not appended, but no fork is proven"
             self._refuse([(token, error) for token, _ in batch.submits])
         self._settling.schedule()
         self._settling.schedule_release()

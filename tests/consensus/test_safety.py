@@ -401,7 +401,7 @@ def skips_after_final(patch: pytest.MonkeyPatch) -> None:
 
     def vote(self: Sealing, now_us: int) -> tuple[int, SealId] | None:
         vote = vote_in_view(self, now_us)
-        if vote is None and self._is_late(now_us) and not self._has_signed(SKIP):
+        if vote is None and self._has_timed_out(now_us) and not self._has_signed(SKIP):
             return SKIP, NO_SEAL
         return vote
 

@@ -85,7 +85,7 @@ def test_witnesses_refuse_an_empty_seal_that_ends_nothing() -> None:
     (liar,) = [peer for peer in cluster.peers if peer.peer_id == leader]
     liar.running.witnessing._next_seal.ends_order_by = lambda _: True  # type: ignore[method-assign]
     liar.running.witnessing._next_seal.next_end_due_ms = lambda: 0  # type: ignore[method-assign]
-    liar.running.witnessing.go_on()
+    liar.running.witnessing._advance()
     cluster.run_for(10)
     assert liar.running.witnessing.sealing.signed, "it has proposed one"
     assert seals(cluster) == [1] * 5

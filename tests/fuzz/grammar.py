@@ -88,7 +88,7 @@ class Grammar:
             lambda: messages.Goodbye() if self.random.below(20) == 1 else messages.Ping(0, 0),
             lambda: messages.Votes(some(self.vote, least=1), (self.seal().encode(),)),
             lambda: messages.Seals(some(self._final, least=1, most=2)),
-            lambda: messages.GetSeals(number(), has_forgotten=self._coin()),
+            lambda: messages.GetSeals(number(), has_lost_votes=self._coin()),
             lambda: messages.StateVotes(some(self.state_vote, least=1)),
             lambda: messages.GetHandovers(number()),
             lambda: messages.Handovers(self._contents(), some(self._vouched, least=1, most=3)),

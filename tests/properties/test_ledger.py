@@ -82,7 +82,7 @@ MIGHT_PROPOSE, PRUNE, RESOLVE = Witnessing.might_propose, Checkpoints.prune, Mar
 
 def accept_second_upgrade(witnessing: Witnessing, seal: Seal) -> bool:
     if isinstance(seal, UpgradeSeal) and witnessing._replica.is_upgraded:
-        return (seal.sums_since, seal.sums_digest) == witnessing._activation._sums()
+        return (seal.sums_since, seal.sums_digest) == witnessing._activation._totals_digest()
     return MIGHT_PROPOSE(witnessing, seal)
 
 
@@ -112,23 +112,23 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
         skip_unknown_revisions,
         2,
     ),
-    "a block's hash is not checked": ("gossip.block_exchange.block_id", lambda _: ANY, 8),
+    "a block's hash is not checked": ("sync.block_exchange.block_id", lambda _: ANY, 8),
     "the upgrade seal's digest is not checked": (
-        "gossip.activation.Activation.accepts",
+        "consensus.activation.Activation.accepts",
         lambda activation, _: activation.is_ready,
         13,
     ),
     "a second upgrade seal is accepted": (
-        "gossip.witnessing.Witnessing.might_propose",
+        "consensus.engine.Witnessing.might_propose",
         accept_second_upgrade,
         8,
     ),
     "dropped approvals are not repeated": (
-        "gossip.activation.Activation._repeat_approvals",
+        "consensus.activation.Activation._repeat_approvals",
         do_nothing,
         4,
     ),
-    "there is no backfill": ("gossip.backfill.Backfill.look", do_nothing, 2),
+    "there is no backfill": ("sync.backfill.Backfill.look", do_nothing, 2),
     "missed orders get no fills": ("replica.missed_orders.MissedOrders._add_fill", do_nothing, 8),
 }
 """What is replaced, by what, and a seed that shows it. Should the protocol change so that this seed

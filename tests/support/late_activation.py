@@ -105,4 +105,4 @@ def _final_trade_counts(replica: Replica) -> list[int]:
 def _mask(peer: SimulatedPeer) -> None:
     protocol = peer.running
     protocol._peering.announce(Capability.LEDGER | Capability.READY, False, at_once=True)
-    protocol.activation._judge_readiness = lambda: False
+    protocol.activation._evaluate_readiness = lambda: False

@@ -45,7 +45,10 @@ def play_ledger_story(seed: int) -> Counter[str]:
     story = LedgerStory(seed)
     with (
         patch("gossipbook.ledger.builder.MAX_ROWS", story.random.choice([2, 512])),
-        patch("gossipbook.consensus.activation.CALM_US", story.random.choice([2, 600]) * 1_000_000),
+        patch(
+            "gossipbook.consensus.activation.QUIET_PERIOD_US",
+            story.random.choice([2, 600]) * 1_000_000,
+        ),
     ):
         for _ in range(story.random.between(*STEPS)):
             story.step()

@@ -184,7 +184,7 @@ EXAMPLES: tuple[Message, ...] = (
     YourHead(ALICE_HEAD),
     Votes((PROPOSAL,), (SEAL.encode(),)),
     Seals(((SEAL.encode(), pack_votes(CERTIFICATE)),)),
-    GetSeals(1, has_forgotten=True),
+    GetSeals(1, has_lost_votes=True),
     StateVotes(STATE_VOTES[:1]),
     GetHandovers(0),
     Handovers(

@@ -30,7 +30,7 @@ BEGAN = datetime(2026, 1, 1, tzinfo=UTC)
 @pytest.fixture(autouse=True)
 def never_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
     """As in a network where a 0.3 peer stays linked."""
-    monkeypatch.setattr(Activation, "_judge_readiness", lambda _: False)
+    monkeypatch.setattr(Activation, "_evaluate_readiness", lambda _: False)
 
 
 def update(cluster: gb.sim.Cluster, *indexes: int) -> None:

@@ -29,7 +29,7 @@ CALM_S = 8
 
 @pytest.fixture
 def short_calm(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(activation, "CALM_US", CALM_S * 1_000_000)
+    monkeypatch.setattr(activation, "QUIET_PERIOD_US", CALM_S * 1_000_000)
 
 
 async def begin_with_history(network: MixedNetwork, *names: str) -> None:
