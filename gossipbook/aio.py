@@ -1,8 +1,8 @@
-"""Peers for programs that run asyncio: FastAPI, aiohttp, notebooks.
+"""The asyncio API, for FastAPI, aiohttp and notebooks.
 
-A peer runs on trio, here in a thread that all peers of the process share, so they can share a
-``MemoryNetwork``, too. It starts with the first of them and ends after the last. anyio's portal
-opens and closes peers there, and carries calls there and results back::
+Peers run on trio in one background thread that all peers of the process share, so they can also
+share a ``MemoryNetwork``. The thread starts with the first peer and stops after the last. An anyio
+portal opens and closes peers in that thread, and forwards calls and their results::
 
     asyncio   async with open_peer(...)   await peer.submit(order)   await anext(updates)
                      |                          |        ^              |        ^
@@ -60,10 +60,10 @@ log = logging.getLogger("gossipbook.peer")
 
 
 class _TrioThread(anyio.from_thread.BlockingPortalProvider):
-    """Runs trio's thread while it is in use.
+    """The shared trio thread, which runs while it has users.
 
-    Once the interpreter is finalizing, that thread is frozen, and a wait for it would never end.
-    Finalizers still run then, so everything that they can reach checks ``sys.is_finalizing``.
+    During interpreter shutdown the thread is frozen, so waiting for it would hang. Finalizers still
+    run then, so all code that they can reach checks ``sys.is_finalizing``.
     """
 
     def __exit__(self, *error: Any) -> None:
@@ -82,20 +82,21 @@ def _arguments_of(original: Callable[P, Any]) -> Callable[[Callable[..., T]], Ca
 @_arguments_of(on_trio.open_peer)
 @asynccontextmanager
 async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
-    """A running peer for asyncio, with the arguments of ``gossipbook.open_peer``::
+    """Run a peer from asyncio, with the same arguments as ``gossipbook.open_peer``::
 
         async with aio.open_peer(genesis, keypair, store="peer.db") as peer:
             receipt = await peer.submit(order)
 
-    In a notebook, an ``AsyncExitStack`` keeps it open from cell to cell:
+    In a notebook, an ``AsyncExitStack`` keeps the peer open across cells:
     ``peer = await stack.enter_async_context(aio.open_peer(genesis, keypair))``.
 
-    The loop goes on while the peer is opened and closed; a task that is cancelled then waits for
-    that. Raises what ``gossipbook.open_peer`` raises, and UsageError if asyncio does not run.
+    Opening and closing do not block the event loop. A task that is cancelled during either waits
+    for it to finish. Raises everything that ``gossipbook.open_peer`` raises, and UsageError if
+    asyncio is not running.
 
-    If one of the peer's own tasks fails, the peer closes and logs the cause. Waiting calls and
-    subscriptions, and all later calls in the block, raise it in an ExceptionGroup. If none has
-    raised it, the end of the block does.
+    If one of the peer's internal tasks fails, the peer closes and logs the cause. Pending calls and
+    subscriptions, and all later calls in the block, raise the cause in an ExceptionGroup. If none
+    of them has raised it, leaving the block does.
     """
     try:
         asyncio.get_running_loop()
@@ -104,20 +105,20 @@ async def open_peer(*arguments: Any, **options: Any) -> AsyncIterator[Peer]:
             "gossipbook.aio needs asyncio; under trio, write `async with gossipbook.open_peer(...)`"
         ) from None
     opening = on_trio.open_peer(*arguments, **options)
-    async with _Inside(TRIO) as portal:
+    async with _BlockingContext(TRIO) as portal:
         supervisor = _Supervisor(portal, opening)
-        async with _Inside(supervisor) as peer:
+        async with _BlockingContext(supervisor) as peer:
             yield Peer(peer, portal, supervisor)
 
 
 class _Aborted(Exception):
-    """Closes a peer without a goodbye, because its asyncio block has raised an exception."""
+    """Raised in trio to close a peer without a goodbye, after its asyncio block has raised."""
 
 
 class _Supervisor:
-    """Runs a peer in a trio task, and propagates a failure of the peer to its asyncio callers.
+    """The owner of a peer's trio task, which propagates the peer's failure to asyncio callers.
 
-    Entering and leaving block, so a worker thread does both. The coroutines run in trio's thread.
+    Entering and exiting block, so both run in a worker thread. The coroutines run in trio's thread.
     """
 
     def __init__(
@@ -160,7 +161,7 @@ class _Supervisor:
             pass
         except Exception as error:
             if peer is None:
-                raise  # it could not be opened
+                raise  # opening failed
             log.exception("%s has failed and is closed; open a new peer", short(peer.peer_id))
             self.failure, self._traceback = error, error.__traceback__
             for scope in self._calls:
@@ -197,16 +198,16 @@ class _Supervisor:
         return self.failure.with_traceback(self._traceback)
 
 
-class _Inside(Generic[T]):
-    """Enters and leaves a context that blocks, while the loop keeps running.
+class _BlockingContext(Generic[T]):
+    """An async wrapper that enters and exits a blocking context manager in a worker thread.
 
-    Not a generator: a loop that shuts down closes all its generators at once, so it would stop
-    trio's thread while the peer is still closing.
+    It is not a generator: a loop that shuts down closes all its generators at once, which would
+    stop trio's thread while the peer is still closing.
     """
 
     def __init__(self, context: AbstractContextManager[T]) -> None:
         self._context = context
-        self._stack = ExitStack()  # knows whether a cancelled task has entered
+        self._stack = ExitStack()  # records whether entry succeeded despite cancellation
 
     async def __aenter__(self) -> T:
         try:
@@ -221,10 +222,10 @@ class _Inside(Generic[T]):
 
 
 async def _in_worker(function: Callable[..., T], *arguments: Any) -> T:
-    """Call a function in a daemon thread, and wait for its end even if this is cancelled.
+    """Call a function in a daemon thread, and wait for it to finish even if cancelled.
 
-    The loop's executor belongs to the host program: it may be full or shut down, and the exit waits
-    for its threads.
+    The loop's default executor belongs to the host program: it may be saturated or shut down, and
+    the interpreter joins its threads at exit.
     """
     result: Future[T] = Future()
 
@@ -237,7 +238,7 @@ async def _in_worker(function: Callable[..., T], *arguments: Any) -> T:
     calling = asyncio.wrap_future(result, loop=asyncio.get_running_loop())
     threading.Thread(target=work, name="gossipbook aio", daemon=True).start()
     cancelled: asyncio.CancelledError | None = None
-    with anyio.CancelScope(shield=True):  # a scope of anyio would cancel again and again
+    with anyio.CancelScope(shield=True):  # anyio scopes cancel on every loop iteration
         while not calling.done():
             try:
                 await asyncio.wait([calling])
@@ -257,7 +258,7 @@ def _awaited(method: TrioMethod[P, T]) -> Awaited[P, T]: ...
 
 
 def _awaited(method: Callable[..., Any]) -> Callable[..., Any]:
-    """A method that has trio's thread call this one of its peer."""
+    """Return an async method that calls ``method`` on the trio peer, in trio's thread."""
 
     @wraps(method)
     async def call(self: Peer, *arguments: Any, **options: Any) -> Any:
@@ -267,32 +268,33 @@ def _awaited(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _value(read: Callable[[on_trio.Peer], T]) -> Awaited[[], T]:
-    """A method that has trio's thread read a property of its peer."""
+    """Return an async method that reads a property of the trio peer, in trio's thread."""
     return _awaited(read)
 
 
 def _subscribed(
     method: TrioMethod[P, AbstractAsyncContextManager[TrioSubscription[T]]],
 ) -> Callable[Concatenate[Peer, P], Subscription[T]]:
-    """A method that has trio's thread subscribe by this one of its peer."""
+    """Return a method that wraps the trio subscription of ``method`` for asyncio."""
 
     def subscribe(self: Peer, /, *arguments: P.args, **options: P.kwargs) -> Subscription[T]:
         if isinstance(aggregate := options.get("aggregate"), Aggregate):
-            options["aggregate"] = _FedInAsyncio(aggregate)
+            options["aggregate"] = _AggregateProxy(aggregate)
         return Subscription(self, method(self._peer, *arguments, **options))
 
     return wraps(method)(subscribe)
 
 
 class Peer:
-    """A peer that runs in trio's thread. ``open_peer`` makes it.
+    """The asyncio proxy of a peer that runs in trio's thread. Create it with ``open_peer``.
 
-    It has what ``gossipbook.Peer`` has. All but ``subscribe`` and ``events`` are methods to be
-    awaited: ``await peer.submit(order)``, ``await peer.root()``. A closed peer can still be read.
+    It has the methods and properties of ``gossipbook.Peer``. Except for ``subscribe`` and
+    ``events``, each is an async method: ``await peer.submit(order)``, ``await peer.root()``. A
+    closed peer can still be read.
 
-    If a task is cancelled while it waits for an answer, the call is cancelled in trio's thread,
-    too, and the task waits until it has ended there. If it is cancelled again, it waits no longer.
-    A cancelled ``submit`` may have submitted: give it a ``client_id``, and ask ``receipts``.
+    Cancelling a task also cancels its call in trio's thread, and the task waits for the call to
+    finish there. A second cancellation ends that wait. A cancelled ``submit`` may still have
+    succeeded: pass a ``client_id``, and check with ``receipts``.
     """
 
     def __init__(
@@ -304,9 +306,9 @@ class Peer:
         self._peer, self._portal = peer, portal
         self._supervisor = supervisor
         self.peer_id = peer.peer_id
-        """The public key that names this peer and signs its orders."""
+        """The public key that identifies this peer and verifies its orders."""
         self.address = peer.address
-        """The address at which others can dial this peer; None without a transport."""
+        """The address at which other peers can dial this one; None without a transport."""
 
     submit = _awaited(on_trio.Peer.submit)
     place = _awaited(on_trio.Peer.place)
@@ -340,7 +342,7 @@ class Peer:
     links = _awaited(on_trio.Peer.links)
     statistics = _awaited(on_trio.Peer.statistics)
 
-    # Lambdas, because type checkers disagree on what a property is when the class is asked for it.
+    # These use lambdas, because type checkers disagree on the type of a property of a class.
     damage = _value(lambda peer: peer.damage)
     can_dial = _value(lambda peer: peer.can_dial)
     genesis = _value(lambda peer: peer.genesis)
@@ -368,12 +370,12 @@ class Peer:
     async def call(self, function: Callable[[on_trio.Peer], T]) -> T: ...
 
     async def call(self, function: Callable[[on_trio.Peer], Any]) -> Any:
-        """Have trio's thread call ``function(peer)``, async or not, with the ``gossipbook.Peer``,
-        and return its result.
+        """Call ``function(peer)`` with the ``gossipbook.Peer`` in trio's thread, and return the
+        result. The function may be sync or async.
 
-        So several answers come from one moment: ``await peer.call(lambda peer: (peer.root,
-        peer.book("TEA")))``. It also serves functions that need trio's peer, such as
-        ``gossipbook.wait_until_equal``.
+        Use it to read several values atomically:
+        ``await peer.call(lambda peer: (peer.root, peer.book("TEA")))``.
+        It also runs functions that need the trio peer, such as ``gossipbook.wait_until_equal``.
         """
         supervisor = self._supervisor
         if supervisor is None:
@@ -389,7 +391,7 @@ class Peer:
         """Call ``function(peer)`` in trio's thread, even if the peer has failed."""
         if sys.is_finalizing():
             raise PeerClosed("the interpreter is exiting; use the peer before the program ends")
-        with TRIO as portal:  # blocks only if no peer is open, for a moment
+        with TRIO as portal:  # blocks briefly, and only if no peer is open
             return await portal.call_async(function, self._peer)
 
     def __repr__(self) -> str:
@@ -402,14 +404,15 @@ for _name, _method in vars(Peer).items():
 
 
 class Subscription(Generic[T]):
-    """A stream of updates, events or changes, as ``gossipbook.Subscription``::
+    """A stream of updates, events or aggregate changes, like ``gossipbook.Subscription``::
 
         async for update in peer.subscribe("TEA"):
 
-    It begins when the first item is asked for, and ends when nothing refers to it any more. ``async
-    with peer.subscribe("TEA") as updates`` begins at once, and ends with the block.
+    The subscription starts with the first read, and ends when it is garbage-collected. With
+    ``async with peer.subscribe("TEA") as updates``, it starts immediately and ends with the block.
 
-    Cancelling loses nothing: ``await asyncio.wait_for(anext(updates), 1)`` can be repeated.
+    Cancelling a read loses no items, so ``await asyncio.wait_for(anext(updates), 1)`` can be
+    retried.
     """
 
     def __init__(
@@ -440,13 +443,13 @@ class Subscription(Generic[T]):
             if not self._feed.fetched:
                 await self._peer.call(self._feed.fetch)
             item, self.final_position = self._feed.fetched.popleft()
-            told: T | None = item() if isinstance(item, partial) else item
-            if told is not None:
-                return told
+            result: T | None = item() if isinstance(item, partial) else item
+            if result is not None:
+                return result
 
 
 class _Feed(Generic[T]):
-    """The part of a subscription that lives in trio's thread, which calls its methods."""
+    """The trio side of a subscription. All methods except ``end_soon`` run in trio's thread."""
 
     def __init__(self, subscribing: AbstractAsyncContextManager[TrioSubscription[T]]) -> None:
         self.fetched: deque[tuple[Any, int | None]] = deque()
@@ -460,12 +463,12 @@ class _Feed(Generic[T]):
         if self._items is None:
             self._trio_token = trio.lowlevel.current_trio_token()
             self._items = await self._stack.enter_async_context(self._subscribing)
-            if self._is_over:  # its reader was cancelled twice, and has not waited
+            if self._is_over:  # the reader was cancelled twice and is gone
                 await self._stack.aclose()
         return self._items
 
     async def fetch(self, _: object) -> None:
-        """Wait for an item, and fetch all that have come. If the reader is cancelled, they stay."""
+        """Wait for an item, then buffer all available items. They survive a cancelled read."""
         items = await self.begin()
         item: T | None = await anext(items)
         while item is not None:
@@ -480,7 +483,7 @@ class _Feed(Generic[T]):
         """Schedule ``end`` without waiting. A finalizer may call this in any thread."""
 
         async def end_quietly() -> None:
-            with suppress(Exception):  # nobody is left to receive it, and it would crash trio
+            with suppress(Exception):  # an exception in a system task would crash trio
                 await self.end()
 
         def spawn() -> None:
@@ -493,9 +496,10 @@ class _Feed(Generic[T]):
                 self._trio_token.run_sync_soon(spawn)
 
 
-class _FedInAsyncio:
-    """Stands in trio's thread for an aggregate. Its changes are calls for the reader to make, so
-    the aggregate changes only when its reader asks for an item."""
+class _AggregateProxy:
+    """An aggregate's proxy in trio's thread. It returns deferred calls for the reader to run, so
+    the real aggregate changes only in the asyncio thread, when the reader requests an item.
+    """
 
     def __init__(self, aggregate: Aggregate[Any]) -> None:
         self._aggregate = aggregate
@@ -511,6 +515,6 @@ class _FedInAsyncio:
 
     def _feed(self, update: Update | None, now: datetime) -> Any:
         self._aggregate.set_time(now)
-        told = self._aggregate.changes() if update is None else self._aggregate.feed(update)
+        result = self._aggregate.changes() if update is None else self._aggregate.feed(update)
         self.changes_at = self._aggregate.changes_at
-        return told
+        return result

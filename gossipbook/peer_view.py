@@ -1,8 +1,8 @@
-"""The readable half of a peer: books, trades, orders, receipts, links, counters.
+"""The read API of a peer: books, trades, orders, receipts, links and statistics.
 
-``PeerView`` is the same for a peer on trio and in the simulator: each derives from it, and adds its
-protocol object and the way to settle it. Reading brings the books up to date first, so an answer
-counts every entry that has arrived. Nothing here waits.
+Trio peers and simulated peers both derive from ``PeerView``. Each subclass supplies its protocol
+instance and a way to apply pending entries. Reads apply pending entries first, so a result reflects
+every entry received. No method waits.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -59,42 +59,44 @@ from gossipbook.replica.replica import Replica
 from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 Order: TypeAlias = LimitOrder | MarketOrder
-"""An order to place."""
+"""An order that can be placed."""
 
 COMMIT_TIMES_S = (
     0.000_1, 0.000_2, 0.000_5, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0
 )  # fmt: skip
-"""Bounds of the histogram of commits: from memory to a disk in trouble."""
+"""The bucket bounds of the commit latency histogram, from an in-memory store to a failing disk."""
 
 
 @with_defaults_for_old_pickles(guests=0, tunnels=0, relayed_tunnels=0, relayed_bytes=0)
 @dataclass(frozen=True, slots=True)
 class PeerStatistics:
-    """Counts of one peer since it was opened; a copy that does not change any more."""
+    """A snapshot of a peer's counters since it was opened."""
 
     entries: int
     held_back_entries: int
-    """Entries that wait for the time at which they are dated."""
+    """Entries with a future timestamp, which are held back until that time."""
     authors: int
     trades: int
     busted_trades: int
-    """Trades that were taken back, counted while the peer has subscribers."""
+    """Trades that were rolled back. Counted only while the peer has subscribers."""
     applied_commands: int
     undone_commands: int
-    """Commands that were taken back because an earlier one arrived late."""
+    """Commands that were rolled back because an earlier command arrived late."""
     deepest_undo: int
     latest_undo: int
     undo_depths: Distribution
-    """The number of commands that each undo took back."""
+    """The number of commands in each rollback."""
     fork_proofs: int
-    """Authors that are proven to have signed two histories."""
+    """Authors proven to have signed two conflicting logs."""
     divergences: dict[str, int]
     """``Divergence`` events by status: "claimed", "healed", "unresolved"."""
     links: int
     caught_up: bool
     queued_submits: int
     queue_drops: int
-    """Pushes that were left out because a link was too slow; gossip brings their entries later."""
+    """Pushed messages dropped because a link was too slow. Anti-entropy delivers their entries
+    later.
+    """
     commits: int
     commit_times_s: Distribution
     """The durations of the store's transactions; all 0 in virtual time."""
@@ -102,15 +104,16 @@ class PeerStatistics:
     seals: int = 0
     """The number of the latest seal."""
     unsealed_entries: int = 0
-    """Entries that wait for the next seal."""
+    """Entries that no seal covers yet."""
     final_trades: int = 0
     finality_stalled: bool = False
-    """Whether nothing has become final for seconds, although something should have."""
+    """Whether pending entries have not become final for several seconds."""
     unsigned_checkpoints: int = 0
-    """The latest checkpoints that too few witnesses have signed. While there are any, nothing more
-    is forgotten."""
+    """Recent checkpoints that too few witnesses have signed. Pruning pauses while there are any."""
     guests: int = 0
-    """Links beyond ``GossipConfig.link_limit``, whose peers are asked to move if they can."""
+    """Links beyond ``GossipConfig.link_limit``. Their peers are asked to link elsewhere if they
+    can.
+    """
     tunnels: int = 0
     """Links of this peer that run through a relay."""
     relayed_tunnels: int = 0
@@ -120,60 +123,67 @@ class PeerStatistics:
 
 @dataclass(frozen=True, slots=True)
 class Reachability:
-    """Whether other peers can dial this one, judged by the links that they have opened to it.
+    """Whether other peers can dial this one, based on the inbound links that it has had.
 
-    A peer that has dialled all others first is never dialled, so None does not prove a closed port.
+    A peer that dials all others first is never dialled, so None does not prove that its port is
+    closed.
     """
 
     address: str | None
-    """The address that it advertises; None if it does not listen. With a host that stands for all
-    addresses, such as 0.0.0.0, each peer uses the one from which this peer connects."""
+    """The advertised address; None if the peer does not listen. If the host is a wildcard such as
+    0.0.0.0, other peers substitute the source address of this peer's connection.
+    """
     reached_from: Literal["internet", "private network", "this machine"] | None
-    """The farthest place from which a link has come in since the start; None if none has."""
+    """The most distant origin of an inbound link since the peer started; None if there was none."""
     reached_at: datetime | None
-    """When the latest link came in from there."""
+    """The time of the latest inbound link from that origin."""
 
 
 @with_defaults_for_old_pickles(book_equal=None, via=None)
 @dataclass(frozen=True, slots=True)
 class LinkStatus:
-    """A link to another peer; a copy that does not change any more."""
+    """A snapshot of the state of a link to another peer."""
 
     peer_id: PeerId
     address: str | None
     """The address at which the peer can be dialled; None if it is unknown."""
     dialled: bool
-    """Whether we dialled the peer; otherwise it dialled us."""
+    """True for an outbound link, False for an inbound one."""
     since_s: float
     """The link's age."""
     phi: float
-    """The suspicion that its silence raises: at 3, a working link is silent for so long once in
-    1,000 times. A link is given up at ``GossipConfig.phi_threshold_milli`` / 1,000."""
+    """The suspicion level of the phi accrual failure detector: at 3, a healthy link is silent for
+    this long once in 1,000 times. The link is closed at ``GossipConfig.phi_threshold_milli`` /
+    1,000.
+    """
     round_trip_s: float | None
-    """The median duration of the latest pings; None before the first came back."""
+    """The median round-trip time of recent pings; None until the first reply."""
     clock_offset_s: float | None
-    """The peer's clock minus ours, by the fastest recent ping."""
+    """The remote clock minus the local clock, estimated from the fastest recent ping."""
     entries_ahead: int | None
-    """Entries that the peer claims to hold and we do not; None until it has told what it holds."""
+    """Entries that the remote peer claims to have and this peer lacks; None until it has announced
+    its frontier.
+    """
     entries_behind: int
-    """Entries that we hold and the peer, as far as we know, does not."""
+    """Entries that this peer has and the remote peer is not known to have."""
     queued_bytes: int
-    """Bytes that wait to be sent to the peer."""
+    """The size of the link's send queue."""
     book_equal: bool | None = None
-    """Whether its books were like ours when they were last compared, about a second ago; None
-    before the first time."""
+    """Whether both peers had equal books at the last comparison, about a second ago; None before
+    the first comparison.
+    """
     via: PeerId | None = None
     """The relay, if this is a tunnel between two witnesses."""
 
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """A submitted command, which is on disk.
+    """The acknowledgement that a submitted command is durable.
 
     - ``order_id``: the order placed, or the target of a cancel or replace.
-    - ``entry_id``: all zeros for a repeated call that only a checkpoint remembers.
-    - ``seen_by()``: the number of linked peers that are known to hold the entry by now. It is 0 at
-      first, because peers take a while to say so. In a pickled receipt it does not change any more.
+    - ``entry_id``: the log entry; all zeros for a retried call whose entry has been pruned.
+    - ``seen_by()``: the number of linked peers currently known to have the entry. It is 0 until
+      their acknowledgements arrive. Pickling a receipt freezes the number.
     """
 
     command_id: CommandId
@@ -205,9 +215,9 @@ class _AsItWas:
 @dataclass(frozen=True, slots=True)
 class OrderResult:
     """The final result of an order: it traded, it rests, or it was rejected. A resting order may
-    trade later; ``peer.order(result.order.order_id)`` follows it.
+    trade later; track it with ``peer.order(result.order.order_id)``.
 
-    ``fills`` are its trades so far, oldest first. ``str()`` gives the result in words: "buy 5 at
+    ``fills`` are its trades so far, oldest first. ``str()`` returns a summary such as "buy 5 at
     10.00 in TEA: 3 resting, 2 filled; 9.95 on average".
     """
 
@@ -217,12 +227,12 @@ class OrderResult:
 
     @property
     def state(self) -> OrderState:
-        """ "filled", "open" while some of it rests, "cancelled" or "rejected"."""
+        """One of "filled", "open" (some quantity still rests), "cancelled" and "rejected"."""
         return self.order.state
 
     @property
     def filled(self) -> Decimal:
-        """The quantity that it traded."""
+        """The quantity that the order has traded."""
         return self.order.filled
 
     @property
@@ -232,13 +242,14 @@ class OrderResult:
 
     @property
     def reason(self) -> str | None:
-        """The reason for which it was rejected or its rest cancelled; None if neither happened."""
+        """The reason why the order was rejected or its remainder cancelled; otherwise None."""
         return self.order.reason
 
     @property
     def average_price(self) -> Decimal | None:
-        """The average price of its trades; None if it has not traded, or if this peer has forgotten
-        some of the trades."""
+        """The average price of the order's trades; None if it has not traded, or if this peer has
+        pruned some of the trades.
+        """
         quantity, amount = ZERO, ZERO
         for fill in self.fills:
             quantity = add(quantity, fill.quantity)
@@ -251,82 +262,86 @@ class OrderResult:
 
 
 class PeerView:
-    """The readable half of a peer. Raises UnknownMarket for a symbol that the genesis lacks."""
+    """The read API of a peer. Methods raise UnknownMarket for a symbol that is not listed."""
 
     @property
     def peer_id(self) -> PeerId:
-        """The public key that names this peer and signs its orders."""
+        """The public key that identifies this peer and verifies its orders."""
         return self.running.own_id
 
     @property
     def running(self) -> GossipProtocol:
-        """The protocol object, for debugging."""
+        """The protocol state machine, for debugging."""
         raise NotImplementedError
 
     def _settled(self) -> Replica:
-        """The replica, after applying everything that has arrived."""
+        """Apply all pending entries, and return the replica."""
         raise NotImplementedError
 
     @property
     def replica(self) -> Replica:
-        """The logs and engines, for debugging. Change nothing in it."""
+        """The logs and matching engines, for debugging. Do not modify them."""
         return self.running.replica
 
     @property
     def genesis(self) -> Genesis:
-        """The network that this peer belongs to, with its present markets."""
+        """The network that this peer belongs to, with its current markets."""
         return self.running.genesis
 
     @cached_property
     def names(self) -> dict[PeerId, str]:
-        """The members' names for people: those of the genesis, which you may change and add to.
-        They decide nothing, and no other peer learns them."""
+        """The display names of members, initially those in the genesis. You can edit them: they are
+        local to this peer and have no effect on the protocol.
+        """
         return dict(self.genesis.names)
 
     @property
     def caught_up(self) -> bool:
-        """Whether the books are up to date with the linked peers: everything that they held when
-        they were linked is here and matched, and they have confirmed the length of our own log.
+        """Whether the books are up to date with the linked peers.
 
-        A peer that knows no other is caught up at once. That ends when no link is left, or when
-        entries of a linked peer have been missing for a second (after a partition, say), but not
-        with each order that comes in. Entries dated ahead of our clock and those beyond a proven
-        fork do not count. Nor do those that a peer claims and never sends, provided that another
-        linked peer has sent all that it holds.
+        True once every entry that those peers had when they were linked has been received and
+        matched, and they have confirmed the length of this peer's own log. A peer that knows of no
+        other peers is caught up immediately.
+
+        Becomes false when the last link closes, or when entries that a linked peer has are missing
+        for a second, as after a partition. Orders that are merely in transit do not affect it.
+        Entries with a future timestamp and entries beyond a proven fork are ignored. So are entries
+        that a peer claims but never sends, provided that another linked peer has sent all of its
+        entries.
         """
         return self.running.caught_up
 
     @property
     def sync_progress(self) -> SyncProgress | None:
-        """The progress of the checkpoint download; None if there is none. The entries after the
-        checkpoint follow it, and then the peer has ``caught_up``."""
+        """The progress of state sync (the checkpoint download); None if none is running. The
+        entries after the checkpoint are fetched next, and then the peer has ``caught_up``.
+        """
         return self.running.sync_progress
 
     @property
     def can_submit(self) -> bool:
-        """Whether ``submit`` would sign at once; ``submit_obstacle`` says why not."""
+        """Whether ``submit`` would sign immediately. If not, ``submit_obstacle`` gives the cause."""
         return self.submit_obstacle is None
 
     @property
     def submit_obstacle(self) -> str | None:
-        """The reason for which ``submit`` would wait or fail now, and what to do about it; None if
-        it would do neither."""
+        """The reason why ``submit`` would currently wait or fail, with a remedy; otherwise None."""
         error = self.running.submit_obstacle()
         return None if error is None else str(error)
 
     @property
     def root(self) -> bytes:
-        """One hash (32 bytes) over all of this peer's markets."""
+        """The Merkle root (32 bytes) of the books of all markets."""
         return self._settled().book_root()
 
     @property
     def frontier_root(self) -> bytes:
-        """One hash (32 bytes) over all logs: equal at two peers that hold the same entries."""
+        """A hash (32 bytes) of all logs. It is equal at two peers that have the same entries."""
         return self.replica.frontier.root()
 
     @property
     def entry_count(self) -> int:
-        """The number of entries that count at this peer; those beyond a fork do not."""
+        """The number of valid entries at this peer, which excludes entries beyond a fork."""
         return self.replica.entry_count
 
     @property
@@ -336,15 +351,16 @@ class PeerView:
 
     @property
     def witnesses(self) -> tuple[WitnessStatus, ...]:
-        """Each witness, with the reason if it does not vote; empty in a network without
-        witnesses."""
+        """The status of each witness, with the reason if it is not voting; empty in a network
+        without witnesses.
+        """
         return self.running.witnessing.attendance.witnesses()
 
     @property
     def stall(self) -> FinalityStalled | None:
-        """The reason why nothing becomes final at present, with its remedy; None without a stall.
+        """The reason why finality is stalled, with a remedy; None if it is not stalled.
 
-        At a witness it is also set while no order waits, once a quorum has been lacking for 10 s.
+        A witness also reports a stall with no orders pending, once it has lacked a quorum for 10 s.
         """
         witnessing = self.running.witnessing
         if witnessing.is_stalled or witnessing.attendance.lacks_quorum:
@@ -353,26 +369,29 @@ class PeerView:
 
     @property
     def membership(self) -> Membership:
-        """The members and witnesses after the latest seal, and the changes that some witnesses have
-        approved, but not enough."""
+        """The members and witnesses as of the latest seal, and the proposed changes that still lack
+        a quorum of approvals.
+        """
         return self.replica.sealed.membership
 
     @property
     def checkpoint(self) -> str | None:
-        """The latest checkpoint that the witnesses have signed, as ``number:root``; None before the
-        first. Give it to a newcomer who trusts you: ``open_peer(checkpoint=...)``."""
+        """The latest certified checkpoint, as ``number:root``; None before the first. A new peer
+        whose operator trusts you can pass it to ``open_peer(checkpoint=...)``.
+        """
         known = self.running.checkpoints
         latest = known.vouched[max(known.vouched)]
         return latest.name(self.genesis.network_id) if latest.number else None
 
     @property
     def listings(self) -> list[Listing]:
-        """The markets that witnesses have approved and that are not listed yet; ``why_pending``
-        gives the reason."""
+        """The pending listings: markets that have approvals but are not listed yet. ``why_pending``
+        gives the reason.
+        """
         return pending_listings(self._settled())
 
     def why_pending(self, listing: Listing) -> str:
-        """The reason why one of the ``listings`` has not taken effect, and what to do."""
+        """Return why one of the ``listings`` has not taken effect, with a remedy."""
         return why_pending(listing, self._settled())
 
     @property
@@ -382,8 +401,9 @@ class PeerView:
         return self.running.activation.status() if self.replica.has_witnesses else None
 
     def _approval(self, change: MemberChange | ListMarket | Upgrade, *, force: bool) -> bytes:
-        """The change, encoded to be signed. Raises NoFinality, and UsageError if our approval would
-        not count or would change nothing."""
+        """Return the encoded approval of a change, ready to be signed. Raises NoFinality, and
+        UsageError if the approval would not count or would change nothing.
+        """
         self._require_witnesses()
         if isinstance(change, ListMarket):
             market = change.applied_to(self._settled().genesis)
@@ -394,8 +414,8 @@ class PeerView:
             data = encode_change(change, self.genesis)
         if self.peer_id not in self.membership.witnesses:
             raise UsageError(
-                f"{short(self.peer_id)} is no witness: its approval counts for nothing; the "
-                "witnesses have to approve it"
+                f"{short(self.peer_id)} is not a witness, so its approval does not count; ask the "
+                "witnesses to approve the change"
             )
         if isinstance(change, ListMarket) and not force:
             waiting = self.running.own.waiting_approvals
@@ -409,15 +429,15 @@ class PeerView:
         change, is_closed = decode_change(data), self.replica.is_closed
         new = new_key(change)
         if new is not None and is_closed(new):
-            raise UsageError(f"the key {short(new)} has ended for good; name a new one")
+            raise UsageError(f"the key {short(new)} is permanently retired; use a new key")
         if self.membership.is_made(change, is_closed, self.replica.has_estate):
             raise UsageError(
-                f"to {change} would change nothing; `membership` shows who writes and who decides"
+                f"to {change} would change nothing; `membership` lists the members and witnesses"
             )
         if not force and self.running.witnessing.would_stall(change):
             raise UsageError(
-                f"if you {change}, too few witnesses are linked to decide what is final, and "
-                "nothing is final until more are here; if you know that they come, force it"
+                f"if you {change}, too few witnesses are linked to form a quorum, and finality "
+                "stalls until more connect; if you are sure that they will, force it"
             )
         return data
 
@@ -425,35 +445,36 @@ class PeerView:
         if not self.genesis.witnesses:
             raise NoFinality(
                 f"{self.genesis.name!r} has no witnesses, so nothing is ever final and its members "
-                "never change; name some in the genesis: Genesis(..., witnesses=[...])"
+                "never change; list some in the genesis: Genesis(..., witnesses=[...])"
             )
 
     @property
     def final_seals(self) -> Sequence[FinalSeal]:
-        """The seals that this peer keeps, with their certificates, for debugging."""
+        """The seals that this peer retains, with their quorum certificates, for debugging."""
         return self.replica.seals
 
     def is_final(self, receipt: Receipt) -> bool:
-        """Whether this command's effects are final, and so is all that ``order`` shows of its order
-        now, fills included. A new fill makes this false until that is final, too."""
+        """Return whether a command is final, along with everything that ``order`` currently shows
+        for its order. A new fill makes the result False until that fill is final too.
+        """
         order = self.order(receipt.order_id)
         return self._is_sealed(receipt) and (order is None or order.final)
 
     def _is_sealed(self, receipt: Receipt) -> bool:
-        """Whether a seal covers the command, so that its place in history is final."""
+        """Return whether a seal covers the command, which makes its position in history final."""
         seq, log = receipt.command_id.seq, self.replica.logs.get(receipt.command_id.author)
         if log is None or seq >= log.sealed_length:
             return False
-        # Without a fork, the number suffices: the id changes if the entry was signed again in the
-        # network that continues the receipt's.
+        # Without a fork, compare only the sequence number: an entry that is signed again after a
+        # continuation has a different id.
         return seq < log.first or log.forked_at is None or log.id_at(seq) == receipt.entry_id
 
     def book(self, market: str, *, final: bool = False) -> Book:
-        """The resting orders of a market now, as a copy that does not change any more.
+        """Return a snapshot of the resting orders of a market.
 
-        With ``final``, the orders after the latest seal. If the best prices are enough, ``depth``
-        is cheaper. An expired order stays in the book until the market's next command, so that
-        equal entries give equal books; ``depth`` leaves it out.
+        With ``final``, the snapshot is as of the latest seal. If you need only the best prices,
+        ``depth`` is cheaper. An expired order stays in the book until the market's next command, so
+        that equal entries give equal books; ``depth`` omits it.
         """
         replica = self._settled()
         if final:
@@ -461,16 +482,19 @@ class PeerView:
         return replica.book(market)
 
     def depth(self, market: str, levels: int = 10) -> tuple[list[PriceLevel], list[PriceLevel]]:
-        """The best bids and the best asks, best first, without expired orders. The cost grows with
-        the result, not with the book."""
+        """Return the best bid levels and ask levels, best first, without expired orders. The cost
+        depends on the size of the result, not of the book.
+        """
         return self._settled().market(market).engine.depth(levels, self._local_ms())
 
     def trades(self, market: str, last: int | None = None, *, final: bool = False) -> list[Trade]:
-        """The newest ``last`` of a market's recent trades (all if None), oldest first, in merge
-        order. The cost grows with the result, not with the history. ``ledger`` has the older ones.
+        """Return a market's recent trades, or the newest ``last`` of them, oldest first.
 
-        With ``final``, only final trades. Of two such lists, from any peers at any time, one is the
-        beginning of the other.
+        Trades are in merge order. ``ledger`` has the older ones. The cost depends on the size of
+        the result, not of the history.
+
+        With ``final``, returns only final trades. Their order is the same at all peers and never
+        changes.
         """
         return self._settled().trades(market, last, final=final)
 
@@ -482,12 +506,14 @@ class PeerView:
         since: int | None = None,
         final: bool = False,
     ) -> list[Fill]:
-        """The fills of our own orders, oldest first, or the newest ``last`` of them. A trade with
-        ourselves makes two. The cost grows with the result, not with the history.
+        """Return the fills of this peer's orders, or the newest ``last`` of them, oldest first.
 
-        With ``since``, the ``final_position`` of an update, only the fills after it; raises
-        HistoryForgotten if that lies before the oldest checkpoint that the peer keeps. With
-        ``final``, only final fills.
+        A self-trade yields two fills. The cost depends on the size of the result, not of the
+        history.
+
+        With ``since``, the ``final_position`` of an update, returns only later fills; raises
+        HistoryForgotten if that position precedes the oldest checkpoint that the peer retains. With
+        ``final``, returns only final fills.
         """
         if since is not None and not is_position(since):
             raise UsageError(f"since={since!r}; give the final_position of an update")
@@ -495,7 +521,7 @@ class PeerView:
         return replica.market(market).fills(own_id, last, since=since, final=final)
 
     def _read_ledger(self, market: str, since: int | None, query: Query) -> Reading:
-        """Begin a reading of the ledger, with the arguments of ``Peer.ledger``."""
+        """Start a ledger query, with the arguments of ``Peer.ledger``."""
         self._require_witnesses()
         if since is not None:
             if not is_position(since):
@@ -504,35 +530,39 @@ class PeerView:
         return Reading(self._settled().ledger(market), query)
 
     def final_position(self, market: str) -> int:
-        """The end of final history at present. Keep it, and pass it as ``since=`` later: ``fills``
-        and ``Peer.subscribe`` then return only what came after it."""
+        """Return a cursor for the current end of a market's final history. Pass it as ``since=`` to
+        ``fills`` or ``Peer.subscribe`` to get only what happened later.
+        """
         return self._settled().market(market).told_position
 
     def commands(self, market: str, *, final: bool = False) -> list[CommandRecord]:
-        """Every command of a market in merge order: (command_id, command, outcome, time). With
-        ``final``, only the final ones."""
+        """Return a market's commands in merge order, as (command_id, command, outcome, time). With
+        ``final``, returns only final commands.
+        """
         return self._settled().market(market).commands(final=final)
 
     def history(self, market: str) -> Update:
-        """The known history of a market as one update, with which a subscription begins, too. Feed
-        it to an ``Aggregate`` for candles or positions up to now."""
+        """Return the retained history of a market as one update, like the first update of a
+        subscription. Feed it to an ``Aggregate`` to get candles or positions up to now.
+        """
         return self._settled().history(market)
 
     def outcome(self, command_id: CommandId) -> Event | None:
-        """The result of a command: Accepted, Rejected, Cancelled or Replaced. None if this peer
-        does not know the command. The cost does not grow with the history."""
-        market = self._settled().market(_checked(command_id, "outcome").market)
+        """Return the outcome of a command: Accepted, Rejected, Cancelled or Replaced; None if the
+        command is unknown to this peer. The cost does not depend on the size of the history.
+        """
+        market = self._settled().market(_checked_order_id(command_id, "outcome").market)
         return market.outcome(command_id[1:])
 
     def position(
         self, market: str, author: PeerId | None = None, *, final: bool = False
     ) -> Position:
-        """The total that an author, by default this peer, has bought and sold in a market.
+        """Return the totals that an author, by default this peer, has bought and sold in a market.
 
-        It counts from the network's beginning, forgotten trades included, unless ``position_since``
-        says otherwise. With ``final``, only final trades count. The cost does not grow with the
-        history. Raises PositionUnknown while the sums of forgotten trades are not here yet;
-        ``Peer.wait_until_caught_up`` waits for them.
+        The totals include pruned trades, back to ``position_since``, which is normally the start of
+        the network. With ``final``, they include only final trades. The cost does not depend on the
+        size of the history. Raises PositionUnknown until the totals of pruned trades have been
+        received; ``Peer.wait_until_caught_up`` waits for them.
         """
         replica, author = self._settled(), self.peer_id if author is None else author
         listed = replica.market(market)
@@ -541,12 +571,12 @@ class PeerView:
     def available(
         self, market: str, author: PeerId | None = None, *, final: bool = False
     ) -> Funds | None:
-        """Return what an author, by default this peer, can still sell and spend in a market; None
-        if the market has no funds. Raises UnknownMarket.
+        """Return the quantity and cash that an author, by default this peer, has available in a
+        market; None if the market has no funds.
 
-        That is its funds, plus what its trades brought, minus what they took and what its open
-        orders reserve. With ``final``, only final commands count. A key that has never been a
-        member has nothing, and a removed one shows what it left.
+        The result is the author's funds, plus or minus its trades, minus what its open orders
+        reserve. With ``final``, only final commands count. A key that was never a member has zero
+        funds, and a removed key shows its last balance. Raises UnknownMarket.
         """
         author = self.peer_id if author is None else author
         replica = self._settled()
@@ -557,19 +587,22 @@ class PeerView:
         return listed.revision.market.funds_from_units(0, 0)
 
     def position_since(self, market: str) -> datetime:
-        """The time since which ``position`` counts: the network's beginning, or later if all peers
-        had forgotten the first trades before they kept such sums. Raises PositionUnknown."""
+        """Return the time from which ``position`` counts trades. That is the start of the network,
+        unless all peers pruned the first trades before they recorded totals. Raises
+        PositionUnknown.
+        """
         self.genesis.market_index(market)
         return self.replica.counted_since
 
     def orders(
         self, market: str | None = None, *, closed: bool = False, last: int | None = None
     ) -> list[OrderStatus]:
-        """Our own open orders in one market or in all; with ``last``, the newest of them. After a
-        start, the list is complete once the peer has ``caught_up``.
+        """Return this peer's open orders in one market or in all, or the newest ``last`` of them.
 
-        With ``closed``, those that were rejected, filled or cancelled, oldest first. At least the
-        newest 1,000 are remembered, across checkpoints and restarts.
+        After a restart, the list is complete once the peer has ``caught_up``.
+
+        With ``closed``, returns the rejected, filled and cancelled orders instead, oldest first. At
+        least the newest 1,000 are retained across checkpoints and restarts.
         """
         if closed:
             return [*self._settled().closed_orders(self._symbols(market), last)]
@@ -577,7 +610,7 @@ class PeerView:
         return orders if last is None else [*newest(orders, last)]
 
     def _own_in_books(self, market: str | None) -> list[OrderStatus]:
-        """Our own orders in the books, including expired ones that no command has removed yet."""
+        """Return this peer's orders in the books, including expired ones not yet removed."""
         replica = self._settled()
         return [
             status
@@ -587,20 +620,21 @@ class PeerView:
         ]
 
     def _symbols(self, market: str | None) -> list[str]:
-        """The symbol of this market, or of all. Raises UnknownMarket."""
+        """Return the symbol of this market, or of all markets if None. Raises UnknownMarket."""
         markets = self.genesis.markets if market is None else [self.genesis.market(market)]
         return [listed.symbol for listed in markets]
 
     def order(self, order_id: OrderId) -> OrderStatus | None:
-        """The status of an order; None if this peer does not know the order.
+        """Return the status of an order, or None if it is unknown to this peer.
 
-        Raises UsageError if this is no order id, such as ``receipt.order_id``.
+        Raises UsageError unless the argument is an order id, such as ``receipt.order_id``.
         """
-        return self._settled().order(_checked(order_id, "order"))
+        return self._settled().order(_checked_order_id(order_id, "order"))
 
     def _receipts_of(self, client_id: int, submitted: Submitted) -> list[Receipt]:
-        """The receipts of our call with this id, as far as this peer remembers it. Raises
-        ClientIdTooOld if it remembers nothing of a call that was submitted."""
+        """Return the receipts that can still be rebuilt for the call with this id. Raises
+        ClientIdTooOld if the call was submitted but all its orders have been pruned.
+        """
         own, seen_by = self.running.own, self.running.seen_by
         call = own.calls.find(client_id)
         if call is None:
@@ -609,67 +643,74 @@ class PeerView:
             return make_receipts(
                 commands, submitted, genesis=self.genesis, author=self.peer_id, seen_by=seen_by
             )
-        places = range(call.first, call.first + call.length)
+        indices = range(call.first, call.first + call.length)
         order_ids = [
             CommandId(market.symbol, self.peer_id, call.seq, index)
-            for index in places
+            for index in indices
             for market in self.genesis.markets
         ]
-        receipts = [Receipt(one, one, NO_ENTRY, seen_by) for one in order_ids if self.order(one)]
+        receipts = [
+            Receipt(order_id, order_id, NO_ENTRY, seen_by)
+            for order_id in order_ids
+            if self.order(order_id)
+        ]
         if not receipts:
             raise ClientIdTooOld(
-                f"client_id={client_id} was submitted so long ago that this peer has forgotten its "
-                "orders; position() counts what they traded, and repeating the call places nothing"
+                f"client_id={client_id} was submitted, but this peer has since pruned its orders; "
+                "position() includes their trades, and retrying the call places nothing"
             )
         return receipts
 
     def _to_place(self, order: Order | Sequence[Order]) -> list[Order]:
-        """The orders as a list. Raises NoFinality, and UsageError for commands that are no
-        orders."""
+        """Return the orders as a list. Raises NoFinality, and UsageError for other commands."""
         self._require_witnesses()
         orders: list[Any] = [*order] if isinstance(order, list | tuple) else [order]
-        for one in orders:
-            if not isinstance(one, LimitOrder | MarketOrder):
-                raise UsageError(f"place({one!r}): place limit and market orders; submit the rest")
+        for command in orders:
+            if not isinstance(command, LimitOrder | MarketOrder):
+                raise UsageError(
+                    f"place({command!r}): expected a limit or market order; use submit for other "
+                    "commands"
+                )
         return orders
 
     def _replay_due_us(self, receipts: Sequence[Receipt]) -> int:
-        """Return the monotonic time from which a read applies the latest seal in the markets of
-        these commands. It is in the future while an expensive replay is paced."""
+        """Return the earliest monotonic time at which a read applies the latest seal in the markets
+        of these commands. It is in the future while an expensive replay is being rate-limited.
+        """
         symbols = dict.fromkeys([receipt.order_id.market for receipt in receipts])
         due_us = [self.replica.market(symbol).earliest_settle_us() for symbol in symbols]
         return max(due_us, default=0)
 
     def _final_status(self, order_id: OrderId) -> OrderStatus | None:
-        """The status after the latest seal of an order that is sealed."""
+        """Return the status of a sealed order as of the latest seal."""
         replica = self.replica
-        # A seal has many readers, and only the first has anything to apply, unless orders expire.
+        # Many callers wait for one seal. Only the first has entries to apply, unless orders expire.
         if replica.needs_settling or replica.market(order_id.market).engine.is_timed:
             replica = self._settled()
         status = replica.market(order_id.market).final_status_of(order_id[1:])
         return status or replica.closed_order(order_id)
 
     def _result_of(self, receipt: Receipt) -> OrderResult:
-        """The result of an order that is final. Raises HistoryForgotten."""
+        """Return the result of a final order. Raises HistoryForgotten."""
         order_id = receipt.order_id
         status, market = self._final_status(order_id), self.replica.market(order_id.market)
         if status is None:
             raise HistoryForgotten(
-                f"{order_id} was placed long ago and is not open any more; this peer has forgotten "
-                "what became of it"
+                f"{order_id} was placed long ago and is no longer open; this peer has pruned its "
+                "outcome"
             )
         return OrderResult(status, tuple(market.final_fills_of(order_id[1:])), receipt)
 
     def proofs(self) -> list[ForkProof]:
-        """The fork proofs held, sorted by author."""
+        """Return this peer's fork proofs, sorted by author."""
         return self.replica.proofs()
 
     def peers(self) -> list[PeerId]:
-        """The peers it has links to, sorted."""
+        """Return the ids of the linked peers, sorted."""
         return self.running.linked_peers
 
     def links(self) -> list[LinkStatus]:
-        """The state of each link, sorted by peer. Costs a look-up per link and author."""
+        """Return each link's status, sorted by peer. The cost grows with links times authors."""
         replica = self._settled()  # this also brings the protocol's time up to date
         protocol = self.running
         return [
@@ -685,7 +726,7 @@ class PeerView:
         ]
 
     def statistics(self) -> PeerStatistics:
-        """Counts of this peer's work since it was opened."""
+        """Return a snapshot of this peer's counters since it was opened."""
         protocol, replica = self.running, self._settled()
         undo_depths, commit_times = replica.undos.distribution(), self._commit_times()
         links = [*filter(None, map(protocol.link_to, self.peers()))]
@@ -724,17 +765,17 @@ class PeerView:
         )
 
     def _local_ms(self) -> int:
-        """The peer's clock, corrected by those of its links, in milliseconds since 1970."""
+        """Return the local time in Unix milliseconds, corrected by the clocks of linked peers."""
         return self.running.local_ms
 
-    # Only the driver of a real peer has values for these.
+    # Overridden by `Peer`, whose driver collects these values.
 
     def _queue_drops(self) -> int:
-        """The number of pushes left out because a link's queue was full."""
+        """Return the number of pushes dropped because a send queue was full."""
         return 0
 
     def _queued_bytes(self, link: LinkId) -> int:
-        """The bytes that wait to be sent over a link."""
+        """Return the size of a link's send queue."""
         return 0
 
     def _relayed(self) -> tuple[int, int]:
@@ -742,23 +783,23 @@ class PeerView:
         return 0, 0
 
     def _commit_times(self) -> Distribution:
-        """The durations of the store's transactions, in seconds."""
+        """Return the durations of the store's transactions, in seconds."""
         return Histogram(COMMIT_TIMES_S).distribution()
 
 
 def checked_client_id(client_id: object) -> int:
-    """The client id as the log holds it: 0 for none. Raises UsageError."""
+    """Validate a client id, and return it as stored in the log: 0 for None. Raises UsageError."""
     if client_id is None:
         return 0
     if type(client_id) is not int or not 0 < client_id <= MAX_INTEGER:
         raise UsageError(
-            f"client_id={client_id!r}; give a whole number above zero that rises from call to "
+            f"invalid client_id={client_id!r}: give a positive integer that increases with each "
             "call, such as max(last + 1, time.time_ns())"
         )
     return client_id
 
 
-def _checked(order_id: object, method: str) -> CommandId:
+def _checked_order_id(order_id: object, method: str) -> CommandId:
     if not isinstance(order_id, CommandId):
         raise UsageError(
             f"{method}({order_id!r}): give an OrderId, such as a receipt's order_id or "
@@ -768,7 +809,7 @@ def _checked(order_id: object, method: str) -> CommandId:
 
 
 def hold_equal_books(views: Iterable[PeerView]) -> bool:
-    """Whether the peers hold the same entries and the same books, with no submit under way."""
+    """Return whether the peers have the same entries and books, and no submit is pending."""
     peers = list(views)
     if not peers:
         return True
@@ -778,7 +819,7 @@ def hold_equal_books(views: Iterable[PeerView]) -> bool:
     if any(peer.frontier_root != first for peer in peers):
         return False
     if len({peer.replica.sealed.id for peer in peers}) > 1:
-        return False  # entries that some have not sealed may stand in another order
+        return False  # entries that only some peers have sealed may be ordered differently
     roots = {peer.root for peer in peers}
     return len(roots) == 1 and not any(peer.replica.needs_settling for peer in peers)
 
@@ -791,7 +832,7 @@ def make_receipts(
     author: PeerId,
     seen_by: Callable[[int], int],
 ) -> list[Receipt]:
-    """A receipt for each command of one submit."""
+    """Return a receipt for each command of one submit."""
     receipts = []
     for index, instruction in enumerate(instructions, submitted.first_index):
         symbol = genesis.revisions[instruction.market].symbol
@@ -811,10 +852,10 @@ def link_status(
     queued_bytes: int,
     book_equal: bool | None,
 ) -> LinkStatus:
-    """The state of the link at the monotonic time ``now_us``."""
+    """Return the status of a link at the monotonic time ``now_us``."""
     offset_us = link.clock.offset_us
     pinged = offset_us is not None
-    ahead, behind = _apart(link, replica)
+    ahead, behind = _entries_ahead_and_behind(link, replica)
     return LinkStatus(
         peer_id=link.peer_id,
         address=None if address is None else shown(address),
@@ -831,8 +872,8 @@ def link_status(
     )
 
 
-def _apart(link: Link, replica: Replica) -> tuple[int, int]:
-    """The number of entries that only the linked peer has, and of those that only we have.
+def _entries_ahead_and_behind(link: Link, replica: Replica) -> tuple[int, int]:
+    """Return how many entries only the linked peer has, and how many only this peer has.
 
     Entries beyond a proven fork do not count on either side.
     """

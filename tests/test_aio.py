@@ -1,7 +1,7 @@
-"""Peers for asyncio: what crosses between its thread and trio's, and what is left at the end.
+"""The asyncio API: calls between its thread and trio's, cancellation, and cleanup.
 
-Trio's clock stands still if a test asks for ``clock``, until ``let_pass`` moves it. So storing an
-order takes as long as the test wants.
+With the ``clock`` fixture, trio's clock advances only in ``advance_clock``, so the test controls
+how long a write takes.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ FOR_DEBUGGING = {"running", "replica", "final_seals"}
 
 @pytest.fixture(autouse=True)
 def no_thread_is_left() -> Any:
-    """After every test: trio's thread has ended, however the test went about it."""
+    """Check after every test that trio's thread has stopped."""
     yield
     assert not trio_threads()
 
@@ -58,13 +58,13 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> MockClock:
 
 @asynccontextmanager
 async def slow_peer() -> AsyncIterator[aio.Peer]:
-    """A peer whose store takes a second for each write."""
+    """Yield a peer whose store takes a second for each write."""
     async with aio.open_peer(GENESIS, keypair(1), store=gb.MemoryStore(write_s=1)) as peer:
         yield peer
 
 
-async def let_pass(peer: aio.Peer, clock: MockClock, seconds: float) -> None:
-    """Move trio's clock, as soon as everything there waits for something."""
+async def advance_clock(peer: aio.Peer, clock: MockClock, seconds: float) -> None:
+    """Advance trio's clock once all trio tasks are blocked."""
 
     async def jump(_: gb.Peer) -> None:
         await wait_all_tasks_blocked()
@@ -75,14 +75,14 @@ async def let_pass(peer: aio.Peer, clock: MockClock, seconds: float) -> None:
 
 
 async def until(peer: aio.Peer, condition: Callable[[gb.Peer], object]) -> None:
-    """Wait until something holds in trio's thread."""
+    """Wait until the condition, evaluated in trio's thread, is true."""
     async with asyncio.timeout(60):
         while not await peer.call(condition):
             await asyncio.sleep(0)
 
 
 async def quantities(peer: aio.Peer) -> list[int]:
-    """The orders that stand, by their quantities."""
+    """Return the quantities of all submitted orders."""
     return [int(record.command.quantity) for record in await peer.commands("ONE")]
 
 
@@ -97,10 +97,10 @@ def asyncio_test(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
     return run
 
 
-# ---------------------------------------------------------------- the same as in trio
+# ---------------------------------------------------------------- parity with the trio API
 
 
-def test_the_front_has_what_peers_on_trio_have() -> None:
+def test_asyncio_peer_mirrors_the_api_of_the_trio_peer() -> None:
     def names(thing: type) -> set[str]:
         return {name for name in dir(thing) if not name.startswith("_")}
 
@@ -153,7 +153,7 @@ async def wrong(peer: aio.Peer) -> None:
 
 
 @pytest.mark.long
-def test_mypy_knows_arguments_and_results(tmp_path: Path) -> None:
+def test_mypy_infers_argument_and_result_types(tmp_path: Path) -> None:
     program = tmp_path / "typed.py"
     program.write_text(TYPED)
     done = run_python("-m", "mypy", "--strict", program, cwd=ROOT)
@@ -161,7 +161,7 @@ def test_mypy_knows_arguments_and_results(tmp_path: Path) -> None:
 
 
 @asyncio_test
-async def test_two_peers_of_a_program_trade_on_one_network() -> None:
+async def test_two_peers_in_one_process_trade_over_a_memory_network() -> None:
     network = gb.MemoryNetwork()
     async with (
         asyncio.timeout(60),
@@ -191,7 +191,7 @@ async def test_two_peers_of_a_program_trade_on_one_network() -> None:
 
 
 class WatchedDepth(gb.market_data.Depth):
-    """Notes the threads that change it."""
+    """A depth aggregate that records the threads that modify it."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -207,7 +207,7 @@ class WatchedDepth(gb.market_data.Depth):
 
 
 @asyncio_test
-async def test_an_aggregate_changes_only_in_the_thread_of_its_reader(clock: MockClock) -> None:
+async def test_aggregate_is_modified_only_in_the_readers_thread(clock: MockClock) -> None:
     """Depth also changes when an order expires, without an update."""
     async with aio.open_peer(GENESIS, keypair(1)) as peer:
         await peer.submit(limit(price=98))
@@ -216,10 +216,10 @@ async def test_an_aggregate_changes_only_in_the_thread_of_its_reader(clock: Mock
         async with peer.subscribe("ONE", aggregate=depth) as changes:
             assert (await anext(changes)).bids == {98: 1}
             await peer.submit(gb.LimitOrder("ONE", "buy", price=99, quantity=2, expires=expires))
-            await peer.root()  # settles the order, although no time passes
+            await peer.root()  # applies the order although no time passes
             assert (await anext(changes)).bids == {99: 2}
             reading = asyncio.create_task(anext(changes))
-            await let_pass(peer, clock, 61)
+            await advance_clock(peer, clock, 61)
             assert (await reading).bids == {99: 0}
         assert depth.threads == {threading.get_ident()}
 
@@ -228,22 +228,22 @@ async def test_an_aggregate_changes_only_in_the_thread_of_its_reader(clock: Mock
 
 
 async def submit_slowly(peer: gb.aio.Peer) -> asyncio.Task[gb.Receipt]:
-    """A call that waits for the store."""
+    """Start a submit, and return its task once the write is in progress."""
     submitting = asyncio.create_task(peer.submit(limit(quantity=1), client_id=7))
     await until(peer, lambda trio_peer: trio_peer.running.own.in_flight)
     return submitting
 
 
 @asyncio_test
-async def test_a_submit_that_is_cancelled_while_it_is_stored_stands_and_can_be_asked_for(
+async def test_submit_cancelled_during_the_write_succeeds_and_is_found_by_client_id(
     clock: MockClock,
 ) -> None:
     async with slow_peer() as peer:
         submitting = await submit_slowly(peer)
         submitting.cancel()
-        await let_pass(peer, clock, 0.5)
+        await advance_clock(peer, clock, 0.5)
         assert not submitting.done()  # it waits for the store
-        await let_pass(peer, clock, 1)
+        await advance_clock(peer, clock, 1)
         with pytest.raises(asyncio.CancelledError):
             await submitting
         assert await quantities(peer) == [1]
@@ -253,7 +253,7 @@ async def test_a_submit_that_is_cancelled_while_it_is_stored_stands_and_can_be_a
 
 
 @asyncio_test
-async def test_a_submit_that_is_cancelled_twice_does_not_wait_for_the_store(
+async def test_submit_cancelled_twice_does_not_wait_for_the_store(
     clock: MockClock,
 ) -> None:
     async with slow_peer() as peer:
@@ -264,12 +264,12 @@ async def test_a_submit_that_is_cancelled_twice_does_not_wait_for_the_store(
         with pytest.raises(asyncio.CancelledError):
             await submitting
         asking = asyncio.create_task(peer.receipts(7))
-        await let_pass(peer, clock, 1)
+        await advance_clock(peer, clock, 1)
         assert [receipt.order_id.seq for receipt in await asking] == [0]
 
 
 @asyncio_test
-async def test_a_submit_that_is_cancelled_while_it_is_queued_submits_nothing(
+async def test_submit_cancelled_while_queued_submits_nothing(
     clock: MockClock,
 ) -> None:
     async with slow_peer() as peer:
@@ -280,7 +280,7 @@ async def test_a_submit_that_is_cancelled_while_it_is_queued_submits_nothing(
         second.cancel()
         with pytest.raises(asyncio.CancelledError):
             await second
-        await let_pass(peer, clock, 1)
+        await advance_clock(peer, clock, 1)
         await first
         assert await quantities(peer) == [1]
         assert await peer.receipts(7) == []
@@ -290,9 +290,9 @@ async def test_a_submit_that_is_cancelled_while_it_is_queued_submits_nothing(
 
 
 @asyncio_test
-async def test_cancelled_readers_lose_nothing() -> None:
-    """Hundreds of readers give up, at moments that chance picks, while orders come in."""
-    chance, orders = random.Random(1), 300
+async def test_cancelled_reads_lose_no_updates() -> None:
+    """Hundreds of reads are cancelled at random moments while orders arrive."""
+    rng, orders = random.Random(1), 300
     async with (
         aio.open_peer(GENESIS, keypair(1)) as peer,
         peer.subscribe("ONE", buffer=orders) as updates,
@@ -307,9 +307,9 @@ async def test_cancelled_readers_lose_nothing() -> None:
         cancelled = 0
         while len(read) < orders or cancelled < orders:
             reading = asyncio.create_task(anext(updates))
-            for _ in range(chance.randrange(12)):
+            for _ in range(rng.randrange(12)):
                 await asyncio.sleep(0)
-            for _ in range(chance.randrange(1, 3)):  # if it is cancelled twice, it waits no longer
+            for _ in range(rng.randrange(1, 3)):  # a second cancellation ends the wait
                 reading.cancel()
                 await asyncio.sleep(0)
             try:
@@ -323,7 +323,7 @@ async def test_cancelled_readers_lose_nothing() -> None:
 
 
 @asyncio_test
-async def test_a_slow_reader_gets_the_buffer_and_then_an_error() -> None:
+async def test_slow_reader_gets_the_buffered_updates_then_subscriber_lagged() -> None:
     async with aio.open_peer(GENESIS, keypair(1)) as peer:
         await peer.submit(limit(quantity=1))
         async with peer.subscribe(buffer=3) as slow, peer.subscribe("ONE", buffer=9) as quick:
@@ -339,7 +339,7 @@ async def test_a_slow_reader_gets_the_buffer_and_then_an_error() -> None:
 
 
 @asyncio_test
-async def test_a_subscription_ends_with_its_block_or_with_the_task_that_was_to_make_it() -> None:
+async def test_cancelling_a_subscribing_task_at_any_step_leaves_no_subscription() -> None:
     async def subscribe() -> None:
         async with peer.subscribe("ONE"):
             await asyncio.sleep(60)
@@ -358,7 +358,7 @@ async def test_a_subscription_ends_with_its_block_or_with_the_task_that_was_to_m
 
 
 @asyncio_test
-async def test_a_loop_over_updates_begins_with_history_and_ends_when_it_is_left() -> None:
+async def test_async_for_subscription_starts_with_history_and_ends_on_break() -> None:
     async with aio.open_peer(GENESIS, keypair(1)) as peer:
         for quantity in range(1, 6):
             await peer.submit(limit(quantity=quantity))
@@ -369,7 +369,7 @@ async def test_a_loop_over_updates_begins_with_history_and_ends_when_it_is_left(
 
 
 @asyncio_test
-async def test_closing_a_peer_ends_its_subscriptions_after_what_came_before() -> None:
+async def test_closing_a_peer_ends_its_subscriptions_after_the_buffered_updates() -> None:
     async with AsyncExitStack() as stack, AsyncExitStack() as opened:
         peer = await opened.enter_async_context(aio.open_peer(GENESIS, keypair(1)))
         events = await stack.enter_async_context(peer.events())
@@ -385,7 +385,7 @@ async def test_closing_a_peer_ends_its_subscriptions_after_what_came_before() ->
 
 
 @asyncio_test
-async def test_a_wrong_subscription_says_so() -> None:
+async def test_invalid_subscription_arguments_raise() -> None:
     async with aio.open_peer(GENESIS, keypair(1)) as peer:
         with pytest.raises(gb.UnknownMarket):
             async with peer.subscribe("THREE"):
@@ -405,13 +405,13 @@ WITNESSED = replace(CO_OP, witnesses=(keypair(1).peer_id,))
 
 @pytest.fixture
 def jumping_clock(clock: MockClock) -> None:
-    """Let trio's time pass whenever its thread is idle, which is also between two calls."""
+    """Advance trio's clock whenever its thread is idle, including between two calls."""
     clock.autojump_threshold = 0.000_1
 
 
 @asynccontextmanager
 async def peer_with_pruned_trades(**options: Any) -> AsyncIterator[aio.Peer]:
-    """A witness with five trades of the quantities 1 to 5, which only its ledger still has."""
+    """Yield a witness with five pruned trades, of quantities 1 to 5, in its ledger."""
     async with aio.open_peer(WITNESSED, keypair(1), **options) as peer:
         await peer.place([tea("sell", "10", 15), *[tea("buy", "10", n) for n in range(1, 6)]])
         await peer.call(pass_live_checkpoints)
@@ -422,7 +422,7 @@ async def peer_with_pruned_trades(**options: Any) -> AsyncIterator[aio.Peer]:
 async def stall_next_ledger_read(
     monkeypatch: pytest.MonkeyPatch, peer: aio.Peer
 ) -> tuple[asyncio.Task[Any], trio.Event]:
-    """Return a call of ``ledger`` that waits for the disk, and the event that lets it answer."""
+    """Return a ``ledger`` call that is blocked on the disk, and the event that unblocks it."""
     get, began, resumed = MemoryLedger.get, trio.Event(), trio.Event()
 
     async def slow_get(ledger: MemoryLedger, id: bytes) -> bytes | None:
@@ -548,18 +548,18 @@ async def test_network_without_witnesses_has_no_ledger_and_no_upgrade() -> None:
 
 
 @asyncio_test
-async def test_an_exception_in_the_block_arrives_as_itself() -> None:
+async def test_exception_in_the_block_propagates_unwrapped() -> None:
     error = LookupError("mine")
     with pytest.raises(LookupError) as caught:
         async with aio.open_peer(GENESIS, keypair(1)) as peer, peer.subscribe():
             raise error
     assert caught.value is error and error.__context__ is None
-    assert caught.traceback[-1].name == "test_an_exception_in_the_block_arrives_as_itself"
+    assert caught.traceback[-1].name == "test_exception_in_the_block_propagates_unwrapped"
     assert "closed" in repr(peer) and not trio_threads()
 
 
 @asyncio_test
-async def test_what_opening_refuses_arrives_as_itself(tmp_path: Path) -> None:
+async def test_errors_from_opening_propagate_unwrapped(tmp_path: Path) -> None:
     async def refused(key: Any, store: Path | None = None) -> None:
         async with aio.open_peer(GENESIS, key, store=store):
             pass
@@ -575,8 +575,8 @@ async def test_what_opening_refuses_arrives_as_itself(tmp_path: Path) -> None:
 
 
 @asyncio_test
-async def test_the_loop_goes_on_while_a_peer_closes(clock: MockClock) -> None:
-    """A peer that closes waits for its store; a task that is cancelled then waits, too."""
+async def test_event_loop_keeps_running_while_a_peer_closes(clock: MockClock) -> None:
+    """A closing peer waits for its store, even if the closing task is cancelled."""
     store, stack = gb.MemoryStore(write_s=0.5), AsyncExitStack()
     async with aio.open_peer(GENESIS, keypair(2)) as other:
         peer = await stack.enter_async_context(aio.open_peer(GENESIS, keypair(1), store=store))
@@ -586,10 +586,10 @@ async def test_the_loop_goes_on_while_a_peer_closes(clock: MockClock) -> None:
         await until(peer, lambda trio_peer: trio_peer._driver.closing)
         for _ in range(2):
             closing.cancel()
-            await let_pass(other, clock, 0.1)
+            await advance_clock(other, clock, 0.1)
         assert not closing.done() and not submitting.done()
         while not closing.done():
-            await let_pass(other, clock, 0.1)
+            await advance_clock(other, clock, 0.1)
         with pytest.raises(asyncio.CancelledError):
             await closing
         assert (await submitting).order_id.seq == 0
@@ -599,7 +599,7 @@ async def test_the_loop_goes_on_while_a_peer_closes(clock: MockClock) -> None:
 
 @pytest.mark.long
 @asyncio_test
-async def test_a_task_that_is_cancelled_at_any_moment_of_opening_leaves_no_peer() -> None:
+async def test_cancellation_at_any_step_of_opening_leaves_no_peer() -> None:
     async def trade() -> None:
         async with aio.open_peer(GENESIS, keypair(2), transport=network.transport("two")):
             await asyncio.sleep(60)
@@ -616,10 +616,10 @@ async def test_a_task_that_is_cancelled_at_any_moment_of_opening_leaves_no_peer(
 
 
 @asyncio_test
-async def test_a_peer_closes_in_peace_when_a_scope_of_anyio_is_cancelled(
+async def test_cancelled_anyio_scope_closes_the_peer_without_busy_waiting(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """As in FastAPI. Such a scope cancels its tasks in every round of the loop."""
+    """FastAPI uses such scopes, which cancel their tasks on every iteration of the loop."""
     waits, wait = [], asyncio.wait
 
     def counted(futures: Any) -> Any:
@@ -635,16 +635,16 @@ async def test_a_peer_closes_in_peace_when_a_scope_of_anyio_is_cancelled(
     assert len(waits) == 2  # for the peer, and for trio's thread
 
 
-def test_a_peer_that_is_left_open_closes_with_its_loop() -> None:
-    async def forget() -> None:
+def test_peer_left_open_closes_with_its_loop() -> None:
+    async def leave_open() -> None:
         peer = await AsyncExitStack().enter_async_context(aio.open_peer(GENESIS, keypair(1)))
         await peer.submit(limit())
 
-    asyncio.run(forget())  # the fixture sees that trio's thread has ended
+    asyncio.run(leave_open())  # the fixture checks that trio's thread has stopped
 
 
 @asyncio_test
-async def test_a_peer_closes_when_nothing_refers_to_its_stack_any_more() -> None:
+async def test_peer_closes_when_its_exit_stack_is_garbage_collected() -> None:
     """As when the first cell of a notebook is run again."""
     stack = AsyncExitStack()
     peer = await stack.enter_async_context(aio.open_peer(GENESIS, keypair(1)))
@@ -674,8 +674,8 @@ print(peer)
 """
 
 
-def test_a_process_ends_at_once_although_a_peer_is_open(tmp_path: Path) -> None:
-    """As at the end of a notebook's kernel, which leaves its loop as it is."""
+def test_process_exits_although_a_peer_is_open(tmp_path: Path) -> None:
+    """A notebook's kernel exits in this way, without closing its loop."""
     done = run_python("-c", KERNEL, cwd=tmp_path)
     assert (done.returncode, done.stderr) == (0, "")
     assert "1 entries, 0 links" in done.stdout
@@ -685,7 +685,7 @@ def test_a_process_ends_at_once_although_a_peer_is_open(tmp_path: Path) -> None:
 
 
 async def crash(peer: aio.Peer) -> None:
-    """Let one of the peer's own tasks raise LookupError, and wait until the peer has noticed."""
+    """Raise LookupError in one of the peer's internal tasks, and wait until the peer is closed."""
 
     async def fail() -> None:
         raise LookupError("a bug")
@@ -740,7 +740,7 @@ async def test_failure_is_raised_by_waiting_calls_and_subscriptions(clock: MockC
 
 
 @asyncio_test
-async def test_failure_that_no_call_raised_ends_the_block_and_spares_other_peers() -> None:
+async def test_unreported_failure_is_raised_when_the_block_ends_and_spares_other_peers() -> None:
     async with aio.open_peer(GENESIS, keypair(1)) as other:
         with pytest.raises(ExceptionGroup) as caught:
             async with aio.open_peer(GENESIS, keypair(2)) as peer, peer.events():
@@ -760,10 +760,10 @@ async def test_handled_failure_does_not_replace_the_exception_of_the_block() -> 
                 raise RuntimeError("the service stops") from error
 
 
-# ---------------------------------------------------------------- the wrong place
+# ---------------------------------------------------------------- unsupported environments
 
 
-def test_under_trio_the_front_names_the_function_for_trio() -> None:
+def test_aio_open_peer_under_trio_points_to_the_trio_api() -> None:
     async def main() -> None:
         async with aio.open_peer(GENESIS, keypair(1)):
             pass
@@ -772,7 +772,7 @@ def test_under_trio_the_front_names_the_function_for_trio() -> None:
         trio.run(main)
 
 
-def test_without_anyio_the_error_names_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_import_without_anyio_gives_the_install_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "gossipbook.aio")
     monkeypatch.delattr(BlockingPortal, "call_async")  # as in older releases
     with pytest.raises(ImportError, match=r"pip install '\.\[asyncio\]'"):

@@ -1,4 +1,4 @@
-"""A peer for asyncio leaves its host program alone: its loop, its executor and its exit."""
+"""The asyncio API does not interfere with its host program's loop, executor or exit."""
 
 import asyncio
 import threading

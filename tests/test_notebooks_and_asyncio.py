@@ -1,8 +1,7 @@
-"""Peers in programs that do not run trio: what is refused there, and what anyio's portal does in
-plain code. ``test_aio.py`` has the front for asyncio.
+"""Trio peers in programs that do not run trio: the errors raised, and the use of anyio's portal
+from synchronous code. ``test_aio.py`` tests the asyncio API.
 
-Trio's clock stands still in these tests until ``let_pass`` moves it. So storing an order takes as
-long as a test wants.
+Trio's clock advances only in ``advance_clock``, so each test controls how long a write takes.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ PAGE = "docs/guides/asyncio.md"
 
 
 @dataclass
-class FromOutside:
+class ThreadedPeer:
     """A peer that runs in another thread. Its store takes a second for each write."""
 
     portal: BlockingPortal
@@ -42,40 +41,40 @@ class FromOutside:
     peer: gb.Peer
 
     def quantities(self) -> list[int]:
-        """The orders that stand, by their quantities."""
+        """Return the quantities of all submitted orders."""
         return [
             int(record.command.quantity) for record in self.portal.call(self.peer.commands, "ONE")
         ]
 
-    def let_pass(self, seconds: float) -> None:
-        """Move trio's clock, as soon as everything there waits for something."""
+    def advance_clock(self, seconds: float) -> None:
+        """Advance trio's clock once all trio tasks are blocked."""
         self.portal.call(wait_all_tasks_blocked)
         self.portal.call(self.clock.jump, seconds)
         self.portal.call(wait_all_tasks_blocked)
 
     async def until(self, condition: Callable[[Any], object]) -> None:
-        """Wait until something holds for the peer's own log."""
+        """Wait until the condition is true for the peer's own log."""
         async with asyncio.timeout(60):
             while not self.portal.call(lambda: condition(self.peer.running.own)):
                 await asyncio.sleep(0)
 
 
 @contextmanager
-def peer_in_a_thread() -> Iterator[FromOutside]:
+def peer_in_a_thread() -> Iterator[ThreadedPeer]:
     clock = MockClock()
     opening = gb.open_peer(GENESIS, keypair(1), store=gb.MemoryStore(write_s=1))
     with (
         start_blocking_portal("trio", {"clock": clock}) as portal,
         portal.wrap_async_context_manager(opening) as peer,
     ):
-        yield FromOutside(portal, clock, peer)
+        yield ThreadedPeer(portal, clock, peer)
 
 
-# ---------------------------------------------------------------- what is refused
+# ---------------------------------------------------------------- use outside trio's thread
 
 
-def by_hand(main: Callable[[], Awaitable[None]]) -> None:
-    """As under an event loop that nobody has heard of."""
+def without_event_loop(main: Callable[[], Awaitable[None]]) -> None:
+    """Step the coroutine directly, as an unknown event loop would."""
     main().__await__().send(None)
 
 
@@ -85,9 +84,9 @@ def in_a_portal_of_asyncio(main: Callable[[], Awaitable[None]]) -> None:
 
 
 @pytest.mark.parametrize(
-    "run", [lambda main: asyncio.run(main()), anyio.run, in_a_portal_of_asyncio, by_hand]
+    "run", [lambda main: asyncio.run(main()), anyio.run, in_a_portal_of_asyncio, without_event_loop]
 )
-def test_a_peer_opened_without_trio_says_how_and_leaves_no_store(
+def test_open_peer_without_trio_raises_with_a_remedy_and_creates_no_store(
     run: Callable[[Callable[[], Awaitable[None]]], None], tmp_path: Path
 ) -> None:
     async def main() -> None:
@@ -105,7 +104,7 @@ PROPERTIES = [
     for name, member in inspect.getmembers(gb.Peer)
     if isinstance(member, property) and not name.startswith("_") and name != "peer_id"
 ]
-ASKED: dict[str, Callable[[gb.Peer], Any]] = {
+CALLS: dict[str, Callable[[gb.Peer], Any]] = {
     "submit": lambda peer: asyncio.run(peer.submit(limit())),
     "subscribe": lambda peer: asyncio.run(peer.subscribe().__aenter__()),
     "events": lambda peer: asyncio.run(peer.events().__aenter__()),
@@ -127,107 +126,107 @@ ASKED: dict[str, Callable[[gb.Peer], Any]] = {
 }
 
 
-@pytest.mark.parametrize("ask", ASKED.values(), ids=ASKED)
-def test_a_running_peer_answers_no_other_thread_and_says_how(ask: Callable[[gb.Peer], Any]) -> None:
-    with peer_in_a_thread() as outside:
+@pytest.mark.parametrize("use_peer", CALLS.values(), ids=CALLS)
+def test_call_from_another_thread_raises_with_a_remedy(use_peer: Callable[[gb.Peer], Any]) -> None:
+    with peer_in_a_thread() as threaded:
         with pytest.raises(gb.UsageError, match=r"aio\.open_peer.*portal\.call\(peer") as caught:
-            ask(outside.peer)
+            use_peer(threaded.peer)
         assert PAGE in str(caught.value)
 
 
-def test_a_peer_is_shown_in_every_thread_and_read_there_when_it_is_closed() -> None:
-    with peer_in_a_thread() as outside:
-        peer = outside.peer
+def test_any_thread_can_print_a_peer_and_read_it_once_closed() -> None:
+    with peer_in_a_thread() as threaded:
+        peer = threaded.peer
         assert repr(peer) == f"<Peer {peer.peer_id.hex()[:8]}, 0 entries, 0 links>"
-        root = outside.portal.call(lambda: peer.root)
+        root = threaded.portal.call(lambda: peer.root)
     assert peer.root == root
     assert peer.book("ONE").orders == ()
 
 
-def test_what_a_peer_returns_can_be_read_in_every_thread() -> None:
-    with peer_in_a_thread() as outside:
-        portal, peer = outside.portal, outside.peer
+def test_returned_values_can_be_read_in_any_thread() -> None:
+    with peer_in_a_thread() as threaded:
+        portal, peer = threaded.portal, threaded.peer
         submitting = portal.start_task_soon(peer.submit, limit(quantity=3))
-        outside.let_pass(1)
+        threaded.advance_clock(1)
         receipt = submitting.result(60)
         book = portal.call(peer.book, "ONE")
         assert (receipt.seen_by(), book.best_bid.quantity) == (0, 3)
         assert book.root == portal.call(lambda: peer.book("ONE").root)
 
 
-# ---------------------------------------------------------------- what cancelling does
+# ---------------------------------------------------------------- cancellation
 
 
-def test_an_order_that_was_being_stored_when_asyncio_gave_up_stands() -> None:
-    async def main(outside: FromOutside) -> None:
-        submit = outside.portal.call_async(outside.peer.submit, limit(quantity=1))
+def test_portal_submit_cancelled_during_the_write_succeeds() -> None:
+    async def main(threaded: ThreadedPeer) -> None:
+        submit = threaded.portal.call_async(threaded.peer.submit, limit(quantity=1))
         submitting = asyncio.create_task(submit)
-        await outside.until(lambda own: own.in_flight)
+        await threaded.until(lambda own: own.in_flight)
         submitting.cancel()
         await asyncio.sleep(0)
-        outside.let_pass(0.5)
+        threaded.advance_clock(0.5)
         await asyncio.sleep(0)
         assert not submitting.done()  # it waits for the store
-        outside.let_pass(1)
+        threaded.advance_clock(1)
         with pytest.raises(asyncio.CancelledError):
             await submitting
-        assert outside.quantities() == [1]
+        assert threaded.quantities() == [1]
 
-    with peer_in_a_thread() as outside:
-        asyncio.run(main(outside))
+    with peer_in_a_thread() as threaded:
+        asyncio.run(main(threaded))
 
 
-def test_an_order_that_waited_for_its_turn_when_asyncio_gave_up_is_not_submitted() -> None:
-    async def main(outside: FromOutside) -> None:
-        portal, peer = outside.portal, outside.peer
+def test_portal_submit_cancelled_while_queued_submits_nothing() -> None:
+    async def main(threaded: ThreadedPeer) -> None:
+        portal, peer = threaded.portal, threaded.peer
         first = asyncio.create_task(portal.call_async(peer.submit, limit(quantity=1)))
-        await outside.until(lambda own: own.in_flight)
+        await threaded.until(lambda own: own.in_flight)
         second = asyncio.create_task(portal.call_async(peer.submit, limit(quantity=2)))
-        await outside.until(lambda own: own.queued_count)
+        await threaded.until(lambda own: own.queued_count)
         second.cancel()
         with pytest.raises(asyncio.CancelledError):
             await second
-        outside.let_pass(1)
+        threaded.advance_clock(1)
         await first
-        assert outside.quantities() == [1]
+        assert threaded.quantities() == [1]
 
-    with peer_in_a_thread() as outside:
-        asyncio.run(main(outside))
+    with peer_in_a_thread() as threaded:
+        asyncio.run(main(threaded))
 
 
-def test_an_order_is_submitted_although_nobody_waits_for_the_call_any_more(
+def test_portal_submit_succeeds_although_the_caller_is_interrupted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Ctrl-C strikes where ``portal.call`` waits: in ``Future.result``."""
+    """Ctrl-C interrupts ``portal.call`` while it waits in ``Future.result``."""
 
     def interrupted(future: object, timeout: float | None = None) -> None:
         raise KeyboardInterrupt
 
-    with peer_in_a_thread() as outside:
+    with peer_in_a_thread() as threaded:
         with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):
             patched.setattr("concurrent.futures.Future.result", interrupted)
-            outside.portal.call(outside.peer.submit, limit(quantity=1))
-        asyncio.run(outside.until(lambda own: own.in_flight))
-        outside.let_pass(1)
-        assert outside.quantities() == [1]
+            threaded.portal.call(threaded.peer.submit, limit(quantity=1))
+        asyncio.run(threaded.until(lambda own: own.in_flight))
+        threaded.advance_clock(1)
+        assert threaded.quantities() == [1]
 
 
-def test_a_call_that_nobody_waited_for_can_be_repeated() -> None:
-    with peer_in_a_thread() as outside:
-        submit = partial(outside.peer.submit, limit(quantity=1), client_id=7)
-        first = outside.portal.start_task_soon(submit)
-        asyncio.run(outside.until(lambda own: own.in_flight))
-        outside.let_pass(2)
+def test_abandoned_portal_submit_can_be_retried_with_its_client_id() -> None:
+    with peer_in_a_thread() as threaded:
+        submit = partial(threaded.peer.submit, limit(quantity=1), client_id=7)
+        first = threaded.portal.start_task_soon(submit)
+        asyncio.run(threaded.until(lambda own: own.in_flight))
+        threaded.advance_clock(2)
         for _ in range(2):
-            assert outside.portal.call(submit) == first.result(60)
-        assert outside.quantities() == [1]
+            assert threaded.portal.call(submit) == first.result(60)
+        assert threaded.quantities() == [1]
 
 
-# ---------------------------------------------------------------- the page
+# ---------------------------------------------------------------- the asyncio guide
 
 
-def test_the_cells_of_the_page_run_in_turn() -> None:
-    """Its other code is run by ``test_docs.py``."""
+def test_notebook_cells_of_the_guide_run_in_order() -> None:
+    """``test_docs.py`` runs the guide's other code."""
     _ledger_excerpt, *cells = blocks_of("py")
     assert len(cells) == 3
 
@@ -240,7 +239,7 @@ def test_the_cells_of_the_page_run_in_turn() -> None:
     asyncio.run(notebook())
 
 
-def test_the_function_of_the_page_tells_what_a_timeout_left_behind() -> None:
+def test_submit_within_from_the_guide_reports_the_outcome_after_a_timeout() -> None:
     (block,) = [block for block in blocks_of("python") if "def submit_within" in block]
     page: dict[str, Any] = {"asyncio": asyncio}
     exec(block, page)

@@ -1,4 +1,4 @@
-"""What users read: settled first, frozen, and the same at a peer on trio and a simulated one."""
+"""``PeerView``: reads apply pending entries and return snapshots, on trio and in simulation."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ SECOND = 1_000_000
 
 
 @virtual_time
-async def test_reading_counts_every_entry_that_has_arrived() -> None:
-    """Nobody subscribes, so the book would settle by itself only after 100 ms."""
+async def test_reads_apply_all_received_entries_first() -> None:
+    """Without subscribers, pending entries would otherwise be applied only after 100 ms."""
     async with linked_peers(2) as (alice, bob):
         await alice.submit(limit("sell", 100, 2))
         await until(lambda: bob.entry_count == 1, "bob has it")
@@ -63,7 +63,7 @@ async def test_reading_counts_every_entry_that_has_arrived() -> None:
 
 
 @virtual_time
-async def test_what_was_read_does_not_change_any_more() -> None:
+async def test_returned_books_and_lists_are_snapshots() -> None:
     async with linked_peers(1) as (alice,):
         await alice.submit(limit("sell", 100, 2))
         book, trades, commands = alice.book("ONE"), alice.trades("ONE"), alice.commands("ONE")
@@ -76,16 +76,16 @@ async def test_what_was_read_does_not_change_any_more() -> None:
 
 
 @virtual_time
-async def test_what_there_is_not_is_refused_or_none() -> None:
+async def test_unknown_market_and_invalid_id_raise_and_unknown_order_is_none() -> None:
     async with linked_peers(1) as (alice,):
         await alice.submit(limit())
         for read in (alice.book, alice.trades, alice.commands):
             with pytest.raises(gb.UnknownMarket, match=r"THREE.*ONE.*TWO"):
                 read("THREE")
-        no_ids: list[Any] = ["ONE/abc/0/0", None, ("ONE", ALICE, 0, 0), 7]
-        for no_id in no_ids:
+        invalid_ids: list[Any] = ["ONE/abc/0/0", None, ("ONE", ALICE, 0, 0), 7]
+        for invalid_id in invalid_ids:
             with pytest.raises(gb.UsageError, match="give an OrderId"):
-                alice.order(no_id)
+                alice.order(invalid_id)
         for unknown in (("ONE", ALICE, 1, 0), ("ONE", ALICE, 0, 1), ("TWO", ALICE, 0, 0)):
             assert alice.order(gb.OrderId(*unknown)) is None
 
@@ -94,7 +94,7 @@ async def test_what_there_is_not_is_refused_or_none() -> None:
 
 
 @virtual_time
-async def test_statistics_are_a_copy_that_nothing_changes() -> None:
+async def test_statistics_are_an_independent_snapshot() -> None:
     async with linked_peers(2) as (alice, _):
         before = alice.statistics()
         sent = before.gossip.total_sent_bytes
@@ -106,11 +106,11 @@ async def test_statistics_are_a_copy_that_nothing_changes() -> None:
         assert (before.entries, after.entries) == (0, 1)
         assert before.gossip.total_sent_bytes == sent < after.gossip.total_sent_bytes
         before.gossip.sent_bytes.clear()
-        assert alice.statistics().gossip == after.gossip, "what the caller does harms nobody"
+        assert alice.statistics().gossip == after.gossip, "the peer's counters are unaffected"
 
 
 @virtual_time
-async def test_statistics_count_submits_that_wait_and_commits_that_were_made() -> None:
+async def test_statistics_count_queued_submits_and_commits() -> None:
     async with (
         linked_peers(1, stores=[gb.MemoryStore(write_s=1)]) as (alice,),
         trio.open_nursery() as nursery,
@@ -126,8 +126,8 @@ async def test_statistics_count_submits_that_wait_and_commits_that_were_made() -
         assert after.commit_times_s.largest == 1
 
 
-def test_statistics_count_what_was_undone_and_busted() -> None:
-    """On either side of a partition somebody buys the same lot; the earlier one gets it."""
+def test_statistics_count_rollbacks_and_busted_trades() -> None:
+    """Both sides of a partition buy the same lot, and the earlier order gets it."""
     cluster = cluster_of(2, watched=True)
     cluster.submit(0, limit("sell", 100, 1))
     cluster.run_until_converged(30)
@@ -136,7 +136,7 @@ def test_statistics_count_what_was_undone_and_busted() -> None:
         for _ in range(count):
             cluster.submit(index, limit("buy", 100, 1))
             cluster.run_for(0.01)
-    cluster.run_for(1)  # the books settle
+    cluster.run_for(1)  # pending entries are applied
     cluster.heal()
     cluster.run_until_converged(30)
     early, late = (peer.statistics() for peer in cluster.peers)
@@ -158,46 +158,44 @@ async def more_entries(network: gb.MemoryNetwork, alice: gb.Peer, _: trio.Nurser
     await alice.submit(limit())
 
 
-async def a_submit_under_way(_: gb.MemoryNetwork, alice: gb.Peer, nursery: trio.Nursery) -> None:
+async def pending_submit(_: gb.MemoryNetwork, alice: gb.Peer, nursery: trio.Nursery) -> None:
     nursery.start_soon(alice.submit, limit())
     await trio.testing.wait_all_tasks_blocked()
     assert alice.running.own.in_flight and not alice.entry_count
 
 
-async def an_entry_from_the_future(
-    network: gb.MemoryNetwork, alice: gb.Peer, _: trio.Nursery
-) -> None:
-    """It is in her log and in no book, so only the frontiers differ."""
+async def future_dated_entry(network: gb.MemoryNetwork, alice: gb.Peer, _: trio.Nursery) -> None:
+    """The entry is in Alice's log but not in her book, so only the frontiers differ."""
     network.partition(["1"])
     author = TestAuthor(9, GENESIS)
     author.write(hlc=round((VIRTUAL_EPOCH_S + 20) * 1_000) << 16)
-    async with stranger(network, 8, dial="0") as teller:
-        await teller.say(News((encode_run(author.entries),)))
+    async with stranger(network, 8, dial="0") as sender:
+        await sender.say(News((encode_run(author.entries),)))
         await until(lambda: alice.entry_count == 1, "alice holds it")
     assert alice.statistics().held_back_entries == 1
 
 
-async def a_book_that_rots(_: gb.MemoryNetwork, alice: gb.Peer, __: trio.Nursery) -> None:
-    """Bob holds the same entry, but another book."""
+async def corrupt_book(_: gb.MemoryNetwork, alice: gb.Peer, __: trio.Nursery) -> None:
+    """Bob has the same entry as Alice, but a different book."""
     await alice.submit(limit("buy", 90, 9))
     await trio.sleep(5)
     engine = alice.replica.market("ONE").engine
     assert corrupt(engine, "book", SeededRandom(1))
-    engine.scrub(16)  # so that the damage shows in the root
+    engine.scrub(16)  # so that the corruption shows in the root
 
 
 @pytest.mark.parametrize(
-    "disturb", [more_entries, a_submit_under_way, an_entry_from_the_future, a_book_that_rots]
+    "disturb", [more_entries, pending_submit, future_dated_entry, corrupt_book]
 )
 @virtual_time
-async def test_peers_are_equal_only_while_nothing_sets_them_apart(disturb: Disturb) -> None:
+async def test_hold_equal_books_is_false_while_entries_or_books_differ(disturb: Disturb) -> None:
     network, store = gb.MemoryNetwork(), gb.MemoryStore()
     async with (
         linked_peers(2, network=network, stores=[store]) as (alice, bob),
         trio.open_nursery() as nursery,
     ):
         assert hold_equal_books([alice, bob])
-        store.write_s = 1 if disturb is a_submit_under_way else 0
+        store.write_s = 1 if disturb is pending_submit else 0
         await disturb(network, alice, nursery)
         assert not hold_equal_books([alice, bob])
         assert hold_equal_books([bob])
@@ -216,8 +214,8 @@ def test_divergences_and_forks_are_counted() -> None:
     cluster.run_for(60)
     healed = cluster.peers[0].statistics()
     assert healed.divergences["healed"] == 1 and healed.fork_proofs == 0
-    told = [one for one in cluster.peers[0].events if isinstance(one, gb.Divergence)]
-    assert sum(healed.divergences.values()) == len(told)
+    events = [event for event in cluster.peers[0].events if isinstance(event, gb.Divergence)]
+    assert sum(healed.divergences.values()) == len(events)
     healed.divergences.clear()
     assert cluster.peers[0].statistics().divergences["healed"] == 1, "what was read is a copy"
     cluster.equivocate(2)
@@ -229,7 +227,7 @@ def test_divergences_and_forks_are_counted() -> None:
 
 
 def open_link(config: GossipConfig | None = None) -> Link:
-    """A link of Bob that came up at 10 s."""
+    """Return a link to Bob that was opened at 10 s."""
     return Link(1, BOB, None, dialled=False, config=config or GossipConfig(), opened_us=10**7)
 
 
@@ -241,25 +239,25 @@ def replica_with(*authors: TestAuthor) -> Replica:
 
 
 def author(number: int, entries: int) -> TestAuthor:
-    one = TestAuthor(number)
+    writer = TestAuthor(number)
     for seq in range(entries):
-        one.write(hlc=at(seq))
-    return one
+        writer.write(hlc=at(seq))
+    return writer
 
 
 def status_of(link: Link, replica: Replica, **options: int) -> LinkStatus:
-    told = {"now_us": 12 * SECOND, "queued_bytes": 0, "book_equal": None} | options
-    return link_status(link, replica, address=b"bob:7000", **told)
+    arguments = {"now_us": 12 * SECOND, "queued_bytes": 0, "book_equal": None} | options
+    return link_status(link, replica, address=b"bob:7000", **arguments)
 
 
-def test_phi_is_the_silence_in_mean_intervals() -> None:
+def test_phi_is_proportional_to_the_time_since_the_last_message() -> None:
     """Expected every 0.5 s: after 2 s of silence phi is log10(e) x 4 = 1.736."""
     link = open_link(GossipConfig(ping_us=SECOND))
     assert status_of(link, replica_with()).phi == pytest.approx(1.736)
     assert status_of(link, replica_with(), now_us=10 * SECOND).phi == 0
 
 
-def test_behind_and_ahead_are_summed_over_authors_apart() -> None:
+def test_entries_ahead_and_behind_are_summed_per_author() -> None:
     both, longer, shorter, unknown_there = (author(number, 4) for number in range(1, 5))
     link = open_link()
     link.has_told = True
@@ -267,40 +265,40 @@ def test_behind_and_ahead_are_summed_over_authors_apart() -> None:
         both.author: 4,
         longer.author: 9,  # they have 5 more
         shorter.author: 1,  # they lack 3
-        keypair(77).peer_id: 2,  # we have never heard of this author
+        keypair(77).peer_id: 2,  # an author unknown to this peer
     }
     status = status_of(link, replica_with(both, longer, shorter, unknown_there))
     assert (status.entries_ahead, status.entries_behind) == (5 + 2, 3 + 4)
 
 
-def test_what_lies_beyond_a_fork_is_nobodys_lead() -> None:
-    """The author forked at seq 2: two of its entries count, whatever anybody holds."""
-    cheat = author(1, 4)
-    other = cheat.branch(2)
+def test_entries_beyond_a_fork_count_as_neither_ahead_nor_behind() -> None:
+    """The author forked at seq 2, so only two of its entries count, whatever a peer claims."""
+    equivocator = author(1, 4)
+    other = equivocator.branch(2)
     other.write(hlc=at(99))
-    replica = replica_with(cheat)
+    replica = replica_with(equivocator)
     replica.add(other.entries, local_ms=START_MS + 10_000)
-    assert replica.head(cheat.author).forked_at == 2 == replica.entry_count
+    assert replica.head(equivocator.author).forked_at == 2 == replica.entry_count
     link = open_link()
     link.has_told = True
-    for claimed, apart in ((4, (0, 0)), (2, (0, 0)), (1, (0, 1)), (0, (0, 2))):
-        link.known = {cheat.author: claimed}
+    for claimed, expected in ((4, (0, 0)), (2, (0, 0)), (1, (0, 1)), (0, (0, 2))):
+        link.known = {equivocator.author: claimed}
         status = status_of(link, replica)
-        assert (status.entries_ahead, status.entries_behind) == apart
+        assert (status.entries_ahead, status.entries_behind) == expected
 
 
-def test_a_link_says_whether_its_books_are_like_ours() -> None:
+def test_link_status_shows_whether_the_books_are_equal() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=3, seed=1)
     for number in range(6):
         cluster.submit(number % 3, limit("sell", 100 + number, 2))
     cluster.run_for(10)
     assert [link.book_equal for link in cluster.peers[0].links()] == [True, True]
     assert cluster.corrupt(1, "ONE")
-    damaged, seen = cluster.peers[1].peer_id, set()
+    corrupted, seen = cluster.peers[1].peer_id, set()
     for _ in range(600):  # until peer 1 has replayed its history, which one of the others notices
         cluster.run_for(0.1)
         links = [link for index in (0, 2) for link in cluster.peers[index].links()]
-        seen |= {(link.peer_id == damaged, link.book_equal) for link in links}
+        seen |= {(link.peer_id == corrupted, link.book_equal) for link in links}
     assert seen == {(True, True), (True, False), (False, True)}
     assert all(link.book_equal for link in links)
 
@@ -309,7 +307,7 @@ def test_a_link_says_whether_its_books_are_like_ours() -> None:
 
 
 @virtual_time
-async def test_links_tell_who_where_and_how_far() -> None:
+async def test_link_status_has_peer_address_latency_and_lag() -> None:
     network = gb.MemoryNetwork(link=gb.Link(latency=(0.04, 0.04)))
     async with linked_peers(2, network=network) as (alice, bob):
         await trio.sleep(5)
@@ -327,7 +325,7 @@ async def test_links_tell_who_where_and_how_far() -> None:
 
 
 @virtual_time
-async def test_a_receipt_can_be_handed_on_and_then_says_what_it_knew() -> None:
+async def test_pickling_a_receipt_freezes_seen_by() -> None:
     async with linked_peers(3) as (alice, *_):
         receipt = await alice.submit(limit())
         early = pickle.loads(pickle.dumps(receipt))

@@ -1,1 +1,1 @@
-"""A peer on trio: the public face (``peer.py``), and the driver that runs the protocol."""
+"""The trio runtime of a peer: the public API (``peer.py``) and the driver that does its I/O."""

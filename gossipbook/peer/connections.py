@@ -27,31 +27,34 @@ DROP_PUSHES_ABOVE_BYTES = 1024 * 1024
 GIVE_UP_ABOVE_BYTES = 16 * 1024 * 1024
 
 TURN_US = 2_000
-"""The time for which one link's frames may be handled before other tasks have a turn."""
+"""The longest time spent on one link's frames before yielding to other tasks."""
 
 READ_UP_TO_BYTES = 64 * 1024
-"""The most bytes of a link that may wait for their signatures to be checked, before no more is read
-from it. So the sender waits, instead of sending dropped entries again, and forged entries are
-noticed before many more are decoded."""
+"""Backpressure: a link is not read while more than this many of its bytes await signature
+verification. The sender then waits instead of retransmitting dropped entries, and a forged entry is
+detected before many more are decoded.
+"""
 
 ALL_QUEUES_BYTES = 16 * GIVE_UP_ABOVE_BYTES
-"""Beyond this sum, a link is dropped where it would otherwise only lose its pushes."""
+"""The limit for all send queues together. Above it, a link whose own queue exceeds
+``DROP_PUSHES_ABOVE_BYTES`` is closed.
+"""
 
 FLUSH_POLL_S = 0.005
 
 FAREWELL_S = 1.0
-"""The time for which a closing link may still send its queue; a peer that leaves adds the slowest
-round trip."""
+"""How long a closing link may keep sending its queue. On shutdown, the slowest round trip is added.
+"""
 
 
 @dataclass(slots=True, eq=False)
 class _Link:
-    """A connection and the frames that wait to be sent over it."""
+    """A connection and its send queue."""
 
     connection: Connection
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     is_full: bool = False
-    """Whether the connection takes nothing at present: frames wait in ``outgoing``."""
+    """Whether the connection's buffer is full, so that frames are queued in ``outgoing``."""
     outgoing: deque[bytes] = field(default_factory=deque)
     queued_bytes: int = 0
     closing: bool = False
@@ -79,7 +82,7 @@ class Connections:
         self._verified = trio.lowlevel.ParkingLot()
 
     def queued_bytes(self, link: LinkId) -> int:
-        """The bytes that wait to be sent over a link."""
+        """Return the size of a link's send queue."""
         known = self._links.get(link)
         return 0 if known is None else known.queued_bytes
 
@@ -97,11 +100,11 @@ class Connections:
             return
         link.outgoing.append(send.data)
         link.queued_bytes += len(send.data)
-        if link.queued_bytes > GIVE_UP_ABOVE_BYTES or self._takes_too_much_of_all(link):
+        if link.queued_bytes > GIVE_UP_ABOVE_BYTES or self._exceeds_total_limit(link):
             link.lost_because = f"it has not read the last {link.queued_bytes:,} bytes"
             link.scope.cancel()  # LinkDown follows
 
-    def _takes_too_much_of_all(self, link: _Link) -> bool:
+    def _exceeds_total_limit(self, link: _Link) -> bool:
         if link.queued_bytes <= DROP_PUSHES_ABOVE_BYTES:
             return False
         return sum(other.queued_bytes for other in self._links.values()) > ALL_QUEUES_BYTES
@@ -135,7 +138,7 @@ class Connections:
         dialled: bool,
         via: PeerId | None = None,
     ) -> None:
-        """One link, from its first frame to its last."""
+        """Announce a new link to the protocol, and serve it until it closes."""
         link_id = self._next_link
         self._next_link += 1
         link = self._links[link_id] = _Link(connection)
@@ -162,7 +165,7 @@ class Connections:
             self._give(gossip.LinkDown(link_id, link.lost_because, link.violation))
 
     async def _send_frames(self, link: _Link) -> None:
-        """Send what could not leave at once, until the link is to be closed."""
+        """Send queued frames until the link is closing and its queue is empty."""
         try:
             while True:
                 while link.is_full:
@@ -199,7 +202,7 @@ class Connections:
 
 
 async def _receive(connection: Connection) -> Sequence[bytes]:
-    """Receive the next frames. An unforeseen exception of a transport ends this link only."""
+    """Receive the next frames. An unexpected exception from the transport ends only this link."""
     try:
         return await connection.receive()
     except (ConnectionLost, RemoteError):

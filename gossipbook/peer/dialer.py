@@ -18,12 +18,13 @@ from gossipbook.util.limits import drop_oldest
 log = logging.getLogger("gossipbook.links")
 
 SLOW_DIAL_S = 20.0
-"""A dial that has timed out for the protocol runs on for so long, one for each address. Its line
-may be slow, while a fresh dial finds a peer that was unreachable sooner."""
+"""How long a dial continues after the protocol has timed it out (at most one per address). The old
+dial can still succeed on a slow network, while a new dial finds a returning peer sooner.
+"""
 
 
 class Dialer:
-    """The executor of ``Dial`` and ``OpenTunnel``. A successful call runs until its link closes."""
+    """The tasks for ``Dial`` and ``OpenTunnel``. Each runs until it fails or its link closes."""
 
     def __init__(
         self,
@@ -35,14 +36,14 @@ class Dialer:
         emit: Callable[[gossip.Event], None],
     ) -> None:
         self.refusals: dict[Address, gossip.DialRefused] = {}
-        """The latest refusal by address, until a dial there succeeds."""
+        """The latest refusal from each address, until a dial to that address succeeds."""
         self._protocol = protocol
         self._endpoint = endpoint
         self._connections = connections
         self._give = give
         self._emit = emit
         self._own = {"own": short(protocol.own_id)}  # for log records
-        self._unreachable: set[Address] = set()  # among the addresses that the user named
+        self._unreachable: set[Address] = set()  # bootstrap addresses already logged
         self._dials: dict[Address, list[trio.CancelScope]] = {}  # oldest first
 
     async def dial(self, dial: gossip.Dial) -> None:
@@ -62,7 +63,7 @@ class Dialer:
             await trio.sleep(timeout_s)
             if dials[0] is not scope:
                 scope.cancel()
-            self._tell_unreachable(address, f"nobody answers at {where}")
+            self._log_unreachable(address, f"nobody answers at {where}")
             report(f"nobody answers at {where}")
 
         outcome: Connection | str = ""
@@ -84,18 +85,18 @@ class Dialer:
         await self._connections.run_link(outcome, address, True)
 
     async def _connect(self, dial: gossip.Dial) -> Connection | str:
-        """Return a connection, or why there is none."""
+        """Return a connection, or the reason why the dial failed."""
         try:
             return "" if self._endpoint is None else await self._endpoint.dial(*dial)
         except Unreachable as error:
-            self._tell_unreachable(dial.address, str(error))
+            self._log_unreachable(dial.address, str(error))
             return str(error)
         except RemoteError as error:
-            self._tell_refusal(dial.address, str(error))
+            self._report_refusal(dial.address, str(error))
             return f"no link to {gossip.shown(dial.address)}: {error}"
 
     async def open_tunnel(self, tunnel: gossip.OpenTunnel) -> None:
-        assert isinstance(self._endpoint, TunnelEndpoint), "the protocol was told that it is one"
+        assert isinstance(self._endpoint, TunnelEndpoint), "this transport cannot open tunnels"
         witness, relay, address, timeout_us = tunnel
         connection = None
         with trio.move_on_after(timeout_us / 1e6), suppress(Unreachable, RemoteError):
@@ -105,16 +106,13 @@ class Dialer:
         else:
             await self._connections.run_link(connection, None, False, relay)
 
-    def _tell_unreachable(self, address: Address, reason: str) -> None:
-        """Log that no peer answers at an address that the user named: once, until one has
-        answered."""
+    def _log_unreachable(self, address: Address, reason: str) -> None:
+        """Log that a bootstrap address is unreachable, once per outage."""
         if address not in self._unreachable and self._protocol.address_book.is_bootstrap(address):
             self._unreachable.add(address)
-            log.warning(
-                "%s; it is tried again", reason, extra={**self._own, "address": address.decode()}
-            )
+            log.warning("%s; retrying", reason, extra={**self._own, "address": address.decode()})
 
-    def _tell_refusal(self, address: Address, reason: str) -> None:
+    def _report_refusal(self, address: Address, reason: str) -> None:
         refusal = gossip.DialRefused(gossip.shown(address), reason)
         if self.refusals.get(address) != refusal:
             self.refusals[address] = refusal

@@ -1,23 +1,22 @@
-"""The trio driver: it carries out what the protocol decides, and decides nothing itself.
+"""The trio driver: feeds inputs to the protocol state machine and executes its outputs.
 
-``gossip/interface.py`` numbers the driver's duties. The protocol object is called from one trio
-thread, one input at a time, and every call is synchronous; its outputs are carried out on the spot,
-in order. Work that takes time is done by a task, and its result comes back as an input::
+``gossip/interface.py`` specifies the driver's duties. The protocol is called synchronously from one
+trio thread, one input at a time, and its outputs are executed immediately and in order. Slow work
+runs in a task, whose result is fed back as an input::
 
                      .-- timer task        TimerFired
-    handle(input) <--+-- writer task       Persisted, PersistFailed   one transaction after another
+    handle(input) <--+-- writer task       Persisted, PersistFailed   one transaction at a time
          |           +-- a task per dial   LinkUp, DialFailed
-      outputs        +-- two per link      Received, LinkDown         reading, and sending the rest
-         |           +-- a task per block  BlockRead, BlocksWritten   the ledger (``ledger_io``)
-         v           '-- a task per bulk   Verified                   signatures in a worker thread
-     carry out
+      outputs        +-- two per link      Received, LinkDown         receiving, sending the queue
+         |           +-- a task per block  BlockRead, BlocksWritten   ledger I/O
+         v           '-- a task per batch  Verified                   signatures in a worker thread
+      execute
 
-The tasks are in ``writer``, ``dialer``, ``connections`` and ``ledger_io``. Subscribers have buffers
-of their own (``subscriptions``).
+See ``writer``, ``dialer``, ``connections`` and ``ledger_io`` for the tasks, and ``subscriptions``
+for the buffers of subscribers.
 
-Cancellation. The tasks run shielded until ``close``, because a task that uses the peer may be
-cancelled and still have orders to submit. When the driver ends, it writes what waits for the store
-and answers every submit that it took.
+Cancellation: the tasks are shielded until ``close``, because a cancelled user task may still have
+orders to submit. On closing, the driver flushes its write queue and answers every pending submit.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ from gossipbook.peer.dialer import Dialer
 from gossipbook.peer.event_log import EventLog
 from gossipbook.peer.junction import Junction
 from gossipbook.peer.ledger_io import LedgerIo
-from gossipbook.peer.subscriptions import Audience
+from gossipbook.peer.subscriptions import Subscribers
 from gossipbook.peer.writer import Writer
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.replica.market import Update
@@ -55,23 +54,24 @@ from gossipbook.transport.interface import Endpoint, TunnelEndpoint
 from gossipbook.util.clocks import is_virtual_time
 
 BULK_SIGNATURES = 16
-"""From so many signatures on, a worker thread checks them, while all other tasks go on. Handing
-over fewer costs more than it saves."""
+"""The smallest batch of signatures that is verified in a worker thread. For smaller batches, the
+thread switch costs more than it saves.
+"""
 
 PROGRESS_S = 10.0
-"""The time between two log lines about a state sync."""
+"""The interval between log lines about the progress of a state sync."""
 
 
 @dataclass(slots=True, eq=False)
 class PendingSubmit:
-    """A submit that waits for its answer."""
+    """A submit that has not been answered yet."""
 
     answered: trio.Event = field(default_factory=trio.Event)
     answer: gossip.Submitted | GossipbookError | None = None
 
 
 class Driver:
-    """Runs one protocol object, between ``run`` and ``close``."""
+    """The I/O loop of one protocol instance, active between ``run`` and ``close``."""
 
     def __init__(
         self,
@@ -86,8 +86,8 @@ class Driver:
         self.protocol = protocol
         self.ledger = LedgerIo(ledger, self.give)
         self.junction = Junction(protocol, self.give)
-        self.updates: Audience[Update] = Audience()
-        self.events: Audience[gossip.PeerEvent] = Audience()
+        self.updates: Subscribers[Update] = Subscribers()
+        self.events: Subscribers[gossip.PeerEvent] = Subscribers()
         self.log = EventLog(protocol.own_id)
         self.writer = Writer(store=store, give=self.give)
         self.connections = Connections(protocol=protocol, give=self.give, event_log=self.log)
@@ -101,9 +101,9 @@ class Driver:
         self.damage = store.stored.damage
         self.started = trio.Event()
         self.sealed = trio.lowlevel.ParkingLot()
-        """The tasks that wait for the next seal."""
+        """The tasks waiting for the next seal."""
         self.closing = False
-        """Nothing more is submitted; what was taken is finished."""
+        """Whether new submits are refused. Pending ones are still completed."""
         self.closed = False
         self.endpoint = endpoint
         if endpoint is not None:
@@ -111,7 +111,7 @@ class Driver:
         self._clock = clock
         self._verifier = verifier
         self._threads = not is_virtual_time()
-        self._checkers = trio.CapacityLimiter(max(1, (os.cpu_count() or 1) - 1))
+        self._verifier_threads = trio.CapacityLimiter(max(1, (os.cpu_count() or 1) - 1))
         self._next_submit = 1
         self._submits: dict[int, PendingSubmit] = {}
         self._timer = trio.CancelScope()
@@ -124,8 +124,9 @@ class Driver:
     # ---------------------------------------------------------------- for the peer
 
     async def run(self) -> None:
-        """Run until ``close``. No other cancellation stops it: a task that uses the peer may have
-        something left to submit when it is cancelled."""
+        """Run until ``close``. Outside cancellation is ignored, because a cancelled user task may
+        still have orders to submit.
+        """
         try:
             with self._scope:
                 async with trio.open_nursery() as self._nursery:
@@ -136,17 +137,17 @@ class Driver:
                         self._nursery.start_soon(self._accept, self.endpoint)
                     if isinstance(self.endpoint, TunnelEndpoint):
                         self._nursery.start_soon(self.junction.run, self.endpoint)
-                    self._carry_out(self.protocol.start(self.now()))
+                    self._execute(self.protocol.start(self.now()))
                     self.started.set()
         finally:
             self.started.set()
             self._end()
 
     async def close(self, *, orderly: bool) -> None:
-        """Stop; ``orderly`` sends what is due and says goodbye first, within about a second and a
-        round trip.
+        """Flush the write queue and stop. The caller must shield this call from cancellation.
 
-        Whatever was handed to the store is written. Not to be cancelled: shield it.
+        With ``orderly``, first send pending entries and a goodbye to each linked peer, within about
+        a second plus one round trip.
         """
         self.closing = True
         self.writer.stop_retrying()
@@ -156,7 +157,7 @@ class Driver:
         if orderly:
             await self.connections.leave()
         await self.writer.drain()
-        self.settle()
+        self.apply_pending()
         self._scope.cancel()
         self._end()
 
@@ -168,51 +169,54 @@ class Driver:
         self.ledger.close()
         self.updates.end()
         self.events.end()
-        undecided = "the peer ended while the order was written; if it is in the store, it stands"
+        undecided = "the peer stopped during the write; the order is valid if it is in the store"
         unsigned = "the peer was closed before it signed the order"
         for token in list(self._submits):
             is_unsigned = self.protocol.own.is_queued(token)
             self._answer(token, PeerClosed(unsigned) if is_unsigned else WriteUndecided(undecided))
 
-    def give(self, what: gossip.Input) -> None:
-        """Hand the protocol an input, and carry out its outputs.
+    def give(self, message: gossip.Input) -> None:
+        """Feed an input to the protocol, and execute its outputs.
 
-        An input that comes up while outputs are carried out has to wait until all are: they have an
-        order, and an earlier timer must not replace a later one.
+        An input that arises while outputs are executed is queued until they are done. This
+        preserves their order: an earlier ``SetTimer`` must not replace a later one.
         """
-        self._inputs.append(what)
+        self._inputs.append(message)
         if self._handling:
             return
         self._handling = True
         seal_number = self.protocol.replica.sealed.number
         try:
             while self._inputs:
-                what = self._inputs.popleft()
+                message = self._inputs.popleft()
                 if not self.closed:
-                    self._carry_out(self.protocol.handle(what, self.now()))
+                    self._execute(self.protocol.handle(message, self.now()))
         finally:
             self._handling = False
         if self.protocol.replica.sealed.number != seal_number:
             self.sealed.unpark_all()
 
-    def settle(self) -> None:
-        """Bring the books up to date, for a reader."""
+    def apply_pending(self) -> None:
+        """Apply pending entries to the books before a read."""
         if not self.closed:
-            self._carry_out(self.protocol.settle_now(self.now()))
+            self._execute(self.protocol.settle_now(self.now()))
 
     def now(self) -> Instant:
-        """Trio's clock for timers, the wall clock for entries; both in microseconds."""
+        """Return trio's clock (for timers) and the wall clock (for entries), in microseconds."""
         return Instant(round(trio.current_time() * 1e6), round(self._clock() * 1e6))
 
     def local_time(self) -> datetime:
-        """The peer's clock, corrected by those of its links."""
+        """Return the local time, corrected by the clocks of linked peers."""
         return time_at(self.protocol.clock.local_ms(self.now().wall_us))
 
     async def submit(
         self, instructions: tuple[Instruction, ...], approval: bytes = b"", client_id: int = 0
     ) -> gossip.Submitted:
-        """Have commands, or an approval, signed and stored. If this is cancelled, nothing was
-        submitted: once an entry holds the commands, the call waits for the store and returns."""
+        """Sign and persist commands or an approval.
+
+        If this raises Cancelled, nothing was submitted. Once the commands are in an entry, the call
+        ignores cancellation and waits for the store.
+        """
         await trio.lowlevel.checkpoint_if_cancelled()
         if self.closing:
             raise PeerClosed("this peer is closed; submit inside its `async with` block")
@@ -238,7 +242,7 @@ class Driver:
 
     # ---------------------------------------------------------------- outputs
 
-    def _carry_out(self, outputs: list[gossip.Output]) -> None:
+    def _execute(self, outputs: list[gossip.Output]) -> None:
         for output in outputs:
             kind = type(output)
             if kind is gossip.Send:
@@ -246,9 +250,9 @@ class Driver:
             elif kind is gossip.SetTimer:
                 self._set_timer(output.at_us)  # type: ignore[union-attr]
             else:
-                self._carry_out_rarer(output)
+                self._execute_uncommon(output)
 
-    def _carry_out_rarer(self, output: gossip.Output) -> None:
+    def _execute_uncommon(self, output: gossip.Output) -> None:
         assert self._nursery is not None
         match output:
             case gossip.Verify():
@@ -274,7 +278,7 @@ class Driver:
             case gossip.BlockLoaded():
                 self.ledger.on_loaded(output)
             case _:
-                raise AssertionError(f"the driver does not know {output!r}")
+                raise AssertionError(f"unknown protocol output: {output!r}")
 
     def _answer(self, token: int, answer: gossip.Submitted | GossipbookError) -> None:
         pending = self._submits.pop(token, None)
@@ -322,7 +326,10 @@ class Driver:
 
     async def _verify_in_thread(self, verify: gossip.Verify) -> None:
         verified = await trio.to_thread.run_sync(
-            self._verifier.check, verify.entries, abandon_on_cancel=True, limiter=self._checkers
+            self._verifier.check,
+            verify.entries,
+            abandon_on_cancel=True,
+            limiter=self._verifier_threads,
         )
         self.give(gossip.Verified(verify.token, verified))
         self.connections.resume_reading()

@@ -1,16 +1,16 @@
-"""The events of a peer as lines in the standard library's logs.
+"""Logging of peer events through the standard library's ``logging``.
 
-The ``extra`` of a record carries ``peer``, ``reason``, ``address`` and so on as values, for
-programs that read logs. Lines about links are written at a limited rate, so that other peers cannot
-flood the log; a line says how many were left out.
+The ``extra`` of each record has structured fields such as ``peer``, ``reason`` and ``address``.
+Lines about links are rate-limited, so that other peers cannot flood the log; a later line reports
+how many were suppressed.
 
     gossipbook.peer      opened, closed, caught up, fell behind, state sync          INFO
                          a fork proven, a divergence, a clock beyond the bound       WARNING
     gossipbook.links     links up and down, connections that were refused            INFO
-                         a link refused for lack of room, at both ends               WARNING
+                         a link refused because of the link limit, at both ends      WARNING
 
-Stores and transports have loggers of their own. The library is silent until the application
-configures logging (``cli/common/logs.py`` is how the command does it).
+Stores and transports have their own loggers. The library is silent until the application configures
+logging, as the CLI does in ``cli/common/logs.py``.
 """
 
 from __future__ import annotations
@@ -33,21 +33,22 @@ _links = logging.getLogger("gossipbook.links")
 
 LINES_AT_ONCE = 100
 LINES_PER_S = 5
-"""Enough for some dozen peers that start at once; of a member that connects over and over, a few
-lines are written now and then."""
+"""The rate limit for lines about links. The burst covers dozens of peers that start together; a
+member that reconnects in a loop is throttled.
+"""
 
 FULL_WARNING_S = 60.0
-"""The least time between two warnings that this peer has no room for links."""
+"""The minimum interval between warnings that this peer has reached its link limit."""
 
 
 class EventLog:
-    """Writes the log lines of one peer."""
+    """The log writer of one peer."""
 
     def __init__(self, own_id: PeerId) -> None:
         self._own_id, self._own = own_id, short(own_id)
         self._lines = TokenBucket(LINES_PER_S, LINES_AT_ONCE)
         self._warned_full_s = -inf
-        self._turned_away_count = 0  # since that warning
+        self._refused_count = 0  # since the last warning
 
     def opened(self, network: str, address: str | None, *, entries: int, authors: int) -> None:
         at = "without an address" if address is None else f"at {address}"
@@ -65,8 +66,9 @@ class EventLog:
     def event(
         self, event: PeerEvent, address: Address | None, now_s: float, via: PeerId | None = None
     ) -> None:
-        """Log an event. ``address`` is that of the peer in the event, if it is known, and ``via``
-        the relay of the tunnel to it."""
+        """Log an event. ``address`` is the address of the remote peer, if known, and ``via`` is the
+        relay if the link is a tunnel.
+        """
         reason = getattr(event, "reason", None)
         match event:
             case gossip.PeerUp(peer_id) if via is not None:
@@ -83,7 +85,11 @@ class EventLog:
             case gossip.CaughtUp() | gossip.FellBehind() | gossip.FinalityResumed():
                 self._peer_line(event, serious=False, reason=reason)
             case gossip.FinalityStalled(present, needed, witnesses):
-                problems = {short(each.peer_id): each.problem for each in witnesses if each.problem}
+                problems = {
+                    short(witness.peer_id): witness.problem
+                    for witness in witnesses
+                    if witness.problem
+                }
                 votes: dict[str, Any] = {"present": present, "needed": needed, "cause": event.cause}
                 recovers = event.can_recover
                 self._peer_line(event, problems=problems, can_recover=recovers, **votes)
@@ -109,16 +115,16 @@ class EventLog:
         _peer.info(str(progress), extra=self._fields(**asdict(progress)))
 
     def refused(self, peer_id: PeerId, reason: str, address: Address | None, now_s: float) -> None:
-        """A connection did not become a link, although its peer had proven who it is."""
+        """Log that an authenticated connection was refused as a link."""
         text = f"no link to {short(peer_id)}: {reason}"
         self._link_line(text, now_s, address, peer=short(peer_id), reason=reason)
         if reason == gossip.TURNED_AWAY:
             self._warn_full(now_s)
 
     def _warn_full(self, now_s: float) -> None:
-        self._turned_away_count += 1
+        self._refused_count += 1
         if now_s >= self._warned_full_s + FULL_WARNING_S:
-            count, self._turned_away_count, self._warned_full_s = self._turned_away_count, 0, now_s
+            count, self._refused_count, self._warned_full_s = self._refused_count, 0, now_s
             _links.warning(
                 f"this peer has reached its limit of links, and has refused {count:,} "
                 f"connection{'s' * (count != 1)}; raise the limit (--max-links, or crowd_limit), "
@@ -147,7 +153,7 @@ class EventLog:
         _links.info(text, extra=self._fields(**fields))
 
     def _fields(self, **fields: object) -> dict[str, object]:
-        """The values for ``extra``, without None, and the peer that writes the line."""
+        """Return a record's ``extra``: this peer's id and the fields that are not None."""
         known = {name: value for name, value in fields.items() if value is not None}
         return {"own": self._own, **known}
 

@@ -1,8 +1,9 @@
-"""The relay's data plane: pairs the legs of two witnesses, and copies bytes that it cannot read.
+"""The relay's data plane: joins two witnesses' connections, and forwards their encrypted bytes.
 
-Each witness dials the relay, proves its key and names the other. There is one leg for each ordered
-pair, so a new one replaces the old. Tunnels are limited in number, and in bandwidth both singly and
-together. A tunnel ends when it is silent, or when one of the two stops being a witness.
+Each witness dials the relay, authenticates, and names the other witness. Such a connection is a leg
+of a tunnel. There is one leg per ordered pair, so a new leg replaces the old one. Tunnels are
+limited in number and in bandwidth, both per tunnel and in total. A tunnel closes when it is idle,
+or when either end stops being a witness.
 """
 
 import logging
@@ -39,14 +40,14 @@ class _Rate:
     _busy_until_s: float = 0
 
     def take(self, size_bytes: int) -> float:
-        """Count these bytes, and return the seconds to wait before the next."""
+        """Charge bytes to the rate limit, and return the seconds to wait before sending more."""
         now_s = trio.current_time()
         self._busy_until_s = max(self._busy_until_s, now_s) + size_bytes / self.bytes_per_s
         return self._busy_until_s - now_s - BURST_S
 
 
 class Junction:
-    """The legs that wait at this peer, and the tunnels through it."""
+    """The tunnels through this relay, and the legs that are still waiting for their other end."""
 
     def __init__(self, protocol: GossipProtocol, give: Callable[[Input], None]) -> None:
         self.relayed_bytes = 0
@@ -94,7 +95,7 @@ class Junction:
         return end if end and end.other is None and not end.scope.cancel_called else None
 
     async def _join(self, end: _End) -> None:
-        """Join a leg with the one that waits for it, or call that witness until it comes."""
+        """Pair a leg with its waiting counterpart, or keep asking the target witness to connect."""
         leg = end.leg
         if end.other is None and (other := self._waiting(leg.target, leg.peer_id)) is not None:
             end.other, other.other = other, end

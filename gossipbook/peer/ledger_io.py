@@ -1,4 +1,4 @@
-"""The driver's side of the ledger: reads and writes blocks, reports damage, and wakes readers."""
+"""The driver's ledger I/O: reads and writes blocks, reports corruption, and wakes readers."""
 
 import logging
 from collections.abc import Callable
@@ -21,11 +21,11 @@ class _Load:
 
 
 class LedgerIo:
-    """Carries out ``ReadBlock`` and ``WriteBlocks``, and hands the answers to ``give``."""
+    """The tasks for ``ReadBlock`` and ``WriteBlocks``, which pass their results to ``give``."""
 
     def __init__(self, store: LedgerStore, give: Callable[[gossip.Input], None]) -> None:
         self.damage: list[str] = []
-        """What was found damaged since the start, in words."""
+        """Descriptions of the corruption found since the peer started."""
         self._store = store
         self._give = give
         self._loads: dict[bytes, _Load] = {}
@@ -36,7 +36,10 @@ class LedgerIo:
         self._report_repairs()
 
     async def load(self, reference: Reference) -> bytes | None:
-        """Return a verified block; None if no linked peer has it either. Raises PeerClosed."""
+        """Return a verified block, or None if neither the store nor a linked peer has it.
+
+        Raises PeerClosed.
+        """
         load = self._loads.get(reference.id)
         if load is None and not self._is_closed:
             load = self._loads[reference.id] = _Load()
@@ -53,7 +56,7 @@ class LedgerIo:
         load.done.set()
 
     def close(self) -> None:
-        """Wake the readers that wait."""
+        """Wake all waiting readers, which then raise PeerClosed."""
         self._is_closed = True
         while self._loads:
             self._loads.popitem()[1].done.set()
@@ -88,7 +91,9 @@ class LedgerIo:
             self._give(gossip.LedgerDamaged())
 
     def _report_repairs(self) -> bool:
-        """Report the damage that the store has found since the last call; return whether any."""
+        """Report the corruption that the store has found since the last call. Return whether there
+        was any.
+        """
         repairs = getattr(self._store, "damage", ())[self._repair_count :]
         self._repair_count += len(repairs)
         for repair in repairs:

@@ -1,4 +1,4 @@
-"""Several live peers on a network in memory, opened in one line: for tests and experiments."""
+"""``open_peers``: several running peers on an in-memory network, for tests and experiments."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from gossipbook.replica.stand_ins import joined_by
 from gossipbook.transport.link_model import Links
 from gossipbook.transport.memory import MemoryNetwork
 
-PATIENCE_S = 60
-"""The time in which the peers have to find each other."""
+LINK_TIMEOUT_S = 60
+"""The time limit for the peers to link and catch up."""
 
 
 @asynccontextmanager
@@ -35,24 +35,25 @@ async def open_peers(
     witnesses: int = 0,
     **options: Any,
 ) -> AsyncIterator[list[Peer]]:
-    """``count`` running peers, linked and caught up, for the length of the ``async with`` block::
+    """Run ``count`` peers, linked and caught up, for the duration of an ``async with`` block::
 
         async with gb.open_peers(genesis, 3, witnesses=3) as peers:
             await peers[0].place(gb.LimitOrder("TEA", "sell", price=5, quantity=1))
 
     - ``network``: the ``MemoryNetwork`` that they share. By default a new one, with this ``link``
       and ``seed``.
-    - ``witnesses``: so many peers, from the first, are witnesses and agree on what is final.
-    - ``keypairs``: the keys of the first peers. All other keys come from the seed.
-    - ``options``: those of ``open_peer``, for every peer.
+    - ``witnesses``: how many of the peers, counted from the first, are witnesses.
+    - ``keypairs``: the keys of the first peers. All other keys are derived from the seed.
+    - ``options``: passed to ``open_peer`` for every peer.
 
-    Tests do not have the secret keys of a real network's members, so the peers stand in for them:
-    they become the members, and the first of them the witnesses, as many as there were.
-    ``peers[0].genesis`` is the network that results. With ``keypairs`` the members stay as they
-    are. Funds by key pass to the peers, too; ``gossipbook.sim.peer_key`` names a peer's key.
+    A test does not have the secret keys of a real network's members, so the peers replace them:
+    they become the members, and the first peers become the witnesses, as many as the genesis had.
+    ``peers[0].genesis`` is the resulting network. With ``keypairs``, the members are unchanged.
+    Funds assigned to keys also pass to the peers; ``gossipbook.sim.peer_key`` refers to a peer's
+    key.
 
-    Under trio's MockClock no real time passes. Raises UsageError, NotConverged if the peers do not
-    find each other within a minute, and what ``open_peer`` raises.
+    Under trio's MockClock, no real time passes. Raises UsageError, NotConverged if the peers are
+    not linked within a minute, and everything that ``open_peer`` raises.
     """
     check_peer_counts(genesis, count, witnesses, function="open_peers")
     if network is not None and link is not None:
@@ -99,25 +100,28 @@ def check_peer_counts(genesis: Genesis, count: int, witnesses: int, *, function:
 async def find_each_other(
     peers: Sequence[Peer], config: GossipConfig, *, behind_nat: bool = False
 ) -> None:
-    """Wait until each has its links, and nothing that another holds is missing. ``behind_nat``:
-    some cannot be dialled, so one link is enough."""
+    """Wait until every peer has enough links and has caught up. With ``behind_nat``, some peers
+    cannot be dialled, so one link each is enough.
+    """
     links = min(1, len(peers) - 1) if behind_nat else len(peers) - 1
-    if links > config.link_target:  # then each dials half of its links, and waits for the others
+    if links > config.link_target:  # each peer dials only half of its links itself
         links = max(1, config.link_target // 2)
-    with trio.move_on_after(PATIENCE_S):
+    with trio.move_on_after(LINK_TIMEOUT_S):
         while not all(len(peer.peers()) >= links and peer.caught_up for peer in peers):
             await trio.sleep(POLL_S)
         return
-    linked, behind = [len(peer.peers()) for peer in peers], sum(not one.caught_up for one in peers)
+    linked = [len(peer.peers()) for peer in peers]
+    behind = sum(not peer.caught_up for peer in peers)
     raise NotConverged(
-        f"after {PATIENCE_S} s the peers have {linked} links, {links} are wanted; {behind} have "
-        "not caught up; look for a partition, or a link that loses too much"
+        f"after {LINK_TIMEOUT_S} s the peers have {linked} links, {links} are required; {behind} "
+        "have not caught up; check for a partition or a lossy link"
     )
 
 
 def _keypair(seed: int, address: str) -> Keypair:
-    """A key for an address. More peers on the same network have other addresses, and so other
-    keys."""
+    """Derive a key from the seed and the address, so that peers added to the same network later get
+    different keys.
+    """
     return Keypair.from_seed(
         hash_bytes(b"gossipbook test key", repr(seed).encode(), address.encode())
     )

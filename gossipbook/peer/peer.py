@@ -1,8 +1,8 @@
-"""A peer on trio: open it, submit to it, read from it, listen to it.
+"""The public trio API: ``open_peer`` and ``Peer``.
 
-Applications use this module. ``open_peer`` puts together a protocol object, a store, a transport,
-and a ``Driver`` that runs them. ``Peer`` translates between the user's commands with Decimals and
-the driver's instructions. No rule of the protocol and no task is here.
+``open_peer`` assembles a protocol instance, a store, a transport, and a ``Driver`` that runs them.
+``Peer`` converts the user's commands, which use Decimals, into the driver's instructions. This
+module has no protocol rules and no tasks of its own.
 
     open_peer --- store and transport open --- driver runs --- body --- goodbye --- closed
 """
@@ -84,8 +84,9 @@ from gossipbook.util.clocks import default_clock
 POLL_S = 0.02
 
 CATCH_UP_S = 10.0
-"""The longest wait of a resumed aggregate for what it missed. If the peer is offline, it then goes
-on without."""
+"""The longest time that a resumed aggregate waits for the peer to catch up. After that it resumes
+with the entries that the peer has.
+"""
 
 
 @asynccontextmanager
@@ -106,44 +107,46 @@ async def open_peer(
     verifier: Verifier | None = None,
     keep_trades: timedelta | None = None,
 ) -> AsyncIterator[Peer]:
-    """A running peer, for the length of the ``async with`` block.
+    """Run a peer for the duration of an ``async with`` block.
 
-    - ``transport`` connects it to other peers (``MemoryNetwork.transport``). Without one it is on
-      its own.
-    - ``bootstrap`` names addresses to dial; peers tell each other of more.
-    - ``store`` keeps its logs: the path of a file, or a store. Without one they are in memory and
-      end with the block.
-    - ``alone`` says whether ``submit`` signs before another peer has confirmed how long this key's
-      log is. By default it waits for that if there is a bootstrap address, if the store remembers
-      other peers, and if it is a file without entries of this key in a network that lists other
-      members (its disk may have been replaced). ``alone=True`` does not wait, for the very first
-      start of a network. ``alone=False`` always waits, for peers that will be found later
-      (``join``, a LAN) or will dial this one.
-    - ``keep="all"`` has the store at this path keep what came before the latest checkpoints, for
-      audits and tapes.
-    - ``keep_trades`` limits how long this peer keeps final trades in its ledger; by default for
-      ever. Older ones can still be read while a linked peer keeps them.
-    - ``checkpoint`` is the ``peer.checkpoint`` of a person you trust: a newcomer then believes no
-      other history, even if keys of former witnesses were stolen.
-    - ``clock`` gives seconds since 1970: by default the machine's, and trio's under a MockClock.
-    - ``seed`` fixes the choice of peers to gossip with, for tests; trio's scheduler has its own.
-    - ``verifier`` may be shared by peers of one process, so that each signature is checked once for
-      all of them.
+    - ``transport`` connects it to other peers, such as ``MemoryNetwork.transport``. Without one,
+      the peer runs in isolation.
+    - ``bootstrap`` lists addresses to dial. More are discovered by gossip.
+    - ``store`` persists its logs: a file path or a store object. By default the logs are in memory
+      and are lost when the block ends.
+    - ``alone`` controls the double-sign check, which makes ``submit`` wait until another peer has
+      confirmed the length of this key's log. By default the check applies if there is a bootstrap
+      address, if the store lists other peers, or if the store is a file without entries of this key
+      in a network that lists other members (the disk may have been replaced). ``alone=True`` skips
+      the check, for the very first start of a network. ``alone=False`` forces it, for when other
+      peers will be found later (``join``, LAN discovery) or will dial this one.
+    - ``keep="all"`` makes the store at the given path retain the history that checkpoints would
+      otherwise prune, for audits and tapes (exported logs).
+    - ``keep_trades`` limits how long the ledger retains final trades; by default, forever. Older
+      trades can still be read while a linked peer retains them.
+    - ``checkpoint`` is the ``peer.checkpoint`` of an operator you trust. A new peer then accepts no
+      other history, even if the keys of former witnesses were stolen.
+    - ``clock`` returns seconds since the Unix epoch. The default is the system clock, or trio's
+      clock under a MockClock.
+    - ``seed`` fixes the choice of gossip partners, for tests. It does not seed trio's scheduler.
+    - ``verifier`` can be shared by the peers of one process, so that each signature is verified
+      only once.
 
-    At the end of the block the peer says goodbye and closes, within about a second. If the body
-    raises an exception or is cancelled, the peer closes without goodbye, and the exception arrives
-    as itself. The peer runs until the body has ended, so a cancelled body may still submit inside a
-    shielded scope (to cancel its orders, say). The store holds what was submitted either way.
+    When the block ends, the peer sends a goodbye to its linked peers and closes, within about a
+    second. If the body raises or is cancelled, the peer closes without a goodbye, and the exception
+    propagates unwrapped. The peer runs until the body has finished, so a cancelled body can still
+    submit inside a shielded scope, for example to cancel its orders. In both cases, everything that
+    was submitted is in the store.
 
-    In a network with witnesses, members may change: a key that the genesis does not list can open a
-    peer, and write once it is admitted.
+    In a network with witnesses (validators), membership can change: a key that the genesis does not
+    list can open a peer, and can submit once it is admitted.
 
-    Raises NotAMember, StoreError, and UsageError if arguments do not fit together, or if trio does
-    not run, as under asyncio and in notebooks (docs/guides/asyncio.md).
+    Raises NotAMember and StoreError. Raises UsageError if the arguments conflict or if trio is not
+    running, as under asyncio and in notebooks (docs/guides/asyncio.md).
     """
     if not trio.lowlevel.in_trio_task():
         raise UsageError(
-            "gossipbook.open_peer needs trio, which does not run here. With asyncio and in "
+            "gossipbook.open_peer needs trio, which is not running here. With asyncio and in "
             "notebooks, use gossipbook.aio.open_peer, with the same arguments: `async with "
             "aio.open_peer(...) as peer`. In plain code, anyio gives trio a thread: "
             '`start_blocking_portal("trio")`. See docs/guides/asyncio.md'
@@ -157,14 +160,16 @@ async def open_peer(
     addresses, keep_trades_ms = _addresses(transport, bootstrap), _retention_ms(keep_trades)
     failure: BaseException | None = None
     async with AsyncExitStack() as stack:
-        place = _store(store, keep, checkpoint)
-        opened = await stack.enter_async_context(place.open(genesis.origin, keypair.peer_id))
+        backend = _store(store, keep, checkpoint)
+        opened = await stack.enter_async_context(backend.open(genesis.origin, keypair.peer_id))
         if (held := getattr(opened, "genesis", genesis)).network_id != genesis.network_id:
-            genesis = held.named_like(genesis)  # the network was continued since
+            genesis = held.named_like(genesis)  # the store has moved on to a continuation
         ledger = getattr(opened, "ledger", None)
         if not isinstance(ledger, LedgerStore):
             ledger = MemoryLedger()
-        if alone is None and _may_have_a_past(keypair.peer_id, genesis, opened.stored, place):
+        if alone is None and _may_have_lost_own_log(
+            keypair.peer_id, genesis, opened.stored, backend
+        ):
             alone = False
         if _ends_at_legacy_listing(genesis, opened.stored, keypair.peer_id):
             genesis, checkpoint = (
@@ -214,10 +219,10 @@ async def open_peer(
 
 
 class Peer(PeerView):
-    """A peer that runs. ``open_peer`` makes it; reading goes on working after it is closed.
+    """A running peer, created by ``open_peer``. Its state can still be read after it is closed.
 
-    While it runs, it belongs to the thread that opened it, and raises UsageError in any other. Its
-    results can be read in every thread.
+    A running peer can be used only from the thread that opened it, and raises UsageError in any
+    other. The values that it returns can be read in any thread.
     """
 
     def __init__(self, driver: Driver, transport: Transport | None) -> None:
@@ -226,17 +231,16 @@ class Peer(PeerView):
         self._transport = transport
         address = None if driver.endpoint is None else driver.endpoint.address
         self.address = None if address is None else address.decode()
-        """The address at which others can dial this peer; None without a transport."""
+        """The address at which other peers can dial this one; None without a transport."""
 
     @property
     def peer_id(self) -> PeerId:
-        """The public key that names this peer and signs its orders."""
-        return self._runner.protocol.own_id  # from any thread
+        """The public key that identifies this peer and verifies its orders."""
+        return self._runner.protocol.own_id  # safe in any thread
 
     @property
     def _driver(self) -> Driver:
-        """The driver of this peer. All calls use this property, so that a call from a wrong thread
-        fails."""
+        """The peer's driver. Every call goes through this property, which checks the thread."""
         if get_ident() != self._thread_id and not self._runner.closed:
             raise UsageError(
                 "this peer runs in another thread. With asyncio, use gossipbook.aio.open_peer; "
@@ -247,13 +251,15 @@ class Peer(PeerView):
 
     @property
     def damage(self) -> tuple[str, ...]:
-        """The damage found in the store when it was opened, and in the ledger since, in words.
-        Other peers send what is lost again; if our own log is damaged, ``submit`` waits until they
-        have."""
+        """Descriptions of the corruption found in the store at startup, and in the ledger since.
+
+        Lost data is fetched again from other peers. If this peer's own log is corrupt, ``submit``
+        waits until the log is recovered.
+        """
         return (*self._driver.damage, *self._driver.ledger.damage)
 
     def __repr__(self) -> str:
-        protocol = self._runner.protocol  # from any thread: notebooks print a peer
+        protocol = self._runner.protocol  # safe in any thread, for notebooks
         links = len(protocol.linked_peers)
         state = "closed" if self._runner.closed else f"{links} link{'s' * (links != 1)}"
         return f"<Peer {short(self.peer_id)}, {protocol.replica.entry_count} entries, {state}>"
@@ -271,36 +277,37 @@ class Peer(PeerView):
     ) -> Receipt | list[Receipt]:
         """Place, cancel or replace orders: one command, or a list of up to 256.
 
-        Returns when the store holds it: a receipt, or one per command. A list is one entry, all or
-        nothing, in this order. Submits that arrive while another is being written share an entry.
-        ``order`` and ``commands`` show the result: a cancel that comes too late is no error here.
+        Returns a receipt, or one per command, once the commands are durable. A list is written
+        atomically as one log entry, in the given order. Submits that arrive during a write are
+        batched into the next entry. Read the outcome with ``order`` or ``commands``: a cancel that
+        arrives too late does not raise an error here.
 
         Backpressure: while many of this peer's orders await finality and seals are advancing, the
-        call waits for a seal. It never does if it holds a cancel, if the peer is cut off, or if
-        finality is stalled.
+        call waits for a seal. It does not wait if it contains a cancel, if the peer is
+        disconnected, or if finality is stalled.
 
-        Before the peer has ``caught_up``, its books lack orders that others hold: an order that
-        seems to match nothing may be filled a moment later, when they are here. So a program that
-        reads prices or results calls ``wait_until_caught_up`` first.
+        Until the peer has ``caught_up``, its books may lack orders that other peers have, so an
+        order that appears not to match may be filled a moment later. Call ``wait_until_caught_up``
+        before you read prices or results.
 
-        With a ``client_id`` the call can be repeated safely, even after it was cancelled, after a
-        crash, or with a lost store: nothing is placed twice, and the first receipts are returned.
-        Take a whole number that rises from call to call, such as ``max(last + 1, time.time_ns())``,
-        and write it down before the call.
+        ``client_id`` is an idempotency key. With one, the call can be retried safely, even after a
+        cancellation, a crash or the loss of the store: nothing is placed twice, and the original
+        receipts are returned. Use an integer that increases with each call, such as ``max(last + 1,
+        time.time_ns())``, and persist it before the call.
 
-        If the call raises one of these, it submitted nothing:
+        After any of these errors, nothing was submitted:
 
-        - UsageError (InvalidCommand, UnknownMarket): the commands are wrong in any state of the
-          book.
-        - OwnHeadUnconfirmed: no peer has confirmed within 5 s how long our log is.
-        - ClientIdTooOld: no peer knows any more whether this call was placed before.
+        - UsageError (InvalidCommand, UnknownMarket): the commands are invalid regardless of the
+          state of the book.
+        - OwnHeadUnconfirmed: no peer confirmed the length of this key's log within 5 s.
+        - ClientIdTooOld: the history that would show whether this id was used has been pruned.
         - ClockError, IdentityForked, WriteRolledBack, PeerClosed.
 
-        WriteUndecided leaves it open, because the disk failed: the commands stand if they are on
-        the disk.
+        After WriteUndecided (a disk failure) the outcome is unknown: the commands take effect if
+        they reached the disk.
 
-        If the call ends as cancelled, nothing was submitted. Once the commands are in an entry, the
-        call ignores its cancellation until the store has answered, and returns the receipt.
+        If the call raises Cancelled, nothing was submitted. Once the commands are in an entry, the
+        call ignores cancellation until the store has answered, and returns the receipt.
         """
         instructions = await self._instructions(command)
         client_id = checked_client_id(client_id)
@@ -314,8 +321,9 @@ class Peer(PeerView):
         return receipts if isinstance(command, list | tuple) else receipts[0]
 
     async def _instructions(self, command: Command | Sequence[Command]) -> tuple[Instruction, ...]:
-        """Convert commands by the sealed market table. If they need a revision that only the
-        network file announces so far, wait for its seal."""
+        """Convert commands using the finalized market definitions. If they need a listing that so
+        far appears only in the network file, wait for the seal that contains it.
+        """
         deadline = inf
         while True:
             try:
@@ -323,7 +331,7 @@ class Peer(PeerView):
             except (UnknownMarket, InvalidCommand) as error:
                 if self.genesis is self.replica.genesis:
                     raise
-                to_instructions(command, self.genesis, self.peer_id)  # raises if it is wrong anyway
+                to_instructions(command, self.genesis, self.peer_id)  # raises if invalid in both
                 self._require_open()
                 deadline = min(deadline, trio.current_time() + self._catch_up_s)
                 if trio.current_time() >= deadline:
@@ -345,21 +353,21 @@ class Peer(PeerView):
     async def place(
         self, order: Order | Sequence[Order], *, client_id: int | None = None
     ) -> OrderResult | list[OrderResult]:
-        """Place an order, or a list of up to 256, and return its result once that is final: usually
-        after four or five message delays.
+        """Place an order, or a list of up to 256, and return the result once it is final. That
+        usually takes four or five message delays.
 
-        An order that the book refuses is no error here: its ``state`` is "rejected". Lists and
-        ``client_id`` work as in ``submit``.
+        An order that the book rejects does not raise an error: its ``state`` is "rejected". Lists
+        and ``client_id`` work as in ``submit``.
 
-        The call waits while too few witnesses are linked: bring a timeout, such as
-        ``with trio.fail_after(10)``, and read why in ``PeerView.stall``. *If the call is
-        cancelled, the order stands*, unless it was cancelled before the order was signed.
-        ``receipts(client_id)`` tells whether it was, and ``cancel_orders`` cancels what rests.
+        The call waits for as long as the witnesses lack a quorum, so use a timeout such as ``with
+        trio.fail_after(10)``; ``PeerView.stall`` gives the cause. *Cancelling the call does not
+        cancel the order*, unless the order was not signed yet. Use ``receipts(client_id)`` to find
+        out whether it was, and ``cancel_orders`` to cancel resting orders.
 
-        Raises NoFinality in a network without witnesses (``submit`` works there); OrderVoided if
-        the order does not count because its author forked its log or was removed; HistoryForgotten
-        if the order was placed, but the peer has pruned its result or cannot recover it; and
-        all that ``submit`` raises. After PeerClosed, too, the order stands if it was signed.
+        Raises NoFinality in a network without witnesses (use ``submit`` there); OrderVoided if the
+        order is void because its author forked its log or was removed; HistoryForgotten if the
+        order was placed but the peer has pruned its result or cannot recover it; and everything
+        that ``submit`` raises. A signed order also remains valid after PeerClosed.
         """
         receipts = await self.submit(self._to_place(order), client_id=client_id)
         await self._wait_for_results(receipts)
@@ -367,31 +375,34 @@ class Peer(PeerView):
         return results if isinstance(order, list | tuple) else results[0]
 
     async def receipts(self, client_id: int) -> list[Receipt]:
-        """The receipts of the call with this id, if it was submitted. Places nothing.
+        """Return the receipts of the call with this id, or an empty list if it was not submitted.
 
-        Waits until that is certain, as ``submit`` would. If only a checkpoint remembers the call,
-        the list has those of its orders that ``order`` still knows; if there are none,
-        ClientIdTooOld is raised. Raises all that ``submit`` raises, too.
+        Places nothing, but waits until the answer is certain, as ``submit`` would. If the call's
+        entry has been pruned and only a checkpoint records it, the list has the orders that
+        ``order`` can still find; if there are none, raises ClientIdTooOld. Also raises everything
+        that ``submit`` raises.
         """
         submitted = await self._driver.submit((), client_id=checked_client_id(client_id))
         return self._receipts_of(client_id, submitted)
 
     async def cancel_orders(self, market: str | None = None) -> list[Receipt]:
-        """Cancel all our open orders in one market or in all. Returns a receipt for each.
+        """Cancel this peer's open orders in one market or in all, and return a receipt for each.
 
-        After a start it first waits, as ``submit`` would, until our own log is recovered. In a
-        network with witnesses it also cancels, without a receipt, the orders that would rest again
-        if a tentative trade were rolled back.
+        After a restart it first waits, as ``submit`` would, until this peer's own log is recovered.
+        In a network with witnesses it also cancels, without a receipt, the orders that would rest
+        again if a tentative trade were rolled back.
 
-        Raises and is cancelled as ``submit``: of more than 256 orders some may then be cancelled.
+        Errors and cancellation are as for ``submit``. Orders are cancelled in batches of 256, so an
+        interrupted call may have cancelled some of them.
         """
         receipts: list[Receipt] = []
         await self._cancel_orders(market, receipts)
         return receipts
 
     async def _cancel_orders(self, market: str | None, receipts: list[Receipt]) -> None:
-        """Do ``cancel_orders``, and add to ``receipts`` batch by batch, for callers that report
-        how far a failed call got."""
+        """Run ``cancel_orders``, appending to ``receipts`` after each batch so that the caller can
+        report partial progress after a failure.
+        """
         cancels = [CancelOrder(order_id) for order_id in await self._orders_to_cancel(market)]
         in_books = {order.order_id for order in self._own_in_books(market)}
         for start in range(0, len(cancels), MAX_COMMANDS):
@@ -419,23 +430,23 @@ class Peer(PeerView):
         before: datetime | None = None,
         since: int | None = None,
     ) -> LedgerPage:
-        """The final trades of a market, oldest first, up to the latest seal that this peer has::
+        """Return the final trades of a market, oldest first, up to this peer's latest seal::
 
             page = await peer.ledger("TEA", limit=1_000)
             page = await peer.ledger("TEA", page.next, limit=1_000)
 
-        - ``start``: the number of the first trade to consider, such as the ``next`` of a page. By
-          default the ledger's beginning, which in a network upgraded from 0.3 is the checkpoint
-          before activation: the page says so (``LedgerPage.begins``).
-        - ``limit``: the most trades to return.
+        - ``start``: the number of the first trade to consider, such as the ``next`` of a page. The
+          default is the beginning of the ledger. In a network upgraded from 0.3, that is the
+          checkpoint before activation (see ``LedgerPage.begins``).
+        - ``limit``: the maximum number of trades to return.
         - ``author``: only trades in which this key bought or sold.
         - ``after``, ``before``: only trades with ``after <= trade.time < before``.
         - ``since``: only trades after this ``final_position`` of an update.
 
-        What this peer lacks is fetched from linked peers, and verified. The call never skips a
-        trade: it raises HistoryForgotten, naming the gap, if no linked peer sends a block within
-        20 s, or if the range reaches back before the ledger. Raises NoFinality in a network without
-        witnesses, UnknownMarket, and PeerClosed. Cancelling it changes nothing.
+        Missing blocks are fetched from linked peers and verified. The call never skips a trade: it
+        raises HistoryForgotten, which identifies the gap, if no linked peer sends a block within 20
+        s or if the range starts before the ledger does. Raises NoFinality in a network without
+        witnesses, UnknownMarket, and PeerClosed. Cancellation has no side effects.
         """
         query = Query(start=start, limit=limit, author=author, after=after, before=before)
         await trio.lowlevel.checkpoint()
@@ -447,22 +458,23 @@ class Peer(PeerView):
     async def approve(
         self, change: MemberChange | ListMarket | Upgrade, *, force: bool = False
     ) -> None:
-        """Approve that a member or witness is admitted, removed or replaced: ``Admit(key)``,
-        ``Remove(key)``, ``Replace(old, new)``; that a market is listed or gets other units, funds
-        or hours: ``ListMarket(market)``; or that the upgrade from 0.3 is activated now:
-        ``Upgrade()``.
+        """Approve a change to the network, as a witness.
 
-        Returns when the store holds the approval. The change takes effect when a quorum of the
-        witnesses has approved it, a seal after the last of them;
-        ``membership`` shows it, and a ``MembersChanged`` event reports it. The orders of a key that
-        is removed or replaced are cancelled, and it never writes again. A listing shows in
-        ``Peer.listings`` until ``genesis.markets`` has it, which ``NetworkContinued`` reports.
+        - ``Admit(key)``, ``Remove(key)``, ``Replace(old, new)``: change the members or witnesses.
+        - ``ListMarket(market)``: list a market, or change its units, funds or trading hours.
+        - ``Upgrade()``: activate the upgrade from 0.3 now.
 
-        Raises NoFinality in a network without witnesses, and UsageError if our approval would not
-        count, if new funds would overdraw a member, or if too few witnesses would be linked
-        afterwards to decide anything; ``force=True`` overrides the last. A witness may have 64
-        listings pending; with ``force`` one more withdraws the oldest. Raises and is cancelled as
-        ``submit``.
+        Returns once the approval is durable. The change takes effect one seal after a quorum of
+        witnesses has approved it. A membership change then appears in ``membership`` and emits
+        ``MembersChanged``. A key that is removed or replaced has its orders cancelled and can never
+        submit again. A listing appears in ``Peer.listings`` while it is pending, then moves to
+        ``genesis.markets`` and emits ``NetworkContinued``.
+
+        Raises NoFinality in a network without witnesses. Raises UsageError if this peer's approval
+        would not count, if new funds would overdraw a member, or if the linked witnesses would lack
+        a quorum afterwards; ``force=True`` skips the last check. A witness can have 64 pending
+        listings; with ``force``, one more withdraws the oldest. Other errors and cancellation are
+        as for ``submit``.
         """
         await self._driver.submit((), self._approval(change, force=force))
 
@@ -499,56 +511,57 @@ class Peer(PeerView):
         history: bool = True,
         since: int | None = None,
     ) -> AsyncIterator[Subscription[Any]]:
-        """The history of a market (or of all), then every change to it, without a gap.
+        """Subscribe to one market or to all: first the history, then every change, without gaps.
 
-        ``async for update in updates`` gives first one Update with the history of each market,
-        taken before the body runs; then net changes: take back ``update.undone`` and add
-        ``update.events``. A trade in ``undone`` is busted. An order's resting quantity is a sum
-        over its events (see ``Replaced``), so their order does not matter. Iteration ends when the
-        peer is closed.
+        ``async for update in updates`` first yields one Update with the history of each market, as
+        of the start of the block. Later updates are net changes: roll back ``update.undone``, then
+        apply ``update.events``. A trade in ``undone`` is busted. An order's resting quantity is a
+        sum over its events (see ``Replaced``), so they can be applied in any order. Iteration ends
+        when the peer is closed.
 
-        - ``aggregate``, such as a new ``market_data.Candles``, is fed the updates, and the
-          iteration gives its changes. Each subscription needs its own. With ``final`` it can be
-          saved, together with the subscription's ``final_position``, and passed here with ``since``
-          after a restart. Then the peer first catches up, for up to 10 s. HistoryForgotten says
-          that trades are missing, and that the newest window may lack some.
-        - ``final``: updates contain final events only. ``undone`` is then empty, except for
-          ``Carried`` orders if the peer was away for too long.
-        - ``buffer``: a reader that is more updates behind gets those that the buffer holds, then
-          SubscriberLagged.
-        - ``history=False`` leaves the history out, because making the events of 100,000 old orders
-          takes seconds. ``undone`` may then name events that the reader never got.
-        - ``since``, the ``final_position`` of an update: the first update has only what came later,
-          so a program goes on after a restart where it stopped. Each final event is then read once;
-          drop what you saved of the others. It works at any peer of the network, and waits until
-          that peer has come so far. Raises HistoryForgotten if the position lies before the oldest
-          checkpoint that the peer keeps.
+        - ``aggregate``, such as a new ``market_data.Candles``, is fed the updates, and iteration
+          yields its changes instead. Each subscription needs its own aggregate. With ``final``, you
+          can save the aggregate together with the subscription's ``final_position``, and pass it
+          here with ``since`` after a restart. The peer then first catches up, for up to 10 s.
+          HistoryForgotten means that trades are missing, and that the aggregate's newest window may
+          be incomplete.
+        - ``final``: updates contain only final events. ``undone`` is then empty, except for
+          ``Carried`` orders if the peer was offline for so long that it needed state sync.
+        - ``buffer``: the number of unread updates to keep. A reader that falls further behind
+          receives the buffered updates, then SubscriberLagged.
+        - ``history=False`` omits the history, which takes seconds to build for 100,000 orders.
+          ``undone`` may then contain events that the reader never received.
+        - ``since``: resume after this ``final_position`` of an earlier update, for example after a
+          restart. Each final event is then delivered exactly once; discard any tentative events
+          that you saved. A position is valid at every peer of the network, and the call waits until
+          this peer has reached it. Raises HistoryForgotten if the position precedes the oldest
+          checkpoint that the peer retains.
 
-        Raises UnknownMarket, PeerClosed, and NoFinality for ``final`` and ``since`` in a network
-        without witnesses, where nothing is ever final. Cancelling leaves nothing behind.
+        Raises UnknownMarket and PeerClosed. With ``final`` or ``since``, raises NoFinality in a
+        network without witnesses. Cancellation has no side effects.
         """
-        audience = self._driver.updates
+        subscribers = self._driver.updates
         if market is not None:
             self.genesis.market_index(market)
         if final:
             self._require_witnesses()
         if aggregate is not None and (market is None or not history):
             raise UsageError(
-                "an aggregate follows the whole history of one market: name the market, and leave "
-                "out history="
+                "an aggregate needs the whole history of one market: pass a market, and omit "
+                "history="
             )
         if since is not None:
             if market is None or not history or not is_position(since):
                 raise UsageError(
-                    f"since={since!r} is the final_position of an update; it goes with a market, "
-                    "and not with history=False"
+                    f"invalid since={since!r}: pass the final_position of an update, together with "
+                    "a market and without history=False"
                 )
             if aggregate is not None and not final:
                 raise UsageError(
-                    "an aggregate can go on after a restart only if nothing in it is taken back: "
+                    "an aggregate can resume after a restart only if it holds no tentative events: "
                     "subscribe with final=True, before and after it is saved"
                 )
-            await self._wait_until_so_far(market, since, with_sums=aggregate is not None)
+            await self._wait_for_position(market, since, with_sums=aggregate is not None)
         await trio.lowlevel.checkpoint()
         self._require_open()
         replica = self._settled()
@@ -562,28 +575,30 @@ class Peer(PeerView):
             feed = _final_part if final else None
             subscription: Subscription[Any] = Subscription(buffer, snapshot, wants, feed)
         else:
-            follower = _Follower(aggregate, self._driver.local_time, final=final)
-            subscription = Subscription(buffer, snapshot, wants, follower.feed, follower.wait_s)
+            feeder = _AggregateFeeder(aggregate, self._driver.local_time, final=final)
+            subscription = Subscription(buffer, snapshot, wants, feeder.feed, feeder.wait_s)
         replica.watched = True
-        audience.add(subscription)
-        self._settled()  # from now on the peer notices by itself that an order has ended
+        subscribers.add(subscription)
+        self._settled()  # now that it is watched, schedule the next order expiry
         try:
             yield subscription
         finally:
-            audience.remove(subscription)
-            replica.watched = len(audience) > 0
+            subscribers.remove(subscription)
+            replica.watched = len(subscribers) > 0
 
     @property
     def _catch_up_s(self) -> float:
         """``CATCH_UP_S``, plus the round trips that a short catch-up takes."""
         return CATCH_UP_S + 8 * slowest_round_trip_us(self.running.links) / 1e6
 
-    async def _wait_until_so_far(
+    async def _wait_for_position(
         self, market: str, final_position: int, *, with_sums: bool
     ) -> None:
-        """Wait until history is final here up to this position. ``with_sums`` also waits for the
-        sums of trades before the peer's history, and first, for a while, for the entries that
-        others hold."""
+        """Wait until final history has reached this position.
+
+        With ``with_sums``, first wait a bounded time to catch up, and also wait for the certified
+        totals of pruned trades.
+        """
         self._require_witnesses()
         if with_sums:
             with trio.move_on_after(self._catch_up_s):
@@ -597,32 +612,43 @@ class Peer(PeerView):
 
     @asynccontextmanager
     async def events(self, *, buffer: int = 256) -> AsyncIterator[Subscription[PeerEvent]]:
-        """This peer's events besides trading, from now on: PeerUp and DialRefused (first those that
-        hold already), PeerDown, CaughtUp, FellBehind, ForkProven, ClockSkew, Divergence,
-        FinalityStalled, FinalityResumed, MembersChanged, NetworkContinued.
+        """Subscribe to this peer's events other than trading:
 
-        Ends, lags and is cancelled as ``subscribe``. Raises PeerClosed.
+        - ``PeerUp``, ``PeerDown``: a peer was linked, or its last link closed.
+        - ``DialRefused``: an address answered, but the link was refused.
+        - ``CaughtUp``, ``FellBehind``: ``caught_up`` changed.
+        - ``ForkProven``: an author signed two conflicting logs.
+        - ``ClockSkew``: the local clock differs too much from those of other peers, or no longer
+          does.
+        - ``Divergence``: two peers have the same entries but different books.
+        - ``FinalityStalled``, ``FinalityResumed``: finality stopped, or resumed.
+        - ``MembersChanged``: the members or witnesses changed.
+        - ``NetworkContinued``: a market was listed or revised.
+
+        The stream starts with a ``PeerUp`` for each linked peer and a ``DialRefused`` for each
+        address that currently refuses. Buffering, closing and cancellation are as for
+        ``subscribe``. Raises PeerClosed.
         """
-        audience = self._driver.events
+        subscribers = self._driver.events
         await trio.lowlevel.checkpoint()
         self._require_open()
-        standing: list[PeerEvent] = [
+        initial: list[PeerEvent] = [
             *map(PeerUp, self.peers()),
             *self._driver.dialer.refusals.values(),
         ]
-        subscription: Subscription[PeerEvent] = Subscription(buffer, standing)
-        audience.add(subscription)
+        subscription: Subscription[PeerEvent] = Subscription(buffer, initial)
+        subscribers.add(subscription)
         try:
             yield subscription
         finally:
-            audience.remove(subscription)
+            subscribers.remove(subscription)
 
     async def wait_until_caught_up(self) -> None:
-        """Return when this peer has ``caught_up``; at once if it has.
+        """Wait until this peer has ``caught_up``.
 
-        A subscription that is opened afterwards begins with the complete history. Without a timeout
-        this may wait for ever (no peer answers): bring one, such as ``with trio.fail_after(10)``.
-        Raises PeerClosed. Cancelling it changes nothing.
+        A subscription opened afterwards starts with the complete history. The call waits forever if
+        no peer answers, so use a timeout such as ``with trio.fail_after(10)``. Raises PeerClosed.
+        Cancellation has no side effects.
         """
         async with self.events() as events:
             if self.caught_up:
@@ -633,13 +659,14 @@ class Peer(PeerView):
         raise PeerClosed("this peer was closed before it had caught up")
 
     async def wait_until_final(self, receipt: Receipt) -> OrderStatus | None:
-        """Return once the command's effects are final: the order's status after the latest seal, or
-        None if a cancel or replace named an order that never existed.
+        """Wait until a command is final, and return the status of its order as of the latest seal.
 
-        That usually takes four or five message delays, but it waits while too few witnesses are
-        linked: bring a timeout. Raises NoFinality in a network without witnesses, OrderVoided if
-        the order does not count because its author forked its log or was removed, and PeerClosed.
-        Cancelling it changes nothing.
+        Returns None if a cancel or replace refers to an order that never existed. Finality usually
+        takes four or five message delays, but the call waits for as long as the witnesses lack a
+        quorum, so use a timeout.
+
+        Raises NoFinality in a network without witnesses, OrderVoided if the order is void because
+        its author forked its log or was removed, and PeerClosed. Cancellation has no side effects.
         """
         self._require_witnesses()
         await self._wait_for_results([receipt])
@@ -667,19 +694,23 @@ class Peer(PeerView):
                     f"{order_id} does not count: its author forked its log, or was removed"
                 )
             if self._driver.closed:
-                raise PeerClosed(f"this peer was closed before {order_id} was final; it stands")
+                raise PeerClosed(
+                    f"this peer was closed before {order_id} was final; the order remains valid"
+                )
             if self.replica.sealed.listed:
-                raise PeerClosed(f"{order_id} stands, but is not final: {self.submit_obstacle}")
+                raise PeerClosed(f"{order_id} is valid but not final: {self.submit_obstacle}")
             await self._driver.sealed.park()
 
     def _is_being_recovered(self, order_id: OrderId) -> bool:
-        """Return whether the order closed during an absence, and backfill may still show how."""
+        """Return whether the order closed while this peer was offline, and a running ledger
+        backfill may still recover its outcome.
+        """
         is_missed = any(missed.includes(order_id) for missed in self.replica.past.missed)
         return is_missed and self.running.backfill.is_running
 
     @property
     def can_dial(self) -> bool:
-        """Whether it has a transport, with which it can dial others."""
+        """Whether this peer has a transport, and so can dial other peers."""
         return self._driver.endpoint is not None
 
     @property
@@ -695,33 +726,34 @@ class Peer(PeerView):
         return Reachability(self.address, None, None)
 
     def join(self, address: str, *, peer_id: PeerId | None = None) -> None:
-        """Dial this address, too: now, and whenever no link to the peer there stands.
+        """Dial an address now, and again whenever there is no link to the peer at that address.
 
-        It counts as one of the ``bootstrap`` addresses. With ``peer_id`` it counts as a gossiped
-        address of this peer: it is dialled when a link is wanted, and forgotten if no peer answers
-        for long. Naming an address twice changes nothing. Returns at once; ``events`` tells when
-        the peer is linked. Raises PeerClosed, and UsageError if this is no address.
+        The address is treated as a ``bootstrap`` address. With ``peer_id``, it is treated as a
+        gossiped address of that peer instead: it is dialled when a link is needed, and dropped if
+        it stays unreachable. The call is idempotent and returns immediately; ``events`` reports
+        when the peer is linked. Raises PeerClosed, and UsageError for an invalid address.
         """
         self._require_open()
         (dialled,) = _addresses(self._transport, [address])
         self._driver.give(Learn(dialled, peer_id))
 
     def peers(self) -> list[PeerId]:
-        """The peers it has links to, sorted; none when it is closed."""
+        """Return the ids of the linked peers, sorted; empty once this peer is closed."""
         return [] if self._driver.closed else super().peers()
 
     def links(self) -> list[LinkStatus]:
-        """The state of each link, sorted by peer; none when it is closed. Costs a look-up per link
-        and author."""
+        """Return the status of each link, sorted by peer; empty once this peer is closed. The cost
+        is proportional to links times authors.
+        """
         return [] if self._driver.closed else super().links()
 
     @property
     def running(self) -> GossipProtocol:
-        """The protocol object, for debugging. Give it no inputs."""
+        """The protocol state machine, for debugging. Do not feed it inputs."""
         return self._driver.protocol
 
     def _settled(self) -> Replica:
-        self._driver.settle()
+        self._driver.apply_pending()
         return self._driver.protocol.replica
 
     def _queue_drops(self) -> int:
@@ -743,30 +775,30 @@ class Peer(PeerView):
 
 
 async def wait_until_equal(peers: Iterable[Peer]) -> None:
-    """Return when all these peers hold the same entries and the same books.
+    """Wait until all these peers have the same entries and the same books.
 
-    Without a timeout it may wait for ever (a peer that is cut off): bring one, such as
-    ``with trio.fail_after(10)``. Raises PeerClosed if all of them are closed and will never be
-    equal. Cancelling it changes nothing.
+    The call waits forever if a peer is partitioned, so use a timeout such as ``with
+    trio.fail_after(10)``. Raises PeerClosed if the peers differ and all are closed. Cancellation
+    has no side effects.
     """
     waiting = list(peers)
     while not hold_equal_books(waiting):
         if all(peer._driver.closed for peer in waiting):
-            raise PeerClosed("these peers are closed, and they do not hold the same")
+            raise PeerClosed("these peers were closed before their entries and books converged")
         await trio.sleep(POLL_S)
     await trio.lowlevel.checkpoint()
 
 
 def _final_part(update: Update) -> Update | None:
-    """The final part of an update, or None."""
+    """Return the final part of an update, or None if it has none."""
     carried = tuple(event for event in update.undone if isinstance(event, Carried))
     if not (update.final or carried or update.forgotten):
         return None
     return replace(update, undone=carried, events=update.final)
 
 
-class _Follower:
-    """Feeds updates to an aggregate, and sets its time when that changes it."""
+class _AggregateFeeder:
+    """An adapter that feeds updates and the current time to an aggregate."""
 
     def __init__(
         self, aggregate: Aggregate[Any], clock: Callable[[], datetime], *, final: bool
@@ -782,7 +814,7 @@ class _Follower:
         return self._aggregate.changes() if update is None else self._aggregate.feed(update)
 
     def wait_s(self) -> float:
-        """The time until the aggregate changes by itself."""
+        """Return the seconds until the aggregate changes without an update."""
         changes_at = self._aggregate.changes_at
         return inf if changes_at is None else (changes_at - self._clock()).total_seconds()
 
@@ -793,14 +825,12 @@ def _store(
     checkpoint: str | None,
 ) -> Store:
     if isinstance(store, str | os.PathLike):
-        from gossipbook.storage.sqlite.store import (
-            SqliteStore,  # only now: it takes a while to load
-        )
+        from gossipbook.storage.sqlite.store import SqliteStore  # lazy: slow to import
 
         return SqliteStore(store, keep=keep, checkpoint=checkpoint)
     if keep != "recent":
         raise UsageError(
-            f"keep={keep!r} is for a store in a file: name its path, or write SqliteStore(path, "
+            f"keep={keep!r} needs a file store: pass a path as store=, or write SqliteStore(path, "
             f"keep={keep!r})"
         )
     return MemoryStore() if store is None else store
@@ -830,7 +860,9 @@ def _ends_at_legacy_listing(genesis: Genesis, stored: StoredState, owner: PeerId
 
 
 async def _follow_legacy_listing(genesis: Genesis, opened: OpenStore, owner: PeerId) -> Genesis:
-    """Move a store whose network witnesses running 0.3 have ended into the next network."""
+    """Migrate a store to the next network, after witnesses running 0.3 have ended the current one
+    by listing a market.
+    """
     genesis, write, _ = listed_network(
         replica_of(genesis, opened.stored, owner), opened.stored.peers
     )
@@ -844,14 +876,16 @@ async def _follow_legacy_listing(genesis: Genesis, opened: OpenStore, owner: Pee
     return genesis
 
 
-def _may_have_a_past(peer_id: PeerId, genesis: Genesis, stored: StoredState, store: Store) -> bool:
-    """Whether other members may hold entries of this key although its file has none: the disk may
-    have been replaced. A store in memory ends with its process, so a new one is no sign of a
-    loss."""
+def _may_have_lost_own_log(
+    peer_id: PeerId, genesis: Genesis, stored: StoredState, store: Store
+) -> bool:
+    """Return whether other members may have entries of this key although its store file has none,
+    as after a disk replacement. An in-memory store always starts empty, which indicates no loss.
+    """
     has_others = any(member != peer_id for member in genesis.members or ())
     if stored.own_length or not has_others or isinstance(store, MemoryStore):
         return False
-    from gossipbook.storage.sqlite.store import SqliteStore  # only now: it takes a while to load
+    from gossipbook.storage.sqlite.store import SqliteStore  # lazy: slow to import
 
     return isinstance(store, SqliteStore)
 
@@ -861,7 +895,7 @@ def _sizes(peer: Peer) -> dict[str, int]:
 
 
 def _addresses(transport: Transport | None, texts: Iterable[str]) -> list[Address]:
-    """The addresses to dial, as the transport parses them."""
+    """Return the addresses to dial, parsed by the transport."""
     if isinstance(texts, str):
         raise UsageError(f"bootstrap={texts!r}; give a list of addresses: [{texts!r}]")
     addresses = list(texts)

@@ -21,10 +21,10 @@ T = TypeVar("T")
 
 
 class Subscription(Generic[T]):
-    """One reader's stream of items: ``async for item in subscription``.
+    """A stream of items for one reader: ``async for item in subscription``.
 
-    Iteration ends with the ``async with`` block, or when the peer is closed, and raises
-    SubscriberLagged if the reader was too slow. Cancelling it loses nothing. Only one task may
+    Iteration ends when the ``async with`` block ends or the peer is closed, and raises
+    SubscriberLagged if the reader was too slow. Cancelling a read loses no items. Only one task may
     read.
     """
 
@@ -36,8 +36,11 @@ class Subscription(Generic[T]):
         feed: Callable[[Any], T | None] | None = None,
         wait_s: Callable[[], float] = lambda: inf,
     ) -> None:
-        """``feed`` turns each published item into the one to read, or into None to skip it. If
-        nothing is published for ``wait_s()`` seconds, it is called with None."""
+        """Start with the items ``first``, followed by the published items that ``wants`` accepts.
+
+        ``feed`` maps each item to the value to yield, or to None to skip it. It is called with None
+        if nothing is published for ``wait_s()`` seconds.
+        """
         if type(buffer) is not int or buffer < 1:
             raise UsageError(f"buffer={buffer!r}; give the number of items to keep, 1 or more")
         self._first = deque(first)
@@ -49,8 +52,9 @@ class Subscription(Generic[T]):
         self._ended = False
         self._lagged = False
         self.final_position: int | None = None
-        """The position after the latest update that was read. Save it with your results, and go on
-        there with ``subscribe(..., since=...)``. None before the first update, and for events."""
+        """The position after the latest update that was read. Save it with your results, and resume
+        with ``subscribe(..., since=...)``. None before the first update, and for events.
+        """
         self._reader = trio.lowlevel.ParkingLot()
 
     def __aiter__(self) -> Subscription[T]:
@@ -58,7 +62,7 @@ class Subscription(Generic[T]):
 
     async def __anext__(self) -> T:
         await trio.lowlevel.checkpoint()
-        while (told := self.read_nowait()) is None:
+        while (result := self.read_nowait()) is None:
             if self._lagged:
                 raise SubscriberLagged(
                     f"this reader fell more than {self._buffer} items behind and missed some; read "
@@ -68,21 +72,21 @@ class Subscription(Generic[T]):
                 raise StopAsyncIteration
             with trio.move_on_after(self._wait_s()):
                 await self._reader.park()
-        return told
+        return result
 
     def read_nowait(self) -> T | None:
-        """The next item, or None if it is not here yet."""
+        """Return the next item, or None if none is available yet."""
         while self._first or self._items or self._wait_s() <= 0:
             waiting = self._first or self._items
             item = waiting.popleft() if waiting else None
             self.final_position = getattr(item, "final_position", self.final_position)
-            told: T | None = item if self._feed is None else self._feed(item)
-            if told is not None:
-                return told
+            result: T | None = item if self._feed is None else self._feed(item)
+            if result is not None:
+                return result
         return None
 
     def publish(self, item: object) -> None:
-        """Give the reader another item; never waits."""
+        """Buffer an item for the reader, without waiting."""
         if self._lagged or (self._wants is not None and not self._wants(item)):
             return
         if len(self._items) >= self._buffer:
@@ -97,8 +101,8 @@ class Subscription(Generic[T]):
         self._reader.unpark_all()
 
 
-class Audience(Generic[T]):
-    """The readers of one kind of item."""
+class Subscribers(Generic[T]):
+    """The subscriptions to one kind of item."""
 
     def __init__(self) -> None:
         self._readers: dict[Subscription[T], None] = {}
@@ -115,7 +119,7 @@ class Audience(Generic[T]):
         reader.end()
 
     def publish(self, item: T) -> None:
-        """Give an item to all readers but those that lag."""
+        """Publish an item to every reader that has not lagged."""
         for reader in self._readers:
             reader.publish(item)
 

@@ -1,6 +1,5 @@
-"""Services of a running peer: metrics for Prometheus, its health, and discovery on the local
-network.
+"""Services of a running peer: Prometheus metrics, health checks, and LAN discovery.
 
-``metrics`` and ``lan`` need an optional dependency each, so import a module by its name:
+``metrics`` and ``lan`` each need an optional dependency, so import the modules individually, as in
 ``gossipbook.services.metrics``.
 """

@@ -1,7 +1,7 @@
-"""The health of a running peer, for service managers, dashboards and scripts.
+"""Health checks of a running peer, for service managers, dashboards and scripts.
 
-The command ``health`` and the page ``/health`` beside the metrics show it. An unhealthy peer
-usually waits for other peers, so react with an alert, not with a restart.
+The ``health`` command and the ``/health`` endpoint of the metrics server report them. An unhealthy
+peer is usually waiting for other peers, so react with an alert, not with a restart.
 
 Warnings leave a peer healthy. Otherwise a rolling upgrade would fail the readiness check of every
 upgraded peer, and a container runtime would restart them.
@@ -13,12 +13,12 @@ from gossipbook.peer_view import PeerView
 
 
 def problems(peer: PeerView) -> dict[str, str]:
-    """The peer's problems in words, by area: "signing", "books", "finality". Empty if the peer
-    is healthy.
+    """Return a message for each problem of the peer, by area; empty if the peer is healthy.
 
-    "signing": ``submit`` would wait or fail now. "books": the peer has not caught up.
-    "finality": no trade has become final for seconds, although some should have; or this peer is a
-    witness, and has lacked a quorum for 10 s.
+    - "signing": ``submit`` would currently wait or fail.
+    - "books": the peer has not caught up.
+    - "finality": pending entries have not become final for several seconds, or this peer is a
+      witness and has lacked a quorum for 10 s.
     """
     found = dict[str, str]()
     if (obstacle := peer.submit_obstacle) is not None:
@@ -57,11 +57,11 @@ def warnings(peer: PeerView) -> dict[str, str]:
 
 
 def why_behind(peer: PeerView) -> str | None:
-    """The reason why the books may lack orders; None if the peer has caught up."""
+    """Return why the books may be missing orders, or None if the peer has caught up."""
     if peer.caught_up:
         return None
     if peer.peers():
-        why = peer.sync_progress or "orders that others hold are not here yet"
+        why = peer.sync_progress or "still fetching orders from other peers"
         return f"not caught up: {why}"
     refusals = [text for text in peer.running.address_book.problems((), 8) if NO_ROOM in text]
     return "; ".join(["not caught up: no peer is linked", *refusals])

@@ -1,6 +1,6 @@
-"""A peer's orders, trades and links as fields for JSON, for the command line and for web pages.
+"""JSON representations of orders, trades and links, shared by the CLI and the web API.
 
-Decimals and ids are strings, since they are exact. Times are in ISO 8601.
+Decimals and ids are strings, to keep them exact. Times are in ISO 8601.
 """
 
 from dataclasses import asdict
@@ -29,7 +29,7 @@ POSITION_FIELDS = (
 
 
 def exact(value: object) -> object:
-    """A Decimal as text, in plain digits, a time in ISO 8601; anything else as it is."""
+    """Format a Decimal without an exponent and a time in ISO 8601. Return other values as is."""
     if isinstance(value, datetime):
         return value.isoformat(timespec="milliseconds")
     return f"{value:f}" if isinstance(value, Decimal) else value
@@ -40,24 +40,28 @@ def pick(value: object, *names: str) -> Fields:
 
 
 def number_of(order_id: OrderId) -> str:
-    """An order's number at its author: 3 for its third entry, 3.2 for the second order there. It
-    stays the same after a restart, even if the past was forgotten."""
+    """Return an order's short number, unique per author: "3" for the author's third entry, "3.2"
+    for the second command in that entry. The number is stable across restarts and pruning.
+    """
     return f"{order_id.seq + 1}" + (f".{order_id.index + 1}" if order_id.index else "")
 
 
 def order_fields(peer: PeerView, order_id: OrderId, order: OrderStatus | None) -> Fields:
-    """An order as the peer knows it. One that is in no book has only its names and a state:
-    "waiting" if its entry does not count yet, else "unknown"."""
+    """Return the fields of an order. An order without a status has only its identifiers and a
+    state: "waiting" if its entry has not been applied yet, otherwise "unknown".
+    """
     number = number_of(order_id) if order_id.author == peer.peer_id else None
     fields = {"number": number, "id": str(order_id), "market": order_id.market}
     if order is not None:
         return fields | pick(order, *ORDER_FIELDS)
-    is_past = order_id.seq < peer.replica.applied_length(order_id.author)
-    return fields | {"state": "unknown" if is_past else "waiting"}
+    is_applied = order_id.seq < peer.replica.applied_length(order_id.author)
+    return fields | {"state": "unknown" if is_applied else "waiting"}
 
 
 def own_part(trade: Trade, own_id: PeerId) -> tuple[OrderId, Side] | None:
-    """Our order in a trade (the taker if both are ours) and its side; None if none is."""
+    """Return this peer's order in a trade and its side, or None if the trade is between others. For
+    a self-trade, return the taker.
+    """
     if trade.taker.author == own_id:
         return trade.taker, trade.taker_side
     if trade.maker.author == own_id:
@@ -66,7 +70,7 @@ def own_part(trade: Trade, own_id: PeerId) -> tuple[OrderId, Side] | None:
 
 
 def trade_fields(trade: Trade, own_id: PeerId) -> Fields:
-    """A trade, seen from the peer with ``own_id``."""
+    """Return the fields of a trade, from the perspective of the peer with ``own_id``."""
     _, own_side = own_part(trade, own_id) or (None, None)
     ids = {"own_side": own_side, "taker": str(trade.taker), "maker": str(trade.maker)}
     keys = ("id", "time", "market", "price", "quantity", "taker_side", "final")
@@ -104,8 +108,8 @@ def position_fields(
         raise NoFinality(
             f"{peer.genesis.name!r} has no witnesses, so no trade is final; leave out final"
         )
-    whose = {"market": symbol, "peer_id": author.hex(), "name": peer.names.get(author)}
-    return {**whose, **pick(position, *POSITION_FIELDS), "final": final, "next": cursor}
+    owner = {"market": symbol, "peer_id": author.hex(), "name": peer.names.get(author)}
+    return {**owner, **pick(position, *POSITION_FIELDS), "final": final, "next": cursor}
 
 
 def market_fields(market: Market) -> Fields:
@@ -129,7 +133,7 @@ def funds_fields(funds: Funds) -> Fields:
 
 
 def market_state(market: Market, time: datetime) -> Literal["pre-open", "open", "closed", "halted"]:
-    """Return the state that a market's hours give it at this time."""
+    """Return a market's state at this time, according to its trading hours."""
     if market.is_open(time):
         return "open"
     if market.closes == HALTED:
@@ -160,7 +164,7 @@ def reachability_fields(peer: Peer) -> Fields:
 
 
 def stall_fields(peer: PeerView) -> Fields | None:
-    """Return why nothing becomes final, as a keyword and in words; None if nothing is wrong."""
+    """Return the cause of a finality stall and a message, or None if there is no stall."""
     if (stall := peer.stall) is None:
         return None
     text = stall.tell(lambda key: peer.names.get(key, short(key)))
@@ -168,7 +172,7 @@ def stall_fields(peer: PeerView) -> Fields | None:
 
 
 def peer_fields(peer: Peer) -> Fields:
-    """The peer's names, and those of its network."""
+    """Return the fields that identify the peer and its network."""
     return {
         "peer_id": peer.peer_id.hex(),
         "name": peer.names.get(peer.peer_id),

@@ -1,19 +1,19 @@
-"""Peers on one local network find each other by multicast DNS, without a bootstrap address.
+"""LAN discovery: peers find each other by multicast DNS, without a bootstrap address.
 
-``announce_and_find`` announces the peer's id and address, listens for other peers of the same
-network, and hands their addresses to the peer. Any machine on the local network can send an
-announcement, so an address is only tried; the handshake proves which peer answers. Announcements
-that do not decode, belong to another network or are our own are ignored. Only addresses at which
-the peer listens are announced. Loopback addresses are neither announced nor tried, unless the
-loopback interface was asked for.
+``announce_and_find`` announces the peer's id and address, browses for other peers of the same
+network, and passes their addresses to the peer. Any machine on the LAN can send an announcement, so
+an address is only a hint; the handshake authenticates the peer that answers. Announcements that are
+malformed, belong to another network or come from this peer are ignored. Only addresses at which the
+peer listens are announced. Loopback addresses are neither announced nor dialled, unless the
+loopback interface was selected.
 
-zeroconf works in threads of its own, which hand each address over to trio's thread::
+zeroconf runs its own threads, which pass each address to trio's thread::
 
     multicast --> zeroconf's thread: decode, check --run_sync_soon--> trio: peer.join(address)
 
-An announcement is of the type ``_gossipbook._tcp.local.``, has the port and the addresses at which
-the peer listens, and in its TXT record ``network`` (the first 16 bytes of the network id, in hex),
-``peer`` (its id, in hex), and ``address`` if the peer was told which address to name.
+An announcement has the type ``_gossipbook._tcp.local.``, the peer's port and listening addresses,
+and a TXT record with ``network`` (the first 16 bytes of the network id, in hex), ``peer`` (the peer
+id, in hex), and ``address`` if the peer advertises a specific address.
 
 Needs the extra ``lan`` (zeroconf).
 """
@@ -54,7 +54,7 @@ log = logging.getLogger("gossipbook.lan")
 
 
 class Found(NamedTuple):
-    """A peer of our network, and the address that it announces."""
+    """A discovered peer of this network, and its announced address."""
 
     peer_id: PeerId
     address: str
@@ -64,30 +64,30 @@ class Found(NamedTuple):
 async def announce_and_find(
     peer: Peer, genesis: Genesis, *, interfaces: Sequence[str] | None = None
 ) -> AsyncIterator[None]:
-    """Announce the peer on the local network, and have it dial the others, until the block ends.
+    """Announce the peer on the LAN and dial the peers discovered there, until the block ends.
 
-    ``interfaces`` are the addresses of the network interfaces to use; all unless given. A peer that
-    cannot be dialled announces nothing and finds others all the same.
+    ``interfaces`` are the addresses of the network interfaces to use; by default, all. A peer that
+    cannot be dialled is not announced, but still discovers others.
 
-    Raises UsageError for a peer without a transport, for an interface that this machine does not
-    have, and if multicast is not available.
+    Raises UsageError if the peer has no transport, if this machine lacks one of the interfaces, or
+    if multicast is not available.
     """
     _check_interfaces(interfaces)
     if not peer.can_dial:
         raise UsageError("this peer has no transport to dial others with; pass transport=")
-    start = partial(_Neighbourhood, peer, genesis, trio.lowlevel.current_trio_token(), interfaces)
+    start = partial(_Discovery, peer, genesis, trio.lowlevel.current_trio_token(), interfaces)
     try:
-        neighbourhood = await trio.to_thread.run_sync(start)
+        discovery = await trio.to_thread.run_sync(start)
     except (OSError, RuntimeError, ZeroconfError) as error:  # RuntimeError: no IPv4 interface
         raise UsageError(
-            f"this machine's network gives no multicast ({error or type(error).__name__}); name "
+            f"multicast is not available on this machine ({error or type(error).__name__}); give "
             "the other peers' addresses instead"
         ) from None
     try:
         yield
     finally:
         with trio.CancelScope(shield=True):
-            await trio.to_thread.run_sync(neighbourhood.close)
+            await trio.to_thread.run_sync(discovery.close)
 
 
 def _check_interfaces(interfaces: Sequence[str] | None) -> None:
@@ -100,8 +100,10 @@ def _check_interfaces(interfaces: Sequence[str] | None) -> None:
             )
 
 
-class _Neighbourhood(ServiceListener):
-    """The part that runs in zeroconf's threads. Its constructor and ``close`` block."""
+class _Discovery(ServiceListener):
+    """The mDNS announcer and browser, which use zeroconf's threads. The constructor and ``close``
+    block.
+    """
 
     def __init__(
         self,
@@ -113,7 +115,7 @@ class _Neighbourhood(ServiceListener):
         self._peer = peer
         self._network = network_label(genesis)
         self._token = token
-        self._may_be_here = any(is_loopback(address) for address in interfaces or ())
+        self._allows_loopback = any(is_loopback(address) for address in interfaces or ())
         self._zeroconf = Zeroconf(InterfaceChoice.All if interfaces is None else list(interfaces))
         try:
             self._announce(interfaces)
@@ -128,7 +130,7 @@ class _Neighbourhood(ServiceListener):
         if address is None:
             return
         info = announcement(self._peer.peer_id, self._network, address, interfaces)
-        if not self._is_worth_telling(address) or not info.parsed_addresses():
+        if not self._is_usable(address) or not info.parsed_addresses():
             log.warning(
                 "not announced on the local network: others cannot dial %s; listen at [::]:%d, "
                 "which is all addresses of this machine",
@@ -143,34 +145,35 @@ class _Neighbourhood(ServiceListener):
         self._browser.cancel()
         self._zeroconf.close()
 
-    def _is_worth_telling(self, address: str) -> bool:
-        """Whether an address leads to the same peer from wherever it is announced."""
-        return self._may_be_here or not is_loopback(parse(address).host)
+    def _is_usable(self, address: str) -> bool:
+        """Return whether an address can be announced or dialled. A loopback address can only if the
+        loopback interface was selected.
+        """
+        return self._allows_loopback or not is_loopback(parse(address).host)
 
     # ---------------------------------------------------------------- on zeroconf's thread
 
     def add_service(self, zc: Zeroconf, type_: str, name: str) -> None:
-        """Hand the address of an announced peer to ours."""
+        """Decode an announcement, and schedule a dial in trio's thread."""
         info = zc.get_service_info(type_, name, ANSWER_MS)
         found = None if info is None else decode(info, self._network, own_interfaces())
         if found is None or found.peer_id == self._peer.peer_id:
             return
-        if self._is_worth_telling(found.address):
-            with suppress(trio.RunFinishedError):  # closed a moment ago
+        if self._is_usable(found.address):
+            with suppress(trio.RunFinishedError):  # trio has just exited
                 self._token.run_sync_soon(self._dial, found)
 
     def update_service(self, zc: Zeroconf, type_: str, name: str) -> None:
-        """Do the same after a change of addresses."""
+        """Handle a changed announcement like a new one."""
         self.add_service(zc, type_, name)
 
     def remove_service(self, zc: Zeroconf, type_: str, name: str) -> None:
-        """Do nothing: links show whether the peer is still there."""
+        """Ignore a withdrawn announcement: the link's failure detector notices a missing peer."""
 
     # ---------------------------------------------------------------- on trio's thread
 
     def _dial(self, found: Found) -> None:
-        """Dial a peer that was found. An exception that escapes here would end the whole trio
-        run."""
+        """Dial a discovered peer. An exception that escapes here would crash the trio run."""
         if found.peer_id in self._peer.peers():
             return
         log.info(
@@ -182,12 +185,13 @@ class _Neighbourhood(ServiceListener):
             self._peer.join(found.address, peer_id=found.peer_id)
 
 
-# ---------------------------------------------------------------- what goes over the wire
+# ---------------------------------------------------------------- announcement format
 
 
 def network_label(genesis: Genesis) -> str:
-    """The beginning of the network id, which tells networks apart; the handshake compares all of
-    it. A network that goes on from another keeps its label."""
+    """Return the prefix of the network id that announcements carry. The handshake compares the
+    whole id. A continuation keeps the label of the original network.
+    """
     first = genesis.network_id if genesis.continues is None else genesis.continues.networks[-1]
     return first[:16].hex()
 
@@ -195,10 +199,10 @@ def network_label(genesis: Genesis) -> str:
 def announcement(
     peer_id: PeerId, network: str, address: str, interfaces: Sequence[str] | None = None
 ) -> ServiceInfo:
-    """The announcement of a peer that others dial at ``address``.
+    """Return the announcement of a peer that can be dialled at ``address``.
 
-    If ``address`` means all addresses of the machine, these are announced instead, or only
-    ``interfaces`` if given; there may be none.
+    For a wildcard ``address``, it lists this machine's addresses instead, or only ``interfaces`` if
+    given. The list may be empty.
     """
     where = parse(address)
     properties = {"network": network, "peer": peer_id.hex()}
@@ -228,7 +232,7 @@ def _addresses_of(where: HostPort, interfaces: Sequence[str] | None) -> list[str
 
 
 def own_interfaces() -> list[Interface]:
-    """The addresses of this machine, each with its network."""
+    """Return this machine's IP addresses, each with its subnet."""
     return [
         ip_interface(f"{ip.ip if ip.is_IPv4 else ip.ip[0]}/{ip.network_prefix}")
         for adapter in ifaddr.get_adapters()
@@ -237,25 +241,26 @@ def own_interfaces() -> list[Interface]:
 
 
 def decode(info: ServiceInfo, network: str, own: Sequence[Interface]) -> Found | None:
-    """The announced peer; None if it is in another network or the announcement is malformed.
+    """Return the announced peer, or None if the announcement is malformed or from another network.
 
-    Any machine can send one, so each field is checked. Of several addresses, the result has the
-    nearest to a machine with the interfaces ``own``.
+    Announcements are untrusted, so each field is validated. Of several addresses, the one nearest
+    to the local interfaces ``own`` is chosen.
     """
-    told = info.decoded_properties
-    if told.get("network") != network:
+    properties = info.decoded_properties
+    if properties.get("network") != network:
         return None
     try:
-        peer_id = PeerId(bytes.fromhex(told.get("peer") or ""))
+        peer_id = PeerId(bytes.fromhex(properties.get("peer") or ""))
     except ValueError:
         return None
-    named = told.get("address") or _nearest(info.parsed_addresses(), info.port or 0, own)
-    return Found(peer_id, named) if len(peer_id) == 32 and _is_address(named) else None
+    address = properties.get("address") or _nearest(info.parsed_addresses(), info.port or 0, own)
+    return Found(peer_id, address) if len(peer_id) == 32 and _is_address(address) else None
 
 
 def _nearest(ips: Sequence[str], port: int, own: Sequence[Interface]) -> str:
-    """The nearest address: in one of our networks, and if possible none of our own, such as that of
-    a bridge for containers, which is the same on every machine."""
+    """Return the best address to dial: preferably in a local subnet, and not one of this machine's
+    own addresses, such as that of a container bridge, which is the same on every machine.
+    """
 
     def distance(text: str) -> tuple[bool, bool, bool]:
         ip = ip_address(text.partition("%")[0])

@@ -1,23 +1,23 @@
-"""A peer's metrics for Prometheus, and its health, over HTTP.
+"""An HTTP server for a peer's Prometheus metrics and health check.
 
-``serve`` is for applications and for the command's ``--metrics``. ``docs/operations/monitoring.md``
-lists all metrics, and ``docs/grafana/gossipbook.json`` draws them.
+Applications call ``serve``, as the CLI does for ``--metrics``. ``docs/operations/monitoring.md``
+lists all metrics, and ``docs/grafana/gossipbook.json`` is a dashboard for them.
 
-A scrape comes in on a thread of the HTTP server, and the peer belongs to trio's thread. So the
-numbers are copied there, at once, between two steps of the peer, and turned into text here::
+A scrape arrives in a thread of the HTTP server, but the peer can be read only in trio's thread. So
+the values are copied there in one step, and formatted in the server thread::
 
     Prometheus --GET--> server thread --run_sync_soon--> trio thread: statistics(), links()
                              '<---------- Future -------------'
 
-A scrape waits at most ``PATIENCE_S`` for a peer that is busy; then it says ``gossipbook_up 0`` and
-no more. A scrape never keeps a peer from closing. Anyone who reaches the port can read: bind it to
-127.0.0.1 or to a network of your own.
+If a busy peer does not respond within ``PEER_TIMEOUT_S``, the scrape has ``gossipbook_up 0`` and no
+other peer metrics. A scrape never prevents a peer from closing. There is no authentication: bind
+the port to 127.0.0.1 or to a private network.
 
-``/health`` answers 200 if the peer is healthy (``services/health.py``), else 503, with the problems
-and warnings as JSON.
+``/health`` returns 200 if the peer is healthy (``services/health.py``) and 503 otherwise, with the
+problems and warnings as JSON.
 
-Each connection has a thread, and lasts ``LONGEST_S`` at most. If more than ``MOST_CONNECTIONS`` are
-open, the oldest is closed, so slow clients cannot block others.
+Each connection has its own thread, and is closed after ``CONNECTION_TIMEOUT_S``. If more than
+``MAX_CONNECTIONS`` are open, the oldest is closed, so slow clients cannot block others.
 
 Needs the extra ``metrics`` (prometheus-client).
 """
@@ -75,35 +75,36 @@ except ImportError:
         "pip install '.[metrics]'"
     ) from None
 
-PATIENCE_S = 2.0
-"""Prometheus itself waits 10 s for a scrape."""
+PEER_TIMEOUT_S = 2.0
+"""How long a request waits for trio's thread. Prometheus's default scrape timeout is 10 s."""
 
-LONGEST_S = 10.0
-MOST_CONNECTIONS = 32
+CONNECTION_TIMEOUT_S = 10.0
+MAX_CONNECTIONS = 32
 
 log = logging.getLogger("gossipbook.metrics")
-Seen = TypeVar("Seen")
+T = TypeVar("T")
 
 DIVERGENCES = ("claimed", "healed", "unresolved")
 
 
 @asynccontextmanager
 async def serve(peer: Peer, host: str, port: int) -> AsyncIterator[str]:
-    """Serve the peer's metrics at http://host:port/metrics and its health at /health, until the end
-    of the block.
+    """Serve the peer's metrics at http://host:port/metrics and its health at /health, until the
+    block ends.
 
-    Gives the address, "HOST:PORT", once it accepts connections. Port 0 picks a free port, and the
-    host "::" means all IPv4 and IPv6 addresses. Raises UsageError if the address is not available.
+    Yields the address as "HOST:PORT" once the server accepts connections. Port 0 picks a free port,
+    and the host "::" means all IPv4 and IPv6 addresses. Raises UsageError if the address is not
+    available.
     """
     token, registry = trio.lowlevel.current_trio_token(), CollectorRegistry()
     registry.register(PeerCollector(peer, token))
-    for of_the_process in (ProcessCollector, PlatformCollector, GCCollector):
-        of_the_process(registry=registry)
-    ask_health = partial(_ask, token, partial(_health, peer))
+    for process_collector in (ProcessCollector, PlatformCollector, GCCollector):
+        process_collector(registry=registry)
+    check_health = partial(_call_in_trio, token, partial(_health, peer))
     listeners = await trio.to_thread.run_sync(
-        partial(listen, "metrics", HostPort(host, port), backlog=MOST_CONNECTIONS)
+        partial(listen, "metrics", HostPort(host, port), backlog=MAX_CONNECTIONS)
     )
-    servers = [Server(listener, registry, ask_health) for listener in listeners]
+    servers = [Server(listener, registry, check_health) for listener in listeners]
     for server in servers:
         threading.Thread(target=server.serve_forever, name="metrics", daemon=True).start()
     try:
@@ -116,7 +117,7 @@ async def serve(peer: Peer, host: str, port: int) -> AsyncIterator[str]:
 
 
 class Server(ThreadingTCPServer):
-    """Answers each connection in a thread of its own, and bounds their number and length."""
+    """An HTTP server with one thread per connection, which limits their number and duration."""
 
     daemon_threads = True
 
@@ -124,45 +125,46 @@ class Server(ThreadingTCPServer):
         self,
         listener: socket.socket,
         registry: CollectorRegistry,
-        ask_health: Callable[[], Mapping[str, object] | None],
+        check_health: Callable[[], Mapping[str, object] | None],
     ) -> None:
-        BaseServer.__init__(self, listener.getsockname(), Handler)  # makes no socket of its own
+        BaseServer.__init__(self, listener.getsockname(), Handler)  # does not create a socket
         self.socket = listener
         self.registry = registry
-        self.ask_health = ask_health
+        self.check_health = check_health
         self._since_s: dict[Any, float] = {}  # by connection, oldest first
-        self._changing = threading.Lock()
+        self._lock = threading.Lock()
 
     def process_request(self, request: Any, client_address: Any) -> None:
-        with self._changing:
+        with self._lock:
             self._since_s[request] = time.monotonic()
         self.service_actions()
         super().process_request(request, client_address)
 
     def service_actions(self) -> None:
-        """Close connections that have been open for too long, or are too many. The server calls
-        this twice a second."""
-        with self._changing:
-            surplus, now_s = len(self._since_s) - MOST_CONNECTIONS, time.monotonic()
+        """Close connections that exceed the time limit or the connection limit. The server calls
+        this twice a second.
+        """
+        with self._lock:
+            surplus, now_s = len(self._since_s) - MAX_CONNECTIONS, time.monotonic()
             for number, (request, since_s) in enumerate(list(self._since_s.items())):
-                if number < surplus or now_s - since_s > LONGEST_S:
+                if number < surplus or now_s - since_s > CONNECTION_TIMEOUT_S:
                     del self._since_s[request]
-                    with suppress(OSError):  # it has just ended by itself
-                        request.shutdown(socket.SHUT_RDWR)  # and its thread ends, too
+                    with suppress(OSError):  # already closed
+                        request.shutdown(socket.SHUT_RDWR)  # also ends its thread
 
     def shutdown_request(self, request: Any) -> None:
-        with self._changing:
+        with self._lock:
             self._since_s.pop(request, None)
         super().shutdown_request(request)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """Log errors, except those of clients that leave early."""
+        """Log errors, except socket errors such as a client that disconnects early."""
         if not isinstance(sys.exception(), OSError):
             log.exception("a request from %s failed", client_address[0])
 
 
 class Handler(MetricsHandler):
-    """Serves metrics at any path but /health, as Prometheus' own server does."""
+    """A handler for /health. Every other path serves metrics, as in prometheus-client's server."""
 
     server: Server
 
@@ -171,27 +173,27 @@ class Handler(MetricsHandler):
         self.registry = self.server.registry
 
     def do_GET(self) -> None:
-        if self._is_about_health():
+        if self._is_health_request():
             self.wfile.write(self._begin_health())
         else:
             super().do_GET()
 
     def do_HEAD(self) -> None:
-        if self._is_about_health():
+        if self._is_health_request():
             self._begin_health()
         else:
             self.send_response(HTTPStatus.METHOD_NOT_ALLOWED)
             self.send_header("Allow", "GET")
             self.end_headers()
 
-    def _is_about_health(self) -> bool:
+    def _is_health_request(self) -> bool:
         return urlsplit(self.path).path.rstrip("/") == "/health"
 
     def _begin_health(self) -> bytes:
         """Send the status and the headers, and return the body."""
-        health = self.server.ask_health()
+        health = self.server.check_health()
         if health is None:
-            busy = f"busy: it has not answered within {PATIENCE_S:g} s"
+            busy = f"busy: the peer did not respond within {PEER_TIMEOUT_S:g} s"
             health = {"healthy": False, "problems": {"peer": busy}}
         body = json.dumps(health).encode() + b"\n"
         self.send_response(HTTPStatus.OK if health["healthy"] else HTTPStatus.SERVICE_UNAVAILABLE)
@@ -208,21 +210,22 @@ def _health(peer: Peer) -> dict[str, object]:
     return {"healthy": not found, "problems": found, **({"warnings": warned} if warned else {})}
 
 
-def _ask(token: trio.lowlevel.TrioToken, see: Callable[[], Seen]) -> Seen | None:
-    """Run ``see`` on trio's thread and return its result, or None if trio is too busy. Call it from
-    another thread."""
-    answer: Future[Seen] = Future()
+def _call_in_trio(token: trio.lowlevel.TrioToken, function: Callable[[], T]) -> T | None:
+    """Call ``function`` in trio's thread, from another thread. Return its result, or None if trio
+    does not respond in time.
+    """
+    answer: Future[T] = Future()
 
-    def see_now() -> None:
+    def call_now() -> None:
         """Run on trio's thread, where no exception may escape."""
         try:
-            answer.set_result(see())
+            answer.set_result(function())
         except BaseException as error:
             answer.set_exception(error)
 
     try:
-        token.run_sync_soon(see_now)
-        return answer.result(PATIENCE_S)
+        token.run_sync_soon(call_now)
+        return answer.result(PEER_TIMEOUT_S)
     except (trio.RunFinishedError, NoAnswer):
         return None
 
@@ -248,7 +251,7 @@ class Reading:
 
 
 def read(peer: Peer) -> Reading:
-    """Copy the numbers, on trio's thread. The cost grows with links times authors."""
+    """Take a snapshot of the values, in trio's thread. The cost grows with links times authors."""
     upgrade = peer.upgrade
     return Reading(
         peer.peer_id.hex(),
@@ -269,28 +272,28 @@ def read(peer: Peer) -> Reading:
 
 
 class PeerCollector(Collector):
-    """Reads a peer, from another thread, whenever Prometheus asks."""
+    """A Prometheus collector that reads a peer from the server's thread on each scrape."""
 
     def __init__(self, peer: Peer, token: trio.lowlevel.TrioToken) -> None:
         self._peer = peer
         self._token = token
 
     def describe(self) -> list[Metric]:
-        """Return nothing, so that registering it does not read the peer."""
+        """Return no descriptions, so that registering the collector does not read the peer."""
         return []
 
     def collect(self) -> Iterator[Metric]:
-        reading = _ask(self._token, partial(read, self._peer))
-        text = "Whether the peer answered in time: 1, or 0."
+        reading = _call_in_trio(self._token, partial(read, self._peer))
+        text = "1 if the peer responded in time, else 0."
         yield _metric(GaugeMetricFamily, "up", text, reading is not None)
         if reading is not None:
             yield from families(reading)
 
 
-# ---------------------------------------------------------------- what is exported
+# ---------------------------------------------------------------- exported metrics
 
-# By attribute of PeerStatistics, Reading or LinkStatus: the help text. A metric is named as its
-# attribute, except for these:
+# The tables below map an attribute of PeerStatistics, Reading or LinkStatus to its help text. A
+# metric has the name of its attribute, unless `_METRIC_NAMES` overrides it.
 
 _METRIC_NAMES = {
     "fork_proofs": "forked_authors",
@@ -304,25 +307,25 @@ _METRIC_NAMES = {
 }
 
 _GAUGES = {
-    "entries": "Entries that count, since the network began.",
-    "held_back_entries": "Entries that wait for the time they are dated at.",
-    "authors": "Authors of whose logs this peer holds something.",
-    "fork_proofs": "Authors proven to have signed two histories: fork proofs held.",
-    "trades": "Trades that stand, in all markets.",
-    "deepest_undo": "Commands in the deepest undo so far.",
-    "latest_undo": "Commands in the latest undo.",
+    "entries": "Valid log entries since the network started.",
+    "held_back_entries": "Entries held back because their timestamp is in the future.",
+    "authors": "Authors with at least one entry at this peer.",
+    "fork_proofs": "Authors proven to have signed two conflicting logs.",
+    "trades": "Trades in all markets, tentative or final.",
+    "deepest_undo": "Commands in the deepest rollback so far.",
+    "latest_undo": "Commands in the latest rollback.",
     "links": "Links to other peers.",
-    "guests": "Links beyond link_limit, whose peers are asked to move if they can.",
+    "guests": "Links beyond link_limit, whose peers are asked to link elsewhere if they can.",
     "tunnels": "Links of this peer that run through a relay.",
     "relayed_tunnels": "Tunnels between other witnesses that run through this peer.",
-    "caught_up": "1 if the books show what others hold, else 0.",
-    "queued_submits": "Own submits that wait to be signed.",
-    "seals": "Number of the latest seal: what it covers is final.",
-    "unsealed_entries": "Entries that wait for the next seal.",
-    "final_trades": "Trades that nobody can take back.",
-    "finality_stalled": "1 if nothing has become final for seconds although it should, else 0.",
-    "unsigned_checkpoints": "Checkpoints that too few witnesses have signed: until they have, "
-    "nothing more is forgotten.",
+    "caught_up": "1 if the books are up to date with the linked peers, else 0.",
+    "queued_submits": "Local submits waiting to be signed.",
+    "seals": "Number of the latest seal (finalized block).",
+    "unsealed_entries": "Entries that no seal covers yet.",
+    "final_trades": "Final trades, which cannot be rolled back.",
+    "finality_stalled": "1 if pending entries have not become final for seconds, else 0.",
+    "unsigned_checkpoints": "Checkpoints that too few witnesses have signed; pruning pauses while "
+    "there are any.",
 }
 
 _READING_GAUGES = {
@@ -332,26 +335,25 @@ _READING_GAUGES = {
     "outdated_peers": "Linked peers that run 0.3 and must be upgraded.",
     "ledger_missing_trades": "Trades that neither our ledger nor a linked peer has.",
     "ledger_unwritten_blocks": "Ledger blocks that wait for a signed checkpoint or for the disk.",
-    "damage_reports": "Damage found in the store and the ledger since the peer started.",
+    "damage_reports": "Corruption found in the store and the ledger since the peer started.",
 }
 
 _COUNTERS = {
-    "busted_trades": "Trades that were taken back, counted while a program is subscribed to "
-    "updates.",
-    "applied_commands": "Commands applied to the books, repetitions after an undo included.",
-    "undone_commands": "Commands taken back because an earlier one came late.",
-    "gossip.novel_entries": "Entries received that were new.",
-    "gossip.novel_bytes": "Bytes of entries received that were new.",
-    "gossip.duplicate_entries": "Entries received that were held already.",
-    "gossip.duplicate_bytes": "Bytes of entries received that were held already.",
-    "queue_drops": "Pushes left out because a link's queue was full; gossip brings their entries "
-    "later.",
-    "gossip.refused_messages": "Messages that broke a rule; the link was dropped for each.",
-    "gossip.throttled_requests": "Requests ignored because a link asked for more than its share.",
-    "gossip.fetch_timeouts": "Requests for entries that were not answered in time.",
-    "gossip.links_lost": "Links that ended without a goodbye.",
+    "busted_trades": "Trades rolled back, counted only while the peer has subscribers.",
+    "applied_commands": "Commands applied to the books, including replays after a rollback.",
+    "undone_commands": "Commands rolled back because an earlier command arrived late.",
+    "gossip.novel_entries": "New entries received.",
+    "gossip.novel_bytes": "Bytes of new entries received.",
+    "gossip.duplicate_entries": "Duplicate entries received.",
+    "gossip.duplicate_bytes": "Bytes of duplicate entries received.",
+    "queue_drops": "Pushes dropped because a send queue was full; anti-entropy delivers their "
+    "entries later.",
+    "gossip.refused_messages": "Messages that violated the protocol; each one closed its link.",
+    "gossip.throttled_requests": "Requests ignored because a link exceeded its rate limit.",
+    "gossip.fetch_timeouts": "Requests for entries that timed out.",
+    "gossip.links_lost": "Links that closed without a goodbye message.",
     "relayed_bytes": "Bytes that this peer has relayed between other witnesses.",
-    "gossip.bisections": "Searches for the place where a log forked.",
+    "gossip.bisections": "Binary searches for the point at which a log forked.",
     "gossip.audits": "Replays in a fresh engine because another peer's book differed.",
 }
 
@@ -363,28 +365,29 @@ _BY_KIND = {
 }
 
 _BY_LINK = {
-    "since_s": "How long the link has stood.",
-    "phi": "How suspicious the link's silence is: it is given up above the limit in the settings.",
-    "round_trip_s": "The median of the recent pings; missing until the first.",
-    "clock_offset_s": "How far the other clock is ahead of ours; missing until the first ping.",
-    "entries_behind": "Entries we hold that the other peer is not known to hold.",
-    "entries_ahead": "Entries that the other peer claims to hold and we do not; missing until it "
-    "has told.",
-    "queued_bytes": "Bytes that wait to be sent over the link.",
+    "since_s": "Age of the link.",
+    "phi": "Suspicion level of the failure detector; the link is closed above the configured "
+    "threshold.",
+    "round_trip_s": "Median round-trip time of recent pings; absent until the first reply.",
+    "clock_offset_s": "Remote clock minus local clock; absent until the first ping reply.",
+    "entries_behind": "Entries that this peer has and the remote peer is not known to have.",
+    "entries_ahead": "Entries that the remote peer claims to have and this peer lacks; absent "
+    "until it has announced its frontier.",
+    "queued_bytes": "Size of the link's send queue.",
 }
 
 
 def families(reading: Reading) -> Iterator[Metric]:
-    """All metrics of one reading, except ``up``."""
+    """Yield all metric families of one reading, except ``up``."""
     statistics = reading.statistics
-    which = {(reading.peer, reading.network): 1}
-    text = "Which peer this is, in which network; always 1."
-    yield _metric(GaugeMetricFamily, "peer_info", text, which, "id", "network")
+    identity = {(reading.peer, reading.network): 1}
+    text = "The peer's id and network; always 1."
+    yield _metric(GaugeMetricFamily, "peer_info", text, identity, "id", "network")
     markets = {
         (market.symbol, f"{market.tick_size:f}", f"{market.lot_size:f}"): 1
         for market in reading.markets
     }
-    text = "A market and its present units; always 1."
+    text = "A market and its current tick size and lot size; always 1."
     yield _metric(
         GaugeMetricFamily, "market_info", text, markets, "market", "tick_size", "lot_size"
     )
@@ -398,41 +401,38 @@ def families(reading: Reading) -> Iterator[Metric]:
         by_kind = attrgetter(attribute)(statistics)
         yield _metric(CounterMetricFamily, attribute, text, by_kind, "kind")
     divergences = dict.fromkeys(DIVERGENCES, 0) | statistics.divergences
-    text = "Books of peers that differed, by status."
+    text = "Divergences between the books of peers, by status."
     yield _metric(CounterMetricFamily, "divergences", text, divergences, "status")
-    yield _histogram(
-        "undo_depth_commands", "How many commands each undo took back.", statistics.undo_depths
-    )
-    yield _histogram(
-        "commit_seconds", "How long the store took for each transaction.", statistics.commit_times_s
-    )
+    yield _histogram("undo_depth_commands", "Commands per rollback.", statistics.undo_depths)
+    yield _histogram("commit_seconds", "Duration of store transactions.", statistics.commit_times_s)
     labels = link_labels(reading.links)
     for attribute, text in _BY_LINK.items():
         pairs = zip(labels, map(attrgetter(attribute), reading.links), strict=True)
         values = {label: value for label, value in pairs if value is not None}
-        yield _metric(GaugeMetricFamily, attribute, text, values, "peer", of="link_")
+        yield _metric(GaugeMetricFamily, attribute, text, values, "peer", prefix="link_")
     votes = {
         (label, witness.problem or ""): witness.problem is None
         for label, witness in zip(link_labels(reading.witnesses), reading.witnesses, strict=True)
     }
-    text = "1 if the witness votes, else 0, and why not."
+    text = "1 if the witness is voting, else 0; the problem label gives the reason."
     yield _metric(GaugeMetricFamily, "witness_votes", text, votes, "peer", "problem")
     online = {
         label: witness.is_online
         for label, witness in zip(link_labels(reading.witnesses), reading.witnesses, strict=True)
         if witness.is_online is not None
     }
-    text = "1 if the witness is online, linked or not, else 0; missing if this peer cannot tell."
+    text = "1 if the witness is online, linked or not, else 0; absent if unknown."
     yield _metric(GaugeMetricFamily, "witness_online", text, online, "peer")
     reached_from = reading.reachability.reached_from
-    text = "1 if another peer has dialled this one, else 0, and from how far."
+    text = "1 if another peer has dialled this one, else 0; labelled by the most distant origin."
     reached = {reached_from or "": reached_from is not None}
     yield _metric(GaugeMetricFamily, "reached", text, reached, "origin")
 
 
 def link_labels(links: Sequence[LinkStatus | WitnessStatus]) -> list[str]:
-    """The first 8 hex digits of each peer's id; the whole id if these are not unique, since a
-    repeated label would make the whole scrape invalid."""
+    """Return a label for each peer: the first 8 hex digits of its id, or the whole id if those are
+    not unique. A duplicate label would invalidate the whole scrape.
+    """
     short = Counter(link.peer_id.hex()[:8] for link in links)
     return [
         link.peer_id.hex()[:8] if short[link.peer_id.hex()[:8]] == 1 else link.peer_id.hex()
@@ -446,18 +446,20 @@ def _metric(
     text: str,
     values: float | Mapping[Any, float],
     *labels: str,
-    of: str = "",
+    prefix: str = "",
 ) -> Metric:
-    """A metric with one value, or with one for each label or tuple of labels."""
+    """Return a metric with one value, or with one value per label or tuple of labels."""
     name = attribute.rpartition(".")[2]
-    family = kind(f"gossipbook_{of}{_METRIC_NAMES.get(name, name)}", text, labels=labels)
+    family = kind(f"gossipbook_{prefix}{_METRIC_NAMES.get(name, name)}", text, labels=labels)
     for key, value in values.items() if isinstance(values, Mapping) else [((), values)]:
         family.add_metric((key,) if isinstance(key, str) else key, value)
     return family
 
 
-def _histogram(name: str, text: str, seen: Distribution) -> Metric:
+def _histogram(name: str, text: str, distribution: Distribution) -> Metric:
     family = HistogramMetricFamily(f"gossipbook_{name}", text)
-    buckets = [(str(float(bound)), float(count)) for bound, count in seen.cumulative()]
-    family.add_metric((), [*buckets, ("+Inf", float(seen.count))], sum_value=seen.total)
+    buckets = [(str(float(bound)), float(count)) for bound, count in distribution.cumulative()]
+    family.add_metric(
+        (), [*buckets, ("+Inf", float(distribution.count))], sum_value=distribution.total
+    )
     return family

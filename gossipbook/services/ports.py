@@ -9,7 +9,7 @@ from gossipbook.transport.address import HostPort
 from gossipbook.util.descriptors import FORK_GUARD, close_on_fork
 
 PORT_TRIES = 10
-"""A port that the system picks for a host's first address may be taken at its second."""
+"""Attempts to find a port that is free at all addresses of a host, when the system picks it."""
 
 _ABSENT = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 
@@ -38,7 +38,9 @@ def bound_address(host: str, listeners: list[socket.socket]) -> HostPort:
 
 
 def _listen_at_all(where: HostPort, backlog: int) -> list[socket.socket]:
-    """Skip the addresses that this machine lacks: "localhost" may name ::1 although IPv6 is off."""
+    """Listen at each address of the host, skipping those that this machine lacks: "localhost" may
+    resolve to ::1 although IPv6 is disabled.
+    """
     host = None if where.is_wildcard and where.host != "0.0.0.0" else where.host
     found = socket.getaddrinfo(host, where.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     listeners: list[socket.socket] = []

@@ -1,8 +1,8 @@
-"""Tells systemd that a peer runs and does not hang, and whether it is healthy.
+"""systemd notifications: readiness, watchdog keep-alives and health status.
 
-For units with ``Type=notify``; without systemd nothing is sent. ``systemctl status`` shows what is
-wrong with the peer. With ``WatchdogSec=``, systemd restarts a process that hangs, but none that
-only waits for others.
+For units with ``Type=notify``; without systemd, nothing is sent. ``systemctl status`` shows the
+peer's problems. With ``WatchdogSec=``, systemd restarts a process that hangs, but not one that is
+only waiting for other peers.
 """
 
 import os
@@ -15,22 +15,24 @@ import trio
 from gossipbook.peer_view import PeerView
 from gossipbook.services.health import problems, warnings
 
-LOOK_S = 10.0
+STATUS_INTERVAL_S = 10.0
 
 
 @asynccontextmanager
 async def notify(peer: PeerView) -> AsyncIterator[None]:
-    """Send READY, and then the peer's status during the block. Enter it after every listener."""
+    """Send READY, then status updates until the block ends. Enter it after all listeners are up."""
     if "NOTIFY_SOCKET" not in os.environ:
         yield
         return
     watchdog_s = int(os.environ.get("WATCHDOG_USEC", 0)) / 1e6
     async with trio.open_nursery() as nursery:
         send("READY=1")
-        nursery.start_soon(report, peer, min(LOOK_S, watchdog_s / 3 or LOOK_S))
+        nursery.start_soon(
+            report, peer, min(STATUS_INTERVAL_S, watchdog_s / 3 or STATUS_INTERVAL_S)
+        )
         yield
         nursery.cancel_scope.cancel()
-    send("STOPPING=1\nSTATUS=saying goodbye")
+    send("STOPPING=1\nSTATUS=disconnecting from peers")
 
 
 async def report(peer: PeerView, every_s: float) -> None:

@@ -1,4 +1,4 @@
-"""What users see of members that change and of history that is forgotten."""
+"""Membership, pruning and state sync, as seen through the public API."""
 
 from __future__ import annotations
 
@@ -22,22 +22,23 @@ CLUB = gb.Genesis("club", [gb.Market("ONE")], [ALICE, BOB], witnesses=[ALICE], c
 
 
 def opening(number: int, network: gb.MemoryNetwork, **options: Any) -> Any:
-    """A peer of the club that joins where Alice is."""
+    """Open a peer of the club that bootstraps from Alice."""
     transport = network.transport(f"peer {number}")
     return gb.open_peer(CLUB, keypair(number), transport=transport, bootstrap=["0"], **options)
 
 
 async def trade(peer: gb.Peer, count: int = 12) -> None:
-    """So many times an order that rests at 90, one at 100, and one that takes the latter; each is
-    final before the next comes, so there is a checkpoint every few."""
+    """Run ``count`` rounds of a resting bid at 90, an ask at 100, and a bid that takes the ask.
+    Each round is final before the next starts, so a checkpoint is made every few rounds.
+    """
     for _ in range(count):
         orders = limit("buy", 90), limit("sell", 100), limit("buy", 100)
         receipts = await peer.submit(orders)
         await peer.wait_until_final(receipts[-1])
 
 
-def forgotten(peer: gb.Peer) -> int:
-    """Up to which seal the peer has dropped everything."""
+def pruned_up_to(peer: gb.Peer) -> int:
+    """Return the number of the seal up to which the peer has pruned its history."""
     peer.book("ONE")
     return peer.replica.checkpoints[0].number
 
@@ -45,24 +46,24 @@ def forgotten(peer: gb.Peer) -> int:
 # ------------------------------------------------------------------ members
 
 
-async def test_who_is_not_admitted_in_time_is_told_what_is_missing() -> None:
+async def test_submit_before_admission_raises_not_a_member() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(1, genesis=CLUB, network=network), opening(4, network) as dave:
         with pytest.raises(gb.NotAMember, match="once enough witnesses have approved"):
             await dave.submit(limit())
 
 
-# ------------------------------------------------------------------ what stores keep
+# ------------------------------------------------------------------ store retention
 
 
 @pytest.mark.parametrize("keep", ["recent", "all"])
-async def test_a_store_keeps_what_it_is_told_to_and_gives_the_same_books(
+async def test_keep_option_controls_pruning_on_disk_but_not_the_books(
     keep: Any, tmp_path: Path
 ) -> None:
     path = tmp_path / "peer.db"
     async with gb.open_peer(CLUB, keypair(1), store=path, keep=keep, alone=True) as peer:
         await trade(peer)
-        assert forgotten(peer), "in memory it is gone either way"
+        assert pruned_up_to(peer), "memory is pruned in both modes"
         root, checkpoint, trades = peer.root, peer.checkpoint, peer.trades("ONE")
     with closing(sqlite3.connect(path)) as connection:
         seqs = [seq for (seq,) in connection.execute("SELECT seq FROM entries ORDER BY seq")]
@@ -73,33 +74,33 @@ async def test_a_store_keeps_what_it_is_told_to_and_gives_the_same_books(
         await trade(again, 1)
 
 
-# ------------------------------------------------------------------ going on from a checkpoint
+# ------------------------------------------------------------------ state sync
 
 
-async def test_a_newcomer_joins_at_the_checkpoint_that_it_was_told() -> None:
+async def test_new_peer_syncs_from_a_trusted_checkpoint() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(1, genesis=CLUB, network=network) as (alice,):
         await trade(alice)
         async with opening(2, network, checkpoint=alice.checkpoint) as bob:
             with trio.fail_after(5):
                 await gb.wait_until_equal([alice, bob])
-            assert bob.checkpoint == alice.checkpoint and forgotten(bob)
+            assert bob.checkpoint == alice.checkpoint and pruned_up_to(bob)
 
 
-async def test_a_newcomer_that_was_told_another_root_believes_nobody() -> None:
+async def test_new_peer_rejects_history_that_conflicts_with_its_trusted_checkpoint() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(1, genesis=CLUB, network=network) as (alice,):
         await trade(alice)
         number, _, _ = (alice.checkpoint or "").partition(":")
         async with opening(2, network, checkpoint=f"{number}:{'0' * 64}") as bob:
             await trio.sleep(10)
-            assert not bob.caught_up and bob.entry_count == 0 and not forgotten(bob)
+            assert not bob.caught_up and bob.entry_count == 0 and not pruned_up_to(bob)
     with pytest.raises(gb.UsageError, match="a number, a colon and 64 hex digits"):
         async with opening(2, network, checkpoint=number):
             pass
 
 
-async def test_history_begins_with_what_rested_when_the_peer_came() -> None:
+async def test_history_after_state_sync_starts_with_carried_orders() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(1, genesis=CLUB, network=network) as (alice,):
         await trade(alice)
@@ -113,5 +114,5 @@ async def test_history_begins_with_what_rested_when_the_peer_came() -> None:
                 ("buy", 90, 1)
             }
             known = bob.trades("ONE")
-            assert len(known) == 12 - len(carried), "of the trades only those since then"
+            assert len(known) == 12 - len(carried), "only trades after the checkpoint"
             assert known == alice.trades("ONE")[-len(known) :]

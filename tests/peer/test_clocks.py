@@ -1,4 +1,4 @@
-"""Peers whose clocks are wrong, or were: who may trade, and what their users are told."""
+"""Peers with skewed clocks: when they can trade, and which events they emit."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ HOURS = 3600.0
 
 
 class MachineClock:
-    """A machine's clock, so many seconds off."""
+    """A wall clock with an adjustable offset in seconds."""
 
     def __init__(self, off_s: float = 0) -> None:
         self.off_s = off_s
@@ -29,7 +29,7 @@ class MachineClock:
 
 
 class Peers(AsyncExitStack):
-    """Opens peers in one network, each with a clock of its own."""
+    """A group of peers on one network, each with its own clock."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -37,7 +37,7 @@ class Peers(AsyncExitStack):
         self._count = 0
 
     async def open(self, off_s: float = 0) -> tuple[gb.Peer, MachineClock]:
-        """The first one may sign alone; the others know it."""
+        """Open a peer. The first skips the double-sign check, and the others bootstrap from it."""
         clock, number = MachineClock(off_s), self._count
         self._count += 1
         options = {"alone": number == 0, "clock": clock, "seed": number}
@@ -47,7 +47,7 @@ class Peers(AsyncExitStack):
 
 @pytest.mark.parametrize("healthy_count", [1, 3])
 @pytest.mark.parametrize("off_s", [-2 * HOURS, -110, 110, 2 * HOURS])
-async def test_a_newcomer_with_a_wrong_clock_is_told_and_knows_what_it_does_not_see(
+async def test_new_peer_with_a_skewed_clock_emits_clock_skew_and_is_not_caught_up_if_behind(
     healthy_count: int, off_s: float
 ) -> None:
     async with Peers() as network:
@@ -70,7 +70,7 @@ async def test_a_newcomer_with_a_wrong_clock_is_told_and_knows_what_it_does_not_
             assert not skew.beyond_bound
 
 
-async def test_an_author_ahead_of_everybody_keeps_nobody_from_being_caught_up() -> None:
+async def test_future_dated_entry_does_not_prevent_others_from_catching_up() -> None:
     async with Peers() as network:
         maker, clock = await network.open(2 * HOURS)
         offer = await maker.submit(limit())
@@ -82,7 +82,7 @@ async def test_an_author_ahead_of_everybody_keeps_nobody_from_being_caught_up() 
         assert late.order(offer.order_id) is None and late.statistics().held_back_entries == 1
 
 
-async def test_a_clock_that_falls_behind_most_others_is_no_longer_caught_up() -> None:
+async def test_peer_whose_clock_falls_behind_the_majority_is_no_longer_caught_up() -> None:
     async with Peers() as network:
         maker, _ = await network.open()
         await network.open()
@@ -99,7 +99,7 @@ async def test_a_clock_that_falls_behind_most_others_is_no_longer_caught_up() ->
         assert late.caught_up and late.order(offer.order_id) is not None
 
 
-async def test_a_clock_that_jumps_for_a_moment_does_not_date_an_order_ahead() -> None:
+async def test_brief_clock_jump_does_not_affect_order_timestamps() -> None:
     async with Peers() as network:
         peer, clock = await network.open()
         await network.open()
@@ -112,8 +112,8 @@ async def test_a_clock_that_jumps_for_a_moment_does_not_date_an_order_ahead() ->
             assert entry.time_ms == pytest.approx(now_ms, abs=1)
 
 
-async def test_an_order_dated_ahead_is_named_and_the_key_goes_on_after_it() -> None:
-    """The clock was two hours ahead until NTP answered, and nobody could tell."""
+async def test_own_future_dated_entry_raises_clock_error_until_its_time_arrives() -> None:
+    """The clock was two hours ahead until NTP corrected it, with no peer to compare against."""
     async with Peers() as network:
         peer, clock = await network.open(2 * HOURS)
         first = await peer.submit(limit())
@@ -125,7 +125,7 @@ async def test_an_order_dated_ahead_is_named_and_the_key_goes_on_after_it() -> N
         assert str(refused.value) == peer.submit_obstacle and not peer.can_submit
         assert "entry 0 of this key is dated 2026-01-01 02:00:00 UTC" in str(refused.value)
         assert other.order(first.order_id) is None
-        clock.off_s = other_clock.off_s = 2 * HOURS - 12  # the time goes by
+        clock.off_s = other_clock.off_s = 2 * HOURS - 12  # two hours later
         await trio.sleep(3)
         await peer.submit(limit())
         assert other.order(first.order_id) is not None

@@ -19,7 +19,7 @@ def homes(count):
 
 
 @pytest.mark.parametrize("count", [20, pytest.param(200, marks=pytest.mark.long)])
-async def test_one_server_takes_all_members_by_default(count):
+async def test_one_server_accepts_all_members_by_default(count):
     async with group_of(["server", *homes(count)], ["server"]) as group:
         await group.start("server", alone=True)
         for home in homes(count):
@@ -29,7 +29,7 @@ async def test_one_server_takes_all_members_by_default(count):
         await group.final_after(homes(count)[-1])
 
 
-async def test_refused_member_learns_why_and_enters_when_there_is_room():
+async def test_member_refused_by_a_full_server_gets_the_reason_and_links_later():
     config = gb.GossipConfig(**SMALL, crowd_limit=4)
     async with group_of(["server", *homes(5)], ["server"]) as group:
         await group.start("server", alone=True, config=config)
@@ -47,7 +47,7 @@ async def test_refused_member_learns_why_and_enters_when_there_is_room():
         await until(lambda: "home4" in group.links("server"), "it enters", within_s=60)
 
 
-async def test_witness_enters_a_full_server():
+async def test_full_server_still_accepts_a_witness():
     config = gb.GossipConfig(**SMALL, crowd_limit=3)
     async with group_of(["server", *homes(4)], ["home3"]) as group:
         await group.start("server", config=config)
@@ -58,7 +58,7 @@ async def test_witness_enters_a_full_server():
 
 
 @pytest.mark.long
-async def test_guests_that_can_reach_others_move_on():
+async def test_peers_beyond_the_link_limit_move_to_other_peers():
     names = [f"peer{number}" for number in range(40)]
     async with group_of(names, names[:1]) as group:
         await group.start(names[0], alone=True)

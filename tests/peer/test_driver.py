@@ -1,7 +1,7 @@
-"""The driver carries out what the protocol decides: links, queues, threads, writes, the end.
+"""The trio driver: links, send queues, verification threads, writes and shutdown.
 
-The protocol's rules have tests of their own; here real peers meet strangers who send garbage, read
-nothing or never answer, and stores that fail in the middle.
+Protocol rules are tested elsewhere. Here, real peers face remote peers that send garbage, never
+read or never answer, and stores that fail during a write.
 """
 
 from __future__ import annotations
@@ -51,19 +51,19 @@ from gossipbook.transport.memory import UNREAD_LIMIT_BYTES
 pytestmark = virtual_time
 
 NOW_HLC = 1_767_225_600_000 << 16
-"""The virtual epoch: what is dated so early waits for nobody."""
+"""The virtual epoch. Entries with this timestamp are never held back."""
 
 
 def author(number: int, entries: int) -> TestAuthor:
-    """Somebody with a log, who needs no peer."""
-    one = TestAuthor(number, GENESIS)
+    """Return an author with a log of this length, without running a peer."""
+    writer = TestAuthor(number, GENESIS)
     for step in range(entries):
-        one.write(hlc=NOW_HLC + step)
-    return one
+        writer.write(hlc=NOW_HLC + step)
+    return writer
 
 
 def forged(entry: Entry) -> Entry:
-    """The same entry under a signature that nobody made."""
+    """Return a copy of the entry with an invalid signature."""
     copy = fresh(entry)
     copy.signature = bytes(64)
     return copy
@@ -73,24 +73,27 @@ def news_of(entries: Sequence[Entry]) -> News:
     return News((encode_run(entries),))
 
 
-# ------------------------------------------------------------------ strangers who break rules
+# ------------------------------------------------------------------ protocol violations
 
 GARBAGE: dict[str, Any] = {
     "random bytes": bytes.fromhex("f3a1c09dd2e44b1b"),
     "half a message": encode_message(AllHeads(()))[:-1],
     "a forged signature": news_of([forged(author(9, 1).entries[0])]),
-    "a first word about somebody else": YourHead(Head(keypair(9).peer_id, 0, NO_ENTRY, None)),
+    "YourHead about another author": YourHead(Head(keypair(9).peer_id, 0, NO_ENTRY, None)),
 }
 
 
 @pytest.mark.parametrize("offence", GARBAGE)
-async def test_a_peer_that_breaks_a_rule_loses_its_link_and_no_other_does(offence: str) -> None:
+async def test_protocol_violation_closes_only_the_offending_link(offence: str) -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(2, network=network) as (alice, bob), alice.events() as events:
-        async with stranger(network, 7, dial="0") as cheat, stranger(network, 8, dial="0") as good:
+        async with (
+            stranger(network, 7, dial="0") as byzantine,
+            stranger(network, 8, dial="0") as good,
+        ):
             await until(lambda: len(alice.peers()) == 3, "both are linked")
-            await cheat.say(GARBAGE[offence])
-            await until(lambda: cheat.hung_up, "the cheat is cut off", within_s=1)
+            await byzantine.say(GARBAGE[offence])
+            await until(lambda: byzantine.hung_up, "the Byzantine peer is disconnected", within_s=1)
             await trio.sleep(1)
             assert alice.peers() == sorted([bob.peer_id, keypair(8).peer_id])
             assert not good.hung_up
@@ -100,15 +103,15 @@ async def test_a_peer_that_breaks_a_rule_loses_its_link_and_no_other_does(offenc
             await gb.wait_until_equal([alice, bob])
         assert bob.entry_count == 1
         downs = await told_so_far(events, gb.PeerDown)
-        (told,) = [down for down in downs if down.peer_id == keypair(7).peer_id]
-        assert "broke a rule" in told.reason
+        (event,) = [down for down in downs if down.peer_id == keypair(7).peer_id]
+        assert "broke a rule" in event.reason
 
 
 # ------------------------------------------------------------------ signatures
 
 
 class WatchedVerifier(gb.Verifier):
-    """Notes in which thread each batch was checked, and can be slow."""
+    """A verifier that records the thread of each batch, and can be slowed down."""
 
     __slots__ = ("batches", "slowness_s")
 
@@ -126,23 +129,23 @@ class WatchedVerifier(gb.Verifier):
         return super().check(batch)
 
 
-async def tell(one: Stranger, who: TestAuthor, *sizes: int) -> None:
-    """Say an author's log in runs of such sizes."""
+async def send_log(remote: Stranger, log: TestAuthor, *sizes: int) -> None:
+    """Send an author's log in batches of these sizes."""
     start = 0
     for size in sizes:
-        await one.say(news_of([fresh(entry) for entry in who.entries[start : start + size]]))
+        await remote.say(news_of([fresh(entry) for entry in log.entries[start : start + size]]))
         start += size
 
 
 @real_time
-async def test_many_signatures_are_checked_in_a_thread_and_few_on_the_spot() -> None:
+async def test_large_batches_are_verified_in_a_thread_and_small_ones_inline() -> None:
     network, verifier = gb.MemoryNetwork(), WatchedVerifier()
     few = BULK_SIGNATURES - 1
     async with (
         linked_peers(1, network=network, verifier=verifier) as (alice,),
-        stranger(network, 7, dial="0") as teller,
+        stranger(network, 7, dial="0") as sender,
     ):
-        await tell(teller, author(9, few + BULK_SIGNATURES + 40), few, BULK_SIGNATURES, 40)
+        await send_log(sender, author(9, few + BULK_SIGNATURES + 40), few, BULK_SIGNATURES, 40)
         await until(lambda: alice.entry_count == few + BULK_SIGNATURES + 40, "all are admitted")
         in_order = sorted(verifier.batches)  # two threads may check at once
         assert in_order == [(few, True), (BULK_SIGNATURES, False), (40, False)]
@@ -150,39 +153,39 @@ async def test_many_signatures_are_checked_in_a_thread_and_few_on_the_spot() -> 
 
 
 @real_time
-async def test_a_peer_goes_on_and_may_close_while_signatures_are_checked() -> None:
+async def test_peer_submits_and_closes_while_a_batch_is_being_verified() -> None:
     network, verifier = gb.MemoryNetwork(), WatchedVerifier()
     verifier.slowness_s = 0.8
     async with (
         linked_peers(1, network=network, verifier=verifier) as (alice,),
-        stranger(network, 7, dial="0") as teller,
+        stranger(network, 7, dial="0") as sender,
     ):
-        await tell(teller, author(9, 50), 50)
+        await send_log(sender, author(9, 50), 50)
         await until(lambda: verifier.batches != [], "the check has begun")
         before_s = trio.current_time()
         await alice.submit(limit())
         assert alice.entry_count == 1, "the check is not done yet"
     assert trio.current_time() - before_s < 0.7
     await trio.sleep(0.8)
-    assert alice.entry_count == 1, "what comes of it is nobody's any more"
+    assert alice.entry_count == 1, "the late result is discarded"
 
 
 @real_time
-async def test_a_forged_entry_in_a_bulk_costs_its_teller_the_link_and_splits_nobody() -> None:
-    """The cheat is the first to tell; honest peers come later with the real log."""
+async def test_forged_entry_in_a_batch_disconnects_only_its_sender() -> None:
+    """The forged log arrives first. An honest peer sends the real log later."""
     network = gb.MemoryNetwork()
     honest = author(9, 60)
     mixed = [forged(entry) if entry.seq == 30 else fresh(entry) for entry in honest.entries]
     async with linked_peers(3, network=network) as peers:
         alice, _, carol = peers
-        async with stranger(network, 7, dial="0") as cheat:
-            await cheat.say(news_of(mixed))
-            await until(lambda: cheat.hung_up, "the cheat is cut off")
-            assert alice.entry_count == 30, "what was good before the bad one counts"
-            async with stranger(network, 8, dial="2") as teller:
-                await tell(teller, honest, 60)
+        async with stranger(network, 7, dial="0") as byzantine:
+            await byzantine.say(news_of(mixed))
+            await until(lambda: byzantine.hung_up, "the Byzantine peer is disconnected")
+            assert alice.entry_count == 30, "entries before the forged one are accepted"
+            async with stranger(network, 8, dial="2") as sender:
+                await send_log(sender, honest, 60)
                 await until(lambda: carol.entry_count == 60, "carol has it all")
-                assert not teller.hung_up
+                assert not sender.hung_up
         with trio.fail_after(20):
             await gb.wait_until_equal(peers)
         assert {peer.entry_count for peer in peers} == {60}
@@ -195,77 +198,80 @@ async def test_a_forged_entry_in_a_bulk_costs_its_teller_the_link_and_splits_nob
 
 
 @asynccontextmanager
-async def deaf_reader(network: gb.MemoryNetwork, *, dial: str) -> AsyncIterator[Stranger]:
-    """A stranger that reads nothing, and says every second that it lives."""
+async def stuck_reader(network: gb.MemoryNetwork, *, dial: str) -> AsyncIterator[Stranger]:
+    """Yield a remote peer that never reads, but sends a ping every second."""
     async with (
-        stranger(network, 7, dial=dial, listens=False) as deaf,
+        stranger(network, 7, dial=dial, listens=False) as stuck,
         trio.open_nursery() as nursery,
     ):
-        await leave_large_entries(deaf)
-        nursery.start_soon(say_that_it_lives, deaf)
-        yield deaf
+        await send_large_entries(stuck)
+        nursery.start_soon(send_pings, stuck)
+        yield stuck
         nursery.cancel_scope.cancel()
 
 
-async def leave_large_entries(one: Stranger) -> None:
-    """Two of 60 kB, which it can ask for again and again."""
+async def send_large_entries(remote: Stranger) -> None:
+    """Send two entries of 60 kB, which the remote peer can then request repeatedly."""
     log = TestAuthor(7, GENESIS)
     for step in range(2):
         log.write(hlc=NOW_HLC + step, payload=bytes(60_000))
-    await tell(one, log, 2)
+    await send_log(remote, log, 2)
 
 
-async def say_that_it_lives(one: Stranger) -> None:
+async def send_pings(remote: Stranger) -> None:
     for token in range(1, 10_000):
-        await one.say(Ping(token, 0))
+        await remote.say(Ping(token, 0))
         await trio.sleep(1)
 
 
-async def ask_for_bytes(one: Stranger, size_bytes: int) -> None:
-    """Make the peer queue so much for this stranger."""
+async def ask_for_bytes(remote: Stranger, size_bytes: int) -> None:
+    """Request entries until the peer has about this many bytes to send to ``remote``."""
     for _ in range(-(-size_bytes // 120_000)):
-        await one.say(GetEntries(((keypair(7).peer_id, 0, 2),)))
+        await remote.say(GetEntries(((keypair(7).peer_id, 0, 2),)))
         await trio.sleep(0.02)
 
 
 async def test_stuck_reader_is_dropped_sooner_when_all_queues_are_full(monkeypatch) -> None:
     monkeypatch.setattr("gossipbook.peer.connections.ALL_QUEUES_BYTES", 2 * DROP_PUSHES_ABOVE_BYTES)
     network = gb.MemoryNetwork()
-    async with linked_peers(1, network=network) as (alice,), deaf_reader(network, dial="0") as deaf:
+    async with (
+        linked_peers(1, network=network) as (alice,),
+        stuck_reader(network, dial="0") as stuck,
+    ):
         await until(lambda: alice.entry_count == 2, "the large entries are here")
-        await ask_for_bytes(deaf, UNREAD_LIMIT_BYTES + DROP_PUSHES_ABOVE_BYTES + 200_000)
+        await ask_for_bytes(stuck, UNREAD_LIMIT_BYTES + DROP_PUSHES_ABOVE_BYTES + 200_000)
         assert alice.statistics().gossip.links_lost == 0
         with suppress(ConnectionLost):
-            await ask_for_bytes(deaf, 2 * DROP_PUSHES_ABOVE_BYTES)
+            await ask_for_bytes(stuck, 2 * DROP_PUSHES_ABOVE_BYTES)
         assert alice.statistics().gossip.links_lost == 1
 
 
-async def test_a_reader_that_is_stuck_gets_no_pushes_keeps_nobody_waiting_and_is_given_up() -> None:
+async def test_stuck_reader_loses_pushes_then_its_link_without_blocking_others() -> None:
     network = gb.MemoryNetwork()
     async with (
         linked_peers(2, network=network) as (alice, bob),
-        deaf_reader(network, dial="0") as deaf,
+        stuck_reader(network, dial="0") as stuck,
         alice.events() as events,
     ):
         await until(lambda: alice.entry_count == bob.entry_count == 2, "the large entries are here")
-        await ask_for_bytes(deaf, UNREAD_LIMIT_BYTES)
+        await ask_for_bytes(stuck, UNREAD_LIMIT_BYTES)
         await alice.submit(limit())
         await trio.sleep(0.1)
-        assert alice.statistics().queue_drops == 0, "so much is still queued"
+        assert alice.statistics().queue_drops == 0, "the queue is below the drop limit"
         assert 0 < max(link.queued_bytes for link in alice.links()) < DROP_PUSHES_ABOVE_BYTES
-        await ask_for_bytes(deaf, DROP_PUSHES_ABOVE_BYTES + 200_000)
+        await ask_for_bytes(stuck, DROP_PUSHES_ABOVE_BYTES + 200_000)
         before_s = trio.current_time()
         for _ in range(5):
             await alice.submit(limit())
             await trio.sleep(0.1)
-        assert trio.current_time() - before_s == pytest.approx(0.5), "nobody waits for it"
+        assert trio.current_time() - before_s == pytest.approx(0.5), "submits are not delayed"
         assert (alice.statistics().queue_drops, bob.statistics().queue_drops) == (5, 0)
         assert bob.entry_count == 8
         await trio.sleep(30)
-        assert keypair(7).peer_id in alice.peers(), "slow is no offence"
+        assert keypair(7).peer_id in alice.peers(), "a slow reader stays linked"
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(ask_for_bytes, deaf, 10 * GIVE_UP_ABOVE_BYTES)
-            await until(lambda: alice.peers() == [bob.peer_id], "given up")
+            nursery.start_soon(ask_for_bytes, stuck, 10 * GIVE_UP_ABOVE_BYTES)
+            await until(lambda: alice.peers() == [bob.peer_id], "the link is closed")
             nursery.cancel_scope.cancel()
         assert network.counters.message_bytes < UNREAD_LIMIT_BYTES + 2 * GIVE_UP_ABOVE_BYTES
         down, *_ = await told_so_far(events, gb.PeerDown)
@@ -273,11 +279,11 @@ async def test_a_reader_that_is_stuck_gets_no_pushes_keeps_nobody_waiting_and_is
         assert alice.statistics().gossip.refused_messages == 0
 
 
-async def test_a_reader_that_wakes_up_gets_what_was_queued() -> None:
+async def test_reader_that_resumes_receives_the_queued_frames() -> None:
     network = gb.MemoryNetwork()
     async with (
         linked_peers(1, network=network) as (alice,),
-        deaf_reader(network, dial="0") as reader,
+        stuck_reader(network, dial="0") as reader,
     ):
         await until(lambda: alice.entry_count == 2, "the large entries are here")
         await ask_for_bytes(reader, UNREAD_LIMIT_BYTES + 600_000)
@@ -286,19 +292,21 @@ async def test_a_reader_that_wakes_up_gets_what_was_queued() -> None:
             nursery.start_soon(reader._listen)
             await until(lambda: len(reader.heard_of(Pong)) > 0, "all of it has come")
             await reader.say(AllHeads((Head(alice.peer_id, 1, EntryId(receipt.entry_id), None),)))
-            await until(lambda: receipt.seen_by() == 1, "and it is heard again")
+            await until(lambda: receipt.seen_by() == 1, "its acknowledgement arrives")
             nursery.cancel_scope.cancel()
         answers = [news for news in reader.heard_of(News) if news.reply]
         assert sum(len(run) for news in answers for run in news.runs) > UNREAD_LIMIT_BYTES
         pushed = [news for news in reader.heard_of(News) if not news.reply and news.runs]
-        assert len(pushed) == 1, "our own entry, in its turn"
+        assert len(pushed) == 1, "the queued push of alice's entry"
 
 
 # ------------------------------------------------------------------ dialling and leaving
 
 
 @pytest.mark.parametrize("reads_after_s", [FAREWELL_S / 2, inf])
-async def test_last_words_wait_a_moment_for_a_reader_that_is_slow(reads_after_s: float) -> None:
+async def test_closing_waits_a_bounded_time_to_send_goodbye_to_a_slow_reader(
+    reads_after_s: float,
+) -> None:
     network = gb.MemoryNetwork()
 
     async def read_later() -> None:
@@ -311,7 +319,7 @@ async def test_last_words_wait_a_moment_for_a_reader_that_is_slow(reads_after_s:
     ):
         async with linked_peers(1, network=network) as (alice,):
             slow = Stranger(await endpoint.dial(b"0", None))
-            await leave_large_entries(slow)
+            await send_large_entries(slow)
             await until(lambda: alice.entry_count == 2, "the large entries are here")
             await ask_for_bytes(slow, UNREAD_LIMIT_BYTES + 200_000)
             nursery.start_soon(read_later)
@@ -323,7 +331,7 @@ async def test_last_words_wait_a_moment_for_a_reader_that_is_slow(reads_after_s:
     assert reads_after_s == inf or isinstance(slow.heard[-1], Goodbye)
 
 
-async def test_a_dial_that_nobody_answers_ends_and_is_tried_again() -> None:
+async def test_unanswered_dial_is_retried_without_leaking_tasks() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(2, network=network) as (alice, bob):
         network.partition(["silent"])
@@ -347,40 +355,40 @@ async def test_a_dial_that_nobody_answers_ends_and_is_tried_again() -> None:
 
 
 class Undecided(gb.MemoryStore):
-    """A store whose disk breaks: for a while it cannot tell what came of a write."""
+    """A store that cannot report the outcome of a write while ``broken`` is set."""
 
-    def __init__(self, *, stands: bool) -> None:
+    def __init__(self, *, is_persisted: bool) -> None:
         super().__init__()
-        self.stands = stands
-        """Whether the write that nobody can tell of is on the disk."""
+        self.is_persisted = is_persisted
+        """Whether the undecided write reaches the disk."""
         self.broken = False
 
     @asynccontextmanager
     async def open(self, genesis: gb.Genesis, peer_id: gb.PeerId) -> AsyncIterator[Any]:
         async with super().open(genesis, peer_id) as opened:
-            whole_write, whole_look = opened.write, opened.was_written
+            real_write, real_was_written = opened.write, opened.was_written
 
             async def write(*what: Any) -> None:
                 if not self.broken:
-                    return await whole_write(*what)
-                if self.stands:
-                    await whole_write(*what)
+                    return await real_write(*what)
+                if self.is_persisted:
+                    await real_write(*what)
                 raise WriteUndecided("the disk does not answer")
 
             async def was_written(entries: Sequence[Entry]) -> bool:
                 if self.broken:
                     raise WriteUndecided("the disk still does not answer")
-                return await whole_look(entries)
+                return await real_was_written(entries)
 
             opened.write, opened.was_written = write, was_written  # type: ignore[method-assign]
             yield opened
 
 
-@pytest.mark.parametrize("stands", [True, False])
-async def test_while_a_write_is_undecided_nothing_is_signed_and_its_outcome_holds(
-    stands: bool,
+@pytest.mark.parametrize("is_persisted", [True, False])
+async def test_undecided_write_blocks_signing_until_the_store_reports_its_outcome(
+    is_persisted: bool,
 ) -> None:
-    store = Undecided(stands=stands)
+    store = Undecided(is_persisted=is_persisted)
     async with linked_peers(2, stores=[store]) as (alice, bob):
         await alice.submit(limit(price=50))
         store.broken = True
@@ -388,22 +396,22 @@ async def test_while_a_write_is_undecided_nothing_is_signed_and_its_outcome_hold
             with pytest.raises(WriteUndecided, match="the disk"):
                 await alice.submit(limit(price=60))
             await trio.sleep(1)
-        assert alice.entry_count == bob.entry_count == 1, "nobody hears of it yet"
-        assert len(store) == 1 + stands
+        assert alice.entry_count == bob.entry_count == 1, "the entry is not sent yet"
+        assert len(store) == 1 + is_persisted
         store.broken = False
         await trio.sleep(2 * RETRY_S)
-        assert alice.entry_count == 1 + stands, "it counts exactly if it is there"
+        assert alice.entry_count == 1 + is_persisted, "the entry counts only if it was persisted"
         receipt = await alice.submit(limit(price=70))
-        assert receipt.command_id.seq == 1 + stands
+        assert receipt.command_id.seq == 1 + is_persisted
         with trio.fail_after(10):
             await gb.wait_until_equal([alice, bob])
         prices = [int(record.command.price) for record in bob.commands("ONE")]  # type: ignore[union-attr]
-        assert prices == ([50, 60, 70] if stands else [50, 70])
+        assert prices == ([50, 60, 70] if is_persisted else [50, 70])
         assert alice.proofs() == bob.proofs() == []
 
 
-async def test_a_peer_closes_while_a_write_is_undecided() -> None:
-    store = Undecided(stands=True)
+async def test_peer_closes_while_a_write_is_undecided() -> None:
+    store = Undecided(is_persisted=True)
     async with gb.open_peer(GENESIS, keypair(1), store=store) as alice:
         store.broken = True
         with pytest.raises(WriteUndecided):
@@ -412,12 +420,12 @@ async def test_a_peer_closes_while_a_write_is_undecided() -> None:
     assert trio.current_time() - before_s <= RETRY_S + 0.1
     store.broken = False
     async with gb.open_peer(GENESIS, keypair(1), store=store) as alice:
-        assert alice.entry_count == 1, "the next start has looked"
+        assert alice.entry_count == 1, "the restart finds the entry"
         assert (await alice.submit(limit())).command_id.seq == 1
 
 
 class Broken(gb.MemoryStore):
-    """A store with a bug: its writes raise what no store may raise."""
+    """A buggy store whose writes raise an unexpected exception."""
 
     @asynccontextmanager
     async def open(self, genesis: gb.Genesis, peer_id: gb.PeerId) -> AsyncIterator[Any]:
@@ -431,27 +439,27 @@ class Broken(gb.MemoryStore):
             yield opened
 
 
-async def test_a_bug_in_a_store_ends_the_peer_and_every_wait_for_it() -> None:
-    told: list[BaseException] = []
+async def test_unexpected_store_exception_closes_the_peer_and_fails_pending_submits() -> None:
+    errors: list[BaseException] = []
     with pytest.raises(BaseExceptionGroup) as raised:
         async with gb.open_peer(GENESIS, keypair(1), store=Broken()) as peer:
             with trio.CancelScope(shield=True):
                 try:
                     await peer.submit(limit())
-                except gb.WriteUndecided as error:  # nobody can say what the store has done
-                    told.append(error)
+                except gb.WriteUndecided as error:  # the outcome of the write is unknown
+                    errors.append(error)
             with pytest.raises(gb.PeerClosed):
                 await peer.submit(limit())
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(trio.sleep_forever)
     assert raised.value.split(ZeroDivisionError)[1] is None, "nothing else went wrong"
-    assert len(told) == 1
+    assert len(errors) == 1
 
 
-async def test_a_write_handed_over_after_one_that_fails_is_not_done_twice() -> None:
-    """Bob's entry waits for the disk behind our own, whose write fails; both come again."""
+async def test_write_queued_behind_a_failed_write_is_persisted_once() -> None:
+    """Bob's entry is queued behind Alice's, whose write fails. The protocol then requeues Bob's."""
 
-    async def submit_in_vain() -> None:
+    async def submit_and_fail() -> None:
         with pytest.raises(gb.WriteRolledBack):
             await alice.submit(limit())
 
@@ -459,7 +467,7 @@ async def test_a_write_handed_over_after_one_that_fails_is_not_done_twice() -> N
     async with linked_peers(2, stores=[store]) as (alice, bob), trio.open_nursery() as nursery:
         await trio.sleep(2)  # bob's address is written
         start_s = trio.current_time()
-        nursery.start_soon(submit_in_vain)
+        nursery.start_soon(submit_and_fail)
         await trio.sleep(0.1)
         await bob.submit(limit())
         store.failing = True
@@ -469,7 +477,7 @@ async def test_a_write_handed_over_after_one_that_fails_is_not_done_twice() -> N
         assert (alice.entry_count, len(store)) == (1, 1)
 
 
-async def test_entries_of_others_that_could_not_be_written_are_written_later() -> None:
+async def test_failed_writes_of_remote_entries_are_retried() -> None:
     store = gb.MemoryStore()
     async with linked_peers(2, stores=[store]) as (alice, bob):
         store.failing = True

@@ -1,4 +1,4 @@
-"""An order whose time is over has ended for all readers, even if nobody trades."""
+"""Order expiry is visible to all readers, even if nobody trades."""
 
 from __future__ import annotations
 
@@ -21,21 +21,21 @@ SEALED = gb.Genesis("ends", [gb.Market("ONE")], witnesses=[keypair(1).peer_id])
 OPEN = gb.Genesis("ends", [gb.Market("ONE")], witnesses=[])
 
 
-def quote(life_s: float, side: str = "buy", price: int = 10) -> gb.LimitOrder:
-    return gb.LimitOrder("ONE", side, price=price, quantity=3, expires=timedelta(seconds=life_s))  # type: ignore[arg-type]
+def quote(ttl_s: float, side: str = "buy", price: int = 10) -> gb.LimitOrder:
+    return gb.LimitOrder("ONE", side, price=price, quantity=3, expires=timedelta(seconds=ttl_s))  # type: ignore[arg-type]
 
 
-async def take(updates: gb.Subscription[gb.Update], seconds: float) -> list[gb.Update]:
-    """What is told in so many seconds."""
-    told: list[gb.Update] = []
+async def read_for(updates: gb.Subscription[gb.Update], seconds: float) -> list[gb.Update]:
+    """Return the updates that arrive within this many seconds."""
+    received: list[gb.Update] = []
     with trio.move_on_after(seconds):
         async for update in updates:
-            told += [update]
-    return told
+            received += [update]
+    return received
 
 
 @pytest.mark.parametrize("genesis", [SEALED, OPEN], ids=["witness", "no witness"])
-async def test_the_peer_says_by_its_clock_that_a_quote_has_ended(genesis: gb.Genesis) -> None:
+async def test_order_expires_by_the_local_clock_without_a_new_command(genesis: gb.Genesis) -> None:
     async with linked_peers(2, genesis=genesis) as (alice, bob):
         order_id = (await alice.submit(quote(1))).order_id
         await trio.sleep(0.9)
@@ -53,7 +53,7 @@ async def test_the_peer_says_by_its_clock_that_a_quote_has_ended(genesis: gb.Gen
         assert order is not None and order.final == bool(genesis.witnesses)
 
 
-async def test_cancelling_all_orders_includes_one_that_has_just_ended() -> None:
+async def test_cancel_orders_includes_an_expired_order_that_is_still_in_the_book() -> None:
     async with linked_peers(1, genesis=OPEN) as (peer,):
         receipt = await peer.submit(quote(1))
         await trio.sleep(1.5)
@@ -61,19 +61,19 @@ async def test_cancelling_all_orders_includes_one_that_has_just_ended() -> None:
         assert cancelled.order_id == receipt.order_id and not peer.book("ONE").orders
 
 
-async def test_a_reader_that_goes_on_after_a_restart_is_told_each_end_once() -> None:
-    """It stops before the end, behind it, and behind the command that takes the order off."""
+async def test_resumed_subscription_delivers_each_expiry_once() -> None:
+    """The reader stops before an expiry, after it, and after the command that removes the order."""
     async with linked_peers(1, genesis=SEALED) as (peer,):
         position, events = 0, list[gb.Event]()
 
         async def read() -> None:
             nonlocal position
             async with peer.subscribe("ONE", final=True, since=position) as updates:
-                for update in await take(updates, 0.5):
+                for update in await read_for(updates, 0.5):
                     events.extend(update.events)
                     position = update.final_position
 
-        order_ids = [(await peer.submit(quote(life_s))).order_id for life_s in (1, 1.2, 6)]
+        order_ids = [(await peer.submit(quote(ttl_s))).order_id for ttl_s in (1, 1.2, 6)]
         await read()
         assert position == 3 and ends_in(events) == []
         await trio.sleep(4)
@@ -92,14 +92,16 @@ async def test_a_reader_that_goes_on_after_a_restart_is_told_each_end_once() -> 
 
 
 @pytest.mark.parametrize("options", [{}, {"aggregate": Depth()}], ids=["updates", "aggregate"])
-async def test_nobody_waits_for_final_events_where_there_are_none(options: dict[str, Any]) -> None:
+async def test_final_subscription_without_witnesses_raises_no_finality(
+    options: dict[str, Any],
+) -> None:
     async with linked_peers(1, genesis=OPEN) as (peer,):
         with pytest.raises(gb.NoFinality, match="witnesses"):
             async with peer.subscribe("ONE", final=True, **options):
                 pass
 
 
-async def test_the_final_status_shows_an_expiry_that_an_empty_seal_made_final() -> None:
+async def test_final_status_shows_an_expiry_finalized_by_an_empty_seal() -> None:
     async with linked_peers(1, genesis=SEALED) as (peer,):
         receipt = (await peer.place(quote(1))).receipt
         await trio.sleep(5)

@@ -1,4 +1,4 @@
-"""The log lines of real peers, which no other peer can flood."""
+"""The log lines of running peers, and their rate limit."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ def lines(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
     return caplog
 
 
-def told(
+def records_of(
     lines: pytest.LogCaptureFixture, logger: str, own: gb.PeerId = ALICE
 ) -> list[logging.LogRecord]:
-    """The records of one of the library's loggers."""
+    """Return the records that a peer has written to one of the library's loggers."""
     return [
         record
         for record in lines.records
@@ -46,32 +46,34 @@ def messages(records: list[logging.LogRecord]) -> list[str]:
 
 
 @virtual_time
-async def test_one_reads_what_happened_to_a_peer(lines: pytest.LogCaptureFixture) -> None:
+async def test_opening_and_closing_are_logged(lines: pytest.LogCaptureFixture) -> None:
     async with linked_peers(1) as (alice,):
         await alice.submit(limit())
-    assert messages(told(lines, "peer")) == [
+    assert messages(records_of(lines, "peer")) == [
         f"{short(ALICE)} is open on {GENESIS.name!r} at 0, with 0 entries of 0 authors",
         f"{short(ALICE)} is closed, with 1 entry of 1 author",
     ]
 
 
 @virtual_time
-async def test_links_are_told_with_address_and_reason(lines: pytest.LogCaptureFixture) -> None:
+async def test_link_changes_are_logged_with_address_and_reason(
+    lines: pytest.LogCaptureFixture,
+) -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(1, network=network) as (alice,):
         async with at_address(network, 2, "bob", "0", alone=True):
             await until(lambda: alice.peers() == [BOB], "Bob is linked")
         await until(lambda: alice.peers() == [], "Bob has left")
-    up, down = told(lines, "links")
+    up, down = records_of(lines, "links")
     assert up.getMessage() == f"{short(BOB)} is linked (bob)"
     assert down.getMessage() == f"{short(BOB)} is no longer linked: it left (bob)"
     assert (up.__dict__["peer"], up.__dict__["address"]) == (short(BOB), "bob")
     assert (down.__dict__["reason"], up.levelname) == ("it left", "INFO")
-    assert not hasattr(up, "reason"), "what there is not is left out"
+    assert not hasattr(up, "reason"), "fields without a value are omitted"
 
 
 @virtual_time
-async def test_no_order_is_worth_a_line(lines: pytest.LogCaptureFixture) -> None:
+async def test_orders_are_not_logged(lines: pytest.LogCaptureFixture) -> None:
     lines.set_level(logging.DEBUG, "gossipbook")
     async with linked_peers(2) as (alice, bob):
         before = len(lines.records)
@@ -82,33 +84,33 @@ async def test_no_order_is_worth_a_line(lines: pytest.LogCaptureFixture) -> None
 
 
 @virtual_time
-async def test_a_connection_that_becomes_no_link_is_told_and_a_thousand_are_not_as_many_lines(
+async def test_refused_connections_are_logged_at_a_limited_rate(
     lines: pytest.LogCaptureFixture,
 ) -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(1, network=network):
-        async with stranger(network, 9, dial="0") as rude:
-            await rude.say(b"\xff garbage")
-            await until(lambda: rude.hung_up, "it lost its link")
+        async with stranger(network, 9, dial="0") as offender:
+            await offender.say(b"\xff garbage")
+            await until(lambda: offender.hung_up, "it lost its link")
         began_s = trio.current_time()
         for _ in range(1_000):
             async with stranger(network, 9, dial="0") as banned:
                 await until(lambda banned=banned: banned.hung_up, "it is banned")
         took_s = trio.current_time() - began_s
-        written = len(told(lines, "links"))
+        written = len(records_of(lines, "links"))
         assert LINES_AT_ONCE < written < LINES_AT_ONCE + 2 * (took_s + 1) * LINES_PER_S < 500
         await trio.sleep(30)
         async with stranger(network, 10, dial="0"):
             await trio.sleep(0.1)
-    up, down, refused, *others = messages(told(lines, "links"))
-    rude_id = short(keypair(9).peer_id)
-    assert up.startswith(f"{rude_id} is linked") and f"{rude_id} broke a rule" in down
-    assert refused.startswith(f"no link to {rude_id}: it broke a rule a short while")
+    up, down, refused, *others = messages(records_of(lines, "links"))
+    offender_id = short(keypair(9).peer_id)
+    assert up.startswith(f"{offender_id} is linked") and f"{offender_id} broke a rule" in down
+    assert refused.startswith(f"no link to {offender_id}: it broke a rule a short while")
     left_out = [int(line.split()[0]) for line in others if "left out" in line]
     assert sum(left_out) > 500
 
 
-def test_the_library_is_silent_by_itself() -> None:
+def test_library_prints_nothing_unless_logging_is_configured() -> None:
     program = (
         "import gossipbook as gb, trio\n"
         "genesis = gb.Genesis('quiet', [gb.Market('ONE')])\n"
@@ -138,34 +140,34 @@ def test_serious_events_are_warnings(
     event: gb.PeerEvent, level: str, lines: pytest.LogCaptureFixture
 ) -> None:
     EventLog(ALICE).event(event, None, 0.0)
-    (record,) = told(lines, "peer")
+    (record,) = records_of(lines, "peer")
     assert (record.levelname, record.getMessage()) == (level, str(event))
     json.loads(JsonLines().format(record))  # every field can be written
 
 
 @virtual_time
-async def test_a_fork_names_its_author(lines: pytest.LogCaptureFixture) -> None:
+async def test_fork_is_logged_with_its_author(lines: pytest.LogCaptureFixture) -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=3, seed=1)
     cluster.run_for(2)
     cluster.equivocate(2)
     cluster.run_for(10)
     (proof,) = cluster.peers[0].proofs()
     EventLog(ALICE).event(ForkProven(proof), None, 0.0)
-    (record,) = told(lines, "peer")
+    (record,) = records_of(lines, "peer")
     assert record.levelname == "WARNING"
     assert short(proof.author) in record.getMessage()
     assert record.__dict__["author"] == short(proof.author)
     assert record.__dict__["seq"] == proof.seq
     EventLog(proof.author).event(ForkProven(proof), None, 0.0)
-    (record,) = told(lines, "peer", own=proof.author)
+    (record,) = records_of(lines, "peer", own=proof.author)
     assert "YOUR KEY IS FORKED" in record.getMessage()
 
 
-def test_addresses_that_are_no_text_are_still_told(lines: pytest.LogCaptureFixture) -> None:
+def test_addresses_are_logged_even_if_not_valid_utf8(lines: pytest.LogCaptureFixture) -> None:
     log = EventLog(ALICE)
     log.event(PeerUp(BOB), b"\xff\xfe", 0.0)
     log.event(DialRefused("bob:7000", "another network"), None, 0.0)
-    assert messages(told(lines, "links")) == [
+    assert messages(records_of(lines, "links")) == [
         f"{short(BOB)} is linked (\ufffd\ufffd)",
         "no link: another network (bob:7000)",
     ]

@@ -1,4 +1,4 @@
-"""What our own orders traded: all of it, the newest, since a position, or for good."""
+"""``Peer.fills``: all fills, the newest, those after a position, and the final ones."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def network_of(checkpoint_every: int) -> gb.Genesis:
 
 
 async def sell(maker: gb.Peer, taker: gb.Peer, *lots: int) -> None:
-    """The maker sells so much to the taker, in a trade for each."""
+    """Make one trade from maker to taker for each of these quantities."""
     for quantity in lots:
         await maker.submit(limit("sell", 10, quantity))
         await gb.wait_until_equal([maker, taker])
@@ -35,7 +35,7 @@ def lots(fills: list[gb.Fill]) -> list[Decimal]:
     return [fill.quantity for fill in fills]
 
 
-async def test_fills_are_all_or_the_newest_or_those_behind_a_position() -> None:
+async def test_fills_can_be_filtered_by_count_position_and_finality() -> None:
     async with linked_peers(2, genesis=network_of(16_384)) as (alice, bob):
         await sell(alice, bob, 1, 2)
         await sell(bob, alice, 3)
@@ -48,14 +48,14 @@ async def test_fills_are_all_or_the_newest_or_those_behind_a_position() -> None:
         assert lots(alice.fills("ONE", since=position)) == [4, 5]
         assert lots(alice.fills("ONE", 1, since=position)) == [5]
         assert lots(alice.fills("ONE", 0)) == []
-        await alice.submit([limit("sell", 10, 6), limit("buy", 10, 6)])  # with herself
+        await alice.submit([limit("sell", 10, 6), limit("buy", 10, 6)])  # a self-trade
         assert lots(alice.fills("ONE", 3)) == [5, 6, 6]
         assert len(alice.fills("ONE", final=True)) < 7
         await trio.sleep(1)
         assert alice.fills("ONE", final=True) == alice.fills("ONE")
 
 
-async def test_fills_reach_back_over_a_checkpoint_and_say_when_they_do_not() -> None:
+async def test_fills_span_checkpoints_and_raise_once_pruned() -> None:
     async with linked_peers(1, genesis=network_of(20)) as (peer,):
         made = 0
         while not peer.replica.market("ONE").past:
@@ -78,8 +78,8 @@ async def test_fills_reach_back_over_a_checkpoint_and_say_when_they_do_not() -> 
             peer.fills("ONE", since=-1)
 
 
-async def test_a_fill_is_part_of_what_is_final() -> None:
-    """An order is final as it is shown, or it is not called so."""
+async def test_tentative_fill_makes_a_final_order_non_final() -> None:
+    """An order counts as final only if everything in its status is final."""
     async with linked_peers(2, genesis=network_of(16_384)) as (alice, bob):
         offer = await alice.submit(limit("sell", 10, 5))
         await alice.wait_until_final(offer)
@@ -90,7 +90,7 @@ async def test_a_fill_is_part_of_what_is_final() -> None:
         assert order is not None and order.filled == 2
         assert not order.final and not alice.is_final(offer)
         with trio.fail_after(0.1):
-            status = await alice.wait_until_final(offer)  # the order itself is
+            status = await alice.wait_until_final(offer)  # the placement is already final
         assert status is not None and (status.filled, status.final) == (0, True)
         await until(lambda: alice.is_final(offer), "the fill is final, too")
         order = alice.order(offer.order_id)

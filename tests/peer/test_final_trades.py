@@ -1,4 +1,4 @@
-"""What users learn of final trades: when to rely on one, and when to wait."""
+"""Waiting for finality: stalls, closing, and voided orders."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SEALED = gb.Genesis("sealed", [gb.Market("ONE")], witnesses=WITNESSES[:1])
 ALL_MUST_SIGN = gb.Genesis("sealed by three", [gb.Market("ONE")], witnesses=WITNESSES)
 
 
-async def test_without_witnesses_waiting_is_refused_with_the_remedy() -> None:
+async def test_wait_until_final_without_witnesses_raises_no_finality() -> None:
     async with linked_peers(1) as (peer,):
         receipt = await peer.submit(limit())
         with pytest.raises(gb.NoFinality, match=r"witnesses=\["):
@@ -27,7 +27,7 @@ async def test_without_witnesses_waiting_is_refused_with_the_remedy() -> None:
         assert peer.finality is None and not peer.is_final(receipt)
 
 
-async def test_too_few_witnesses_are_told_and_that_they_are_back() -> None:
+async def test_losing_and_regaining_a_quorum_emits_stalled_and_resumed() -> None:
     network = gb.MemoryNetwork()
     async with (
         linked_peers(3, genesis=ALL_MUST_SIGN, network=network) as (alice, *_),
@@ -47,7 +47,7 @@ async def test_too_few_witnesses_are_told_and_that_they_are_back() -> None:
         assert len(await told_so_far(events, gb.FinalityResumed)) == 1
 
 
-async def test_who_waits_is_told_when_the_peer_is_closed() -> None:
+async def test_wait_until_final_raises_peer_closed_when_the_peer_closes() -> None:
     async def wait(peer: gb.Peer, receipt: gb.Receipt) -> None:
         with pytest.raises(gb.PeerClosed):
             await peer.wait_until_final(receipt)
@@ -60,21 +60,21 @@ async def test_who_waits_is_told_when_the_peer_is_closed() -> None:
         await trio.testing.wait_all_tasks_blocked()
 
 
-async def test_an_order_on_a_branch_that_no_seal_took_is_void() -> None:
+async def test_order_on_the_unsealed_branch_of_a_fork_is_voided() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(1, genesis=SEALED, network=network) as (witness,):
         opening = partial(gb.open_peer, SEALED, keypair(7), alone=True)
         async with (
-            opening(transport=network.transport("one"), bootstrap=["0"]) as one,
-            opening(transport=network.transport("other")) as other,
+            opening(transport=network.transport("one"), bootstrap=["0"]) as original,
+            opening(transport=network.transport("other")) as clone,
         ):
-            await until(lambda: len(one.peers()) == 1, "one is linked")
-            await one.wait_until_final(await one.submit(limit("sell")))
-            void = await other.submit(limit("buy"))
-            other.join("0")
+            await until(lambda: len(original.peers()) == 1, "the original is linked")
+            await original.wait_until_final(await original.submit(limit("sell")))
+            void = await clone.submit(limit("buy"))
+            clone.join("0")
             with (
                 trio.fail_after(60),
                 pytest.raises(gb.OrderVoided, match="forked its log"),
             ):
-                await other.wait_until_final(void)
+                await clone.wait_until_final(void)
         assert [len(witness.trades("ONE")), len(witness.proofs())] == [0, 1]

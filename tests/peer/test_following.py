@@ -1,4 +1,4 @@
-"""A program with a database of its own follows a market through restarts."""
+"""Resuming subscriptions with ``since``, as a program that records a market to a database does."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ SEALED = gb.Genesis(
 
 @dataclass
 class Rows:
-    """A table into which a recorder inserts or replaces, and what it saves in one transaction."""
+    """A recorder's database: a table of upserted candles, and its saved aggregate and cursor."""
 
     candles: dict[int, Candle] = field(default_factory=dict)
     saved: tuple[bytes, int] | None = None
@@ -55,37 +55,41 @@ async def record(peer: gb.Peer, rows: Rows, *, saves: bool) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(8), first=2))
-async def test_a_recorder_never_overwrites_a_good_row(seed: int, tmp_path: Path) -> None:
+async def test_restarted_recorder_never_overwrites_a_candle_with_a_partial_one(
+    seed: int, tmp_path: Path
+) -> None:
     random, network = Random(seed), gb.MemoryNetwork()
-    going_on, beginning_anew, right = Rows(), Rows(), Rows()
+    resumed, from_scratch, expected = Rows(), Rows(), Rows()
     async with (
         linked_peers(1, genesis=SEALED, network=network) as (alice,),
         trio.open_nursery() as nursery,
     ):
-        nursery.start_soon(partial(record, alice, right, saves=False))
+        nursery.start_soon(partial(record, alice, expected, saves=False))
 
         async def trade_for_a_while() -> None:
             for _ in range(random.randint(5, 25)):
                 await alice.submit(limit(random.choice(["buy", "sell"]), random.randint(9, 11)))
                 await trio.sleep(random.choice([0.02, 0.1, 0.5]))
 
-        for life in range(12):
-            async with opening(network, tmp_path) as bob, trio.open_nursery() as life_of_bob:
-                life_of_bob.start_soon(partial(record, bob, going_on, saves=True))
-                life_of_bob.start_soon(partial(record, bob, beginning_anew, saves=False))
+        for run in range(12):
+            async with opening(network, tmp_path) as bob, trio.open_nursery() as bobs_tasks:
+                bobs_tasks.start_soon(partial(record, bob, resumed, saves=True))
+                bobs_tasks.start_soon(partial(record, bob, from_scratch, saves=False))
                 await trade_for_a_while()
-                if life == 11:
+                if run == 11:
                     await trio.sleep(5)
-                life_of_bob.cancel_scope.cancel()
-            if life < 11:
+                bobs_tasks.cancel_scope.cancel()
+            if run < 11:
                 await trio.sleep(random.choice([0, 1, 3]))
         nursery.cancel_scope.cancel()
-    assert going_on.candles == right.candles and len(right.candles) > 10
-    assert beginning_anew.candles.keys() <= right.candles.keys()
+    assert resumed.candles == expected.candles and len(expected.candles) > 10
+    assert from_scratch.candles.keys() <= expected.candles.keys()
 
 
-async def test_a_recorder_that_was_away_for_too_long_is_told_so(tmp_path: Path) -> None:
-    """At once, although its own peer still has the history that it knows."""
+async def test_resuming_an_aggregate_from_pruned_history_raises_history_forgotten(
+    tmp_path: Path,
+) -> None:
+    """The error comes immediately, although the recorder's own peer had not pruned anything yet."""
     network = gb.MemoryNetwork()
     async with linked_peers(1, genesis=SEALED, network=network) as (alice,):
         async with opening(network, tmp_path) as bob:
@@ -105,10 +109,10 @@ async def test_a_recorder_that_was_away_for_too_long_is_told_so(tmp_path: Path) 
         async with opening(network, tmp_path) as bob:
             since = bob.history("ONE").final_position
             async with bob.subscribe("ONE", aggregate=Positions(), final=True, since=since):
-                assert trio.current_time() > 10, "offline it goes on with what it has"
+                assert trio.current_time() > 10, "an offline peer resumes after the timeout"
 
 
-async def test_only_an_aggregate_of_final_events_goes_on() -> None:
+async def test_resuming_an_aggregate_requires_final() -> None:
     async with linked_peers(1, genesis=SEALED) as (alice,):
         with pytest.raises(gb.UsageError, match="final=True"):
             async with alice.subscribe("ONE", aggregate=Positions(), since=0):
@@ -119,7 +123,7 @@ def opening(network: gb.MemoryNetwork, folder: Path) -> AbstractAsyncContextMana
     return at_address(network, 2, "two", "0", genesis=SEALED, store=folder / "store")
 
 
-async def test_what_was_forgotten_is_a_named_error() -> None:
+async def test_since_a_pruned_position_raises_history_forgotten() -> None:
     async with linked_peers(1, genesis=SEALED) as (peer,):
         while not peer.replica.market("ONE").forgotten_count:
             await peer.wait_until_final(await peer.submit(limit()))
@@ -128,7 +132,7 @@ async def test_what_was_forgotten_is_a_named_error() -> None:
                 pass
 
 
-async def test_a_peer_that_is_not_so_far_yet_is_waited_for() -> None:
+async def test_since_a_future_position_waits_until_the_peer_reaches_it() -> None:
     async with linked_peers(1, genesis=SEALED) as (peer,), trio.open_nursery() as nursery:
         read = list[gb.Update]()
 
@@ -149,14 +153,14 @@ async def test_a_peer_that_is_not_so_far_yet_is_waited_for() -> None:
 @pytest.mark.parametrize(
     "wrong", [{"since": -1}, {"since": "7"}, {"since": 1, "history": False}], ids=str
 )
-async def test_what_does_not_go_with_it_is_refused(wrong: dict[str, object]) -> None:
+async def test_invalid_since_raises_usage_error(wrong: dict[str, object]) -> None:
     async with linked_peers(1, genesis=SEALED) as (peer,):
         with pytest.raises(gb.UsageError, match="final_position"):
             async with peer.subscribe("ONE", **wrong):  # type: ignore[call-overload]
                 pass
 
 
-async def test_without_witnesses_nothing_is_final_to_go_on_from() -> None:
+async def test_since_without_witnesses_raises_no_finality() -> None:
     async with linked_peers(1) as (peer,):
         with pytest.raises(gb.NoFinality):
             async with peer.subscribe("ONE", since=0):

@@ -1,4 +1,4 @@
-"""What a peer returns can be handed to another process, or copied, and is the same there."""
+"""The values that a peer returns can be pickled and copied without changing."""
 
 import copy
 import pickle
@@ -15,7 +15,7 @@ from gossipbook.market_data import Candles, Depth, Positions
 MARKETS = [gb.Market("TEA", "0.01", "0.1")]
 
 
-def check_handed_on(**values: Any) -> None:
+def check_round_trips(**values: Any) -> None:
     for name, value in values.items():
         assert value, f"there is nothing in {name}"
         assert pickle.loads(pickle.dumps(value)) == value, name
@@ -23,7 +23,7 @@ def check_handed_on(**values: Any) -> None:
 
 
 @virtual_time
-async def test_everything_that_a_peer_tells_can_be_pickled_and_copied() -> None:
+async def test_all_values_returned_by_a_peer_can_be_pickled_and_copied() -> None:
     keys = {name: keypair(number).peer_id for number, name in enumerate(("alice", "bob"), 1)}
     genesis = gb.Genesis("tea", MARKETS, keys)
     async with linked_peers(2, genesis=genesis) as (alice, bob), alice.events() as events:
@@ -37,7 +37,7 @@ async def test_everything_that_a_peer_tells_can_be_pickled_and_copied() -> None:
         await trio.sleep(1)
         history = alice.history("TEA")
         aggregates = Candles(timedelta(minutes=1)), Depth(), Positions()
-        check_handed_on(
+        check_round_trips(
             genesis=alice.genesis,
             book=alice.book("TEA"),
             depth=alice.depth("TEA"),
@@ -57,22 +57,22 @@ async def test_everything_that_a_peer_tells_can_be_pickled_and_copied() -> None:
             events=await told_so_far(events),
             market_data=[aggregate.feed(history) for aggregate in aggregates],
         )
-        for aggregate in aggregates:  # which go on where they were
+        for aggregate in aggregates:  # an unpickled aggregate resumes with the same state
             later = pickle.loads(pickle.dumps(aggregate))
-            for one in (later, aggregate):
+            for instance in (later, aggregate):
                 for event in reversed(history.events):
-                    one.take_back(event)
+                    instance.take_back(event)
             assert later.changes() == aggregate.changes() is not None
 
 
-def test_a_fork_proof_can_be_pickled_and_copied() -> None:
+def test_fork_proof_can_be_pickled_and_copied() -> None:
     cluster = gb.sim.Cluster(gb.Genesis("tea", MARKETS), peers=3, seed=1)
     cluster.equivocate(1)
     cluster.run_for(2)
-    check_handed_on(proofs=cluster.peers[0].proofs())
+    check_round_trips(proofs=cluster.peers[0].proofs())
 
 
-def test_a_book_equals_another_with_the_same_orders_and_history() -> None:
+def test_books_with_the_same_orders_and_history_are_equal() -> None:
     def book(*prices: int) -> gb.Book:
         cluster = gb.sim.Cluster(gb.Genesis("tea", MARKETS), peers=1, seed=1)
         for price in prices:

@@ -18,7 +18,7 @@ ONE, TWO, THREE, FOUR = HOMES
 
 
 @asynccontextmanager
-async def by_hand(group, *names):
+async def bare_endpoints(group, *names):
     """Yield open endpoints of members that run no peer."""
     async with AsyncExitStack() as stack:
         endpoints = {}
@@ -33,20 +33,20 @@ async def tunnel(endpoints, caller, target):
     return await endpoints[caller].open_tunnel(b"server", server, key)
 
 
-async def both_ends(endpoints, one, other):
+async def both_ends(endpoints, first, second):
     ends = {}
 
     async def open_end(caller, target):
         ends[caller] = await tunnel(endpoints, caller, target)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(open_end, one, other)
-        nursery.start_soon(open_end, other, one)
-    return ends[one], ends[other]
+        nursery.start_soon(open_end, first, second)
+        nursery.start_soon(open_end, second, first)
+    return ends[first], ends[second]
 
 
 async def start_server(group, **limits):
-    """Start a relay that takes all witnesses to be linked to it."""
+    """Start a relay that treats all witnesses as linked to it."""
     server = await group.start("server", config=gb.GossipConfig(**limits))
     server.running.tunnels.can_call = lambda _: True
     server._driver.junction._give = lambda _: None
@@ -68,10 +68,10 @@ async def seconds_to_carry(ends, size_bytes):
 
 
 @pytest.mark.parametrize(("caller", "target"), [(ONE, THREE), (THREE, ONE), (ONE, ONE)])
-async def test_only_two_witnesses_get_a_tunnel(caller, target):
+async def test_relay_refuses_a_tunnel_unless_it_joins_two_witnesses(caller, target):
     async with group_of(["server", *HOMES], [ONE, TWO]) as group:
         await start_server(group)
-        async with by_hand(group, caller) as endpoints:
+        async with bare_endpoints(group, caller) as endpoints:
             with trio.fail_after(1), pytest.raises(Unreachable):
                 await tunnel(endpoints, caller, target)
 
@@ -79,7 +79,7 @@ async def test_only_two_witnesses_get_a_tunnel(caller, target):
 async def test_relay_does_not_dial_a_witness_that_is_not_linked():
     async with group_of(["server", *HOMES], [ONE, TWO]) as group:
         await group.start("server")
-        async with by_hand(group, ONE, TWO) as endpoints:
+        async with bare_endpoints(group, ONE, TWO) as endpoints:
             with trio.fail_after(1), pytest.raises(Unreachable):
                 await tunnel(endpoints, ONE, TWO)
             with trio.move_on_after(10):
@@ -87,10 +87,10 @@ async def test_relay_does_not_dial_a_witness_that_is_not_linked():
                 raise AssertionError("the relay dialled")
 
 
-async def test_tunnels_are_limited_in_number_and_silent_ones_make_room():
+async def test_tunnel_count_is_limited_and_idle_tunnels_are_closed():
     async with group_of(["server", *HOMES], HOMES) as group:
         junction = await start_server(group, relay_tunnels=1)
-        async with by_hand(group, *HOMES) as endpoints:
+        async with bare_endpoints(group, *HOMES) as endpoints:
             first, _ = await both_ends(endpoints, ONE, TWO)
             with trio.fail_after(1), pytest.raises(Unreachable):
                 await tunnel(endpoints, THREE, FOUR)
@@ -104,16 +104,16 @@ async def test_tunnels_are_limited_in_number_and_silent_ones_make_room():
     ("limits", "expected_s"),
     [({"tunnel_bytes_per_s": 10_000}, 5), ({"relay_bytes_per_s": 10_000}, 10)],
 )
-async def test_bandwidth_is_limited_singly_and_together(limits, expected_s):
+async def test_bandwidth_is_limited_per_tunnel_and_in_total(limits, expected_s):
     async with group_of(["server", *HOMES], HOMES, latency_s=0.001) as group:
         junction = await start_server(group, **limits)
-        async with by_hand(group, *HOMES) as endpoints:
+        async with bare_endpoints(group, *HOMES) as endpoints:
             ends = [await both_ends(endpoints, ONE, TWO), await both_ends(endpoints, THREE, FOUR)]
             assert await seconds_to_carry(ends, 50_000) == pytest.approx(expected_s, abs=0.6)
             assert junction.relayed_bytes == 100_000
 
 
-async def test_tunnels_of_a_removed_witness_end():
+async def test_tunnels_of_a_removed_witness_are_closed():
     async with group_of(["server", *HOMES]) as group:
         server = await group.start("server")
         for home in HOMES:

@@ -19,7 +19,7 @@ ROUND = [limit("sell", 5), limit("buy", 5)] * 8
 
 
 async def trade(peer, rounds, pause_s=0):
-    """Return the trades of so many rounds, each of which ends with a checkpoint."""
+    """Trade for this many rounds, each of which ends with a checkpoint, and return the trades."""
     trades = []
     for _ in range(rounds):
         await peer.place(ROUND)
@@ -58,7 +58,7 @@ async def test_ledger_needs_witnesses_and_a_known_market():
             await peer.ledger("TWO")
 
 
-async def test_cursor_that_subscribe_has_forgotten_works_in_the_ledger():
+async def test_ledger_accepts_a_cursor_into_pruned_history():
     async with gb.open_peer(ALONE, KEY) as peer:
         await peer.place(ROUND[:2])
         cursor = peer.final_position("ONE")
@@ -128,7 +128,7 @@ async def test_place_returns_the_outcome_of_an_order_sealed_during_a_partition()
         assert (result.state, result.filled) == ("filled", 2)
 
 
-async def test_returning_member_learns_an_outcome_from_before_its_own_retention():
+async def test_returning_member_recovers_an_order_outcome_older_than_its_retention():
     network, options = gb.MemoryNetwork(), {"store": gb.MemoryStore(), "keep_trades": timedelta(0)}
     async with at_address(network, 1, "w", genesis=ALONE) as witness:
         async with at_address(network, 2, "m", "w", genesis=ALONE, **options) as member:

@@ -1,4 +1,4 @@
-"""Running peers follow a listing in-band: submits, waits and subscriptions do not notice."""
+"""Listing a market on running peers does not disturb submits, waits or subscriptions."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ async def list_market(peers: list[gb.Peer], market: gb.Market) -> None:
 
 
 @pytest.mark.long
-async def test_bots_and_readers_do_not_notice_that_a_market_is_listed() -> None:
-    told, waits = list[gb.CommandId](), list[float]()
+async def test_listing_does_not_interrupt_trading_or_subscriptions() -> None:
+    trade_ids, waits = list[gb.CommandId](), list[float]()
 
     async def trade(peer: gb.Peer) -> None:
         while trio.current_time() < 10:
@@ -39,7 +39,7 @@ async def test_bots_and_readers_do_not_notice_that_a_market_is_listed() -> None:
     async def read(peer: gb.Peer) -> None:
         async with peer.subscribe("TEA", final=True) as updates:
             async for update in updates:
-                told.extend(e.command_id for e in update.events if isinstance(e, gb.Trade))
+                trade_ids.extend(e.command_id for e in update.events if isinstance(e, gb.Trade))
 
     async with linked_peers(5, genesis=CLUB) as peers, trio.open_nursery() as nursery:
         nursery.start_soon(read, peers[4])
@@ -52,14 +52,16 @@ async def test_bots_and_readers_do_not_notice_that_a_market_is_listed() -> None:
         await trio.sleep(1)
         assert continued.genesis == peers[4].genesis != CLUB
         assert peers[0].genesis.markets == (TEA, SOL) and peers[0].names == CLUB.names
-        assert len(told) == len(set(told)) == peers[0].replica.trade_count() == len(waits)
+        assert len(trade_ids) == len(set(trade_ids)) == peers[0].replica.trade_count() == len(waits)
         assert max(waits) < 1
         assert (await peers[4].place(limit("sell", 25, market="SOL"))).state == "open"
         nursery.cancel_scope.cancel()
 
 
 @pytest.mark.long
-async def test_the_old_network_file_opens_the_store_where_it_is_now(tmp_path: Path) -> None:
+async def test_store_reopened_with_the_original_network_file_has_the_listed_markets(
+    tmp_path: Path,
+) -> None:
     stores = [tmp_path / f"{index}.db" for index in range(5)]
     async with linked_peers(5, genesis=CLUB, stores=stores) as peers:
         await peers[4].place(limit("sell", 5, market="TEA"))

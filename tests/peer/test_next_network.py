@@ -19,7 +19,7 @@ TEA, SOL = gb.Market("TEA"), gb.Market("SOL", "0.01")
 CLUB = gb.Genesis("club", [TEA], {f"p{n}": key for n, key in enumerate(IDS)}, witnesses=IDS[:4])
 
 
-async def test_a_network_that_lost_its_quorum_goes_on_with_last_words(tmp_path: Path) -> None:
+async def test_network_that_lost_its_quorum_is_continued_from_last_words(tmp_path: Path) -> None:
     stores = [tmp_path / f"{index}.db" for index in range(5)]
     async with linked_peers(5, genesis=CLUB, stores=stores) as peers:
         resting = await peers[4].place(limit("sell", 5, 10, market="TEA"), client_id=7)
@@ -28,14 +28,18 @@ async def test_a_network_that_lost_its_quorum_goes_on_with_last_words(tmp_path: 
         (trade,) = await peers[0].ledger("TEA")
     for index in (2, 3):
         stores[index].unlink()
-    word = gb.last_word(stores[1], KEYS[1])
-    assert gb.last_word(stores[1], KEYS[1]) == word
+    last_word = gb.last_word(stores[1], KEYS[1])
+    assert gb.last_word(stores[1], KEYS[1]) == last_word
     with pytest.raises(gb.UsageError, match="this is the key of"):
         gb.last_word(stores[1], KEYS[0])
     file = tmp_path / "next.network"
     terms = CLUB.changed(markets=[TEA, SOL])
-    following = gb.continue_network(stores[0], file, terms, [word])
-    assert gb.continue_network(stores[0], file, terms, [word]) == following == gb.Genesis.load(file)
+    following = gb.continue_network(stores[0], file, terms, [last_word])
+    assert (
+        gb.continue_network(stores[0], file, terms, [last_word])
+        == following
+        == gb.Genesis.load(file)
+    )
     async with linked_peers(5, genesis=following, stores=stores, alone=None) as peers:
         assert [peer.position("TEA") for peer in peers] == positions
         assert [await peer.ledger("TEA") for peer in peers] == [[trade]] * 5

@@ -1,4 +1,4 @@
-"""Several live peers in one line."""
+"""``open_peers``: several running peers on an in-memory network."""
 
 import pytest
 import trio
@@ -24,7 +24,7 @@ CLUB = gb.Genesis(
 
 @pytest.mark.long
 @pytest.mark.parametrize("count", [1, 2, 9, 25])
-async def test_they_are_linked_and_have_caught_up(count: int) -> None:
+async def test_opened_peers_are_linked_and_caught_up(count: int) -> None:
     async with open_peers(OPEN, count) as peers:
         assert len({peer.peer_id for peer in peers}) == count
         assert all(peer.caught_up for peer in peers)
@@ -39,16 +39,16 @@ async def test_they_are_linked_and_have_caught_up(count: int) -> None:
 
 
 @pytest.mark.trio(run=trio.run)
-async def test_they_run_in_real_time_too() -> None:
+async def test_opened_peers_trade_in_real_time() -> None:
     with trio.fail_after(30):
-        async with open_peers(OPEN, 2, witnesses=1) as (one, other):
-            await one.place(limit("sell"))
-            result = await other.place(limit("buy"))
+        async with open_peers(OPEN, 2, witnesses=1) as (seller, buyer):
+            await seller.place(limit("sell"))
+            result = await buyer.place(limit("buy"))
             assert result.state == "filled"
 
 
-async def test_peers_stand_in_for_members_and_witnesses() -> None:
-    """Whose secret keys a test does not have."""
+async def test_opened_peers_replace_the_members_and_witnesses_of_the_genesis() -> None:
+    """A test does not have the secret keys of the original members."""
     async with open_peers(CLUB, 4) as peers:
         genesis = peers[0].genesis
         ids = [peer.peer_id for peer in peers]
@@ -63,7 +63,7 @@ async def test_members_keep_their_names_if_other_witnesses_are_chosen() -> None:
         assert sorted(peers[0].names.values()) == ["alice", "bob", "carol"]
 
 
-async def test_with_the_members_keys_the_network_is_the_one_given() -> None:
+async def test_keypairs_of_members_leave_the_membership_unchanged() -> None:
     async with open_peers(CLUB, 2, keypairs=KEYS) as (alice, bob):
         assert alice.genesis is CLUB
         assert [alice.peer_id, bob.peer_id] == [key.peer_id for key in KEYS[:2]]
@@ -76,7 +76,7 @@ async def test_with_the_members_keys_the_network_is_the_one_given() -> None:
             pass
 
 
-async def test_the_network_can_be_split_and_joined_by_more() -> None:
+async def test_shared_network_can_be_extended_and_partitioned() -> None:
     network = gb.MemoryNetwork()
     async with (
         open_peers(OPEN, 3, network=network) as peers,
@@ -94,7 +94,7 @@ async def test_the_network_can_be_split_and_joined_by_more() -> None:
             await gb.wait_until_equal([*peers, *more])
 
 
-async def test_the_same_seed_gives_the_same_keys() -> None:
+async def test_same_seed_gives_the_same_keys() -> None:
     ids = []
     for seed in (1, 1, 2):
         async with open_peers(OPEN, 2, seed=seed) as peers:
@@ -102,7 +102,7 @@ async def test_the_same_seed_gives_the_same_keys() -> None:
     assert ids[0] == ids[1] != ids[2]
 
 
-async def test_options_are_for_every_peer_and_errors_come_out_as_they_are() -> None:
+async def test_options_apply_to_every_peer_and_exceptions_propagate_unwrapped() -> None:
     with pytest.raises(ZeroDivisionError):
         async with open_peers(OPEN, 2, config=gb.GossipConfig(link_target=1)) as peers:
             assert [len(peer.peers()) for peer in peers] == [1, 1]
@@ -111,16 +111,16 @@ async def test_options_are_for_every_peer_and_errors_come_out_as_they_are() -> N
         await peers[0].submit(limit())
 
 
-async def test_peers_that_cannot_find_each_other_are_an_error() -> None:
+async def test_peers_that_cannot_link_raise_not_converged() -> None:
     network = gb.MemoryNetwork()
     network.partition(["peer-0"])
-    with pytest.raises(gb.NotConverged, match=r"\[0, 0\] links, 1 are wanted"):
+    with pytest.raises(gb.NotConverged, match=r"\[0, 0\] links, 1 are required"):
         async with open_peers(OPEN, 2, network=network):
             pass
 
 
 @pytest.mark.parametrize(
-    ("arguments", "options", "says"),
+    ("arguments", "options", "message"),
     [
         ((OPEN, 0), {}, "1 or more"),
         ((OPEN, "3"), {}, "1 or more"),
@@ -131,7 +131,7 @@ async def test_peers_that_cannot_find_each_other_are_an_error() -> None:
         ((OPEN, 3), {"link": 0.1}, "give a gb.Link"),
     ],
 )
-async def test_what_cannot_be_is_refused(arguments, options, says) -> None:  # type: ignore[no-untyped-def]
-    with pytest.raises(gb.UsageError, match=says):
+async def test_invalid_arguments_raise_usage_error(arguments, options, message) -> None:  # type: ignore[no-untyped-def]
+    with pytest.raises(gb.UsageError, match=message):
         async with open_peers(*arguments, **options):
             pass

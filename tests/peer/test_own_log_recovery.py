@@ -83,23 +83,23 @@ async def first_start_after_continue(tmp_path):
         yield member, store
 
 
-async def test_receipts_waits_for_orders_that_are_signed_again_after_continue(tmp_path):
+async def test_receipts_waits_for_orders_that_are_signed_again_after_a_continuation(tmp_path):
     async with first_start_after_continue(tmp_path) as (member, _):
         assert len(await member.receipts(3)) == 1
 
 
-async def test_cancel_orders_waits_for_orders_that_are_signed_again_after_continue(tmp_path):
+async def test_cancel_orders_waits_for_orders_that_are_signed_again_after_a_continuation(tmp_path):
     async with first_start_after_continue(tmp_path) as (member, _):
         assert len(await member.cancel_orders()) == 3
 
 
-async def test_orders_is_complete_once_caught_up_after_continue(tmp_path):
+async def test_orders_is_complete_once_caught_up_after_a_continuation(tmp_path):
     async with first_start_after_continue(tmp_path) as (member, _):
         await member.wait_until_caught_up()
         assert len(member.orders()) == 3
 
 
-async def test_peer_with_a_full_disk_refuses_and_closes_after_continue(tmp_path):
+async def test_peer_with_a_full_disk_raises_and_can_close_after_a_continuation(tmp_path):
     with trio.fail_after(60):
         async with first_start_after_continue(tmp_path) as (member, store):
             store.failing = True
@@ -108,7 +108,7 @@ async def test_peer_with_a_full_disk_refuses_and_closes_after_continue(tmp_path)
                 await member.receipts(3)
 
 
-async def test_peer_with_a_full_disk_closes_at_a_listing():
+async def test_peer_with_a_full_disk_can_close_after_a_listing():
     genesis, store = GENESIS.changed(witnesses=[keypair(1).peer_id]), gb.MemoryStore()
     with trio.fail_after(60):
         async with linked_peers(2, genesis=genesis, stores=[None, store]) as (witness, _):

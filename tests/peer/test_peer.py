@@ -1,4 +1,4 @@
-"""The surface that applications use: open a peer, submit, subscribe, listen, close."""
+"""The public API of a peer: opening, submitting, events and closing."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def peer_alone(store: gb.Store | None = None) -> AbstractAsyncContextManager[gb.
 # ------------------------------------------------------------------ opening
 
 
-async def test_a_peer_says_who_and_where_it_is() -> None:
+async def test_peer_exposes_its_id_address_and_links() -> None:
     async with linked_peers(2) as (alice, bob):
         assert (alice.peer_id, alice.address) == (ALICE, "0")
         assert (bob.peer_id, bob.address) == (BOB, "1")
@@ -54,15 +54,13 @@ async def test_a_peer_says_who_and_where_it_is() -> None:
         ({"store": gb.MemoryStore(), "keep": "all"}, "SqliteStore"),
     ],
 )
-async def test_arguments_that_do_not_fit_are_refused(
-    arguments: dict[str, Any], message: str
-) -> None:
+async def test_invalid_arguments_raise_usage_error(arguments: dict[str, Any], message: str) -> None:
     with pytest.raises(gb.UsageError, match=message):
         async with gb.open_peer(**{"genesis": GENESIS, "keypair": keypair(1), **arguments}):
             pass
 
 
-async def test_only_members_open_a_closed_network_whose_members_never_change() -> None:
+async def test_non_member_cannot_open_a_peer_if_membership_is_fixed() -> None:
     async with gb.open_peer(NO_WITNESSES, keypair(1)) as member:
         await member.submit(limit())
     with pytest.raises(gb.NotAMember, match="not a member of 'club'"):
@@ -73,7 +71,7 @@ async def test_only_members_open_a_closed_network_whose_members_never_change() -
 # ------------------------------------------------------------------ submitting
 
 
-async def test_a_list_is_one_entry_and_its_receipts_name_command_order_and_entry() -> None:
+async def test_list_of_commands_is_one_entry_with_a_receipt_for_each() -> None:
     async with peer_alone() as peer:
         first = gb.OrderId("ONE", ALICE, 0, 0)
         listed = limit("sell", 100), limit("buy", 90, market="TWO"), gb.CancelOrder(first)
@@ -92,7 +90,7 @@ async def test_a_list_is_one_entry_and_its_receipts_name_command_order_and_entry
         assert status is not None and (status.state, status.reason) == ("cancelled", "requested")
 
 
-async def test_nobody_hears_of_an_order_before_the_store_has_it() -> None:
+async def test_order_is_neither_applied_nor_sent_before_it_is_durable() -> None:
     store = gb.MemoryStore()
     async with linked_peers(2, stores=[store]) as peers, trio.open_nursery() as nursery:
         store.write_s = 20
@@ -111,7 +109,7 @@ async def test_nobody_hears_of_an_order_before_the_store_has_it() -> None:
         ([limit()] * 257, gb.InvalidCommand),
     ],
 )
-async def test_what_no_book_could_make_right_is_refused_at_once(
+async def test_invalid_command_raises_and_submits_nothing(
     command: Any, error: type[Exception]
 ) -> None:
     store = gb.MemoryStore()
@@ -122,7 +120,7 @@ async def test_what_no_book_could_make_right_is_refused_at_once(
 
 
 async def check_nothing_submitted(peer: gb.Peer, store: gb.MemoryStore) -> None:
-    """Neither now nor with the next entry."""
+    """Check that nothing was submitted, and that nothing leaks into the next entry."""
     await trio.sleep(1)
     assert len(store) == peer.entry_count == peer.statistics().queued_submits == 0
     receipt = await peer.submit(limit())
@@ -130,10 +128,10 @@ async def check_nothing_submitted(peer: gb.Peer, store: gb.MemoryStore) -> None:
     assert len(peer.commands("ONE")) == len(store) == 1
 
 
-async def test_a_store_that_fails_is_told_to_every_submit_and_leaves_the_number_free() -> None:
+async def test_failed_write_raises_in_every_submit_and_uses_no_sequence_number() -> None:
     store = gb.MemoryStore(write_s=0.05)
 
-    async def submit_in_vain() -> None:
+    async def submit_and_fail() -> None:
         with pytest.raises(gb.WriteRolledBack, match=r"nothing was sent.*failing = False"):
             await peer.submit(limit())
 
@@ -141,7 +139,7 @@ async def test_a_store_that_fails_is_told_to_every_submit_and_leaves_the_number_
         store.failing = True
         async with trio.open_nursery() as nursery:
             for _ in range(3):  # one is written; the others share the next entry
-                nursery.start_soon(submit_in_vain)
+                nursery.start_soon(submit_and_fail)
         store.failing = False
         await check_nothing_submitted(peer, store)
 
@@ -149,7 +147,7 @@ async def test_a_store_that_fails_is_told_to_every_submit_and_leaves_the_number_
 # ------------------------------------------------------------------ closing
 
 
-async def test_a_closed_peer_takes_nothing_and_can_still_be_read() -> None:
+async def test_closed_peer_refuses_submits_but_can_be_read() -> None:
     async with peer_alone() as peer:
         receipt = await peer.submit(limit(price=77))
         open_book, root = peer.book("ONE"), peer.root
@@ -176,7 +174,7 @@ class BodyFailed(Exception):
 @pytest.mark.parametrize(
     "failure", [BodyFailed("as it was"), KeyboardInterrupt(), ExceptionGroup("", [BodyFailed()])]
 )
-async def test_an_exception_in_the_body_arrives_as_itself(failure: BaseException) -> None:
+async def test_exception_in_the_body_propagates_unwrapped(failure: BaseException) -> None:
     with pytest.raises(type(failure)) as raised:
         async with at_address(gb.MemoryNetwork(), 1, "a"):
             raise failure
@@ -184,7 +182,7 @@ async def test_an_exception_in_the_body_arrives_as_itself(failure: BaseException
     assert not isinstance(failure.__cause__, BaseExceptionGroup)
 
 
-async def test_a_cancelled_body_may_cancel_its_orders_at_every_peer() -> None:
+async def test_cancelled_body_can_cancel_its_orders_in_a_shielded_scope() -> None:
     network = gb.MemoryNetwork()
     async with at_address(network, 2, "b", alone=True) as bob:
         with trio.move_on_after(1):
@@ -195,13 +193,13 @@ async def test_a_cancelled_body_may_cancel_its_orders_at_every_peer() -> None:
                 finally:
                     with trio.CancelScope(shield=True):
                         receipt = await alice.submit(gb.CancelOrder(order.order_id))
-                        await until(lambda: receipt.seen_by() == 1, "bob knows")
+                        await until(lambda: receipt.seen_by() == 1, "bob has the cancel")
         status = bob.order(order.order_id)
         assert status is not None and status.state == "cancelled"
 
 
-async def test_submits_that_wait_when_the_peer_closes_are_answered() -> None:
-    """One is being written: it is in the store. Others wait for a confirmation: refused."""
+async def test_pending_submits_are_answered_when_the_peer_closes() -> None:
+    """A submit that is being written succeeds. One that awaits the double-sign check fails."""
     store, network = gb.MemoryStore(write_s=2), gb.MemoryNetwork()
     outcomes: dict[str, Any] = {}
 
@@ -225,7 +223,7 @@ async def test_submits_that_wait_when_the_peer_closes_are_answered() -> None:
     assert unconfirmed.entry_count == 0
 
 
-async def test_a_peer_that_leaves_hands_on_its_last_order_and_is_not_dialled_again() -> None:
+async def test_orderly_close_sends_the_last_order_and_stops_redials() -> None:
     network = gb.MemoryNetwork(link=gb.Link(latency=(0.02, 0.05)))
     async with linked_peers(2, network=network) as (bob, carol), bob.events() as events:
         async with at_address(network, 7, "a", "0") as alice:
@@ -233,7 +231,7 @@ async def test_a_peer_that_leaves_hands_on_its_last_order_and_is_not_dialled_aga
             receipt = await alice.submit(limit())
             left_s = trio.current_time()
         assert trio.current_time() - left_s < 1.5
-        await until(lambda: alice.peer_id not in bob.peers() + carol.peers(), "both have heard")
+        await until(lambda: alice.peer_id not in bob.peers() + carol.peers(), "both are unlinked")
         assert bob.order(receipt.order_id) is not None
         connections = network.counters.connections
         assert await told_so_far(events, gb.PeerDown) == [gb.PeerDown(alice.peer_id, "it left")]
@@ -244,7 +242,7 @@ async def test_a_peer_that_leaves_hands_on_its_last_order_and_is_not_dialled_aga
         assert network.counters.connections == connections
 
 
-async def test_a_peer_that_is_torn_down_says_nothing_and_is_dialled_again() -> None:
+async def test_aborted_peer_sends_no_goodbye_and_is_redialled() -> None:
     network = gb.MemoryNetwork()
     async with (
         at_address(network, 2, "b", "a", alone=True) as bob,
@@ -265,12 +263,12 @@ async def test_a_peer_that_is_torn_down_says_nothing_and_is_dialled_again() -> N
 # ------------------------------------------------------------------ events
 
 
-async def test_peers_that_come_and_are_cut_off_are_told() -> None:
+async def test_partition_and_heal_emit_peer_down_and_peer_up() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(2, network=network) as (alice, bob), alice.events() as events:
-        assert await told_so_far(events, gb.PeerUp) == [gb.PeerUp(BOB)], "a link that stands"
+        assert await told_so_far(events, gb.PeerUp) == [gb.PeerUp(BOB)], "the existing link"
         network.partition(["1"])
-        await until(lambda: alice.peers() == bob.peers() == [], "given up")
+        await until(lambda: alice.peers() == bob.peers() == [], "the link is closed")
         (down,) = await told_so_far(events, gb.PeerDown)
         assert down == gb.PeerDown(BOB, "it has been silent for too long")
         network.heal()
@@ -278,7 +276,7 @@ async def test_peers_that_come_and_are_cut_off_are_told() -> None:
         assert await told_so_far(events, gb.PeerUp) == [gb.PeerUp(BOB)]
 
 
-async def test_another_network_at_an_address_is_told_once_until_the_right_peer_was_there() -> None:
+async def test_dial_refused_is_emitted_once_until_a_dial_to_that_address_succeeds() -> None:
     network = gb.MemoryNetwork()
     elsewhere = gb.Genesis("elsewhere", GENESIS.markets)
     async with at_address(network, 1, "a", "b", alone=True) as alice, alice.events() as events:
@@ -286,18 +284,22 @@ async def test_another_network_at_an_address_is_told_once_until_the_right_peer_w
             async with at_address(network, 2, "b", genesis=genesis) as there:
                 await trio.sleep(70)
                 assert alice.peers() == ([BOB] if genesis is GENESIS else [])
-                async with alice.events() as late, there.events() as told_there:
+                async with alice.events() as late, there.events() as remote_events:
                     first = (await told_so_far(late))[0]
-                    assert genesis is GENESIS or await told_so_far(told_there) == []
-        told = await told_so_far(events)
+                    assert genesis is GENESIS or await told_so_far(remote_events) == []
+        received = await told_so_far(events)
         linked = [gb.PeerUp, gb.CaughtUp, gb.PeerDown, gb.FellBehind]
-        assert [type(event) for event in told] == [gb.DialRefused, *linked, gb.DialRefused]
-        assert told[0] == told[-1] == first, "a refusal is told to late readers, too"
+        assert [type(event) for event in received] == [gb.DialRefused, *linked, gb.DialRefused]
+        assert received[0] == received[-1] == first, (
+            "a refusal is also delivered to late subscribers"
+        )
         assert first.address == "b"
-        assert all(one.network_id.hex()[:16] in first.reason for one in (GENESIS, elsewhere))
+        assert all(
+            genesis.network_id.hex()[:16] in first.reason for genesis in (GENESIS, elsewhere)
+        )
 
 
-async def test_a_non_member_is_refused_by_both_sides() -> None:
+async def test_link_to_a_non_member_is_refused_in_both_directions() -> None:
     network = gb.MemoryNetwork()
     async with (
         network.transport("b").open(NO_WITNESSES, keypair(3)) as outsider,
@@ -312,7 +314,7 @@ async def test_a_non_member_is_refused_by_both_sides() -> None:
         assert alice.peers() == []
 
 
-async def test_whoever_answers_where_we_dial_may_have_been_admitted_but_reads_no_orders() -> None:
+async def test_dialled_non_member_receives_no_orders() -> None:
     network = gb.MemoryNetwork()
     async with (
         network.transport("b").open(MEMBERS_ONLY, keypair(3)) as outsider,
@@ -322,51 +324,51 @@ async def test_whoever_answers_where_we_dial_may_have_been_admitted_but_reads_no
             await outsider.dial(b"a", None)
         connection = await outsider.accept()
         await alice.submit(limit())
-        heard: list[bytes] = []
+        frames: list[bytes] = []
         with trio.move_on_after(10), contextlib.suppress(gb.errors.ConnectionLost):
             while True:
-                heard += await connection.receive()
-        kinds = {type(decode_message(frame, max_size=len(frame))).__name__ for frame in heard}
+                frames += await connection.receive()
+        kinds = {type(decode_message(frame, max_size=len(frame))).__name__ for frame in frames}
         assert kinds and "News" not in kinds
-        assert alice.peers() == [], "it had nothing to tell, and is parted with"
+        assert alice.peers() == [], "it proved no admission and was disconnected"
 
 
 # ------------------------------------------------------------------ waiting, and time
 
 
-async def test_waiting_for_equal_peers_ends_once_all_of_them_are_closed() -> None:
+async def test_wait_until_equal_raises_once_all_peers_are_closed() -> None:
     async with peer_alone() as alice:
         async with gb.open_peer(GENESIS, keypair(2)) as bob:
             await alice.submit(limit())
             with trio.testing.assert_checkpoints():
                 await gb.wait_until_equal(iter([alice]))
         await gb.wait_until_equal([])
-        with trio.move_on_after(60) as waiting:  # alice may still hear something
+        with trio.move_on_after(60) as waiting:  # alice is still open
             await gb.wait_until_equal([alice, bob])
         assert waiting.cancelled_caught
-    with pytest.raises(gb.PeerClosed, match="do not hold the same"):
+    with pytest.raises(gb.PeerClosed, match="closed before their entries and books converged"):
         await gb.wait_until_equal([alice, bob])
 
 
 @real_time
-async def test_in_real_time_entries_are_dated_by_the_machines_clock() -> None:
+async def test_entries_are_timestamped_by_the_system_clock_in_real_time() -> None:
     async with peer_alone() as peer:
         await peer.submit(limit())
         (entry,) = peer.replica.merged_entries()
         assert (entry.hlc >> 16) / 1000 == pytest.approx(time.time(), abs=1)
 
 
-async def test_an_address_that_was_joined_is_dialled_for_ever() -> None:
-    """As a bootstrap address: whoever comes there, after however long."""
+async def test_joined_address_is_redialled_indefinitely() -> None:
+    """Like a bootstrap address, it is never dropped, however long it stays unreachable."""
     network = gb.MemoryNetwork()
-    async with at_address(network, 1, "alice", alone=True) as one:
-        one.join("bob")
+    async with at_address(network, 1, "alice", alone=True) as alice:
+        alice.join("bob")
         await trio.sleep(900)
         async with at_address(network, 2, "bob"):
-            await until(lambda: one.peers() == [BOB], "and still tried", within_s=60)
+            await until(lambda: alice.peers() == [BOB], "the address is still dialled", within_s=60)
 
 
-async def test_a_wait_to_catch_up_ends_when_the_peer_is_closed() -> None:
+async def test_wait_until_caught_up_raises_when_the_peer_closes() -> None:
     async def wait(peer: gb.Peer) -> None:
         with pytest.raises(gb.PeerClosed):
             await peer.wait_until_caught_up()

@@ -1,4 +1,4 @@
-"""One call that places an order and says what became of it."""
+"""``Peer.place``: submitting an order and waiting for its final result."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SEALED = gb.Genesis("placing", [TEA], witnesses=WITNESSES[:1])
 ALL_MUST_SIGN = gb.Genesis("placing by three", [TEA], witnesses=WITNESSES)
 
 
-async def test_the_result_says_what_was_traded_at_which_price_and_what_rests() -> None:
+async def test_result_has_fills_average_price_and_remaining_quantity() -> None:
     async with linked_peers(2, genesis=SEALED) as (alice, bob):
         offers = [gb.LimitOrder("ONE", "sell", price=p, quantity=2) for p in ("9.90", "10.00")]
         for offered in await alice.place(offers):
@@ -38,7 +38,7 @@ async def test_the_result_says_what_was_traded_at_which_price_and_what_rests() -
         assert pickle.loads(pickle.dumps(result)) == result
 
 
-async def test_what_the_book_refuses_is_a_result_with_a_reason() -> None:
+async def test_rejected_order_returns_a_result_with_the_reason() -> None:
     async with linked_peers(1, genesis=SEALED) as (peer,):
         await peer.place(limit("sell"))
         refused = await peer.place(
@@ -51,7 +51,7 @@ async def test_what_the_book_refuses_is_a_result_with_a_reason() -> None:
         assert await peer.wait_until_final(await peer.submit(gb.CancelOrder(nowhere))) is None
 
 
-async def test_what_cannot_be_final_is_not_placed() -> None:
+async def test_place_refuses_cancels_and_networks_without_witnesses() -> None:
     async with linked_peers(1) as (peer,):
         with pytest.raises(gb.NoFinality, match="witnesses"):
             await peer.place(limit())
@@ -63,7 +63,7 @@ async def test_what_cannot_be_final_is_not_placed() -> None:
         assert peer.entry_count == 1
 
 
-async def test_after_a_timeout_the_order_stands_and_can_be_found() -> None:
+async def test_order_survives_a_timeout_and_is_found_by_client_id() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(3, genesis=ALL_MUST_SIGN, network=network) as (alice, *_):
         network.partition(["2"])
@@ -78,7 +78,7 @@ async def test_after_a_timeout_the_order_stands_and_can_be_found() -> None:
         assert again.receipt == receipt and again.state == "open" and alice.entry_count == 1
 
 
-async def test_results_wait_for_a_paced_replay(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_results_wait_for_a_rate_limited_replay(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gossipbook.replica.market.REPLAY_COST_US", 20_000)
     network = gb.MemoryNetwork(link=gb.Link((0.01, 0.05)))
     settings = gb.ReplicaSettings(free_undo=0)
@@ -98,7 +98,7 @@ async def test_results_wait_for_a_paced_replay(monkeypatch: pytest.MonkeyPatch) 
     assert [(result.state, result.order.final) for result in results] == [("open", True)] * 24
 
 
-async def test_reading_a_final_result_undoes_no_tentative_orders() -> None:
+async def test_reading_a_final_result_rolls_back_no_tentative_orders() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(3, genesis=ALL_MUST_SIGN, network=network) as (alice, bob, _):
         offer = await alice.place(gb.LimitOrder("ONE", "sell", price=10, quantity=5))
@@ -111,7 +111,9 @@ async def test_reading_a_final_result_undoes_no_tentative_orders() -> None:
         assert alice.statistics().undone_commands == undone
 
 
-async def test_result_is_right_if_the_peer_closes_during_a_paced_replay(monkeypatch) -> None:
+async def test_result_is_correct_if_the_peer_closes_during_a_rate_limited_replay(
+    monkeypatch,
+) -> None:
     monkeypatch.setattr(
         "gossipbook.replica.market.MarketReplica.earliest_settle_us", lambda _: 10**8
     )

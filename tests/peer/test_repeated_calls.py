@@ -1,4 +1,4 @@
-"""Calls with an id of one's own: safe to repeat, whatever became of the first try."""
+"""Idempotency: a call with a ``client_id`` can be retried, whatever the first attempt did."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SEALED = gb.Genesis(
 )
 
 
-async def test_a_call_that_is_repeated_places_nothing_and_returns_its_first_receipts() -> None:
+async def test_retried_call_places_nothing_and_returns_the_original_receipts() -> None:
     async with gb.open_peer(SEALED, keypair(1)) as peer:
         first = await peer.submit([limit("sell"), limit("buy", 50)], client_id=5)
         other = await peer.submit(limit("buy", 51), client_id=6)
@@ -30,7 +30,7 @@ async def test_a_call_that_is_repeated_places_nothing_and_returns_its_first_rece
         assert await peer.receipts(7) == [], "never submitted"
 
 
-async def test_an_id_stands_for_its_commands_for_good() -> None:
+async def test_client_id_cannot_be_reused_for_other_commands() -> None:
     async with gb.open_peer(SEALED, keypair(1)) as peer:
         await peer.submit(limit("buy", 50), client_id=1)
         for other in (limit("buy", 51), [limit("buy", 50)] * 2):
@@ -40,7 +40,7 @@ async def test_an_id_stands_for_its_commands_for_good() -> None:
 
 
 @pytest.mark.parametrize("client_id", [0, -1, 1.5, "7", True, 1 << 63])
-async def test_what_is_no_id_is_refused_with_an_example(client_id: object) -> None:
+async def test_invalid_client_id_raises_with_an_example(client_id: object) -> None:
     async with gb.open_peer(SEALED, keypair(1)) as peer:
         for call in (peer.submit(limit(), client_id=client_id), peer.receipts(client_id)):  # type: ignore[arg-type, call-overload]
             with pytest.raises(gb.UsageError, match="time_ns"):
@@ -48,14 +48,14 @@ async def test_what_is_no_id_is_refused_with_an_example(client_id: object) -> No
         assert peer.entry_count == 0
 
 
-async def trade_until_forgotten(peer: gb.Peer, seq: int) -> None:
-    """Trade until the peer has dropped its entry with this number."""
+async def trade_until_pruned(peer: gb.Peer, seq: int) -> None:
+    """Trade until the peer has pruned its own entry with this sequence number."""
     while peer.replica.logs[peer.peer_id].first <= seq:
         receipts = await peer.submit([limit("sell", 100), limit("buy", 100)])
         await peer.wait_until_final(receipts[-1])
 
 
-async def test_a_checkpoint_remembers_calls_of_which_an_order_rests_and_the_latest(
+async def test_checkpoint_retains_the_latest_call_and_calls_with_resting_orders(
     tmp_path: Path,
 ) -> None:
     pair, alone = [limit("buy", 1), limit("buy", 2)], limit("buy", 3)
@@ -66,14 +66,16 @@ async def test_a_checkpoint_remembers_calls_of_which_an_order_rests_and_the_late
         gone = await peer.submit(alone, client_id=3)
         await peer.submit([gb.CancelOrder(gone.order_id), gb.CancelOrder(first[0].order_id)])
         last = await peer.submit(latest, client_id=9)
-        await trade_until_forgotten(peer, last.command_id.seq)
+        await trade_until_pruned(peer, last.command_id.seq)
         count = peer.entry_count
     async with gb.open_peer(SEALED, keypair(1), store=store) as peer:
         again = await peer.submit(pair, client_id=2)
-        assert [one.command_id for one in again] == [one.command_id for one in first]
+        assert [receipt.command_id for receipt in again] == [
+            receipt.command_id for receipt in first
+        ]
         assert all(peer.is_final(receipt) for receipt in again)
         known = await peer.receipts(2)
-        assert [one.order_id for one in known] == [one.order_id for one in first]
+        assert [receipt.order_id for receipt in known] == [receipt.order_id for receipt in first]
         assert (await peer.submit(latest, client_id=9)).command_id == last.command_id
         for client_id in (1, 3, 8):
             with pytest.raises(gb.ClientIdTooOld, match="begins after 9"):
@@ -84,7 +86,7 @@ async def test_a_checkpoint_remembers_calls_of_which_an_order_rests_and_the_late
 
 
 @pytest.mark.parametrize("price", [1, 100], ids=["rests", "was filled"])
-async def test_an_id_stands_for_its_market_after_a_checkpoint(price: int) -> None:
+async def test_client_id_cannot_be_reused_in_another_market_after_a_checkpoint(price: int) -> None:
     genesis = gb.Genesis(
         "two",
         [gb.Market("ONE"), gb.Market("TWO")],
@@ -93,14 +95,14 @@ async def test_an_id_stands_for_its_market_after_a_checkpoint(price: int) -> Non
     )
     async with gb.open_peer(genesis, keypair(1)) as peer:
         first = await peer.submit(limit("buy", price), client_id=1)
-        await trade_until_forgotten(peer, first.command_id.seq)
+        await trade_until_pruned(peer, first.command_id.seq)
         elsewhere = gb.LimitOrder("TWO", "buy", price=price, quantity=1)
         with pytest.raises(gb.UsageError, match="client_id=1 stands for other commands"):
             await peer.submit(elsewhere, client_id=1)
         assert (await peer.submit(limit("buy", price), client_id=1)).order_id == first.order_id
 
 
-async def test_a_call_is_not_denied_because_its_order_is_forgotten() -> None:
+async def test_receipts_of_a_pruned_call_raises_instead_of_returning_nothing() -> None:
     network, key = gb.MemoryNetwork(), keypair(2)
     order = gb.LimitOrder("ONE", "sell", price=900, quantity=1, time_in_force="ioc")
 

@@ -1,4 +1,4 @@
-"""Readers at their own pace: in order, without gaps, bounded, none at the cost of the others."""
+"""Subscriptions: ordered, gapless, bounded, and isolated from other readers."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from gossipbook.peer.subscriptions import Subscription
 pytestmark = virtual_time
 
 
-async def test_reading_lets_others_run_even_where_much_waits() -> None:
-    """A reader with a full buffer is a loop without a pause otherwise."""
+async def test_every_read_yields_to_the_scheduler() -> None:
+    """Otherwise a reader with a full buffer would starve other tasks."""
     subscription = Subscription(1, range(3))
     for item in (0, 1, 2):
         with trio.testing.assert_checkpoints():
@@ -32,8 +32,8 @@ async def test_reading_lets_others_run_even_where_much_waits() -> None:
         await anext(subscription)
 
 
-async def test_a_cancelled_reader_loses_nothing() -> None:
-    """Cancelled after each step of waiting in turn, while items come in."""
+async def test_cancelled_read_loses_no_items() -> None:
+    """The read is cancelled at each of its steps in turn, while items are published."""
     subscription: Subscription[int] = Subscription(100, [])
     read: list[int] = []
     cancelled = 0
@@ -56,10 +56,10 @@ async def test_a_cancelled_reader_loses_nothing() -> None:
     buffer=st.integers(1, 4),
     moves=st.lists(st.sampled_from(["publish", "read"]), max_size=40),
 )
-async def test_a_reader_sees_a_prefix_and_lags_only_where_the_buffer_was_full(
+async def test_reader_gets_a_prefix_and_lags_only_if_the_buffer_overflowed(
     snapshot: int, buffer: int, moves: list[str]
 ) -> None:
-    """Against a list and two counters."""
+    """The reference model is a list and two counters."""
     numbers = itertools.count(snapshot)
     subscription = Subscription(buffer, range(snapshot))
     read: list[int] = []
@@ -81,22 +81,22 @@ async def test_a_reader_sees_a_prefix_and_lags_only_where_the_buffer_was_full(
 # ------------------------------------------------------------------ readers of a peer
 
 
-async def test_the_snapshot_is_what_stood_before_the_body_ran() -> None:
+async def test_snapshot_is_taken_before_the_body_runs() -> None:
     async with gb.open_peer(GENESIS, keypair(1)) as peer:
         before = await peer.submit([limit("sell", 100, 2), limit("buy", 100, 1)])
         async with peer.subscribe() as updates:
             later = await peer.submit(limit("buy", 100, 1))
-            one, two = await anext(updates), await anext(updates)
-            assert (one.market, one.position, one.undone) == ("ONE", 0, ())
-            commands = [event.command_id for event in one.events]
+            first, second = await anext(updates), await anext(updates)
+            assert (first.market, first.position, first.undone) == ("ONE", 0, ())
+            commands = [event.command_id for event in first.events]
             assert commands == [before[0].command_id, before[1].command_id, before[1].command_id]
-            assert two == gb.Update("TWO", 0, (), ()), "a market without a past has one, too"
+            assert second == gb.Update("TWO", 0, (), ()), "an empty market has a snapshot too"
             change = await anext(updates)
             assert (change.market, change.position, change.undone) == ("ONE", 2, ())
             assert [event.command_id for event in change.events] == [later.command_id] * 2
 
 
-async def test_a_reader_may_ask_for_one_market() -> None:
+async def test_subscription_can_be_limited_to_one_market() -> None:
     async with gb.open_peer(GENESIS, keypair(1)) as peer:
         await peer.submit([limit(), limit(market="TWO")])
         async with peer.subscribe("TWO", buffer=1) as updates:
@@ -104,12 +104,12 @@ async def test_a_reader_may_ask_for_one_market() -> None:
                 await peer.submit(limit(market="ONE"))
                 await trio.sleep(0.1)
             wanted = await peer.submit(limit(market="TWO"))
-            told = [await anext(updates), await anext(updates)]
-        assert [update.market for update in told] == ["TWO", "TWO"]
-        assert [event.command_id for event in told[1].events] == [wanted.command_id]
+            received = [await anext(updates), await anext(updates)]
+        assert [update.market for update in received] == ["TWO", "TWO"]
+        assert [event.command_id for event in received[1].events] == [wanted.command_id]
 
 
-async def test_a_reader_that_left_is_told_nothing_more() -> None:
+async def test_subscription_receives_nothing_after_its_block() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(1, network=network) as (alice,):
         async with alice.events() as events, alice.subscribe(history=False) as updates:
@@ -121,7 +121,7 @@ async def test_a_reader_that_left_is_told_nothing_more() -> None:
             assert [event async for event in events] == [update async for update in updates] == []
 
 
-async def test_an_unknown_market_or_an_impossible_buffer_is_refused_and_nobody_watches() -> None:
+async def test_unknown_market_or_invalid_buffer_raises_and_leaves_no_subscription() -> None:
     async with gb.open_peer(GENESIS, keypair(1)) as peer:
         with pytest.raises(gb.UnknownMarket, match="THREE"):
             async with peer.subscribe("THREE"):
@@ -137,23 +137,23 @@ async def test_an_unknown_market_or_an_impossible_buffer_is_refused_and_nobody_w
 
 async def test_reading_ends_when_the_peer_is_closed() -> None:
     read: list[gb.Update] = []
-    told: list[gb.PeerEvent] = []
+    received: list[gb.PeerEvent] = []
 
     async def read_all(peer: gb.Peer, task_status: trio.TaskStatus[None]) -> None:
         async with peer.subscribe() as updates, peer.events() as events:
             task_status.started()
             read.extend([update async for update in updates])
-            told.extend([event async for event in events])
+            received.extend([event async for event in events])
 
     async with trio.open_nursery() as nursery, linked_peers(2) as (alice, bob):
         await nursery.start(read_all, alice)
         await alice.submit(limit())
     assert [len(update.events) for update in read] == [0, 0, 1]
     left = gb.PeerDown(bob.peer_id, "it left")
-    assert told == [gb.PeerUp(bob.peer_id), left, gb.FellBehind("no link is left")]
+    assert received == [gb.PeerUp(bob.peer_id), left, gb.FellBehind("no link is left")]
 
 
-async def test_a_reader_is_told_what_lands_while_the_peer_closes() -> None:
+async def test_subscriber_receives_an_order_persisted_during_closing() -> None:
     """A submit from outside the block is still being written when the block ends."""
     read: list[gb.Update] = []
     receipts: list[gb.Receipt] = []
@@ -171,12 +171,12 @@ async def test_a_reader_is_told_what_lands_while_the_peer_closes() -> None:
         await nursery.start(read_all, peer)
         nursery.start_soon(submit, peer)
         await trio.sleep(0.1)
-    told = [event.command_id for update in read for event in update.events]
-    assert told == [receipts[0].command_id]
-    assert [record.command_id for record in peer.commands("ONE")] == told
+    received = [event.command_id for update in read for event in update.events]
+    assert received == [receipts[0].command_id]
+    assert [record.command_id for record in peer.commands("ONE")] == received
 
 
-async def test_a_reader_that_lags_is_told_and_the_others_miss_nothing() -> None:
+async def test_slow_reader_gets_subscriber_lagged_and_others_miss_nothing() -> None:
     quick = Ledger()
 
     async def follow(peer: gb.Peer, task_status: trio.TaskStatus[None]) -> None:
@@ -191,17 +191,17 @@ async def test_a_reader_that_lags_is_told_and_the_others_miss_nothing() -> None:
             for price in range(1, 11):
                 await peer.submit(limit(price=price))
                 await trio.sleep(0.1)
-            told = [await anext(slow) for _ in range(5)]  # two snapshots, three updates
-            assert [len(update.events) for update in told] == [0, 0, 1, 1, 1]
+            received = [await anext(slow) for _ in range(5)]  # two snapshots, three updates
+            assert [len(update.events) for update in received] == [0, 0, 1, 1, 1]
             with pytest.raises(gb.SubscriberLagged, match="3 items"):
                 await anext(slow)
         async with peer.subscribe() as again:
-            assert len((await anext(again)).events) == 10, "a new one starts whole"
+            assert len((await anext(again)).events) == 10, "a new subscription has the full history"
     quick.check(peer, ("ONE", "TWO"))
     assert quick.update_count == 12
 
 
-async def test_no_events_are_made_when_nobody_reads() -> None:
+async def test_events_are_generated_only_while_there_are_subscribers() -> None:
     async with gb.open_peer(GENESIS, keypair(1)) as peer:
         assert not peer.replica.watched
         async with peer.subscribe():

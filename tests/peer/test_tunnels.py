@@ -1,4 +1,4 @@
-"""When witnesses open tunnels, and when they move them."""
+"""Tunnels between witnesses behind NAT: opening them, and moving them to another route."""
 
 import pytest
 import trio
@@ -24,7 +24,7 @@ async def start_all(group, servers, homes):
 
 
 @pytest.mark.parametrize("seed", repeated(range(2)))
-async def test_witnesses_at_home_link_through_the_server(seed):
+async def test_witnesses_behind_nat_link_through_a_relay(seed):
     async with group_of(["server", *HOMES], seed=seed) as group:
         await start_all(group, ["server"], HOMES)
         assert group.links("home1") == {"server": None} | dict.fromkeys(HOMES[1:], "server")
@@ -48,7 +48,7 @@ async def test_members_that_are_not_witnesses_get_no_tunnel():
         assert group.links("home2") == {"server": None}
 
 
-async def test_relay_that_is_switched_off_is_passed_over():
+async def test_peer_with_relaying_disabled_is_not_used_as_a_relay():
     async with group_of(["off", "on", *PAIR], PAIR) as group:
         await group.start("off", config=NO_RELAY)
         for home in PAIR:
@@ -81,7 +81,7 @@ async def test_tunnel_moves_to_a_direct_link_when_a_port_opens():
         assert await group.final_after("home1") < 0.5
 
 
-async def test_tunnel_moves_to_another_relay_when_its_own_crashes():
+async def test_tunnel_moves_to_another_relay_when_its_relay_crashes():
     async with group_of(["a", "b", *PAIR], PAIR) as group:
         await start_all(group, ["a", "b"], PAIR)
         await trio.sleep(10)
@@ -92,24 +92,26 @@ async def test_tunnel_moves_to_another_relay_when_its_own_crashes():
 
 
 @pytest.mark.parametrize("delay_s", [3, None], ids=["delays", "drops"])
-async def test_tunnel_moves_when_its_relay_answers_pings_and_spoils_traffic(delay_s, monkeypatch):
+async def test_tunnel_moves_when_its_relay_answers_pings_but_delays_or_drops_traffic(
+    delay_s, monkeypatch
+):
     async with group_of(["a", "b", *PAIR], PAIR) as group:
         await start_all(group, ["a", "b"], PAIR)
         await trio.sleep(10)
         relay = group.links("home1")["home2"]
 
-        def spoil(leg):
+        def degrade(leg):
             send = leg.send
 
-            async def spoiled(pieces):
+            async def degraded_send(pieces):
                 if delay_s is not None:
                     await trio.sleep(delay_s)
                     await send(pieces)
 
-            leg.send = spoiled
+            leg.send = degraded_send
 
         for end in group[relay]._driver.junction._ends.values():
-            spoil(end.leg)
+            degrade(end.leg)
         await until(
             lambda: group.links("home1").get("home2", relay) != relay, "it moves", within_s=60
         )

@@ -1,4 +1,4 @@
-"""The problems and warnings of a peer, in words."""
+"""The problems and warnings that the health check reports."""
 
 from __future__ import annotations
 

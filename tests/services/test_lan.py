@@ -1,4 +1,4 @@
-"""Peers on one network find each other by multicast; strange announcements do nothing.
+"""LAN discovery by multicast DNS, and the validation of announcements.
 
 The tests with sockets run over the loopback interface, in real time: zeroconf has its own threads.
 """
@@ -27,25 +27,25 @@ from zeroconf import ServiceBrowser, ServiceInfo, ServiceListener, Zeroconf  # n
 LOOPBACK = ["127.0.0.1"]
 ALICE = keypair(1).peer_id
 NETWORK = lan.network_label(GENESIS)
-OWN = [ip_interface(one) for one in ("127.0.0.1/8", "192.168.1.4/24", "172.17.0.1/16")]
+OWN = [ip_interface(address) for address in ("127.0.0.1/8", "192.168.1.4/24", "172.17.0.1/16")]
 
 
 def has_multicast() -> bool:
-    """Whether a datagram to the multicast group comes back over the loopback interface."""
+    """Return whether multicast works over the loopback interface."""
     try:
         with (
-            socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as hears,
-            socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as says,
+            socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as receiver,
+            socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender,
         ):
-            hears.bind(("", 0))
+            receiver.bind(("", 0))
             group = socket.inet_aton("224.0.0.251") + socket.inet_aton("127.0.0.1")
-            hears.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, group)
-            hears.settimeout(2)
-            says.setsockopt(
+            receiver.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, group)
+            receiver.settimeout(2)
+            sender.setsockopt(
                 socket.IPPROTO_IP, socket.IP_MULTICAST_IF, socket.inet_aton("127.0.0.1")
             )
-            says.sendto(b"?", ("224.0.0.251", hears.getsockname()[1]))
-            return hears.recv(1) == b"?"
+            sender.sendto(b"?", ("224.0.0.251", receiver.getsockname()[1]))
+            return receiver.recv(1) == b"?"
     except OSError:
         return False
 
@@ -56,19 +56,19 @@ needs_multicast = pytest.mark.skipif(
 
 
 def label(peer: gb.Peer) -> str:
-    """The name under which a peer is announced."""
+    """Return the service name under which a peer is announced."""
     return f"gossipbook-{peer.peer_id.hex()[:16]}.{lan.SERVICE_TYPE}"
 
 
 def own_network() -> gb.Genesis:
-    """A new network for each test, since peers of other tests on this machine are heard, too."""
+    """Return a unique network, because concurrent tests receive each other's announcements."""
     return gb.Genesis(f"lan {uuid4()}", GENESIS.markets)
 
 
 def opened(
     genesis: gb.Genesis, number: int, network: gb.MemoryNetwork
 ) -> AbstractAsyncContextManager[gb.Peer]:
-    """A peer without links. Its address looks like one of a real network."""
+    """Open a peer without links, whose in-memory address looks like a TCP address."""
     address = f"127.0.0.1:{7000 + number}"
     return gb.open_peer(genesis, gb.Keypair.generate(), transport=network.transport(address))
 
@@ -79,7 +79,7 @@ def opened(
 @pytest.mark.long
 @needs_multicast
 @real_time
-async def test_two_peers_without_addresses_find_each_other_and_no_other_network() -> None:
+async def test_peers_discover_each_other_and_ignore_other_networks() -> None:
     network, ours, other = gb.MemoryNetwork(), own_network(), own_network()
     async with (
         opened(ours, 1, network) as alice,
@@ -99,7 +99,7 @@ async def test_two_peers_without_addresses_find_each_other_and_no_other_network(
 @pytest.mark.long
 @needs_multicast
 @real_time
-async def test_an_announcement_after_closing_is_ignored(
+async def test_announcement_received_after_closing_is_ignored(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     """An exception in trio's entry queue would end the whole run."""
@@ -113,12 +113,12 @@ async def test_an_announcement_after_closing_is_ignored(
                 lan.announce_and_find(bob, ours, interfaces=LOOPBACK),
                 lan.announce_and_find(carol, ours, interfaces=LOOPBACK),
             ):
-                await until(lambda: found_bob in caplog.text, "Carol's listener has heard of Bob")
+                await until(lambda: found_bob in caplog.text, "Carol's listener has discovered Bob")
         assert alice.peers() == carol.peers() == []
 
 
 class Listener(ServiceListener):
-    """Keeps the names of the present announcements."""
+    """A listener that tracks the names of the current announcements."""
 
     def __init__(self) -> None:
         self.names: set[str] = set()
@@ -136,14 +136,14 @@ class Listener(ServiceListener):
 @pytest.mark.long
 @needs_multicast
 @real_time
-async def test_the_announcement_is_withdrawn_at_the_end() -> None:
+async def test_announcement_is_withdrawn_when_the_block_ends() -> None:
     ours, listener = own_network(), Listener()
     async with opened(ours, 1, gb.MemoryNetwork()) as alice:
         name = label(alice)
         with Zeroconf(interfaces=LOOPBACK) as neighbour:
             ServiceBrowser(neighbour, lan.SERVICE_TYPE, listener)
             async with lan.announce_and_find(alice, ours, interfaces=LOOPBACK):
-                await until(lambda: name in listener.names, "it is heard")
+                await until(lambda: name in listener.names, "it is announced")
                 ask = partial(neighbour.get_service_info, lan.SERVICE_TYPE, name, 30_000)
                 info = await trio.to_thread.run_sync(ask)
                 assert info is not None
@@ -153,7 +153,7 @@ async def test_the_announcement_is_withdrawn_at_the_end() -> None:
 
 
 @real_time
-async def test_an_interface_that_is_not_there_is_the_callers_mistake() -> None:
+async def test_unknown_interface_raises_usage_error() -> None:
     async with gb.open_peer(GENESIS, keypair(1), alone=True) as peer:
         with pytest.raises(gb.UsageError, match=r"203\.0\.113\.77.*127\.0\.0\.1"):
             async with lan.announce_and_find(peer, GENESIS, interfaces=["203.0.113.77"]):
@@ -164,10 +164,10 @@ async def test_an_interface_that_is_not_there_is_the_callers_mistake() -> None:
 @needs_multicast
 @real_time
 @pytest.mark.parametrize("address", ["127.0.0.1:7001", "localhost:7001", "[::1]:7001"])
-async def test_a_loopback_address_is_announced_only_on_the_loopback_interface(
+async def test_loopback_address_is_announced_only_on_the_loopback_interface(
     address: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """On another machine it would name another machine."""
+    """Another machine would dial itself at that address."""
     ours, transport = own_network(), gb.MemoryNetwork().transport(address)
     async with (
         gb.open_peer(ours, gb.Keypair.generate(), transport=transport) as alice,
@@ -179,10 +179,10 @@ async def test_a_loopback_address_is_announced_only_on_the_loopback_interface(
     assert f"others cannot dial {address}; listen at [::]:7001" in caplog.text
 
 
-# ------------------------------------------------------------------ what announcements say
+# ------------------------------------------------------------------ announcement format
 
 
-def test_an_announcement_has_the_peers_id_address_and_network() -> None:
+def test_announcement_has_the_peers_id_address_and_network() -> None:
     info = lan.announcement(ALICE, NETWORK, "192.168.1.7:7000")
     assert info.port == 7000
     assert info.parsed_addresses() == ["192.168.1.7"]
@@ -198,29 +198,29 @@ def test_only_addresses_at_which_the_peer_listens_are_announced(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     own = ["127.0.0.1/8", "fe80::7/64", "fd00::7/64", "192.168.1.7/24", "::1/128"]
-    monkeypatch.setattr(lan, "own_interfaces", lambda: [ip_interface(one) for one in own])
+    monkeypatch.setattr(lan, "own_interfaces", lambda: [ip_interface(address) for address in own])
 
-    def told_at(address: str, interfaces: list[str] | None = None) -> list[str]:
+    def announced_at(address: str, interfaces: list[str] | None = None) -> list[str]:
         return lan.announcement(ALICE, NETWORK, address, interfaces).parsed_addresses()
 
-    assert told_at("0.0.0.0:7000") == ["192.168.1.7"]
-    assert told_at("[::]:7000") == ["192.168.1.7", "fd00::7"]
-    assert told_at("192.168.1.7:7000") == ["192.168.1.7"]
-    assert told_at("[fd00::7]:7000") == ["fd00::7"]
-    assert told_at("0.0.0.0:7000", ["127.0.0.1", "::1"]) == ["127.0.0.1"]
+    assert announced_at("0.0.0.0:7000") == ["192.168.1.7"]
+    assert announced_at("[::]:7000") == ["192.168.1.7", "fd00::7"]
+    assert announced_at("192.168.1.7:7000") == ["192.168.1.7"]
+    assert announced_at("[fd00::7]:7000") == ["fd00::7"]
+    assert announced_at("0.0.0.0:7000", ["127.0.0.1", "::1"]) == ["127.0.0.1"]
     del own[2:4]
-    assert told_at("[::]:7000") == []
+    assert announced_at("[::]:7000") == []
 
 
-def test_of_several_addresses_the_one_in_our_network_is_dialled() -> None:
-    """The bridge for containers has one address on every machine: dialling it finds oneself."""
+def test_address_in_the_local_subnet_is_preferred() -> None:
+    """A container bridge has the same address on every machine, so a peer would dial itself."""
     for addresses in (
         ["10.9.8.7", "172.17.0.1", "192.168.1.9"],
         ["192.168.1.9", "172.17.0.1", "10.9.8.7"],
     ):
-        found = lan.decode(told(addresses=addresses), NETWORK, OWN)
+        found = lan.decode(service_info(addresses=addresses), NETWORK, OWN)
         assert found is not None and found.address == "192.168.1.9:7000"
-    assert lan.decode(told(addresses=["2001:db8::5"]), NETWORK, OWN) == (
+    assert lan.decode(service_info(addresses=["2001:db8::5"]), NETWORK, OWN) == (
         ALICE,
         "[2001:db8::5]:7000",
     )
@@ -241,13 +241,13 @@ def test_of_several_addresses_the_one_in_our_network_is_dialled() -> None:
     ],
     ids=lambda changed: str(changed)[:40],
 )
-def test_announcements_that_do_not_decode_are_ignored(changed: dict[str, str | None]) -> None:
-    assert lan.decode(told(), NETWORK, OWN) == (ALICE, "192.168.1.9:7000")
-    assert lan.decode(told(**changed), NETWORK, OWN) is None
+def test_malformed_and_foreign_announcements_are_ignored(changed: dict[str, str | None]) -> None:
+    assert lan.decode(service_info(), NETWORK, OWN) == (ALICE, "192.168.1.9:7000")
+    assert lan.decode(service_info(**changed), NETWORK, OWN) is None
 
 
-def told(addresses: list[str] | None = None, **changed: str | None) -> ServiceInfo:
-    """An announcement from any machine on the network."""
+def service_info(addresses: list[str] | None = None, **changed: str | None) -> ServiceInfo:
+    """Return an announcement as any machine on the LAN could send it."""
     properties = {"network": NETWORK, "peer": ALICE.hex()} | changed
     return ServiceInfo(
         lan.SERVICE_TYPE,

@@ -1,4 +1,4 @@
-"""The metrics of a peer over real HTTP. The docs and the dashboard name the same ones."""
+"""A peer's metrics over real HTTP, and their agreement with the docs and the dashboard."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ Samples = dict[tuple[str, tuple[tuple[str, str], ...]], float]
 
 
 async def scrape(address: str) -> Samples:
-    """Every sample that a scrape gives, by name and labels."""
+    """Scrape the address, and return every sample by name and labels."""
     text = await trio.to_thread.run_sync(fetch, address)
     return {
         (sample.name, tuple(sorted(sample.labels.items()))): sample.value
@@ -60,7 +60,7 @@ def value(samples: Samples, name: str, **labels: str) -> float:
 
 
 @real_time
-async def test_a_scrape_shows_the_peers_counts() -> None:
+async def test_scrape_has_the_peers_counters() -> None:
     async with (
         linked_peers(2) as (alice, bob),
         metrics.serve(alice, "127.0.0.1", 0) as address,
@@ -95,7 +95,7 @@ async def test_a_scrape_shows_the_peers_counts() -> None:
 
 
 @real_time
-async def test_links_without_a_ping_and_witnesses_that_do_not_vote_are_shown() -> None:
+async def test_metrics_cover_unpinged_links_and_non_voting_witnesses() -> None:
     async with linked_peers(1) as (alice,):
         reading = replace(
             metrics.read(alice),
@@ -120,17 +120,18 @@ async def test_links_without_a_ping_and_witnesses_that_do_not_vote_are_shown() -
     ]
 
 
-def test_peers_whose_ids_begin_alike_are_told_apart() -> None:
-    """A repeated label makes the whole scrape invalid, and keys with equal first 32 bits can be
-    found."""
+def test_peers_with_the_same_id_prefix_get_distinct_labels() -> None:
+    """A duplicate label invalidates the whole scrape, and a 32-bit prefix collision is easy to
+    generate.
+    """
     ids = [gb.PeerId(bytes.fromhex(start) * 8) for start in ("aaaaaaaa", "bbbbbbbb")]
     ids.append(gb.PeerId(ids[0][:31] + b"\0"))
-    links = [gb.LinkStatus(one, None, True, 0, 0, None, None, 0, 0, 0) for one in ids]
+    links = [gb.LinkStatus(key, None, True, 0, 0, None, None, 0, 0, 0) for key in ids]
     assert metrics.link_labels(links) == [ids[0].hex(), "bbbbbbbb", ids[2].hex()]
 
 
 @real_time
-async def test_a_port_in_use_is_refused_with_the_remedy() -> None:
+async def test_port_in_use_raises_usage_error_with_a_remedy() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         async with linked_peers(1) as (alice,):
@@ -141,9 +142,7 @@ async def test_a_port_in_use_is_refused_with_the_remedy() -> None:
 
 @pytest.mark.parametrize(("host", "port"), [("203.0.113.77", 0), ("127.0.0.1", 70_000)])
 @real_time
-async def test_an_address_that_is_not_available_is_the_callers_mistake(
-    host: str, port: int
-) -> None:
+async def test_unavailable_address_raises_usage_error(host: str, port: int) -> None:
     async with linked_peers(1) as (alice,):
         with pytest.raises(gb.UsageError, match=host):
             async with metrics.serve(alice, host, port):
@@ -151,7 +150,7 @@ async def test_an_address_that_is_not_available_is_the_callers_mistake(
 
 
 @real_time
-async def test_the_port_is_closed_after_the_block() -> None:
+async def test_port_is_closed_after_the_block() -> None:
     async with linked_peers(1) as (alice,):
         async with metrics.serve(alice, "127.0.0.1", 0) as address:
             await scrape(address)
@@ -160,24 +159,24 @@ async def test_the_port_is_closed_after_the_block() -> None:
 
 
 @real_time
-async def test_a_busy_peer_is_down_for_prometheus_and_blocks_no_scrape(
+async def test_busy_peer_is_reported_as_down_without_blocking_the_scrape(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(metrics, "PATIENCE_S", 0.1)
+    monkeypatch.setattr(metrics, "PEER_TIMEOUT_S", 0.1)
     async with linked_peers(1) as (alice,), metrics.serve(alice, "127.0.0.1", 0) as address:
         got: list[Any] = []
         asking = threading.Thread(target=lambda: got.extend([fetch(address), health(address)]))
         asking.start()
-        asking.join(5)  # trio's thread does not come round to anything
-        metrics_text, (status, told) = got
+        asking.join(5)  # blocks trio's thread
+        metrics_text, (status, body) = got
         assert "gossipbook_up 0.0" in metrics_text and "gossipbook_entries" not in metrics_text
-        assert status == 503 and "busy" in told["problems"]["peer"]
+        assert status == 503 and "busy" in body["problems"]["peer"]
         assert value(await scrape(address), "up") == 1, "and then it is back"
 
 
 @virtual_time
-async def test_reading_many_entries_is_quick() -> None:
-    """A bound that only a walk over all entries breaks; the figure stands in the docs."""
+async def test_statistics_and_links_are_fast_with_many_orders() -> None:
+    """Only a scan of the whole history would exceed this bound. The docs quote the figure."""
     cluster = cluster_of(2)
     cluster.run_for(1)
     for _ in range(20):
@@ -194,7 +193,7 @@ async def test_reading_many_entries_is_quick() -> None:
 
 
 def gauges(peer: gb.Peer) -> Samples:
-    """Every sample of a scrape, without HTTP."""
+    """Return every sample of a scrape, without HTTP."""
     return {
         (sample.name, tuple(sorted(sample.labels.items()))): sample.value
         for family in metrics.families(metrics.read(peer))
@@ -206,7 +205,7 @@ def gauges(peer: gb.Peer) -> Samples:
 async def test_metrics_follow_listings_and_finer_units() -> None:
     def markets() -> list[list[str]]:
         labels = [dict(labels) for name, labels in gauges(bob) if name == "gossipbook_market_info"]
-        return [[of["market"], of["tick_size"], of["lot_size"]] for of in labels]
+        return [[market["market"], market["tick_size"], market["lot_size"]] for market in labels]
 
     changes = gb.ListMarket(gb.Market("RUM", tick_size="5")), gb.ListMarket(FINER_TEA)
     async with gb.open_peers(CO_OP, 2, witnesses=2) as (alice, bob):
@@ -257,7 +256,7 @@ async def test_metrics_show_a_ledger_that_is_unwritable_and_then_corrupt(
 
 
 def health(address: str, method: str = "GET") -> tuple[int, Any]:
-    """The status and the JSON of a page."""
+    """Return the status and the JSON body of /health."""
     try:
         with urlopen(Request(f"http://{address}/health", method=method), timeout=10) as answer:
             status, body = answer.status, answer.read()
@@ -269,7 +268,7 @@ def health(address: str, method: str = "GET") -> tuple[int, Any]:
 
 @pytest.mark.long
 @real_time
-async def test_health_is_a_status_for_machines_and_a_reason_for_people() -> None:
+async def test_health_endpoint_returns_a_status_code_and_the_problems() -> None:
     async with linked_peers(1) as (alice,), metrics.serve(alice, "127.0.0.1", 0) as address:
         ask = partial(trio.to_thread.run_sync, health, address)
         assert await ask() == (200, {"healthy": True, "problems": {}})
@@ -279,13 +278,13 @@ async def test_health_is_a_status_for_machines_and_a_reason_for_people() -> None
     )
     async with waiting as alone, metrics.serve(alone, "127.0.0.1", 0) as address:
         ask = partial(trio.to_thread.run_sync, health, address)
-        status, told = await ask()
-        assert (status, told["healthy"], list(told["problems"])) == (
+        status, body = await ask()
+        assert (status, body["healthy"], list(body["problems"])) == (
             503,
             False,
             ["signing", "books"],
         )
-        assert told["problems"]["books"] == "not caught up: no peer is linked"
+        assert body["problems"]["books"] == "not caught up: no peer is linked"
         assert await ask("HEAD") == (503, None)
 
 
@@ -307,18 +306,18 @@ async def test_peer_stays_healthy_while_a_linked_peer_must_upgrade() -> None:
 @pytest.mark.long
 @real_time
 async def test_silent_clients_cannot_block_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(metrics, "MOST_CONNECTIONS", 3)
+    monkeypatch.setattr(metrics, "MAX_CONNECTIONS", 3)
     async with linked_peers(1) as (alice,), metrics.serve(alice, "127.0.0.1", 0) as address:
         host, port = address.split(":")
         idle = [socket.create_connection((host, int(port)), timeout=10) for _ in range(8)]
-        for one in idle:
-            one.sendall(b"GET /health HTTP/1.1\r\n")
+        for client in idle:
+            client.sendall(b"GET /health HTTP/1.1\r\n")
         assert (await trio.to_thread.run_sync(health, address))[0] == 200
         assert await trio.to_thread.run_sync(idle[0].recv, 1) == b"", "the oldest were closed"
-        monkeypatch.setattr(metrics, "LONGEST_S", 0.0)
+        monkeypatch.setattr(metrics, "CONNECTION_TIMEOUT_S", 0.0)
         assert await trio.to_thread.run_sync(idle[-1].recv, 1) == b"", "and the others in time"
-        for one in idle:
-            one.close()
+        for client in idle:
+            client.close()
 
 
 # ------------------------------------------------------------------ docs and dashboard
@@ -326,7 +325,7 @@ async def test_silent_clients_cannot_block_others(monkeypatch: pytest.MonkeyPatc
 
 @pytest.fixture(scope="module")
 def exported() -> dict[str, str]:
-    """Type by name of every family that a live peer with a link exports."""
+    """The type of each metric family that a linked peer exports, by name."""
 
     async def main() -> dict[str, str]:
         async with linked_peers(2) as (alice, _), metrics.serve(alice, "127.0.0.1", 0) as address:
@@ -339,7 +338,7 @@ def exported() -> dict[str, str]:
 
 
 def base_of(name: str, types: dict[str, str]) -> str:
-    """The family that a sample belongs to."""
+    """Return the name of the family that a sample belongs to."""
     if name in types:
         return name
     base = re.sub(r"_(total|bucket|sum|count)$", "", name)
@@ -348,7 +347,7 @@ def base_of(name: str, types: dict[str, str]) -> str:
     return base
 
 
-def test_the_dashboard_draws_every_metric_and_no_other(exported: dict[str, str]) -> None:
+def test_dashboard_uses_exactly_the_exported_metrics(exported: dict[str, str]) -> None:
     drawn = {
         base_of(name, exported)
         for expression in expressions(json.loads(DASHBOARD.read_text()))
@@ -357,16 +356,16 @@ def test_the_dashboard_draws_every_metric_and_no_other(exported: dict[str, str])
     assert drawn == set(exported)
 
 
-def test_every_metric_stands_in_the_docs_under_the_name_that_is_queried(
+def test_docs_list_exactly_the_exported_metrics(
     exported: dict[str, str],
 ) -> None:
     table = (DOCS / "operations/monitoring.md").read_text()
-    told = set(re.findall(r"^\| `(gossipbook_\w+)", table, re.MULTILINE))
+    documented = set(re.findall(r"^\| `(gossipbook_\w+)", table, re.MULTILINE))
     queried = {name + "_total" if kind == "counter" else name for name, kind in exported.items()}
-    assert told == queried
+    assert documented == queried
 
 
-def test_the_dashboard_is_one_that_grafana_imports() -> None:
+def test_dashboard_has_a_valid_grafana_layout() -> None:
     dashboard = json.loads(DASHBOARD.read_text())
     (source,) = dashboard["__inputs"]
     assert (source["name"], source["type"]) == ("DS_PROMETHEUS", "datasource")

@@ -1,4 +1,4 @@
-"""The messages to systemd, over a socket of the test's own."""
+"""systemd notifications, received on a socket that the test creates."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ pytestmark = [
 ]
 
 
-async def test_systemd_learns_that_the_peer_runs_and_its_problems(
+async def test_notify_sends_ready_status_and_stopping(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
@@ -35,11 +35,11 @@ async def test_systemd_learns_that_the_peer_runs_and_its_problems(
         )
         async with waiting as peer, systemd.notify(peer):
             await trio.sleep(5)
-        told = [manager.recv(1000).decode() for _ in range(5)]
+        states = [manager.recv(1000).decode() for _ in range(5)]
         with pytest.raises(BlockingIOError):
             manager.recv(1)
-    assert told[0] == "READY=1" and told[-1].startswith("STOPPING=1\n")
-    for alive in told[1:-1]:  # each two seconds: a third of what the watchdog allows
+    assert states[0] == "READY=1" and states[-1].startswith("STOPPING=1\n")
+    for alive in states[1:-1]:  # every two seconds: a third of the watchdog timeout
         assert alive.startswith("WATCHDOG=1\nSTATUS=") and "no peer is linked" in alive
 
 
@@ -66,7 +66,7 @@ async def test_without_systemd_nothing_is_sent(monkeypatch: pytest.MonkeyPatch) 
         await trio.sleep(60)
 
 
-async def test_a_service_manager_that_is_gone_does_no_harm(
+async def test_unreachable_notify_socket_is_ignored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("NOTIFY_SOCKET", "@gossipbook-test-nobody")
@@ -83,7 +83,7 @@ async def test_warning_shows_in_the_status_and_the_watchdog_is_fed(
     async with gb.open_peers(GENESIS, 2, witnesses=1) as (peer, old), systemd.notify(peer):
         peer.names[old.peer_id] = "carol"
         announce_no_capabilities(old)
-        await trio.sleep(systemd.LOOK_S + 1)
+        await trio.sleep(systemd.STATUS_INTERVAL_S + 1)
     assert sent[1] == "WATCHDOG=1\nSTATUS=well"
     assert sent[2].startswith(
         "WATCHDOG=1\nSTATUS=well; these peers run 0.3 and must be upgraded: c"

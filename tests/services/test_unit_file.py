@@ -1,4 +1,4 @@
-"""The unit file for systemd names options that exist, and systemd understands it."""
+"""The systemd unit file is valid, and uses only options that exist."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from gossipbook.cli.commands.peer import peer
 UNIT = Path(__file__).parents[2] / "docs" / "systemd" / "gossipbook@.service"
 
 
-def test_the_unit_file_starts_a_peer_with_options_that_exist() -> None:
+def test_unit_file_starts_a_peer_with_valid_options() -> None:
     (line,) = re.findall(r"^ExecStart=(.*)$", UNIT.read_text(), re.MULTILINE)
     program, command, *options = shlex.split(line.replace("%i", "demo"))
     assert (Path(program).name, command, options.pop()) == ("gossipbook", "peer", "$OPTIONS")
@@ -25,7 +25,7 @@ def test_the_unit_file_starts_a_peer_with_options_that_exist() -> None:
 
 
 @pytest.mark.skipif(which("systemd-analyze") is None, reason="needs systemd-analyze")
-def test_systemd_finds_nothing_wrong_with_the_unit_file(tmp_path: Path) -> None:
+def test_unit_file_passes_systemd_analyze(tmp_path: Path) -> None:
     text = re.sub(r"^ExecStart=\S+", f"ExecStart={sys.executable}", UNIT.read_text(), flags=re.M)
     (tmp_path / UNIT.name).write_text(text)
     call = ["systemd-analyze", "verify", str(tmp_path / "gossipbook@demo.service")]
