@@ -165,9 +165,10 @@ async def test_unknown_interface_raises_usage_error() -> None:
 @real_time
 @pytest.mark.parametrize("address", ["127.0.0.1:7001", "localhost:7001", "[::1]:7001"])
 async def test_loopback_address_is_announced_only_on_the_loopback_interface(
-    address: str, caplog: pytest.LogCaptureFixture
+    address: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Another machine would dial itself at that address."""
+    monkeypatch.setattr(lan, "Zeroconf", lambda _: Zeroconf(LOOPBACK))  # no traffic on the LAN
     ours, transport = own_network(), gb.MemoryNetwork().transport(address)
     async with (
         gb.open_peer(ours, gb.Keypair.generate(), transport=transport) as alice,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import re
 import socket
@@ -142,7 +143,13 @@ async def test_port_in_use_raises_usage_error_with_a_remedy() -> None:
 
 @pytest.mark.parametrize(("host", "port"), [("203.0.113.77", 0), ("127.0.0.1", 70_000)])
 @real_time
-async def test_unavailable_address_raises_usage_error(host: str, port: int) -> None:
+async def test_unavailable_address_raises_usage_error(
+    host: str, port: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*_: object, **__: object) -> socket.socket:
+        raise OSError(errno.EADDRNOTAVAIL, "Cannot assign requested address")
+
+    monkeypatch.setattr(socket, "create_server", refuse)  # tests bind only to loopback
     async with linked_peers(1) as (alice,):
         with pytest.raises(gb.UsageError, match=host):
             async with metrics.serve(alice, host, port):
