@@ -320,7 +320,7 @@ class PeerView:
 
     @property
     def can_submit(self) -> bool:
-        """Whether ``submit`` would sign immediately. If not, ``submit_obstacle`` gives the cause."""
+        """Whether ``submit`` would sign at once. If not, ``submit_obstacle`` gives the cause."""
         return self.submit_obstacle is None
 
     @property
