@@ -12,8 +12,8 @@ from support.trio_peers import all_linked, keypair, until
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer
-from gossipbook.cli.prompt.commands import Session
 from gossipbook.cli.prompt.notifications import Notice
+from gossipbook.cli.prompt.session import Session
 
 ALICE, BOB, CAROL = keypair(1), keypair(2), keypair(3)
 MARKETS = [

@@ -23,9 +23,9 @@ from released.write import command, run
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
-from gossipbook.cli.commands.ask import answer_clients
-from gossipbook.cli.commands.peer import Pipe
-from gossipbook.cli.prompt.commands import Session
+from gossipbook.cli.prompt.control_socket import answer_clients
+from gossipbook.cli.prompt.pipe import Pipe
+from gossipbook.cli.prompt.session import Session
 
 Keys = dict[str, str]
 """The type of the value at each path, such as ``trades[].price``."""

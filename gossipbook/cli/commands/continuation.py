@@ -5,7 +5,7 @@ from pathlib import Path
 import click
 
 import gossipbook as gb
-from gossipbook.cli.commands.genesis import read_toml
+from gossipbook.cli.common.genesis_toml import read_toml
 from gossipbook.cli.common.terms import describe_changes, describe_markets
 from gossipbook.replica.checkpoint import Vouched
 from gossipbook.storage.continuation import continue_network, last_word

@@ -1,28 +1,16 @@
-"""`gossipbook genesis`: makes the network file of all peers from a TOML that people write.
+"""`gossipbook genesis`: makes the network file of all peers from a TOML that people write."""
 
-Unknown keys are errors: a misspelt `tick_size`, if ignored, would make another market.
-"""
-
-import tomllib
-from datetime import datetime
-from difflib import get_close_matches
 from pathlib import Path
-from typing import Any
 
 import click
 
 import gossipbook as gb
-from gossipbook.cli.common.market_toml import MARKET_KEYS, make_market
+from gossipbook.cli.common.genesis_toml import read_toml
 from gossipbook.cli.common.output import printable, say, table
 from gossipbook.cli.common.terms import describe_markets
 from gossipbook.genesis import time_at
-from gossipbook.genesis.amounts import shorten
-from gossipbook.util.text import decode_text
 
 EXAMPLE = Path(__file__).with_name("example.toml")
-OPTIONS = "start members witnesses quorum checkpoint_every"
-MAX_NESTING = 32
-TOO_DEEP = f"lists or tables are nested more than {MAX_NESTING} deep; remove the extra levels"
 
 
 @click.command()
@@ -112,135 +100,3 @@ def show_network(network: gb.Genesis) -> None:
         click.echo()
         members = [(network.names.get(peer_id, ""), peer_id.hex()) for peer_id in network.members]
         say(table(("member", "id"), members))
-
-
-def read_toml(path: str) -> gb.Genesis:
-    """The network that a TOML file describes. Raises UsageError, which begins with the file."""
-    try:
-        return make_genesis(read_table(Path(path)))
-    except FileNotFoundError:
-        raise gb.UsageError(
-            f"there is no file {path!r}; `gossipbook genesis --example` prints one to start from"
-        ) from None
-    except (OSError, ValueError) as error:  # a UsageError, and what is no TOML, are ValueErrors
-        raise gb.UsageError(f"{path}: {error}") from None
-
-
-def read_table(path: Path) -> dict[str, Any]:
-    """The tables of a TOML. Raises ValueError if it is none."""
-    text = decode_text(path.read_bytes())
-    try:
-        tables = tomllib.loads(text)
-    except RecursionError:
-        raise gb.UsageError(TOO_DEEP) from None
-    except tomllib.TOMLDecodeError as error:
-        for number, line in enumerate(text.split("\n"), 1):
-            if wrong := set(line.partition("#")[0]) & set("\u201c\u201d\u201e\u2018\u2019"):
-                raise gb.UsageError(
-                    f'line {number} has {min(wrong)}, a quote of a word processor; write " instead'
-                ) from None
-            if "\u00a0" in line.partition("#")[0].partition('"')[0]:
-                raise gb.UsageError(
-                    f"line {number} has a no-break space, as copied from a web page; type an "
-                    "ordinary space instead"
-                ) from None
-        raise gb.UsageError(f"this is no TOML: {error}") from None
-    _check_nesting(tables, MAX_NESTING)
-    return tables
-
-
-def _check_nesting(value: object, levels: int) -> None:
-    """Raise UsageError for a value so deep that showing it in a message could exhaust the stack."""
-    if isinstance(value, dict | list):
-        if levels == 0:
-            raise gb.UsageError(TOO_DEEP)
-        for item in value.values() if isinstance(value, dict) else value:
-            _check_nesting(item, levels - 1)
-
-
-def make_genesis(table: dict[str, Any]) -> gb.Genesis:
-    """The network that the tables of a TOML describe. Raises UsageError."""
-    if misplaced_terms := table.keys() & set(MARKET_KEYS.split()):
-        raise gb.UsageError(
-            f"{min(misplaced_terms)} belongs to a market; write it below that market's "
-            "[[markets]], without a [heading] of its own"
-        )
-    check_keys("the file", table, "name markets", OPTIONS)
-    markets, members, start = table["markets"], table.get("members"), table.get("start")
-    if not isinstance(markets, list) or not all(isinstance(market, dict) for market in markets):
-        raise gb.UsageError("markets is not a list of tables; write [[markets]] above each market")
-    for number, market in enumerate(markets, 1):
-        if misplaced := market.keys() & {"name", *OPTIONS.split()}:
-            raise gb.UsageError(
-                f"{min(misplaced)} stands below a [[markets]], and belongs to that market there; "
-                "move it above the first [[markets]]"
-            )
-        check_keys(f"market {number}", market, "symbol", MARKET_KEYS)
-    if isinstance(members, dict):
-        for key in sorted(members.keys() & set(MARKET_KEYS.split())):
-            if not isinstance(members[key], str) or len(members[key]) != 64:
-                raise gb.UsageError(f"{key} stands below [members]; move it below its [[markets]]")
-        options = members.keys() & {"name", *OPTIONS.split()}
-        if misplaced := [option for option in options if len(str(members[option])) != 64]:
-            raise gb.UsageError(
-                f"{min(misplaced)} stands below [members], where it would be the name of a member; "
-                "move it above the first table"
-            )
-        members = {name: peer_id(digits) for name, digits in members.items()}
-    elif isinstance(members, list):
-        members = [peer_id(digits) for digits in members]
-    elif members is not None:
-        raise gb.UsageError(
-            f'members is {shorten(members)}; write [members] and below it alice = "ID"'
-        )
-    if isinstance(start, str):
-        raise gb.UsageError(f'start = "{start}" is text; write the time without the quotes')
-    if start is not None and not (isinstance(start, datetime) and start.tzinfo):
-        raise gb.UsageError(
-            f"start = {start} is no time with its zone; write it like 2026-01-01T00:00:00Z"
-        )
-    named = members if isinstance(members, dict) else {}
-    witnesses = table.get("witnesses")
-    if witnesses is not None:
-        if not isinstance(witnesses, list) or not all(type(name) is str for name in witnesses):
-            raise gb.UsageError(
-                f"witnesses = {shorten(witnesses)} is not a list of names; write "
-                'witnesses = ["alice", "bob"]'
-            )
-        witnesses = [named.get(name) or _key_of(name, named) for name in witnesses]
-    given = {key: table[key] for key in ("quorum", "checkpoint_every") if key in table}
-    markets = [make_market(market, named) for market in markets]
-    return gb.Genesis(table["name"], markets, members, start, witnesses=witnesses, **given)
-
-
-def _key_of(witness: str, named: dict[str, bytes]) -> bytes:
-    """The key of a witness that is no member by this very name."""
-    near = get_close_matches(witness.lower(), [name.lower() for name in named], n=1)
-    for name in named:
-        if near and name.lower() == near[0]:
-            raise gb.UsageError(f"the witness {witness!r} is not among the members; is it {name}?")
-    return peer_id(witness)
-
-
-def check_keys(where: str, table: dict[str, Any], needed: str, others: str) -> None:
-    """Raises UsageError for a key that is not known, and for one that is missing."""
-    known = f"{needed} {others}".split()
-    for key in table:
-        if key not in known:
-            near = get_close_matches(key, known, n=1)
-            hint = f"did you mean {near[0]}?" if near else f"there are {', '.join(known)}"
-            raise gb.UsageError(f"{key} in {where} is not known; {hint}")
-    for key in needed.split():
-        if key not in table:
-            raise gb.UsageError(f"{where} has no {key}; `gossipbook genesis --example` shows it")
-
-
-def peer_id(digits: object) -> bytes:
-    """The id that `gossipbook keygen` printed."""
-    try:
-        return bytes.fromhex(str(digits))
-    except ValueError:
-        raise gb.UsageError(
-            f"the member {str(digits)[:80]!r} is no peer id; write the 64 hex digits that "
-            "`gossipbook keygen FILE` printed"
-        ) from None

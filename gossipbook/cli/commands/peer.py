@@ -6,48 +6,40 @@ present; 129, 130 and 143 if SIGHUP, SIGINT or SIGTERM came before the user had 
 read. To a peer that is to serve, SIGHUP only says that the log file was moved away.
 """
 
-import codecs
 import gc
-import json
 import logging
-import os
 import sys
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import (
     AbstractAsyncContextManager,
     AsyncExitStack,
-    aclosing,
     asynccontextmanager,
-    suppress,
 )
-from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
-from typing import Literal, TextIO, TypeAlias
+from typing import Literal, TypeAlias
 
 import click
 import trio
 
 import gossipbook as gb
-from gossipbook.cli.commands.ask import answer_clients
-from gossipbook.cli.commands.capacity import config_for, reserve_descriptors
-from gossipbook.cli.commands.peer_services import Service, metrics_at, page_at
 from gossipbook.cli.common import logs
 from gossipbook.cli.common.bot import trade_randomly
-from gossipbook.cli.common.output import Answer, printable, say
+from gossipbook.cli.common.capacity import config_for, reserve_descriptors
 from gossipbook.cli.common.signals import receive_signals, wait_for_end
 from gossipbook.cli.common.start_failure import report_start_failure
-from gossipbook.cli.prompt.commands import Session, read_duration
+from gossipbook.cli.prompt.arguments import read_duration
+from gossipbook.cli.prompt.control_socket import answer_clients
 from gossipbook.cli.prompt.names import load_names
+from gossipbook.cli.prompt.pipe import Pipe
 from gossipbook.services import systemd
+from gossipbook.transport.address import parse
 
 NOT_ADMITTED = (
     "this peer is not a member yet, as far as it knows; witnesses have to type `admit {0}`, or "
     "`replace-key OLD {0}` if its key takes the place of a lost one"
 )
 UNCONFIRMED = "orders wait until another peer has confirmed how long this key's log is"
-LONGEST_LINE_BYTES = 65_536
-"""A longer line is refused, and no part of it carried out."""
 LOOK_S = 0.25
 LEVEL = click.Choice(["debug", "info", "warning", "error"], case_sensitive=False)
 
@@ -221,6 +213,9 @@ def peer(
 Talk: TypeAlias = Callable[[gb.Peer, Sequence[str]], Awaitable[None]]
 """Shows the user some remarks, and carries out commands until the peer is to close."""
 
+Service: TypeAlias = Callable[[gb.Peer], AbstractAsyncContextManager[str | None]]
+"""Runs beside the peer during a block, and may give a line for its user."""
+
 
 async def run_peer(
     opening: AbstractAsyncContextManager[gb.Peer],
@@ -298,87 +293,51 @@ async def log_admission(peer: gb.Peer) -> None:
         log.info("this peer was admitted: it may write now")
 
 
-@dataclass
-class Pipe:
-    """A user who writes commands to stdin, and reads their answers from stdout."""
-
-    stdin: TextIO | None
-    store: str = ""
-    as_json: bool = False
-    stays: bool = False
-    failures: int = 0  # lines that were wrong, or could not be carried out
-
-    async def talk(self, peer: gb.Peer, remarks: Sequence[str]) -> None:
-        """Carry out the lines of stdin; then stay, if that is asked for."""
-        for remark in remarks:
-            log.info(remark)
-        count = 0
-        if self.stdin is not None:
-            session = Session(peer, self.store)
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(session.news.watch)
-                async with aclosing(read_lines(self.stdin.fileno())) as lines:
-                    count = await self.answer(session, lines)
-                nursery.cancel_scope.cancel()
-        if self.stays:
-            await trio.sleep_forever()
-        if not count:
-            log.warning("stdin was empty, so the peer leaves; with --serve it stays")
-
-    async def answer(self, session: Session, lines: AsyncIterator[str | None]) -> int:
-        """Answer each line until `quit`, or until a pipe ends. Returns the number of lines."""
-        number = 0
-        async for line in lines:
-            number += 1
-            try:
-                try:
-                    if line is None:
-                        raise gb.UsageError(
-                            f"this line has more than {LONGEST_LINE_BYTES:,} bytes, and nothing of "
-                            "it was carried out; write several"
-                        )
-                    answer = await session.answer(line)
-                except gb.GossipbookError as error:
-                    self.failures += 1
-                    print(printable(f"line {number}: {error}"), file=sys.stderr, flush=True)
-                    answer = Answer([], {"error": str(error)})
-                if not self.as_json:
-                    say(answer.lines)
-                elif answer.fields:
-                    print(json.dumps({"line": number, **answer.fields}), flush=True)
-            except click.exceptions.Exit:
-                break
-            except BrokenPipeError:
-                self.failures += 1
-                with suppress(OSError):  # or Python fails to write the rest at its end
-                    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-                break
-        return number
+# The services below import their extras when called, so a missing one fails before the peer opens.
 
 
-async def read_lines(descriptor: int) -> AsyncGenerator[str | None, None]:
-    """The lines from a file descriptor, as they come; a last one without a line break, too. None
-    stands for a line that is too long.
+def metrics_at(address: str) -> Service:
+    """The peer's metrics, at HOST:PORT."""
+    from gossipbook.services.metrics import serve
 
-    Reads in a thread with ``os.read``: cancelling leaves one behind that waits, without the lock of
-    ``sys.stdin`` that would hinder the interpreter's end.
-    """
-    read = partial(os.read, descriptor, LONGEST_LINE_BYTES)
-    rest, mark = b"", codecs.BOM_UTF8
-    utf_16: codecs.IncrementalDecoder | None = None
-    while chunk := await trio.to_thread.run_sync(read, abandon_on_cancel=True):
-        if mark and chunk.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-            utf_16 = codecs.getincrementaldecoder("utf-16")("replace")
-        if utf_16 is not None:
-            chunk = utf_16.decode(chunk).encode()
-        *lines, rest = (rest + chunk).split(b"\n")
-        for line in lines:
-            yield _text_of(line.removeprefix(mark))
-            mark = b""
-        rest = rest[: LONGEST_LINE_BYTES + 1]
-    if rest:
-        yield _text_of(rest.removeprefix(mark))
+    where = parse(address, port_zero=True)
+
+    @asynccontextmanager
+    async def serve_metrics(peer: gb.Peer) -> AsyncIterator[str]:
+        async with serve(peer, where.host, where.port) as real:
+            yield f"metrics  http://{real}/metrics"
+
+    return serve_metrics
 
 
-def _text_of(line: bytes) -> str | None:
-    return None if len(line) > LONGEST_LINE_BYTES else line.decode(errors="replace")
+def page_at(
+    address: str,
+    store: str,
+    *,
+    with_token: bool,
+    allowed_hosts: Sequence[str] = (),
+    allowed_origins: Sequence[str] = (),
+    private: bool = False,
+) -> Service:
+    """The peer's page, at HOST:PORT. Its token is kept beside the store, so that links survive a
+    restart. Without ``with_token``, the line for the user is safe to log. The other options are
+    those of ``web.serve``."""
+    from gossipbook.services.web import load_token, serve
+
+    where, kept = parse(address, port_zero=True), f"{store}.token"
+
+    @asynccontextmanager
+    async def serve_page(peer: gb.Peer) -> AsyncIterator[str]:
+        async with serve(
+            peer,
+            where.host,
+            where.port,
+            token=load_token(kept),
+            allowed_hosts=allowed_hosts,
+            allowed_origins=allowed_origins,
+            private=private,
+        ) as link:
+            page = link.partition("#")[0]
+            yield f"page     {link if with_token else f'{page} (its token is in {kept})'}"
+
+    return serve_page

@@ -15,7 +15,6 @@ from pathlib import Path
 import click
 
 import gossipbook as gb
-from gossipbook.cli.commands.ledger_source import LedgerSource, open_source
 from gossipbook.cli.common.output import printable
 from gossipbook.cli.common.settlement import (
     NetRow,
@@ -25,6 +24,7 @@ from gossipbook.cli.common.settlement import (
     read_time,
     trade_row,
 )
+from gossipbook.cli.ledger.source import LedgerSource, open_source
 from gossipbook.cli.prompt.listings import find_symbol
 from gossipbook.cli.prompt.names import read_names
 from gossipbook.errors import ConnectionLost

@@ -28,7 +28,7 @@ from prompt_toolkit.styles import Style
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Line, say
-from gossipbook.cli.prompt.commands import Session
+from gossipbook.cli.prompt.session import Session
 
 REFRESH_S = 0.5
 COST_FACTOR = 50  # so refreshing the toolbar takes a fiftieth of the time, however large the books

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import gossipbook as gb
-from gossipbook.cli.commands.genesis import peer_id, read_table
+from gossipbook.cli.common.genesis_toml import peer_id, read_table
 from gossipbook.peer_view import PeerView
 
 log = logging.getLogger("gossipbook.peer")

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import gc
-import json
 import logging
 import os
+import re
 import signal
 import sys
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Sequence
-from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -19,16 +19,17 @@ from typing import Any
 import pytest
 import trio
 from click.testing import CliRunner, Result
-from support.trio_peers import keypair, until
+from support.trio_peers import keypair
 from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
-from gossipbook.cli.commands.ask import exchange
-from gossipbook.cli.commands.peer import Pipe, peer, read_lines, run_peer
+from gossipbook.cli.commands.peer import metrics_at, page_at, peer, run_peer
 from gossipbook.cli.common.bot import trade_randomly
 from gossipbook.cli.demo.processes import PeerProcess
-from gossipbook.cli.prompt.commands import Session, prompt
+from gossipbook.cli.prompt.commands import prompt
+from gossipbook.cli.prompt.control_socket import exchange
+from gossipbook.cli.prompt.pipe import Pipe
 
 ROOT = Path(__file__).parents[3]
 GENESIS = gb.Genesis("machines", [gb.Market("BTC-USD", tick_size="0.01")])
@@ -202,89 +203,27 @@ async def test_old_garbage_is_not_looked_at_again() -> None:
     await run_peer(opening(), talk)
 
 
-# ------------------------------------------------------------------ commands from a pipe
-
-
-async def each(lines: Iterable[str]) -> AsyncGenerator[str, None]:
-    for line in lines:
-        await trio.lowlevel.checkpoint()
-        yield line
-
-
-async def piped(lines: Iterable[str], **options: Any) -> Pipe:
-    pipe = Pipe(None, **options)
-    async with gb.open_peer(GENESIS, keypair(1)) as peer, aclosing(each(lines)) as incoming:
-        await pipe.answer(Session(peer), incoming)
-    return pipe
-
-
-@virtual_time
-async def test_every_line_has_its_answer_and_a_wrong_one_its_number(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    pipe = await piped(
-        ["# a script", "", "buy 1 50", "buy 1 50.001", "byu", "buy 1 5 fok", "orders"]
-    )
-    written, complained = capsys.readouterr()
-    first, rejected, *_, last = written.splitlines()
-    assert "REJECTED" in rejected, "an answer, and no failure"
-    assert first == "#1 buy 1 at 50.00 in BTC-USD: resting" and last.startswith("#1")
-    assert [one.partition(":")[0] for one in complained.splitlines()] == ["line 4", "line 5"]
-    assert pipe.failures == 2
-
-
-@virtual_time
-async def test_json_gives_one_object_for_each_command(capsys: pytest.CaptureFixture[str]) -> None:
-    lines = ["# a script", "buy 1 50", "byu", "", "sell 1 50", "quit", "status"]
-    pipe = await piped(lines, as_json=True)
-    written, complained = capsys.readouterr()
-    objects = [json.loads(line) for line in written.splitlines()]
-    assert [(one["line"], one.get("command")) for one in objects] == [
-        (2, "buy"),
-        (3, None),
-        (5, "sell"),
-    ]
-    assert "error" in objects[1] and len(complained.splitlines()) == pipe.failures == 1
-    assert objects[2]["order"]["state"] == "filled"
-    assert [one["price"] for one in objects[2]["trades"]] == ["50.00"]
+# ------------------------------------------------------------------ services
 
 
 @real_time
-async def test_lines_come_as_they_are_written_however_they_are_cut() -> None:
-    reader, writer = os.pipe()
-    lines: list[str] = []
-
-    async def read() -> None:
-        async with aclosing(read_lines(reader)) as incoming:
-            async for line in incoming:
-                lines.append(line)  # noqa: PERF401  # one by one: the test looks meanwhile
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(read)
-        for piece in (b"bu", b"y 1 50\nsel", b"l 1", b" 60\n\nboo", b"k"):
-            os.write(writer, piece)
-            await trio.sleep(0.01)
-        await until(lambda: len(lines) == 3, "the whole lines are read")
-        assert lines == ["buy 1 50", "sell 1 60", ""]
-        os.close(writer)
-    os.close(reader)
-    assert lines == ["buy 1 50", "sell 1 60", "", "book"]
+async def test_the_token_of_a_page_is_shown_at_a_terminal_and_never_logged(tmp_path: Path) -> None:
+    store = str(tmp_path / "alice.db")
+    async with gb.open_peer(GENESIS, keypair(1)) as peer:
+        async with page_at("127.0.0.1:0", store, with_token=True)(peer) as line:
+            token = Path(f"{store}.token").read_text().strip()
+            assert re.fullmatch(rf"page     http://127\.0\.0\.1:\d+/#token={token}", line)
+        async with page_at("127.0.0.1:0", store, with_token=False)(peer) as line:
+            assert re.match(r"page     http://127\.0\.0\.1:\d+/ ", line)
+            assert f"{store}.token" in line and token not in line
+        async with metrics_at("127.0.0.1:0")(peer) as line:
+            assert re.fullmatch(r"metrics  http://127\.0\.0\.1:\d+/metrics", line)
 
 
-@real_time
-async def test_a_line_without_end_takes_no_memory_without_end() -> None:
-    reader, writer = os.pipe()
-
-    async def write() -> None:
-        for _ in range(40):
-            await trio.to_thread.run_sync(os.write, writer, b"x" * 60_000)
-        os.close(writer)
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(write)
-        lines = [line async for line in read_lines(reader)]
-    os.close(reader)
-    assert lines == [None], "it is refused"
+@pytest.mark.parametrize("address", ["8080", "nowhere", "127.0.0.1:x"])
+def test_a_wrong_address_is_told_before_the_peer_opens(address: str) -> None:
+    with pytest.raises(gb.UsageError, match="HOST:PORT"):
+        page_at(address, "alice.db", with_token=False)
 
 
 # ------------------------------------------------------------------ two processes

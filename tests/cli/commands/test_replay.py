@@ -11,8 +11,8 @@ from click.testing import CliRunner
 from support.repetition import repeated
 
 from gossipbook.cli.app import gossipbook
-from gossipbook.cli.commands.replay import CaseEngine, run_case
 from gossipbook.cli.replay.cases import read_cases
+from gossipbook.cli.replay.runner import CaseEngine, run_case
 
 ROOT = Path(__file__).resolve().parents[3]
 FOLDER = ROOT.parent / "shared" / "data" / "matching"

@@ -14,9 +14,9 @@ from support.virtual_time import real_time
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
-from gossipbook.cli.commands.genesis import read_toml
-from gossipbook.cli.commands.peer import Pipe, read_lines
-from gossipbook.cli.commands.store import _write_trades
+from gossipbook.cli.common.genesis_toml import read_toml
+from gossipbook.cli.prompt.pipe import Pipe, read_lines
+from gossipbook.cli.replay.tape import _write_trades
 from gossipbook.market_data import Candles
 
 KEY = gb.Keypair.from_seed(bytes(32)).peer_id.hex()

@@ -40,7 +40,8 @@ from support.trio_peers import at_address, keypair
 from support.virtual_time import real_time
 
 import gossipbook as gb
-from gossipbook.cli.commands import ask, ledger_source
+from gossipbook.cli.ledger import source as ledger_source
+from gossipbook.cli.prompt import control_socket
 from gossipbook.cli.prompt.names import write_names
 from gossipbook.ledger.query import Query
 from gossipbook.ledger.tree import Reference
@@ -335,7 +336,7 @@ async def test_running_peer_gives_the_same_output_as_its_files(store: Path) -> N
     stopped = [run("trades", store, *options).stdout for options in calls]
     async with gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer:
         assert "in use by another peer" in (await run_beside("trades", store)).stderr
-        async with ask.answer_clients(peer, str(store)):
+        async with control_socket.answer_clients(peer, str(store)):
             running = [(await run_beside("trades", store, *options)).stdout for options in calls]
             assert "has not caught up" in (await run_beside("trades", store)).stderr
     assert running == stopped
@@ -346,7 +347,7 @@ async def test_running_peer_gives_the_same_output_as_its_files(store: Path) -> N
 async def test_export_ends_at_the_seal_at_which_it_began(store: Path) -> None:
     async with (
         gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer,
-        ask.answer_clients(peer, str(store)),
+        control_socket.answer_clients(peer, str(store)),
     ):
 
         def read() -> int:
@@ -370,7 +371,7 @@ async def test_running_peer_fetches_what_it_does_not_keep(store: Path) -> None:
         at_address(
             network, 3, "carol", "alice", genesis=CO_OP, store=own, keep_trades=timedelta(0)
         ) as carol,
-        ask.answer_clients(carol, str(own)),
+        control_socket.answer_clients(carol, str(own)),
     ):
         await carol.wait_until_caught_up()
         assert (await run_beside("trades", own)).stdout == expected
@@ -383,14 +384,14 @@ async def test_peer_that_stops_during_the_export_makes_it_incomplete(
     store: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def once(store: str, line: str) -> dict[str, object]:
-        reply = ask.exchange(store, line)
-        os.unlink(ask.socket_of(store))
+        reply = control_socket.exchange(store, line)
+        os.unlink(control_socket.socket_of(store))
         return reply
 
     monkeypatch.setattr(ledger_source, "exchange", once)
     async with (
         gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer,
-        ask.answer_clients(peer, str(store)),
+        control_socket.answer_clients(peer, str(store)),
     ):
         result = await run_beside("trades", store)
     assert result.exit_code == 1 and "stopped answering; export again" in result.stderr
@@ -401,10 +402,10 @@ async def test_peer_that_stops_during_the_export_makes_it_incomplete(
 async def test_running_peer_of_0_3_is_named_as_the_cause(
     store: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ask, "PREFIX", "\0")  # 0.3 passes every line to its prompt
+    monkeypatch.setattr(control_socket, "PREFIX", "\0")  # 0.3 passes every line to its prompt
     async with (
         gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer,
-        ask.answer_clients(peer, str(store)),
+        control_socket.answer_clients(peer, str(store)),
     ):
         result = await run_beside("trades", store)
     assert result.exit_code == 2 and "runs 0.3, which has no ledger" in result.stderr
@@ -412,7 +413,10 @@ async def test_running_peer_of_0_3_is_named_as_the_cause(
 
 @needs_sockets
 def test_socket_left_by_a_killed_peer_is_ignored(store: Path) -> None:
-    with socket.socket(socket.AF_UNIX) as left, ask.address_of(f"{store}.socket") as address:
+    with (
+        socket.socket(socket.AF_UNIX) as left,
+        control_socket.address_of(f"{store}.socket") as address,
+    ):
         left.bind(address)
     assert len(rows_of(run("trades", store))) == len(BY_HAND)
 
@@ -423,7 +427,7 @@ def test_socket_left_by_a_killed_peer_is_ignored(store: Path) -> None:
 async def test_malformed_request_is_answered_with_an_error(store: Path, line: str) -> None:
     async with (
         gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer,
-        ask.answer_clients(peer, str(store)),
+        control_socket.answer_clients(peer, str(store)),
     ):
-        reply = await trio.to_thread.run_sync(ask.exchange, str(store), line)
+        reply = await trio.to_thread.run_sync(control_socket.exchange, str(store), line)
     assert reply["error"].startswith(("unknown request", "invalid reference"))

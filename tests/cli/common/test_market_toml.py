@@ -10,7 +10,8 @@ from click.testing import CliRunner, Result
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
-from gossipbook.cli.commands.genesis import EXAMPLE, read_toml
+from gossipbook.cli.commands.genesis import EXAMPLE
+from gossipbook.cli.common.genesis_toml import read_toml
 
 NAMES = "[members]\n" + "".join(f'{name} = "{key.hex()}"\n' for name, key in MEMBERS.items())
 TERMS = """funds = { quantity = 5, cash = "500.0" }

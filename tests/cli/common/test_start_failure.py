@@ -19,7 +19,7 @@ from support.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
-from gossipbook.cli.commands.peer import Pipe
+from gossipbook.cli.prompt.pipe import Pipe
 from gossipbook.services import lan, systemd
 from gossipbook.storage.sqlite import database, files
 

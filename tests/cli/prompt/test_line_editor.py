@@ -24,8 +24,8 @@ from support.virtual_time import real_time
 
 import gossipbook as gb
 from gossipbook.cli.prompt import line_editor
-from gossipbook.cli.prompt.commands import Session
 from gossipbook.cli.prompt.line_editor import LineEditor
+from gossipbook.cli.prompt.session import Session
 
 pytestmark = real_time
 

@@ -13,7 +13,7 @@ from support.trio_peers import until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.cli.prompt.commands import Session
+from gossipbook.cli.prompt.session import Session
 from gossipbook.consensus.activation import Activation
 
 pytestmark = virtual_time

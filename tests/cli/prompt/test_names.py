@@ -10,8 +10,8 @@ from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.cli.prompt.commands import Session
 from gossipbook.cli.prompt.names import load_names
+from gossipbook.cli.prompt.session import Session
 
 pytestmark = virtual_time
 DAVE, ERIN = keypair(4).peer_id, keypair(5).peer_id

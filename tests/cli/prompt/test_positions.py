@@ -16,8 +16,8 @@ from support.trio_peers import keypair
 from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
-from gossipbook.cli.commands.ask import answer_clients, exchange
-from gossipbook.cli.prompt.commands import Session
+from gossipbook.cli.prompt.control_socket import answer_clients, exchange
+from gossipbook.cli.prompt.session import Session
 from gossipbook.services.web import serve
 
 

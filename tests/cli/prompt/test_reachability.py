@@ -12,8 +12,8 @@ from support.trio_peers import keypair, until
 from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
-from gossipbook.cli.prompt.commands import Session
 from gossipbook.cli.prompt.reachability import describe_address, describe_reached
+from gossipbook.cli.prompt.session import Session
 
 NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
 WITNESSES = ["ann", "home1", "home2"]

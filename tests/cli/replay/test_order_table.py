@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
-from gossipbook.cli.commands.replay import _read, run_case
+from gossipbook.cli.replay.runner import read_file, run_case
 
 
 class Played(NamedTuple):
@@ -321,7 +321,7 @@ def test_mutated_table_is_played_or_refused_with_its_line(tmp_path: Path) -> Non
             tokens[at : at + random.randint(0, 1)] = [random.choice(PIECES)]
         path.write_text("".join(tokens), "utf-8")
         try:
-            for case in _read(str(path)):
+            for case in read_file(str(path)):
                 run_case(case)
         except gb.UsageError as error:
             assert re.match(rf"{re.escape(str(path))}:\d+: ", str(error)), tokens

@@ -33,7 +33,7 @@ from released.stores import HERE, unpack
 from support.trio_peers import keypair
 
 import gossipbook as gb
-from gossipbook.cli.commands.ledger_audit import audit_ledger
+from gossipbook.cli.ledger.audit import audit_ledger
 from gossipbook.ledger.query import Snapshot
 from gossipbook.ledger.tree import Reference
 from gossipbook.storage.offline_peer import open_ledger

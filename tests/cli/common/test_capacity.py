@@ -13,7 +13,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.commands import peer as peer_command
-from gossipbook.cli.commands.capacity import config_for, reserve_descriptors
+from gossipbook.cli.common.capacity import config_for, reserve_descriptors
 from gossipbook.services.health import problems
 
 

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from functools import partial
 
 import gossipbook as gb
-from gossipbook.cli.commands.ask import exchange, is_listening
 from gossipbook.cli.common.settlement import describe_beginning, time_after
+from gossipbook.cli.prompt.control_socket import exchange, is_listening
 from gossipbook.cli.prompt.ledger_requests import (
     PREFIX,
     SNAPSHOT_REQUEST,

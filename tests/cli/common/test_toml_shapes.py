@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 import gossipbook as gb
-from gossipbook.cli.commands.genesis import read_toml
+from gossipbook.cli.common.genesis_toml import read_toml
 from gossipbook.cli.prompt.names import read_names
 
 KEY = gb.Keypair.from_seed(bytes(32)).peer_id.hex()

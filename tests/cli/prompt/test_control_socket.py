@@ -21,7 +21,7 @@ from support.virtual_time import real_time
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
-from gossipbook.cli.commands import ask
+from gossipbook.cli.prompt import control_socket
 
 pytestmark = pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="needs Unix sockets")
 
@@ -35,7 +35,7 @@ def store(tmp_path: Path) -> Path:
 async def asked(store: Path) -> AsyncIterator[gb.Peer]:
     async with (
         gb.open_peer(GENESIS, ALICE, store=store, alone=True) as peer,
-        ask.answer_clients(peer, str(store)),
+        control_socket.answer_clients(peer, str(store)),
     ):
         yield peer
 
@@ -121,18 +121,18 @@ def test_without_a_store_or_a_peer_the_client_says_what_to_do(store: Path) -> No
 def test_a_peer_that_hangs_is_told_from_one_that_works(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ask, "SILENCE_S", 0.1)
+    monkeypatch.setattr(control_socket, "SILENCE_S", 0.1)
     (tmp_path / "me.db").touch()
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(tmp_path / "me.db.socket"))
         server.listen()
         with pytest.raises(gb.UsageError, match="hangs"):
-            ask.exchange(str(tmp_path / "me.db"), "health")
+            control_socket.exchange(str(tmp_path / "me.db"), "health")
 
 
 def test_an_answer_that_is_cut_off_warns_of_repeating(tmp_path: Path) -> None:
     async def main() -> None:
-        listener = ask.listen(str(tmp_path / "me.db.socket"))
+        listener = control_socket.listen(str(tmp_path / "me.db.socket"))
 
         async def die(stream: trio.SocketStream) -> None:
             await stream.receive_some(100)
@@ -142,7 +142,9 @@ def test_an_answer_that_is_cut_off_warns_of_repeating(tmp_path: Path) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(trio.serve_listeners, die, [listener])
             with pytest.raises(gb.UsageError, match="before you repeat an order"):
-                await trio.to_thread.run_sync(ask.exchange, str(tmp_path / "me.db"), "buy 1 50")
+                await trio.to_thread.run_sync(
+                    control_socket.exchange, str(tmp_path / "me.db"), "buy 1 50"
+                )
             nursery.cancel_scope.cancel()
 
     trio.run(main)
@@ -156,7 +158,7 @@ def test_a_socket_of_another_user_is_not_believed(tmp_path: Path) -> None:
         server.listen()
         os.chown(tmp_path / "me.db.socket", 12_345, -1)
         with pytest.raises(gb.UsageError, match="belongs to another user"):
-            ask.exchange(str(tmp_path / "me.db"), "health")
+            control_socket.exchange(str(tmp_path / "me.db"), "health")
 
 
 @pytest.mark.skipif(sys.platform == "win32" or os.geteuid() != 0, reason="needs two users")
@@ -168,7 +170,7 @@ def test_another_user_is_told_who_may_ask(tmp_path: Path) -> None:
         os.seteuid(65_534)
         try:
             with pytest.raises(gb.UsageError, match="only the user who runs the peer"):
-                ask.exchange(str(tmp_path / "me.db"), "health")
+                control_socket.exchange(str(tmp_path / "me.db"), "health")
         finally:
             os.seteuid(0)
 
@@ -189,7 +191,7 @@ async def test_only_the_owner_can_use_the_socket_from_its_first_moment(
 
     before = os.umask(0)
     try:
-        monkeypatch.setattr(ask.socket, "socket", Spy)
+        monkeypatch.setattr(control_socket.socket, "socket", Spy)
         async with asked(store):
             assert modes == [0o600]
             assert os.umask(0) == 0, "and other files are made as before"
@@ -228,7 +230,9 @@ async def test_a_path_longer_than_a_sockets_address_will_do(tmp_path: Path) -> N
         assert (await call(tmp_path / "link.db", "health")).exit_code == 0, "by any way to it"
 
 
-@pytest.mark.skipif(not ask.HAS_PROC_FD, reason="the temporary folder may be too deep elsewhere")
+@pytest.mark.skipif(
+    not control_socket.HAS_PROC_FD, reason="the temporary folder may be too deep elsewhere"
+)
 @pytest.mark.parametrize("stem", ["a" * 76, "a" * 200, "\N{TEACUP WITHOUT HANDLE}" * 50])
 @real_time
 async def test_stores_with_long_similar_names_reach_their_own_peers(
@@ -245,7 +249,7 @@ async def test_stores_with_long_similar_names_reach_their_own_peers(
 async def test_without_proc_a_deep_folder_is_named_as_the_cause(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ask, "HAS_PROC_FD", False)
+    monkeypatch.setattr(control_socket, "HAS_PROC_FD", False)
     store = tmp_path / ("long" * 30) / "me.db"
     store.parent.mkdir()
     async with asked(store):
@@ -266,8 +270,8 @@ async def test_file_in_place_of_the_socket_is_named_as_the_cause(store: Path) ->
 async def test_a_client_that_leaves_ends_its_command(
     store: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ask, "LIFE_S", 0.01)
-    monkeypatch.setattr(ask, "MOST_CLIENTS", 1)
+    monkeypatch.setattr(control_socket, "LIFE_S", 0.01)
+    monkeypatch.setattr(control_socket, "MOST_CLIENTS", 1)
     async with asked(store):
         client = client_of(store)
         client.sendall(b"wait seconds 1000\n")
@@ -286,7 +290,7 @@ async def test_a_silent_or_endless_client_is_dropped(
     async with asked(store) as peer:
         with client_of(store) as endless, pytest.raises(OSError):
             await trio.to_thread.run_sync(endless.sendall, b"x" * 10_000_000)
-        monkeypatch.setattr(ask, "PATIENCE_S", 0.01)
+        monkeypatch.setattr(control_socket, "PATIENCE_S", 0.01)
         with client_of(store) as silent:
             assert await trio.to_thread.run_sync(silent.recv, 1) == b""
         with client_of(store) as deaf:  # and takes no answer

@@ -1,0 +1,143 @@
+"""Reports on the contents of a store or tape, for `audit`, `record` and `replay`."""
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+import click
+
+import gossipbook as gb
+from gossipbook.book.snapshot import decode_market
+from gossipbook.cli.common.output import say, table
+from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.services.json_fields import pick
+from gossipbook.storage.audit import is_complete
+from gossipbook.storage.offline_peer import StoredPeer
+from gossipbook.storage.sqlite.archive import earlier_copies
+from gossipbook.storage.sqlite.files import absolute
+
+
+def store_verdict(peer: StoredPeer, problems: list[str]) -> str:
+    if problems and problems == peer.archive_damage:
+        return (
+            "The archive is damaged. The peer runs without it, and other peers do not send it "
+            "again.\n`gossipbook record` exports the parts that can be replayed."
+        )
+    if problems:
+        return (
+            "The store is damaged. A peer that opens it sets it aside, cuts off what is damaged "
+            "and fetches\nit again from others; it signs nothing before its own log is whole."
+        )
+    if peer.unread_entries:
+        return "No damage was found, but part of the archive could not be verified."
+    return "The store is sound: every checksum, chain and signature holds."
+
+
+def describe_coverage(peer: StoredPeer, store: str, subject: str) -> list[str]:
+    """Describe the history that was not read, and where to find it."""
+    first, lines = peer.replica.checkpoints[0].number, []
+    if not peer.replica.has_begun:
+        lines.append("Incomplete: the store has not yet received the first state of its network.")
+    elif not is_complete(peer):
+        lines.append(f"Incomplete: {subject} begins after seal {first}, not with the network.")
+        if not peer.unread_entries:
+            lines.append("The store holds nothing older. `--keep all` keeps history from now on.")
+    if peer.unread_entries:
+        cause = f"the checkpoint before them is missing (a file {store}.base-*)"
+        if peer.archive_damage:
+            cause = "the archive is damaged"
+        lines.append(f"{peer.unread_entries:,} archived entries lie before that point: {cause}.")
+    if peer.genesis.continues is not None:
+        lines.append(
+            f"The history up to seal {peer.genesis.first_seal} belongs to an earlier network, and "
+            "is not included."
+        )
+    if first and (copies := earlier_copies(absolute(Path(store)), first)):
+        lines.append(f"Earlier history is in {', '.join(copy.name for copy in copies)}.")
+    return lines
+
+
+def beginning_fields(
+    genesis: gb.Genesis, checkpoint: Checkpoint, *, on_trust: bool
+) -> dict[str, Any] | None:
+    """The checkpoint that a history begins with; None if it begins with the network."""
+    if checkpoint.number == 0:
+        return None
+    markets = [decode_market(part) for part in checkpoint.market_parts if part]
+    forgotten = sum(market.totals.commands for market in markets)
+    name = checkpoint.vouched.name(genesis.network_id)
+    return {"checkpoint": name, "forgotten_commands": forgotten, "on_trust": on_trust}
+
+
+def contents_fields(peer: StoredPeer) -> dict[str, Any]:
+    return {
+        "network": peer.genesis.name,
+        "network_id": peer.genesis.network_id.hex(),
+        "peer_id": peer.peer_id.hex(),
+        "own_length": peer.loaded.own_length,
+        "frontier": [
+            {
+                "author": head.author.hex(),
+                "entries": head.length,
+                "forked_at": head.forked_at,
+                "head": head.head_id.hex(),
+            }
+            for head in peer.replica.frontier.heads()
+        ],
+        "markets": [
+            {
+                "market": market.symbol,
+                **pick(peer.replica.market(market.symbol).engine.totals, "commands", "trades"),
+                "resting": len(peer.book(market.symbol).orders),
+                "root": peer.book(market.symbol).root.hex(),
+            }
+            for market in peer.genesis.markets
+        ],
+        "held_back": peer.replica.held_count,
+        "seals": len(peer.final_seals) if peer.genesis.witnesses else None,
+        "unsealed": sum(log.length - log.sealed_length for log in peer.replica.logs.values()),
+        "fork_proofs": len(peer.proofs()),
+        "frontier_root": peer.frontier_root.hex(),
+        "book_root": peer.root.hex(),
+    }
+
+
+def show_audit(report: dict[str, Any], ledger_lines: Iterable[str]) -> None:
+    own = report["peer_id"]
+    click.echo(f"{report['store']}: peer {own[:8]} in network {report['network']!r}\n")
+    rows = []
+    for head in report["frontier"]:
+        author = head["author"][:8] + (" (own)" if head["author"] == own else "")
+        forked = "" if head["forked_at"] is None else f"forked at {head['forked_at']}"
+        rows.append((author, head["entries"], head["head"][:16], forked))
+    say(table(("author", "entries", "head", ""), rows))
+    show_markets(report["markets"])
+    click.echo(f"frontier root  {report['frontier_root']}")
+    click.echo(f"book root      {report['book_root']}")
+    show_beginning(report["begins_with"])
+    if report["seals"] is not None:
+        click.echo(f"{report['seals']:,} seals; {report['unsealed']:,} entries are not final yet")
+    if report["held_back"]:
+        click.echo(f"{report['held_back']} entries are dated in the future and not applied yet")
+    for line in ledger_lines:
+        click.echo(line)
+    click.echo()
+    for problem in report["problems"]:
+        click.echo(f"DAMAGED: {problem}")
+
+
+def show_beginning(begins_with: dict[str, Any] | None) -> None:
+    if begins_with is not None:
+        click.echo(f"begins with    checkpoint {begins_with['checkpoint']}")
+        signed = "the witnesses signed it"
+        if begins_with["on_trust"]:
+            signed = "nothing here proves who its witnesses are"
+        forgotten = f"{begins_with['forgotten_commands']:,} commands before it are forgotten"
+        click.echo(f"               {signed}; {forgotten}")
+
+
+def show_markets(markets: list[dict[str, Any]]) -> None:
+    click.echo()
+    rows = [{**market, "root": market["root"][:16]}.values() for market in markets]
+    say(table([*markets[0]], rows))
+    click.echo()

@@ -1,0 +1,1 @@
+"""Reads the ledger of final trades, for `gossipbook trades` and `gossipbook audit`."""

@@ -1,0 +1,40 @@
+"""The state of a prompt session, which its commands read and change."""
+
+from collections.abc import Callable
+
+import gossipbook as gb
+from gossipbook.cli.common.output import Names
+from gossipbook.cli.prompt.notifications import News, Notice
+from gossipbook.genesis import time_at
+
+
+class SessionState:
+    """One user's state at one peer: the current market, display names and notifications."""
+
+    def __init__(
+        self, peer: gb.Peer, store: str = "", tell: Callable[[Notice], None] = lambda notice: None
+    ) -> None:
+        self.peer = peer
+        self.store = store
+        self.market = self.symbols[0]
+        self.names = Names(peer)
+        self.news = News(peer, self.names, tell)
+        self.verb = ""  # the command that is carried out
+
+    @property
+    def symbols(self) -> list[str]:
+        """The markets; witnesses may list more."""
+        return [market.symbol for market in self.peer.genesis.markets]
+
+    def best_prices(self, symbol: str) -> list[str | None]:
+        return [f"{side[0].price:f}" if side else None for side in self.peer.depth(symbol, 1)]
+
+    def trade_count(self, symbol: str) -> int:
+        return self.peer.replica.market(symbol).engine.totals.trades
+
+    def open_orders(self, market: str | None = None) -> list[gb.OrderStatus]:
+        """Own open orders, oldest first; in all markets if ``market`` is None."""
+        orders = self.peer.orders(market)
+        now = time_at(self.peer.running.local_ms)
+        alive = [order for order in orders if order.expires is None or order.expires > now]
+        return sorted(alive, key=lambda order: order.order_id[2:])

@@ -1,0 +1,312 @@
+"""Runs matching cases through one engine or through gossiping peers, and compares the results.
+
+Each command of a case becomes an entry of an author. A case names orders by numbers, which it may
+use again, so the ids in the results are translated back.
+"""
+
+import json
+from collections.abc import Iterator
+from difflib import unified_diff
+from itertools import groupby
+from operator import attrgetter
+from time import monotonic
+from typing import Any
+
+import click
+from msgspec import UNSET
+from msgspec.structs import asdict
+
+import gossipbook as gb
+from gossipbook.book.digest import book_root
+from gossipbook.book.events import REASONS
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.order_types import BY_NAME
+from gossipbook.book.payload import to_instructions
+from gossipbook.cli.common.output import printable, say, table
+from gossipbook.cli.common.progress import progress
+from gossipbook.cli.replay import cases
+from gossipbook.cli.replay.lobster import find_layout, read_messages
+from gossipbook.cli.replay.order_table import read_orders, table_report
+from gossipbook.cli.replay.table_rows import Warnings
+from gossipbook.util.text import is_comment, lines_of
+
+SYMBOL = "CASE"  # tick and lot are 1 and self-trade is allowed, as the files have it
+GENESIS = gb.Genesis("gossipbook replay", markets=[gb.Market(SYMBOL)])
+LONE_AUTHOR = gb.Keypair.from_seed(b"gossipbook replay, one lone peer").peer_id
+LOSSY = gb.Link(latency=(0.005, 0.05), loss=0.1, duplication=0.02, reordering=0.05)
+PAUSE_S = 0.001  # the unit of timestamps: a shorter one could not tell two commands apart
+CONVERGENCE_DEADLINE_S = 300.0
+LONGEST_DIFF_LINES = 40
+ID_IN_USE = "an order with this id is still open"
+
+
+def replay_cases(paths: tuple[str, ...], *, peers: int | None, seed: int, as_json: bool) -> bool:
+    """Run all cases of the files, print the results, and return whether all demands were met."""
+    files = [(path, read_file(path)) for path in paths]  # all are read before anything runs
+    rows, all_met = [], True
+    for path, found in files:
+        started_s = monotonic()
+        kept = [case for case in found if _is_comparable(case)]
+        results = [run_case(case, peers=peers, seed=seed) for case in progress(kept, "replay")]
+        for case, (report, differences) in zip(kept, results, strict=True):
+            if as_json:
+                click.echo(json.dumps(report, default=int))
+            if differences:
+                click.echo(printable(f'MISMATCH in case "{case.name}" ({case.where})'), err=True)
+                click.echo(
+                    "\n".join([*differences, *([case.doubt] if case.doubt else [])]), err=True
+                )
+        mismatched = sum(bool(differences) for _, differences in results)
+        commands = sum(isinstance(step, cases.Command) for case in kept for _, step in case.steps)
+        counts = len(found), commands, len(kept) - mismatched, mismatched, len(found) - len(kept)
+        rows.append((path, *counts, f"{monotonic() - started_s:.2f}"))
+        all_met = all_met and not mismatched
+    if as_json:
+        return all_met
+    say(table(("file", "cases", "commands", "met", "mismatched", "skipped", "seconds"), rows))
+    how = "through one engine"
+    if peers is not None:
+        how = f"through {peers} gossiping peers on lossy links (seed {seed}), all roots equal"
+    click.echo(
+        f"Every case came out as its file demands, {how}."
+        if all_met
+        else "Some cases came out otherwise; see above (stderr) what was expected and got."
+    )
+    return all_met
+
+
+def read_file(path: str) -> list[cases.Case]:
+    """The cases in a file: its content says what it is."""
+    lines = lines_of(path)
+    first = next((line for line in lines if line.strip() and not is_comment(line)), None)
+    if first is None:
+        raise gb.UsageError(f"{path} is empty, or has only comments")
+    if first.lstrip().startswith("{"):
+        return cases.read_cases(path, lines)
+    if layout := find_layout(lines):
+        return [read_messages(path, lines, layout)]
+    return read_orders(path, lines)
+
+
+def _is_comparable(case: cases.Case) -> bool:
+    """Whether the case has our rules. Prints which cases are skipped, or have no end."""
+    if case.amend_policy != "both":
+        click.echo(
+            f'{case.where}: skipped "{case.name}": it holds only where the amend policy is '
+            f'"{case.amend_policy}"; here a smaller quantity keeps its place',
+            err=True,
+        )
+        return False
+    if not case.is_complete:
+        click.echo(
+            f'{case.where}: case "{case.name}" has no "expect" line; only its checks are compared',
+            err=True,
+        )
+    return True
+
+
+def run_case(
+    case: cases.Case, *, peers: int | None = None, seed: int = 1
+) -> tuple[dict[str, Any], list[str]]:
+    """Run a case through one engine and, if `peers` is given, through so many gossiping peers.
+
+    Returns the outcome as JSON has it, and lines about each difference from the file.
+    """
+    cluster, authors = None, [LONE_AUTHOR]
+    if peers is not None:
+        cluster = gb.sim.Cluster(GENESIS, peers=peers, seed=seed, link=LOSSY)
+        authors = [peer.peer_id for peer in cluster.peers]
+    engine = CaseEngine(authors)
+    differences: list[str] = []
+    for where, step in case.steps:
+        if isinstance(step, cases.Command):
+            try:
+                engine.feed(step)
+            except gb.InvalidCommand as error:
+                raise gb.UsageError(f"{where}: {error}") from None
+            continue
+        when = "of the case" if isinstance(step, cases.Expect) else f"after command {engine.fed}"
+        for name, expected in asdict(step).items():
+            if expected is not UNSET and name != "report_sha256":
+                what = f"{where}: {name} {when}"
+                differences += _difference(what, expected, engine.now(name))
+    fields = "trades", "reject_seqs", "bids", "asks"
+    report = {"case": case.name, **{field: engine.now(field) for field in fields}}
+    report["root"] = engine.root.hex()
+    if case.warns_of_rejections:
+        rejections = _warn_of_rejections(case, engine)
+        if case.legend is not None:
+            report["table"] = table_report(case.legend, report, rejections)
+    if cluster is not None:
+        differences += [f"  {case.where}: {problem}" for problem in _spread(engine, cluster)]
+        report["peers"] = [
+            {"peer": peer.index, "entries": peer.entry_count, "root": peer.root.hex()}
+            for peer in cluster.peers
+        ]
+    return report, differences
+
+
+def _warn_of_rejections(case: cases.Case, engine: "CaseEngine") -> list[tuple[int, int, str]]:
+    """Report the rejected rows on stderr, and return the line, order number and reason of each."""
+    commands = [(where, step) for where, step in case.steps if isinstance(step, cases.Command)]
+    warnings, rejections = Warnings(case.where), []
+    for position, reason in zip(engine.reject_seqs, engine.reject_reasons, strict=True):
+        where, command = commands[position]
+        line = int(where.rpartition(":")[2])
+        warnings.add(line, f"rejected: {reason}")
+        rejections.append((line, command.id, reason))
+    warnings.print()
+    return rejections
+
+
+def _difference(what: str, expected: Any, got: Any) -> list[str]:
+    """Both versions from the first difference on, item by item; nothing if they are equal."""
+    if expected == got:
+        return []
+    first = 0
+    while first < min(len(expected), len(got)) and expected[first] == got[first]:
+        first += 1
+    near = slice(max(0, first - 1), first + LONGEST_DIFF_LINES)
+    old, new = [
+        [f" {json.dumps(item, default=int)}" for item in side[near]] for side in (expected, got)
+    ]
+    lines = [f"    {line}" for line in unified_diff(old, new, n=1, lineterm="")][2:]
+    lines = [line for line in lines if not line.startswith("    @@")]
+    if len(lines) > LONGEST_DIFF_LINES or max(len(expected), len(got)) > near.stop:
+        lines[LONGEST_DIFF_LINES:] = ["    ... and so on"]
+    return [f"  {what}, from item {first + 1} on", "    - expected    + got", *lines]
+
+
+class CaseEngine:
+    """A case, command by command. All commands about an id are signed by the same author."""
+
+    def __init__(self, authors: list[gb.PeerId]) -> None:
+        self.engine = MatchingEngine(GENESIS.markets[0])
+        self.entries: list[tuple[int, list[gb.Command]]] = []
+        """The signed entries: the index of the author, and the commands."""
+        self.fed = -1
+        """The place of the latest command in the file, from 0."""
+        self.trades: list[Any] = []
+        self.new_trades: list[Any] = []
+        self.reject_seqs: list[int] = []
+        self.reject_reasons: list[str] = []
+        self._authors = authors
+        self._lengths = [0] * len(authors)  # of their logs
+        self._orders: dict[int, gb.OrderId] = {}  # id in the file -> the last order that bore it
+        self._ids: dict[gb.OrderId, int] = {}
+
+    def feed(self, line: cases.Command) -> None:
+        """Apply the next command. Raises InvalidCommand for more lots than there can be."""
+        self.fed += 1
+        self.new_trades = []
+        index = line.id % len(self._authors)
+        author = self._authors[index]
+        seq = self._lengths[index]
+        commands = self._commands(line, author)
+        if not commands:
+            self._reject(ID_IN_USE)
+            return
+        self.entries.append((index, commands))
+        self._lengths[index] += 1
+        if isinstance(line, cases.Limit | cases.Market):
+            order_id = self._orders[line.id] = gb.OrderId(SYMBOL, author, seq, 0)
+            self._ids[order_id] = line.id
+        for place, instruction in enumerate(to_instructions(commands, GENESIS, author)):
+            self.engine.apply((author, seq, place), instruction)
+            for event in self.engine.events(self.engine.position - 1):
+                if isinstance(event, gb.Rejected):
+                    self._reject(REASONS[event.reason])
+                elif isinstance(event, gb.Trade):
+                    ids = self._ids[event.taker], self._ids[event.maker]
+                    self.new_trades.append((*ids, event.price, event.quantity))
+        self.trades += self.new_trades
+
+    def _reject(self, reason: str) -> None:
+        self.reject_seqs.append(self.fed)
+        self.reject_reasons.append(reason)
+
+    def _commands(self, line: cases.Command, author: gb.PeerId) -> list[gb.Command]:
+        """The entry that the author signs; empty if the id of a new order is still resting."""
+        never_placed = gb.OrderId(SYMBOL, author, cases.MAX_INTEGER, 0)  # no log grows so long
+        order_id = self._orders.get(line.id, never_placed)
+        order = self.engine.order(order_id[1:])
+        if order is not None and order.state == "open":
+            match line:
+                case cases.Amend():
+                    return _replacements(line, order)
+                case cases.Limit() | cases.Market():
+                    return []
+        match line:
+            case cases.Limit(tif=tif):
+                what = {"price": line.price, "quantity": line.qty} | BY_NAME[tif].arguments
+                return [gb.LimitOrder(SYMBOL, line.side, **what)]
+            case cases.Market():
+                return [gb.MarketOrder(SYMBOL, line.side, quantity=line.qty)]
+        return [gb.CancelOrder(order_id)]  # is rejected as the amendment would be
+
+    @property
+    def root(self) -> bytes:
+        return book_root([self.engine.digest()])
+
+    def now(self, field: str) -> Any:
+        """The present value of a field of `Check` or `Expect`."""
+        book = self.engine.book()
+        sides = book.bids, book.asks
+        match field:
+            case "l2":
+                return tuple([(lv.price, lv.quantity, lv.orders) for lv in side] for side in sides)
+            case "volume":
+                return tuple(sum(level.quantity for level in side) for side in sides)
+            case "orders":
+                return tuple(sum(level.orders for level in side) for side in sides)
+            case "bids" | "asks":
+                side = "buy" if field == "bids" else "sell"
+                orders = [order for order in book.orders if order.side == side]
+                return [
+                    (price, [(self._ids[order.order_id], order.quantity) for order in queue])
+                    for price, queue in groupby(orders, key=attrgetter("price"))
+                ]
+        return getattr(self, field)
+
+
+def _replacements(amend: cases.Amend, order: gb.OrderStatus) -> list[gb.Command]:
+    """An amendment of an open order, as one entry."""
+    remaining = int(order.remaining)
+    wanted = remaining + (amend.delta or 0) if amend.qty is None else amend.qty
+    if wanted <= 0:
+        return [gb.ReplaceOrder(order.order_id, price=amend.price, reduce_by=remaining)]
+    last = gb.ReplaceOrder(order.order_id, price=amend.price, quantity=wanted)
+    if amend.requeue and wanted <= remaining and amend.price in (None, order.price):
+        # One lot more loses the place.
+        return [gb.ReplaceOrder(order.order_id, quantity=remaining + 1), last]
+    return [last]
+
+
+def _spread(engine: CaseEngine, cluster: gb.sim.Cluster) -> Iterator[str]:
+    """Let peers submit the entries and converge. Yields how peers differ from the engine.
+
+    Each entry waits until its timestamp is later than the one before. So the merge order is the
+    order of the file, although no peer waits for the gossip.
+    """
+    latest_hlc = 0
+    for index, commands in engine.entries:
+        peer = cluster.peers[index]
+        logical, local = peer.replica.clock, peer.running.clock
+        cluster.run_for(PAUSE_S)
+        while logical.next(local.local_ms(peer.now(cluster.now_us).wall_us)) <= latest_hlc:
+            cluster.run_for(PAUSE_S)
+        cluster.submit(index, commands)
+        latest_hlc = logical.high_water
+    try:
+        cluster.run_until_converged(CONVERGENCE_DEADLINE_S)
+    except gb.NotConverged as error:
+        yield f"the peers did not converge: {error}"
+    for peer in cluster.peers:
+        if (peer.root, _trades(peer)) != (engine.root, _trades(engine.engine)):
+            yield f"peer {peer.index} holds other books or trades than one engine alone"
+
+
+def _trades(source: gb.sim.SimulatedPeer | MatchingEngine) -> list[tuple[object, ...]]:
+    """The trades without their times: a case has none."""
+    trades = source.trades() if isinstance(source, MatchingEngine) else source.trades(SYMBOL)
+    return [(trade.taker, trade.maker, trade.price, trade.quantity) for trade in trades]

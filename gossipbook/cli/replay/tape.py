@@ -1,0 +1,167 @@
+"""Replays a tape (an exported log), and compares the result with its recorded root."""
+
+import csv
+import json
+import sqlite3
+from collections.abc import Iterable
+from contextlib import closing
+from functools import partial
+from tempfile import gettempdir
+from typing import Any, Literal, TextIO
+
+import click
+
+import gossipbook as gb
+from gossipbook.book.digest import book_root
+from gossipbook.book.level import Key
+from gossipbook.cli.common.progress import progress
+from gossipbook.cli.common.store_report import (
+    beginning_fields,
+    show_beginning,
+    show_markets,
+)
+from gossipbook.identity import short
+from gossipbook.log.entry import signature_is_good
+from gossipbook.services.json_fields import exact, pick
+from gossipbook.storage.sqlite.files import connect
+from gossipbook.storage.tape import TapeReader, TapeSeal, is_tape
+from gossipbook.storage.tape_markets import TapeMarkets
+
+TRADE_COLUMNS = "time", "market", "taker", "maker", "price", "quantity", "taker_side"
+
+
+def is_tape_file(path: str) -> bool:
+    """Whether the file is a tape (and not a file of cases)."""
+    with open(path, "rb") as file:
+        return is_tape(file)
+
+
+def replay_tape(
+    path: str,
+    *,
+    check_signatures: bool,
+    trades: TextIO | None,
+    as_json: bool,
+    final_only: bool = False,
+) -> bool:
+    """Replay a tape, print its books, and return whether the root is the recorded one.
+
+    Memory does not grow with the tape: closed orders go to a temporary file. `trades` gets all
+    trades as CSV, or with `final_only` the final ones. Raises StoreError for a damaged tape.
+    """
+    with open(path, "rb") as file, closing(connect(_temporary_database())) as database:
+        tape = TapeReader(file)
+        if trades is not None:
+            csv.writer(trades, lineterminator="\n").writerow(TRADE_COLUMNS)
+        on_trades = None if trades is None else partial(_write_trades, trades)
+        markets = TapeMarkets(
+            tape, partial(_ClosedOrders, database), on_trades, final_only=final_only
+        )
+        seal_count = 0
+        for entry in progress(tape.read(), "replay"):
+            if isinstance(entry, TapeSeal):
+                seal_count += 1
+                if check_signatures and not entry.is_certified(tape.genesis.network_id):
+                    raise gb.StoreError(
+                        f"{path}: seal {entry.seal.number} lacks the votes of a quorum"
+                    )
+                markets.seal(entry)
+                continue
+            if check_signatures and not signature_is_good(entry.author, entry.id, entry.signature):
+                name = f"{short(entry.author)}:{entry.seq}"
+                raise gb.StoreError(f"{path}: {name} has a bad signature")
+            markets.apply(entry)
+        digests = markets.finish()
+    assert tape.end is not None
+    root, recorded = book_root(digests), tape.end.book_root
+    report: dict[str, Any] = {
+        "markets": [
+            {
+                "market": digest.symbol,
+                **pick(digest.totals, "commands", "trades", "rejections"),
+                "root": digest.root.hex(),
+            }
+            for digest in digests
+        ],
+        "book_root": root.hex(),
+        "begins_with": beginning_fields(tape.genesis, tape.checkpoint, on_trust=True),
+        "tape": path,
+        "entries": tape.end.entries,
+        "seals": seal_count,
+        "network": tape.genesis.name,
+        "recorded_root": recorded.hex(),
+        "signatures": check_signatures,
+        "ok": root == recorded,
+        "tentative_trades": markets.tentative_count,
+    }
+    if as_json:
+        click.echo(json.dumps(report))
+    else:
+        click.echo(f"{path}: {tape.end.entries:,} entries of network {tape.genesis.name!r}")
+        show_markets(report["markets"])
+        show_beginning(report["begins_with"])
+        click.echo(f"book root      {root.hex()}")
+        if root == recorded:
+            checked = "every signature holds, and " if check_signatures else ""
+            if check_signatures and seal_count:
+                seals = f"a quorum signed each of {seal_count:,} seals"
+                checked = f"every signature holds, {seals}, and "
+            click.echo(f"As recorded: {checked}the root is the one on the tape.")
+    if trades is not None and markets.tentative_count:
+        note = _tentative_note(markets.tentative_count, tape.genesis, are_left_out=final_only)
+        click.echo(note, err=True)
+    if root != recorded:
+        click.echo(f"{path}: the root differs from the one recorded", err=True)
+    return root == recorded
+
+
+def _tentative_note(count: int, genesis: gb.Genesis, *, are_left_out: bool) -> str:
+    trades = f"{count:,} tentative trade{'s' * (count != 1)}"
+    cause = "not covered by a seal" if genesis.witnesses else "this network has no witnesses"
+    if are_left_out:
+        return f"left out {trades} ({cause})"
+    remedy = "; --final-only leaves these out" if genesis.witnesses else ""
+    return f"warning: the CSV includes {trades} ({cause}), which may be busted{remedy}"
+
+
+def _temporary_database() -> Literal["", ":memory:"]:
+    """SQLite's name for a database in a temporary file, or in memory if no folder takes one."""
+    try:
+        gettempdir()
+    except FileNotFoundError:
+        return ":memory:"
+    return ""
+
+
+class _ClosedOrders:
+    """The closed orders of a market, in a temporary database: the `PastOrders` of a tape."""
+
+    def __init__(self, database: sqlite3.Connection, market: int) -> None:
+        self._database = database
+        self._table = f"market_{market}"
+        database.execute(
+            f"CREATE TABLE {self._table} (author BLOB, seq INTEGER, place INTEGER, state BLOB,"
+            " PRIMARY KEY (author, seq, place)) WITHOUT ROWID"
+        )
+
+    def put(self, ended: Iterable[tuple[Key, int]]) -> None:
+        rows = ((*key, state.to_bytes(16, "big")) for key, state in ended)
+        self._database.executemany(f"INSERT OR REPLACE INTO {self._table} VALUES (?,?,?,?)", rows)
+
+    def clear(self) -> None:
+        self._database.execute(f"DELETE FROM {self._table}")
+
+    def get(self, key: Key) -> int | None:
+        query = f"SELECT state FROM {self._table} WHERE (author, seq, place) = (?,?,?)"
+        row = self._database.execute(query, key).fetchone()
+        return None if row is None else int.from_bytes(row[0], "big")
+
+
+def _write_trades(file: TextIO, trades: list[gb.Trade]) -> None:
+    writer = csv.writer(file, lineterminator="\n")
+    for trade in trades:
+        cells = [str(exact(getattr(trade, column))) for column in TRADE_COLUMNS]
+        # A spreadsheet takes a market named =1+1 for a formula, unless a quote stands before it.
+        writer.writerow(
+            [f"'{cell}" if cell.startswith(("=", "+", "-", "@")) else cell for cell in cells]
+        )

@@ -1,0 +1,81 @@
+"""Offline verification of a store: the signatures of its entries, votes and checkpoints."""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple, TypeAlias
+
+from gossipbook.errors import BadSignature
+from gossipbook.identity import short
+from gossipbook.log.entry import Entry, signature_is_good
+from gossipbook.replica.checkpoint import Vouched, proven
+from gossipbook.storage.offline_peer import StoredPeer
+
+Progress: TypeAlias = Callable[[Sequence[Entry]], Iterable[Entry]]
+"""Iterates over the entries to verify, and may display its progress."""
+
+
+class StoreAudit(NamedTuple):
+    """The findings in a store, apart from its ledger."""
+
+    problems: list[str]
+    on_trust: bool
+    """Whether nothing in the store proves the witnesses of its first checkpoint."""
+
+
+def audit_store(peer: StoredPeer, *, progress: Progress = iter) -> StoreAudit:
+    """Verify all signatures, and report the invalid ones with the corruption found on loading."""
+    unsigned, on_trust = _check_checkpoints(peer)
+    problems = [*peer.loaded.damage, *_bad_signatures(peer, progress), *unsigned]
+    for part in peer.before_gaps:
+        found = _bad_signatures(part, progress)
+        problems += [problem for problem in found if problem not in problems]
+    return StoreAudit(problems, on_trust)
+
+
+def is_complete(peer: StoredPeer) -> bool:
+    """Return whether the history that was read begins with the network."""
+    return peer.replica.checkpoints[0].number == peer.genesis.first_seal
+
+
+def _bad_signatures(peer: StoredPeer, progress: Progress) -> list[str]:
+    bad = [
+        f"log of {short(entry.author)}: entry {entry.seq}: bad signature"
+        for entry in progress(peer.loaded.entries)
+        if not signature_is_good(entry.author, entry.id, entry.signature)
+    ]
+    for proof in peer.loaded.proofs:
+        try:
+            proof.check(peer.genesis.network_id)
+        except BadSignature as error:
+            bad.append(f"fork proof of {short(proof.author)}: {error}")
+    bad += [
+        f"a vote of {short(vote.witness)} on seal {vote.number}: bad signature"
+        for vote in peer.loaded.votes
+        if not vote.is_good(peer.genesis.network_id)
+    ]
+    return bad
+
+
+def _check_checkpoints(peer: StoredPeer) -> tuple[list[str], bool]:
+    """The checkpoints with wrong signatures; and whether the first one was taken on trust
+    (``open_peer(checkpoint=...)``): nothing in the store proves who its witnesses are."""
+    genesis, known = peer.genesis, sorted(peer.loaded.vouched)
+    chain = proven([Vouched.first(genesis), *known], genesis)
+    bad = [
+        f"checkpoint {signed.number}: a witness did not sign it"
+        for signed in known
+        if not all(
+            vote.is_good(genesis.network_id) and vote.value == signed.root(genesis.network_id)
+            for vote in signed.votes
+        )
+    ]
+    made = {checkpoint.number: checkpoint.vouched for checkpoint in peer.replica.checkpoints}
+    here = [signed for signed in known if signed.number in made]
+    bad += [
+        f"checkpoint {signed.number}: the witnesses signed another state"
+        for signed in here
+        if signed._replace(votes=()) != made[signed.number]
+    ]
+    # The signatures of a checkpoint prove all before it, too.
+    if genesis.first_seal not in made and not any(signed.votes for signed in here):
+        bad.append(f"checkpoint {min(made)}: no signature of a witness is here")
+    return bad, chain[0].number > genesis.first_seal
