@@ -45,7 +45,7 @@ def make_page(
         "command": command,
     }
     data = json.dumps(fields, separators=(",", ":"))
-    template = files("gossipbook.cli.demo").joinpath("story.html").read_text("utf-8")
+    template = read_template()
     parts = {
         "policy": policy_of(template),
         "description": escape(f"{chapters[0].says} {chapters[0].more}"),
@@ -53,6 +53,13 @@ def make_page(
         "story": data.replace("<", "\\u003c"),  # no tag and no comment can begin in it
     }
     return re.sub(r"\{\{(\w+)\}\}", lambda part: parts[part[1]], template)
+
+
+def read_template() -> str:
+    """Return page.html with the script of page.js inlined."""
+    folder = files("gossipbook.cli.demo")
+    html, script = [(folder / name).read_text("utf-8") for name in ("page.html", "page.js")]
+    return html.replace("{{script}}", script)
 
 
 def policy_of(template: str) -> str:

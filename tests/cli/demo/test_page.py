@@ -18,7 +18,7 @@ from support.programs import ROOT
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.commands.demo import page_pause_ms
-from gossipbook.cli.demo.page import make_page
+from gossipbook.cli.demo.page import make_page, read_template
 from gossipbook.cli.demo.page_file import open_in_browser
 from gossipbook.cli.demo.recorder import Recorder, Sample, Track
 from gossipbook.cli.demo.scenario import Story, trades_taken_back
@@ -205,7 +205,7 @@ def test_the_page_may_run_its_own_script_and_connect_to_nothing(played):
 def test_the_page_of_the_docs_is_one_of_today():
     """If not: `python docs/images/story.py`."""
     shown = Page((ROOT / "docs/story.html").read_text("utf-8"))
-    template = Page((ROOT / "gossipbook/cli/demo/story.html").read_text("utf-8"))
+    template = Page(read_template())
     for tag in ("script", "style"):
         assert shown.text_of(tag) == template.text_of(tag)
 

@@ -1,165 +1,6 @@
-<!doctype html>
-<html lang="en">
-<head>
-<meta charset="utf-8">
-<meta http-equiv="Content-Security-Policy" content="{{policy}}">
-<meta name="viewport" content="width=device-width, initial-scale=1">
-<meta name="generator" content="gossipbook">
-<meta name="description" content="{{description}}">
-<title>gossipbook: one order book, no server</title>
-<link rel="icon" href="data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Cg fill='%231a66d6'%3E%3Ccircle cx='8' cy='3.5' r='3'/%3E%3Ccircle cx='3.5' cy='12' r='3'/%3E%3Ccircle cx='12.5' cy='12' r='3'/%3E%3C/g%3E%3C/svg%3E">
-<style>
-:root {
-  color-scheme: light dark;
-  --ground: #f4f5f7; --panel: #ffffff; --line: #d9dde3; --text: #14181f; --quiet: #596372; --bar: #e8ebf0;
-  --lost: #c4314b; --on-book: #ffffff; --A: #1a66d6; --B: #b35900; --C: #97379a; --D: #0b7660;
-  --E: #6d5a2c; --F: #a13434;
-  font: clamp(15px, 8.5px + 0.5vw, 24px)/1.4 system-ui, -apple-system, "Segoe UI", Roboto, sans-serif;
-}
-@media (prefers-color-scheme: dark) {
-  :root {
-    --ground: #0e1116; --panel: #171b22; --line: #2c333d; --text: #e9edf2; --quiet: #98a3b2; --bar: #262d37;
-    --lost: #ff8095; --on-book: #0e1116; --A: #6aaeff; --B: #ffad4d; --C: #e79be8; --D: #4fd3b0;
-    --E: #d8c48c; --F: #f59a9a;
-  }
-}
-* { box-sizing: border-box; }
-[hidden] { display: none !important; }
-h1, h2, h3, p, ol, dl, dd, figure { margin: 0; padding: 0; }
-body {
-  margin: 0 auto; padding: 1rem 1.25rem; max-width: 118rem; min-height: 100dvh; align-content: start;
-  display: grid; gap: .8rem 1rem; grid-template: auto minmax(0, 1fr) auto / minmax(0, 1fr) minmax(29rem, 32%);
-  background: var(--ground); color: var(--text);
-}
-button, input, select { font: inherit; color: inherit; }
-button, select { border: 1px solid var(--line); border-radius: .5rem; background: var(--panel); cursor: pointer; }
-:focus-visible { outline: 3px solid var(--A); outline-offset: 2px; }
+// Plays the recording of a scenario. page.py inlines this file into page.html.
 
-header { grid-column: 1 / -1; }
-h1 { font-size: .85rem; font-weight: 600; color: var(--quiet); }
-#said { min-height: 5.8rem; }
-#said h2 { font-size: clamp(1.25rem, 2.4vw, 1.9rem); line-height: 1.25; letter-spacing: -.01em; text-wrap: balance; }
-#said p { margin-top: .2rem; max-width: 62rem; color: var(--quiet); font-size: 1.05rem; text-wrap: pretty; }
-
-main { display: grid; }
-#world { position: relative; min-height: 24rem; border: 1px solid var(--line); border-radius: .9rem; background: var(--panel); overflow: hidden; }
-#world canvas { position: absolute; inset: 0; width: 100%; height: 100%; }
-.peer {
-  position: absolute; left: 0; top: 0; width: 0; height: 0; padding: 0; border: 0; background: none;
-  display: grid; grid-template-columns: 0; justify-content: center; justify-items: center; white-space: nowrap; line-height: 1.15;
-}
-.peer b {
-  width: var(--size); height: var(--size); margin: calc(var(--size) / -2) 0 .4rem; border-radius: 50%;
-  display: grid; place-items: center; font-size: calc(var(--size) * .44); color: var(--on-book); background: var(--book);
-  transition: background .35s; flex: none;
-}
-.peer span, .peer small { text-shadow: 0 0 3px var(--panel), 0 0 3px var(--panel), 0 0 5px var(--panel); }
-.peer span { font-size: .85rem; font-weight: 600; }
-.peer small { font-size: .75rem; color: var(--quiet); }
-.peer.chosen b { outline: 2px solid var(--text); outline-offset: 3px; }
-.peer:focus-visible { outline: 0; }
-.peer:focus-visible b { outline: 3px solid var(--A); outline-offset: 3px; }
-.peer.absent b { color: var(--quiet); background: var(--panel); box-shadow: inset 0 0 0 2px var(--line); }
-.peer.cheat b { border-radius: 22%; }
-.many .peer:not(.marked, .chosen, :hover, :focus-visible) :is(span, small) { display: none; }
-.many .peer:is(.marked, .chosen, :hover, :focus-visible) { z-index: 1; }
-#legend { position: absolute; left: .8rem; bottom: .5rem; display: flex; flex-wrap: wrap; gap: 0 1rem; font-size: .75rem; color: var(--quiet); }
-
-aside { display: grid; gap: .8rem; align-content: start; grid-template-columns: minmax(0, 1fr) minmax(0, 1fr); position: relative; }
-.book, #score { border: 1px solid var(--line); border-radius: .9rem; background: var(--panel); padding: .6rem .7rem; }
-.book { border-top: .25rem solid var(--book); }
-.book h2 { display: flex; align-items: center; gap: .4rem; font-size: .95rem; white-space: nowrap; overflow: hidden; text-overflow: ellipsis; }
-.book + .book h2 { padding-left: .65rem; } /* beside the sign between the books */
-.book h2 b { flex: none; width: 1.4em; height: 1.4em; border-radius: 50%; display: grid; place-items: center; font-size: .8em; color: var(--on-book); background: var(--book); }
-.book h3 { margin: .35rem 0 .1rem; font-size: .72rem; font-weight: 500; color: var(--quiet); }
-.book p { margin-top: .5rem; font-size: .82rem; color: var(--quiet); }
-.book ol { list-style: none; font-size: .82rem; font-variant-numeric: tabular-nums; }
-.book li { display: flex; gap: .3rem; height: 1.42em; padding: 0 .3rem; line-height: 1.42; white-space: nowrap; }
-.levels li { justify-content: space-between; background: linear-gradient(var(--bar), var(--bar)) right / var(--share, 0%) 84% no-repeat; }
-.levels li.differs { box-shadow: inset .2rem 0 var(--book); font-weight: 650; }
-.levels li.coming { color: var(--quiet); }
-.trades li span { overflow: hidden; text-overflow: ellipsis; }
-.trades li span:last-child { margin-left: auto; overflow: visible; }
-.trades .mark { flex: none; width: 1em; }
-.trades .open { color: var(--quiet); }
-.trades .gone { color: var(--lost); }
-.trades .gone span:not(.mark) { text-decoration: line-through; }
-#same {
-  position: absolute; z-index: 1; left: 50%; top: .55rem; translate: -50%; width: 1.9rem; height: 1.9rem; border-radius: 50%;
-  display: grid; place-items: center; border: 1px solid var(--line); background: var(--panel); font-size: 1.2rem; font-weight: 700; line-height: 1;
-}
-#score { grid-column: 1 / -1; display: grid; grid-template-columns: auto auto minmax(0, 1fr); gap: .1rem .8rem; align-items: baseline; font-size: .85rem; }
-#score dt + dd { font-size: 1.1rem; font-weight: 650; font-variant-numeric: tabular-nums; text-align: right; }
-#score dd + dd { color: var(--quiet); }
-
-#market { grid-column: 1 / -1; font-size: .85rem; }
-
-#player { grid-column: 1 / -1; display: grid; grid-template-columns: auto auto minmax(0, 1fr); gap: 0 .6rem; align-items: start; }
-#player > button { min-width: 5.6rem; padding: .45rem .8rem; font-weight: 600; }
-#player > select { padding: .45rem .3rem; }
-#time { position: relative; margin: 0 .6rem; padding-top: .95rem; }
-#time input { position: absolute; z-index: 1; top: .25rem; left: -.6rem; width: calc(100% + 1.2rem); height: 1.7rem; margin: 0; appearance: none; background: none; cursor: pointer; }
-#time input::-webkit-slider-thumb { appearance: none; width: 1.2rem; height: 1.2rem; border: 3px solid var(--panel); border-radius: 50%; background: var(--text); box-shadow: 0 0 0 1px var(--line); }
-#time input::-moz-range-thumb { box-sizing: border-box; width: 1.2rem; height: 1.2rem; border: 3px solid var(--panel); border-radius: 50%; background: var(--text); box-shadow: 0 0 0 1px var(--line); }
-#chapters { display: flex; list-style: none; }
-#chapters li { min-width: 0; flex: var(--long) 0 0; padding-right: 3px; }
-#chapters li::before { content: ""; display: block; height: .3rem; border-radius: .2rem; background: linear-gradient(var(--text), var(--text)) left / var(--done, 0%) 100% no-repeat var(--line); }
-#chapters button { display: block; width: 100%; height: 1.7rem; margin-top: .7rem; padding: 0; border: 0; background: none; text-align: left; font-size: .78rem; color: var(--quiet); overflow: hidden; text-overflow: ellipsis; white-space: nowrap; }
-#chapters [aria-current] { color: var(--text); font-weight: 600; }
-footer { grid-column: 1 / -1; display: flex; flex-wrap: wrap; justify-content: space-between; gap: 0 2rem; font-size: .75rem; color: var(--quiet); }
-footer code { font-size: .95em; }
-noscript { grid-column: 1 / -1; }
-noscript p { margin-bottom: .6rem; }
-
-@media (max-width: 860px) {
-  body { padding: .8rem .8rem 0; grid-template: auto / minmax(0, 1fr); }
-  #said p { font-size: 1rem; }
-  #world { min-height: 0; height: min(56dvh, 24rem); }
-  aside { gap: .5rem; }
-  .book { padding: .5rem .4rem; }
-  #player { position: sticky; z-index: 2; bottom: 0; order: 1; margin: 0 -.8rem; padding: .5rem .8rem .6rem; border-top: 1px solid var(--line); background: var(--ground); }
-  #chapters button { display: none; }
-  footer { order: 2; padding-bottom: .8rem; }
-}
-@media (max-width: 520px) { #said { min-height: 8.2rem; } }
-@media (prefers-reduced-motion: reduce) { .peer b { transition: none; } }
-</style>
-</head>
-<body>
-<noscript>
-<p><strong>This page plays in a browser, with JavaScript.</strong> A preview in a mail program shows only its sentences:</p>
-{{sentences}}
-</noscript>
-<script type="application/json" id="story">{{story}}</script>
-<template>
-<header>
-  <h1>gossipbook, an order book without a server</h1>
-  <div id="said" role="status"><h2></h2><p></p></div>
-</header>
-<main>
-<figure id="world" aria-label="The traders. Choose one to see its book.">
-  <canvas aria-hidden="true"></canvas>
-  <figcaption id="legend"><span>&#9679; a new order on its way</span><span>&#9670; a vote on what is final</span><span>&#10005; a lost message</span></figcaption>
-</figure>
-</main>
-<aside aria-label="The order books of two traders">
-  <span id="same"></span>
-  <section class="book"></section><section class="book"></section>
-  <dl id="score">
-    <dt>&#9675; new trades</dt><dd></dd><dd>may still be taken back</dd>
-    <dt>&#10003; final trades</dt><dd></dd><dd>nobody can take them back</dd>
-    <dt>&#10005; taken back</dt><dd></dd><dd>before they were final</dd>
-  </dl>
-  <label id="market" hidden>Market <select></select></label>
-</aside>
-<nav id="player" aria-label="Player">
-  <button id="play" aria-keyshortcuts="Space"></button>
-  <select aria-label="Speed"><option value="0.5">&#189;&#215;</option><option value="1" selected>1&#215;</option><option value="2">2&#215;</option><option value="4">4&#215;</option></select>
-  <div id="time"><input type="range" min="0" step="any" aria-label="Time"><ol id="chapters"></ol></div>
-</nav>
-<footer></footer>
-</template>
-<script>
+// biome-ignore lint/suspicious/noRedundantUseStrict: this is a classic script, not a module
 "use strict";
 const story = JSON.parse(document.getElementById("story").textContent);
 const { chapters, peers, times, markets } = story;
@@ -300,7 +141,11 @@ function draw() {
 
 const ladder = (place) => {
   const units = story.sides[place] ?? [], levels = [];
-  for (let at = 0, ticks = 0; at < units.length; at += 2) levels.push([(ticks += units[at]), units[at + 1]]);
+  let ticks = 0;
+  for (let at = 0; at < units.length; at += 2) {
+    ticks += units[at];
+    levels.push([ticks, units[at + 1]]);
+  }
   return levels;
 };
 const formats = new Map(); // making one takes longer than all the rest of a frame
@@ -540,6 +385,3 @@ made.append(make("code", story.command));
 $("footer").append(made, make("span", "Space: play or pause. Arrows: chapters. Click on a trader to see its book."));
 readColours();
 refresh();
-</script>
-</body>
-</html>
