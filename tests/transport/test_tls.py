@@ -6,12 +6,12 @@ import errno
 import logging
 import socket
 import time
-from collections.abc import AsyncIterator
-from typing import NoReturn
+from collections.abc import AsyncIterator, Iterator
 
 import pytest
 import trio
 from hostile.strangers import Target, answering, hello_of, hung_up, intruding, knocking
+from support.loopback import loopback_only
 from support.trio_peers import keypair, until
 from support.virtual_time import real_time
 from transport.suite import (
@@ -57,14 +57,11 @@ async def pair() -> AsyncIterator[Pair]:
         yield pair
 
 
-class NoNames(trio.abc.HostnameResolver):
-    """Stands in for the system's look-up of names, so that no test asks anybody."""
-
-    async def getaddrinfo(self, *_: object, **__: object) -> NoReturn:
-        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
-
-    async def getnameinfo(self, *_: object) -> NoReturn:
-        raise NotImplementedError
+@pytest.fixture(autouse=True)
+def confined_to_loopback() -> Iterator[None]:
+    """Some tests ask for a wildcard address, a foreign address or a host name."""
+    with loopback_only():
+        yield
 
 
 def target_of(endpoint: TlsEndpoint, number: int = 1) -> Target:
@@ -181,7 +178,6 @@ async def test_ipv6() -> None:
 async def test_an_address_that_is_not_available_is_refused_with_the_reason(
     listen: str, complaint: str
 ) -> None:
-    trio.socket.set_custom_hostname_resolver(NoNames())
     with pytest.raises(gb.UsageError, match=complaint):
         async with TlsTransport(listen).open(GENESIS, keypair(1)):
             pass
@@ -277,7 +273,6 @@ async def test_a_listener_that_speaks_nonsense_is_a_remote_error_and_gets_no_pro
 
 @pytest.mark.parametrize("address", ["nonsense", "host:0", "no.such.invalid:1"])
 async def test_an_address_that_cannot_be_dialled_is_unreachable(address: str) -> None:
-    trio.socket.set_custom_hostname_resolver(NoNames())
     with pytest.raises(Unreachable):
         await _dial(address)
 
