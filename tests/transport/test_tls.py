@@ -366,6 +366,23 @@ async def test_silence_between_frames_is_not_judged(monkeypatch: pytest.MonkeyPa
             assert await receive_frames(pair.far, 1) == [frame]
 
 
+async def test_aclose_with_unread_input_still_delivers_sent_frames(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Closing the socket at once would reset the connection and discard its send buffer."""
+    monkeypatch.setattr(tls, "LINGER_S", PATIENCE_S)
+    await pair.far.send([b"never read"])
+    frame, sent_count = bytes(16_384), 0
+    while pair.near.send_now([frame]):
+        sent_count += 1
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(pair.near.aclose)
+        await trio.sleep(0.05)
+        received = await read_to_the_end(pair.far)
+        await pair.far.aclose()
+    assert len(received) == sent_count
+
+
 # ==================================================================== the door
 
 

@@ -222,3 +222,26 @@ async def test_hanging_up_lets_the_other_end_read_all_first(role: str) -> None:
         await send(ends.ours, bytes(200_000))
         await ends.ours.hang_up()
         ends.ours.close()
+
+
+@pytest.mark.parametrize("tls_has_ended", [False, True])
+async def test_hang_up_sends_eof_and_waits_for_remote_eof(role: str, tls_has_ended: bool) -> None:
+    returned = trio.Event()
+
+    async def hang_up(stream: TlsStream) -> None:
+        await stream.hang_up()
+        returned.set()
+
+    async with linked(role) as ends, trio.open_nursery() as nursery:
+        tcp = ends.theirs.transport_stream
+        if tls_has_ended:
+            await tcp.send_all(b"\x17\x03\x03\x00\x40" + bytes(64))  # a forged record
+            assert await ends.ours.receive_some() == b""
+        nursery.start_soon(hang_up, ends.ours)
+        while await tcp.receive_some():  # an alert may precede the EOF
+            pass
+        await tcp.send_all(b"discarded")
+        await trio.sleep(A_MOMENT_S)
+        assert not returned.is_set(), "hang_up returned before the other end closed"
+        await tcp.send_eof()
+        await returned.wait()
