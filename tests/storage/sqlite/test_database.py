@@ -538,8 +538,8 @@ FULL = sqlite3.OperationalError("database or disk is full")
     [
         ("files.shutil.copyfileobj", NO_SPACE),
         ("files.sync_folder", NO_SPACE),
-        ("log_file.LogFile._create", FULL),
-        ("log_file.LogFile.append", FULL),
+        ("database.LogFile._create", FULL),
+        ("database.LogFile.append", FULL),
         ("files.os.replace", NO_SPACE),
     ],
 )
@@ -556,7 +556,7 @@ def test_a_damaged_file_that_cannot_be_mended_is_left_as_it_is(
         raise error
 
     with monkeypatch.context() as patch:
-        patch.setattr(f"gossipbook.storage.{where}", fail)
+        patch.setattr(f"gossipbook.storage.sqlite.{where}", fail)
         for _ in range(2):
             with pytest.raises(StoreError) as refusal:
                 opened(path)
