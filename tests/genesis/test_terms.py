@@ -152,7 +152,7 @@ def test_pickles_and_copies_round_trip(value: object) -> None:
 
 
 def test_pickles_of_0_3_load_as_markets_without_terms() -> None:
-    file = Path(__file__).parent / "released/0339918/pickles/definitions.pickle.gz"
+    file = Path(__file__).parents[1] / "released/0339918/pickles/definitions.pickle.gz"
     values = pickle.loads(gzip.decompress(file.read_bytes()))
     market, expected = values["market"], Market("ETH-USD", "0.05", 1, "cancel-resting")
     assert (market, hash(market), market.fields()) == (expected, hash(expected), expected.fields())
