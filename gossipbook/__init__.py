@@ -5,7 +5,7 @@ the merged logs through a price-time matching engine, so that all peers hold the
 same trades. Start with ``open_peer`` and a ``MemoryNetwork``, or with ``sim.Cluster`` for
 experiments in simulated time; ``docs/`` has a tutorial.
 
-The simulator, TLS links and SQLite stores are loaded when they are first asked for.
+The simulator, the TLS transport and the SQLite store are imported on first use.
 """
 
 from importlib import import_module

@@ -1,4 +1,4 @@
-"""The `gossipbook` command, also reached as `python -m gossipbook`.
+"""Entry point of the `gossipbook` command and of `python -m gossipbook`.
 
 The library does not need click, msgspec and rich, but the command line does. If one is missing, the
 error names it and the command that installs it.

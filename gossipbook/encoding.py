@@ -1,9 +1,9 @@
-"""The one way in which values become bytes: a small, strict part of CBOR (RFC 8949).
+"""Canonical serialization: a small, strict subset of CBOR (RFC 8949).
 
-An item is an integer from 0 to 2^63-1, a byte string, or an array of items; arrays are nested at
-most four deep. Each item has exactly one encoding: shortest heads, definite lengths. What `decode`
-accepts re-encodes to the same bytes, and is the same on every machine and with every version of
-every library. Its memory is bounded by the length of the data.
+An item is an integer from 0 to 2^63-1, a byte string, or an array of items, nested at most four
+deep. Each item has exactly one encoding, with shortest heads and definite lengths. Any input that
+`decode` accepts re-encodes to the same bytes, and the accepted set does not depend on the machine
+or on library versions. The decoder's memory use is bounded by the length of the input.
 """
 
 from collections.abc import Sequence
@@ -26,20 +26,20 @@ Encodable: TypeAlias = "int | bytes | list[Encodable] | tuple[Encodable, ...]"
 
 
 def encode(item: Encodable) -> bytes:
-    """The item's only encoding.
+    """Return the canonical encoding of an item.
 
-    Raises UsageError for what `decode` would refuse: a negative or too large integer, a bool, None,
-    text, a float, arrays nested too deep.
+    Raises UsageError for a value outside the subset: a negative or too large integer, a bool, None,
+    text, a float, or arrays nested too deep.
     """
     _check((item,), MAX_DEPTH)
     return cbor2.dumps(item)
 
 
 def decode(data: bytes, *, max_size: int) -> Item:
-    """The one item that all the bytes together encode.
+    """Decode exactly one item from `data`.
 
-    Raises EncodingError for more than `max_size` bytes and for everything that is not the strict
-    encoding of one item. Equal results come only from equal bytes.
+    Raises EncodingError if `data` is longer than `max_size` or is not the canonical encoding of one
+    item. Equal results come only from equal bytes.
     """
     if type(data) is not bytes:
         raise UsageError(f"decode takes bytes, not {type(data).__name__}; write bytes(data)")
@@ -51,7 +51,11 @@ def decode(data: bytes, *, max_size: int) -> Item:
     except (IndexError, struct_error):
         raise EncodingError(f"the {end} bytes end inside an item") from None
     if position != end:
-        what = "end inside an item" if position > end else f"go on after the item at {position}"
+        what = (
+            "end inside an item"
+            if position > end
+            else f"continue after the item ends at {position}"
+        )
         raise EncodingError(f"the {end} bytes {what}")
     return items[0]
 
@@ -59,10 +63,10 @@ def decode(data: bytes, *, max_size: int) -> Item:
 def _decode_items(
     data: bytes, position: int, count: int, depth_left: int, end: int
 ) -> tuple[list[Item], int]:
-    """Read `count` items; also returns the position after them.
+    """Decode `count` items, and return them with the position after them.
 
-    A byte string cut off by the end of the data is noticed late: its slice is short, but the
-    position then lies beyond the end, where the next head raises IndexError and `decode` looks.
+    A truncated byte string is detected late: the position then lies beyond the end of the data, so
+    either the next head raises IndexError or `decode` rejects the final position.
     """
     items: list[Item] = []
     append = items.append
@@ -90,11 +94,11 @@ def _decode_items(
             if not depth_left:
                 raise EncodingError(f"arrays nested deeper than {MAX_DEPTH} at {position}")
             if size > end - position:
-                raise EncodingError(f"an array of {size} items in {end - position} bytes")
+                raise EncodingError(f"array declares {size} items in {end - position} bytes")
             nested, position = _decode_items(data, position, size, depth_left - 1, end)
             append(nested)
         else:
-            raise EncodingError(f"head {head:#04x} at {position - 1} is not allowed")
+            raise EncodingError(f"CBOR head {head:#04x} at {position - 1} is not allowed")
     return items, position
 
 

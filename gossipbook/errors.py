@@ -1,9 +1,9 @@
-"""The library's exceptions, sorted by whose mistake they are.
+"""The library's exceptions, grouped by who caused the error.
 
-A `UsageError` is our caller's mistake: the call was refused, nothing happened, and the message
-names the value and the remedy. A `RemoteError` is a remote peer's mistake: it ends that one link
-and never reaches the caller of `submit`. Errors that are neither (a forked identity, a clock that
-is off) stand directly under `GossipbookError`.
+A `UsageError` is the caller's mistake: the call had no effect, and the message gives the value and
+the remedy. A `RemoteError` is a remote peer's fault: it closes that one link and never reaches the
+caller of `submit`. Other errors, such as a forked identity or a wrong clock, derive directly from
+`GossipbookError`.
 
     GossipbookError
       UsageError (ValueError)   InvalidCommand, UnknownMarket, NotAMember, InvalidGenesis,
@@ -18,15 +18,15 @@ is off) stand directly under `GossipbookError`.
 
 
 class GossipbookError(Exception):
-    """The root of every exception that this library raises on purpose."""
+    """The base class of all exceptions that this library raises intentionally."""
 
 
 class UsageError(GossipbookError, ValueError):
-    """The call was wrong and had no effect; the message says what to write instead."""
+    """The call was invalid and had no effect. The message explains how to correct it."""
 
 
 class InvalidCommand(UsageError):
-    """A command that no state of the book could make right, such as a price off the tick."""
+    """A command that is invalid in any state of the book, such as a price between two ticks."""
 
 
 class UnknownMarket(UsageError):
@@ -38,54 +38,57 @@ class NotAMember(UsageError):
 
 
 class InvalidGenesis(UsageError):
-    """A genesis or market that cannot be: a tick of zero, a symbol given twice, unknown rules."""
+    """An invalid genesis or market, such as a zero tick, a duplicate symbol or unknown rules."""
 
 
 class PeerClosed(UsageError):
-    """The peer is closed: its ``async with`` block has ended. What it held can still be read."""
+    """The peer is closed: its ``async with`` block has ended. Its state can still be read."""
 
 
 class IdentityForked(GossipbookError):
-    """Two different entries with one sequence number are signed with this key.
+    """This key has signed two different entries with the same sequence number (equivocation).
 
-    Nothing more can be submitted with it: another process uses the key, or an old copy of the
+    The key cannot submit any more commands. Either another process uses it, or an old backup of the
     store was restored and written to.
     """
 
 
 class ClockError(GossipbookError):
-    """A clock is or was ahead, ours is over 60 s behind most peers' clocks, or the network has not
-    begun; nothing was signed."""
+    """Nothing was signed, because a clock is or was ahead, the local clock is more than 60 s behind
+    most peers, or the network's start time has not been reached.
+    """
 
 
 class NoFinality(UsageError):
-    """Nothing is ever final in this network: it has no witnesses."""
+    """The network has no witnesses, so nothing in it becomes final."""
 
 
 class ClientIdTooOld(GossipbookError):
-    """The call with this id is so old that no peer knows any more whether it was placed, or what it
-    placed. Nothing was placed now."""
+    """This client id (idempotency key) is too old: no peer still records whether its call was
+    placed, or with which commands. This call placed nothing.
+    """
 
 
 class OrderVoided(GossipbookError):
-    """The order does not count: its author's log ended before the order was final, because two
-    histories are signed with the author's key or the author was removed."""
+    """The order is void: its author's log was closed before the order became final, because the
+    author signed two histories or was removed from the network.
+    """
 
 
 class OwnHeadUnconfirmed(GossipbookError):
-    """No other peer has yet confirmed how long our own log is, so nothing was signed."""
+    """Nothing was signed, because no other peer has yet confirmed the length of this peer's log."""
 
 
 class SubscriberLagged(GossipbookError):
-    """A subscriber read too slowly and missed something; a new subscription starts whole."""
+    """A subscriber read too slowly and missed updates. A new subscription has no gap."""
 
 
 class HistoryForgotten(GossipbookError):
-    """This peer has forgotten the history that was asked for."""
+    """This peer has pruned the requested history."""
 
 
 class PositionUnknown(GossipbookError):
-    """This peer does not know yet what was traded before its history begins."""
+    """This peer does not yet have the trade totals from before the start of its history."""
 
 
 class StoreError(GossipbookError):
@@ -93,13 +96,13 @@ class StoreError(GossipbookError):
 
 
 class WriteRolledBack(StoreError):
-    """A write failed, and nothing of it is in the store."""
+    """A write failed and was rolled back: the store contains none of it."""
 
 
 class WriteUndecided(StoreError):
-    """A write failed, and the store cannot be read to find out whether it holds the write.
+    """A write failed, and the store cannot be read to determine whether it was committed.
 
-    The peer tries to read it again until that works, and signs nothing more before.
+    The peer retries the read until it succeeds, and signs nothing in the meantime.
     """
 
 
@@ -108,19 +111,19 @@ class ConnectionLost(GossipbookError):
 
 
 class Unreachable(GossipbookError):
-    """No peer answers at an address at present; one may later."""
+    """An address is currently unreachable. A later attempt may succeed."""
 
 
 class NotConverged(GossipbookError):
-    """The peers did not come to agree within the deadline."""
+    """The peers did not converge before the deadline."""
 
 
 class RemoteError(GossipbookError):
-    """A remote peer broke a rule; its link is closed, and nothing else is affected."""
+    """A remote peer violated the protocol. Its link is closed, and nothing else is affected."""
 
 
 class EncodingError(RemoteError):
-    """Bytes that are not the strict encoding of any valid value."""
+    """Bytes that are not the canonical encoding of a valid value."""
 
 
 class InvalidEntry(RemoteError):
@@ -128,7 +131,7 @@ class InvalidEntry(RemoteError):
 
 
 class BadSignature(RemoteError):
-    """A signature that does not fit the signed bytes and the key."""
+    """A signature that does not verify for the given message and key."""
 
 
 class ProtocolViolation(RemoteError):
@@ -140,8 +143,9 @@ class WrongNetwork(RemoteError):
 
 
 def but_what(data: bytes) -> str:
-    """The rest of the sentence "this is no key file": " but a network file", or nothing for unknown
-    data."""
+    """Return a suffix for the message "... is not a key file" that identifies the actual file type,
+    such as " but a network file". The suffix is empty for unrecognized data.
+    """
     for beginning, kind in _FILE_KINDS.items():
         if data.startswith(beginning):
             return f" but {kind}"

@@ -1,8 +1,7 @@
-"""Histograms: counts of values between fixed bounds.
+"""Histograms with fixed bucket bounds.
 
-A ``Histogram`` counts values as they come, at the cost of a bisection each. A ``Distribution`` is
-its frozen copy, for statistics. The bounds never change, so earlier counts can be subtracted from
-later ones.
+A ``Histogram`` records each value with one binary search. A ``Distribution`` is an immutable
+snapshot of one. The bounds never change, so earlier counts can be subtracted from later ones.
 """
 
 from bisect import bisect_left
@@ -12,8 +11,9 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Distribution:
-    """The values seen so far. ``counts[i]`` of them were at most ``bounds[i]`` and above the bound
-    before it; the last count, one more than there are bounds, is of those above every bound."""
+    """A snapshot of a histogram. ``counts[i]`` is the number of values above ``bounds[i - 1]`` and
+    at most ``bounds[i]``. One extra, last count covers the values above all bounds.
+    """
 
     bounds: tuple[float, ...]
     counts: tuple[int, ...]
@@ -33,7 +33,7 @@ class Distribution:
         return self.total / self.count if self.count else 0.0
 
     def cumulative(self) -> list[tuple[float, int]]:
-        """Each bound with the number of values up to it, ascending. Larger values are left out."""
+        """Return (bound, number of values up to it) for each bound, in ascending order."""
         reached, pairs = 0, []
         for bound, count in zip(self.bounds, self.counts, strict=False):
             reached += count
@@ -42,7 +42,7 @@ class Distribution:
 
 
 class Histogram:
-    """Counts values as they come. ``bounds`` ascend; a value on a bound counts below it."""
+    """A mutable histogram. ``bounds`` are the buckets' inclusive upper bounds, ascending."""
 
     def __init__(self, bounds: Sequence[float]) -> None:
         assert bounds and list(bounds) == sorted(set(bounds)), f"bounds must ascend: {bounds}"
@@ -53,7 +53,7 @@ class Histogram:
         self._latest: float = 0
 
     def add(self, value: float) -> None:
-        """Count one value, at least 0."""
+        """Record one non-negative value."""
         self._counts[bisect_left(self._bounds, value)] += 1
         self._total += value
         self._latest = value
@@ -61,7 +61,7 @@ class Histogram:
             self._largest = value
 
     def distribution(self) -> Distribution:
-        """A copy as it stands now."""
+        """Return an immutable snapshot."""
         return Distribution(
             self._bounds, tuple(self._counts), self._total, self._largest, self._latest
         )

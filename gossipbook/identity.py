@@ -1,9 +1,9 @@
-"""Keys and signatures: a peer is its Ed25519 public key.
+"""Keys and signatures. A peer is identified by its Ed25519 public key.
 
-Signing and verifying go through libsodium (by PyNaCl) and nothing else: Ed25519 libraries disagree
-about hostile signatures, and peers that disagreed would hold different books. So this file cannot
-be imported with a library that judges them differently. `verify` answers for any bytes and never
-raises. A key is kept in a file of three lines that only its owner may read.
+Only libsodium (through PyNaCl) signs and verifies. Ed25519 libraries disagree about maliciously
+crafted signatures, and peers that disagreed would diverge, so importing this module fails if the
+installed library gives different results. `verify` accepts any bytes and never raises. A key is
+stored in a three-line file that only its owner may read.
 """
 
 import os
@@ -27,7 +27,7 @@ _KEY_FILE_HEAD: Final = "gossipbook key 1"
 _MAX_KEY_FILE_BYTES: Final = 4_096
 
 TRUSTED_RELEASE: Final = "1.6.2"
-"""A release of PyNaCl with the right verdicts; earlier ones take keys that it refuses."""
+"""A PyNaCl release that passes `check_library`. Earlier ones accept keys that it rejects."""
 
 PeerId = NewType("PeerId", bytes)
 """A peer's Ed25519 public key: 32 bytes."""
@@ -36,26 +36,27 @@ PeerId = NewType("PeerId", bytes)
 class Keypair:
     """A signing key and the `PeerId` that goes with it.
 
-    The secret leaves this process only through `save` and `seed`: the repr does not show it, and
-    pickle refuses a `Keypair`. `copy` gives the same object.
+    The secret is exposed only by `save` and `seed`: the repr omits it, and pickling raises an
+    error. `copy` returns the same object.
     """
 
     __slots__ = ("_secret_key", "peer_id")
 
     def __init__(self, peer_id: PeerId, secret_key: bytes) -> None:
-        """Use `generate`, `from_seed` or `load`. `secret_key` is libsodium's: the seed and the
-        public key."""
+        """Use `generate`, `from_seed` or `load` instead. `secret_key` has libsodium's format: the
+        seed, then the public key.
+        """
         self.peer_id: Final = peer_id
         self._secret_key: Final = secret_key
 
     @classmethod
     def generate(cls) -> "Keypair":
-        """A fresh key from the operating system's randomness."""
+        """Generate a new key from the operating system's random source."""
         return cls.from_seed(bindings.randombytes(SEED_SIZE_BYTES))
 
     @classmethod
     def from_seed(cls, seed: bytes) -> "Keypair":
-        """The key that these 32 secret bytes stand for; the same seed gives the same key."""
+        """Derive a key deterministically from a secret 32-byte seed."""
         if type(seed) is not bytes or len(seed) != SEED_SIZE_BYTES:
             raise UsageError(
                 f"a seed is {SEED_SIZE_BYTES} bytes, not {_describe(seed)}; "
@@ -66,7 +67,7 @@ class Keypair:
 
     @property
     def seed(self) -> bytes:
-        """The 32 secret bytes to keep, for `from_seed`. They suffice to sign as this peer."""
+        """The secret 32-byte seed, for `from_seed`. Anyone who has it can sign as this peer."""
         return self._secret_key[:SEED_SIZE_BYTES]
 
     def save(self, path: str | os.PathLike[str]) -> None:
@@ -84,7 +85,7 @@ class Keypair:
                 "or move that one away"
             ) from None
         except OSError as error:
-            raise UsageError(f"no key can be written to {os.fspath(path)!r}: {error}") from error
+            raise UsageError(f"cannot write the key file {os.fspath(path)!r}: {error}") from error
         try:
             with os.fdopen(descriptor, "w") as file:
                 file.write(text)
@@ -93,13 +94,13 @@ class Keypair:
             sync_folder(os.path.dirname(os.path.abspath(path)))
         except OSError as error:
             os.unlink(path)  # leave no partial key file
-            raise UsageError(f"no key can be written to {os.fspath(path)!r}: {error}") from error
+            raise UsageError(f"cannot write the key file {os.fspath(path)!r}: {error}") from error
 
     @classmethod
     def load(cls, path: str | os.PathLike[str]) -> "Keypair":
-        """The key in a file that `save` wrote.
+        """Load a key file written by `save`.
 
-        Raises UsageError if the file cannot be read, is damaged, or is open to other users.
+        Raises UsageError if the file is unreadable, corrupt, or accessible to other users.
         """
         name = os.fspath(path)
         try:
@@ -112,14 +113,14 @@ class Keypair:
                 "Keypair.load_or_create"
             ) from None
         except OSError as error:
-            raise UsageError(f"no key can be read from {name!r}: {error}") from error
+            raise UsageError(f"cannot read the key file {name!r}: {error}") from error
         lines = []
         with suppress(UsageError):
             lines = decode_text(data).split("\n")
             lines = [line.strip() for line in lines if line.strip()]
         if not lines or lines[0] != _KEY_FILE_HEAD:
             raise UsageError(
-                f"{name!r} is no key file{but_what(data)}; `gossipbook keygen FILE` makes one"
+                f"{name!r} is not a key file{but_what(data)}; `gossipbook keygen FILE` makes one"
             )
         if os.name == "posix" and mode & 0o077:
             raise UsageError(f"the key in {name!r} may be read by others; run: chmod 600 {name}")
@@ -129,11 +130,11 @@ class Keypair:
                     keypair = cls.from_seed(bytes.fromhex(secret))
                     if keypair.peer_id.hex() == peer:
                         return keypair
-        raise UsageError(f"the key file {name!r} is damaged; put back the copy that you kept")
+        raise UsageError(f"the key file {name!r} is corrupt; restore it from a backup")
 
     @classmethod
     def load_or_create(cls, path: str | os.PathLike[str]) -> "Keypair":
-        """The key in this file; if there is no such file, a fresh key, which is saved there.
+        """Load the key in this file, or generate and save one if the file does not exist.
 
         Raises UsageError as `load` and `save` do.
         """
@@ -144,12 +145,12 @@ class Keypair:
         return keypair
 
     def sign(self, message: bytes) -> bytes:
-        """The 64-byte signature of the message; the same message gives the same signature."""
+        """Return the message's 64-byte signature. Signing is deterministic."""
         signed: bytes = bindings.crypto_sign(message, self._secret_key)
         return signed[:SIGNATURE_SIZE_BYTES]
 
     def __reduce__(self) -> NoReturn:
-        raise TypeError("a Keypair is not pickled; keep its seed and use Keypair.from_seed")
+        raise TypeError("a Keypair cannot be pickled; store its seed and use Keypair.from_seed")
 
     def __copy__(self) -> "Keypair":
         return self
@@ -162,10 +163,10 @@ class Keypair:
 
 
 def verify(peer_id: bytes, message: bytes, signature: bytes) -> bool:
-    """Whether the peer signed the message. Any bytes get an answer; nothing is raised.
+    """Return whether the peer signed the message. Accepts any bytes, and never raises.
 
-    False also for a public key of low order or in a second spelling, and for a signature whose
-    scalar is not reduced: each signature that holds has one form.
+    Returns False for a low-order or non-canonical public key, and for a signature whose scalar is
+    not reduced, so that signatures are not malleable.
     """
     if len(peer_id) != PEER_ID_SIZE_BYTES or len(signature) != SIGNATURE_SIZE_BYTES:
         return False
@@ -177,27 +178,27 @@ def verify(peer_id: bytes, message: bytes, signature: bytes) -> bool:
 
 
 def is_valid_peer_id(data: bytes) -> bool:
-    """Whether these bytes can be a peer's key: a canonical point of the prime-order group."""
+    """Return whether the bytes are a valid key: a canonical point of the prime-order group."""
     if type(data) is not bytes or len(data) != PEER_ID_SIZE_BYTES:
         return False
     return bool(bindings.crypto_core_ed25519_is_valid_point(data))
 
 
 def check_library() -> None:
-    """Raise ImportError if the installed library judges a hostile signature differently."""
+    """Raise ImportError if the installed library fails one of the Ed25519 edge-case vectors."""
     for case in SIGNATURES:
         found = is_valid_peer_id(case.key), verify(case.key, MESSAGE, case.signature)
         if found != (case.is_peer_id, case.is_accepted):
             raise ImportError(
-                f"gossipbook cannot run with this PyNaCl ({nacl.__version__}): its verdict on "
-                f"{case.shows} differs from that of other peers, and peers with different verdicts "
-                "come to hold different books. Run: "
+                f"gossipbook cannot run with this PyNaCl ({nacl.__version__}): its result for "
+                f"{case.description} differs from that of other peers, so their books could "
+                "diverge. Run: "
                 f"pip install --force-reinstall 'PyNaCl=={TRUSTED_RELEASE}'"
             )
 
 
 def short(peer_id: bytes) -> str:
-    """The first eight hexadecimal digits, for people to read; not unique against an adversary."""
+    """Return the first eight hex digits of a key, for display. An adversary can collide them."""
     return peer_id[:4].hex()
 
 

@@ -1,8 +1,8 @@
-"""A Merkle tree: one hash over many keys, and over those with the same prefix, cheap to update.
+"""A persistent Merkle trie with incremental updates and hashes by key prefix.
 
 A `MerkleTree` maps keys of one fixed size to 32-byte digests. Its root depends only on the set of
-(key, digest) pairs, never on the order of the changes that led there. Leaf, branch and emptiness
-are hashed under different tags, so none can pass for another.
+(key, digest) pairs, never on the order of updates. Leaves, branches and the empty tree are hashed
+under different tags, for domain separation.
 
 The tree is a trie over the key's nibbles (half bytes, high half first), 16 ways, and compressed:
 each branch has at least two children. `depth` is the number of nibbles that all keys below share.
@@ -34,7 +34,8 @@ Nibbles: TypeAlias = bytes
 
 
 def hash_bytes(tag: bytes, *parts: bytes) -> bytes:
-    """The 32-byte BLAKE3 hash of the tag's length as one byte, the tag, and the parts joined.
+    """Return the 32-byte BLAKE3 hash of the tag's length as one byte, the tag, and the parts
+    joined.
 
     The parts carry no lengths: give parts of known size, or encode them first. A tag has at most
     255 bytes.
@@ -57,14 +58,14 @@ class MerkleTree:
         self._owner = object()
 
     def root(self) -> bytes:
-        """The hash over all keys and digests; `EMPTY_ROOT` when there are none."""
+        """Return the hash over all keys and digests; `EMPTY_ROOT` when there are none."""
         node = self._root
         if node is None:
             return EMPTY_ROOT
         return node.hash or _hash(node)
 
     def set(self, key: bytes, digest: bytes) -> None:
-        """Put the key, or give it another digest."""
+        """Insert the key, or replace its digest."""
         if len(key) != self.key_size_bytes or len(digest) != DIGEST_SIZE_BYTES:
             raise self._size_error(key, digest)
         node = self._root
@@ -112,7 +113,7 @@ class MerkleTree:
         owned.remove(_nibble(key, owned.depth))
 
     def get(self, key: bytes) -> bytes | None:
-        """The key's digest, or None."""
+        """Return the key's digest, or None."""
         leaf = self._find(key)
         return None if leaf is None else leaf.digest
 
@@ -123,18 +124,18 @@ class MerkleTree:
         return 0 if self._root is None else self._root.size
 
     def items(self) -> Iterator[tuple[bytes, bytes]]:
-        """Every (key, digest) in key order. To change the tree meanwhile, walk a snapshot."""
+        """Iterate over (key, digest) in key order. To edit meanwhile, iterate over a snapshot."""
         return ((leaf.key, leaf.digest) for leaf in _leaves(self._root))
 
     def snapshot(self) -> "MerkleTree":
-        """A tree with the same content, independent from now on; takes constant time."""
+        """Return an independent copy of the tree, in constant time."""
         copy = MerkleTree(self.key_size_bytes)
         copy._root = self._root
         self._owner = object()
         return copy
 
     def subtree_root(self, prefix: Nibbles) -> bytes:
-        """The hash over the keys with this prefix; `EMPTY_ROOT` when there are none.
+        """Return the hash over the keys with this prefix; `EMPTY_ROOT` when there are none.
 
         It is the root of a tree that holds these keys only.
         """
@@ -144,7 +145,7 @@ class MerkleTree:
         return node.hash or _hash(node)
 
     def subtree_items(self, prefix: Nibbles) -> Iterator[tuple[bytes, bytes]]:
-        """Every (key, digest) with this prefix, in key order."""
+        """Iterate over (key, digest) for the keys with this prefix, in key order."""
         return ((leaf.key, leaf.digest) for leaf in _leaves(self._below(prefix)))
 
     def _find(self, key: bytes) -> "_Leaf | None":
@@ -169,27 +170,29 @@ class MerkleTree:
         self._link(self._own(path, 0), leaf.key, leaf)
 
     def _insert_leaf(self, path: "list[_Branch]", reached: "_Node", leaf: "_Leaf") -> None:
-        """Add a new key, given the branches on its way and the node where the way ended.
+        """Insert a new key, given the branches on its search path and the node where that ended.
 
-        All keys below `reached` part from the new one at the same nibble. If `reached` is a branch,
-        that is at most its depth, for it lacks the wanted child. (Its `key` may agree with the new
-        one for longer, since that key may have been deleted.)
+        All keys below `reached` diverge from the new key at the same nibble. If `reached` is a
+        branch, that nibble is at most its depth, because it lacks the required child. (Its `key`
+        may share a longer prefix with the new key, because that key may have been deleted.)
         """
         key = leaf.key
-        parting = _parting(key, reached.key)
+        divergence = _first_different_nibble(key, reached.key)
         if type(reached) is _Branch:
-            parting = min(parting, reached.depth)
+            divergence = min(divergence, reached.depth)
         below = reached
-        while path and path[-1].depth > parting:
+        while path and path[-1].depth > divergence:
             below = path.pop()
-        if path and path[-1].depth == parting:
+        if path and path[-1].depth == divergence:
             parent = self._own(path, 1)
             assert parent is not None
-            parent.insert(_nibble(key, parting), leaf)
+            parent.insert(_nibble(key, divergence), leaf)
             return
-        new, old = _nibble(key, parting), _nibble(below.key, parting)
+        new, old = _nibble(key, divergence), _nibble(below.key, divergence)
         children: list[_Node] = [leaf, below] if new < old else [below, leaf]
-        branch = _Branch(key, parting, 1 << new | 1 << old, children, below.size + 1, self._owner)
+        branch = _Branch(
+            key, divergence, 1 << new | 1 << old, children, below.size + 1, self._owner
+        )
         self._link(self._own(path, 1), key, branch)
 
     def _own(self, path: "list[_Branch]", growth: int) -> "_Branch | None":
@@ -226,7 +229,7 @@ class MerkleTree:
 
 
 def to_nibbles(key: bytes) -> Nibbles:
-    """The key with one nibble per byte, high half first."""
+    """Return the key with one nibble per byte, high half first."""
     return key.hex().encode().translate(_HEX_TO_NIBBLE)
 
 
@@ -244,7 +247,7 @@ EMPTY_ROOT: Final = hash_bytes(b"gossipbook/1 empty")
 
 @final
 class _Leaf:
-    """One key. Never edited, so that snapshots may share it (the hash is filled in when asked)."""
+    """One key and its digest. Immutable except for the lazy hash, so snapshots can share it."""
 
     __slots__ = ("digest", "hash", "key")
 
@@ -258,10 +261,10 @@ class _Leaf:
 
 @final
 class _Branch:
-    """The place where keys part at nibble `depth`; `key` is any key that leads here: only its first
-    `depth` nibbles count, for the key may have been deleted.
+    """An inner node, whose keys diverge at nibble `depth`.
 
-    `children` holds only the occupied places, in nibble order; `bitmap` says which they are.
+    `key` is any key that leads here. Only its first `depth` nibbles are meaningful, because it may
+    have been deleted. `children` holds the occupied slots in nibble order, and `bitmap` marks them.
     """
 
     __slots__ = ("bitmap", "children", "depth", "hash", "key", "owner", "size")
@@ -311,14 +314,14 @@ def _nibble(key: bytes, depth: int) -> int:
     return byte & 15 if depth & 1 else byte >> 4
 
 
-def _parting(key: bytes, other: bytes) -> int:
-    """The index of the first nibble in which two keys of one size differ."""
+def _first_different_nibble(key: bytes, other: bytes) -> int:
+    """Return the index of the first nibble in which two keys of one size differ."""
     unequal_bits = int.from_bytes(key, "big") ^ int.from_bytes(other, "big")
     return (8 * len(key) - unequal_bits.bit_length()) >> 2
 
 
 def _hash(node: "_Node") -> bytes:
-    """Give the node and all unhashed nodes below it their hashes."""
+    """Compute and cache the hashes of a node and its unhashed descendants."""
     if type(node) is _Branch:
         joined = b"".join([child.hash or _hash(child) for child in node.children])
         start = _NODE_STARTS[node.depth] + node.bitmap.to_bytes(2, "big")

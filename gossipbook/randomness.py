@@ -1,4 +1,4 @@
-"""Repeatable randomness: the same seed gives the same draws on every machine and version.
+"""Deterministic random numbers: a seed gives the same draws on every machine and version.
 
 Everything is built on `random.Random.getrandbits`, the one generator call whose results do not
 change between Python versions, and on integers. It is for simulation and for sampling peers, never
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 class SeededRandom:
-    """A stream of draws fixed by its seed: an int, or bytes."""
+    """A deterministic random number generator, seeded with an int or bytes."""
 
     __slots__ = ("_material", "bits")
 
@@ -34,7 +34,7 @@ class SeededRandom:
         self.bits = Random(int.from_bytes(self._material, "big")).getrandbits
 
     def below(self, limit: int) -> int:
-        """A number from 0 to limit - 1, each as likely."""
+        """Return a uniformly distributed integer from 0 to limit - 1."""
         if limit < 1:
             raise UsageError(f"below({limit}) has nothing to choose from; give 1 or more")
         width = (limit - 1).bit_length()
@@ -44,28 +44,28 @@ class SeededRandom:
         return value
 
     def between(self, low: int, high: int) -> int:
-        """A number from low to high, both included."""
+        """Return a number from low to high, both included."""
         if low > high:
             raise UsageError(f"between({low}, {high}) is empty; give the lower bound first")
         return low + self.below(high - low + 1)
 
     def chance(self, parts_per_65536: int) -> bool:
-        """True with this probability: never for 0, always for 65536. Takes one draw either way."""
+        """Return True with probability `parts_per_65536` / 65536. Always consumes one draw."""
         return self.bits(16) < parts_per_65536
 
     def choice(self, items: Sequence[T]) -> T:
-        """One of the items."""
+        """Return a uniformly chosen item."""
         if not items:
             raise UsageError("choice() of nothing; give at least one item")
         return items[self.below(len(items))]
 
     def sample(self, items: Sequence[T], count: int) -> list[T]:
-        """`count` of the items, from different positions, in random order.
+        """Return `count` items without replacement, in random order; all if there are fewer.
 
-        All of them if there are fewer. Takes time in proportion to `count`.
+        Takes time proportional to `count`.
         """
         size = len(items)
-        moved: dict[int, int] = {}  # a shuffle of the positions, as far as it differs from them
+        moved: dict[int, int] = {}  # a sparse shuffle: only the positions that have moved
         chosen: list[T] = []
         for last in range(size - 1, size - 1 - min(count, size), -1):
             position = self.below(last + 1)
@@ -74,26 +74,26 @@ class SeededRandom:
         return chosen
 
     def shuffle(self, items: MutableSequence[Any]) -> None:
-        """Put the items into random order, in place (Fisher and Yates)."""
+        """Shuffle the items in place (Fisher-Yates)."""
         for last in range(len(items) - 1, 0, -1):
             position = self.below(last + 1)
             items[last], items[position] = items[position], items[last]
 
     def child(self, label: str) -> "SeededRandom":
-        """Another stream, fixed by this one's seed and the label, and not by earlier draws.
+        """Derive an independent generator from this seed and the label, regardless of prior draws.
 
-        So one part of a simulation can draw more without changing what the others see.
+        One component of a simulation can then draw more numbers without affecting the others.
         """
         return SeededRandom(self._material + label.encode())
 
 
 def random_subset(items: Sequence[T], size: int, random: SeededRandom) -> list[T]:
-    """Up to ``size`` of the items, each as likely as the others."""
+    """Return a uniformly chosen subset of up to ``size`` items."""
     if len(items) <= size:
         return list(items)
     return random.sample(items, size)
 
 
 def jittered(interval_us: int, random: SeededRandom) -> int:
-    """An interval between 3/4 and 5/4 of the one given, so that peers do not act in step."""
+    """Return a random interval between 3/4 and 5/4 of the given one, to desynchronize peers."""
     return interval_us * 3 // 4 + random.below(interval_us // 2 + 1)

@@ -22,7 +22,7 @@ for _ in range(4):
 @pytest.mark.long
 @given(items)
 @settings(max_examples=300)
-def test_what_is_encoded_decodes_to_the_same_and_is_plain_cbor(item) -> None:
+def test_encoding_round_trips_and_is_standard_cbor(item) -> None:
     data = encode(item)
     assert decode(data, max_size=len(data)) == item
     assert cbor2.loads(data) == item
@@ -39,7 +39,7 @@ def assert_strict(data: bytes) -> None:
 
 @given(st.binary(max_size=30))
 @settings(max_examples=1000)
-def test_any_bytes_are_refused_or_are_the_only_encoding_of_their_value(data) -> None:
+def test_arbitrary_bytes_are_rejected_or_canonical(data) -> None:
     assert_strict(data)
 
 
@@ -52,15 +52,13 @@ pieces = st.one_of(heads, st.just(b"\x00"), st.just(b"\xff"), st.binary(min_size
 @pytest.mark.long
 @given(st.lists(pieces, max_size=12).map(b"".join))
 @settings(max_examples=1000)
-def test_any_row_of_heads_is_refused_or_is_the_only_encoding_of_its_value(data) -> None:
+def test_arbitrary_cbor_heads_are_rejected_or_canonical(data) -> None:
     assert_strict(data)
 
 
 @given(items, st.data())
 @settings(max_examples=300)
-def test_an_altered_encoding_is_refused_or_is_the_only_encoding_of_another_value(
-    item, data
-) -> None:
+def test_mutated_encoding_is_rejected_or_canonical(item, data) -> None:
     encoded = bytearray(encode(item))
     position = data.draw(st.integers(0, len(encoded) - 1))
     encoded[position] = data.draw(st.integers(0, 255))
@@ -69,7 +67,7 @@ def test_an_altered_encoding_is_refused_or_is_the_only_encoding_of_another_value
 
 @given(items, st.data())
 @settings(max_examples=200)
-def test_an_encoding_cut_short_or_followed_by_more_is_refused(item, data) -> None:
+def test_truncated_or_extended_encoding_is_rejected(item, data) -> None:
     encoded = encode(item)
     cut = data.draw(st.integers(0, len(encoded) - 1))
     with pytest.raises(EncodingError):
@@ -103,7 +101,7 @@ def test_every_single_byte_is_a_small_integer_an_empty_item_or_refused() -> None
         ("81818180", [[[[]]]]),
     ],
 )
-def test_accepted_encodings_worked_out_by_hand(data: str, value) -> None:
+def test_valid_vectors_decode_and_encode(data: str, value) -> None:
     assert decode(bytes.fromhex(data), max_size=100) == value
     assert encode(value).hex() == data
 
@@ -122,15 +120,15 @@ NOT_IN_USE = ["1c", "1f", "20", "3bffffffffffffffff", "5f4100ff", "6161", "9f00f
         ("not allowed", [*NOT_IN_USE, "c24101", "f4", "f6", "fb0000000000000000", "ff"]),
         ("items in", ["8201", "9b7fffffffffffffff", "9affffffff0000"]),
         ("nested deeper", ["8181818180"]),
-        ("go on after", ["0000", "800000"]),
+        ("continue after", ["0000", "800000"]),
     ),
 )
-def test_refused_encodings_worked_out_by_hand(reason: str, data: str) -> None:
+def test_invalid_vectors_are_rejected(reason: str, data: str) -> None:
     with pytest.raises(EncodingError, match=reason):
         decode(bytes.fromhex(data), max_size=100)
 
 
-def test_the_size_limit_comes_before_everything_else() -> None:
+def test_size_limit_is_checked_before_parsing() -> None:
     with pytest.raises(EncodingError, match="11 bytes where at most 10"):
         decode(b"\xff" * 11, max_size=10)
     assert decode(encode(bytes(8)), max_size=9) == bytes(8)
@@ -157,7 +155,7 @@ def test_encode_refuses_what_decode_would_refuse(item) -> None:
         encode(item)
 
 
-def test_a_list_that_holds_itself_is_refused() -> None:
+def test_encode_rejects_self_referential_list() -> None:
     endless: list = []
     endless.append(endless)
     with pytest.raises(UsageError, match="nested deeper"):

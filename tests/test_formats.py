@@ -12,7 +12,7 @@ from gossipbook.storage.sqlite import schema
 
 
 class Formats(NamedTuple):
-    """The newest of each that a version writes."""
+    """The newest version of each format that a release writes."""
 
     rules: int
     links: int

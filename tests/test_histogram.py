@@ -1,4 +1,4 @@
-"""Counts between bounds, worked out by hand."""
+"""Histogram buckets and statistics, with hand-computed values."""
 
 from dataclasses import FrozenInstanceError
 
@@ -7,7 +7,7 @@ import pytest
 from gossipbook.histogram import Histogram
 
 
-def test_a_value_on_a_bound_counts_below_it() -> None:
+def test_bucket_bounds_are_inclusive() -> None:
     histogram = Histogram([1, 2, 5])
     for value in (0, 1, 2, 3, 5, 6, 100):
         histogram.add(value)
@@ -18,7 +18,7 @@ def test_a_value_on_a_bound_counts_below_it() -> None:
     assert seen.mean == pytest.approx(117 / 7)
 
 
-def test_the_largest_stays_and_the_latest_changes() -> None:
+def test_histogram_tracks_largest_and_latest_value() -> None:
     histogram = Histogram([1])
     histogram.add(9)
     histogram.add(0.5)
@@ -26,13 +26,13 @@ def test_the_largest_stays_and_the_latest_changes() -> None:
     assert (seen.largest, seen.latest) == (9, 0.5)
 
 
-def test_before_the_first_value_everything_is_zero() -> None:
+def test_empty_histogram_reports_zeros() -> None:
     seen = Histogram([0.1, 1]).distribution()
     assert (seen.count, seen.total, seen.largest, seen.latest, seen.mean) == (0, 0, 0, 0, 0)
     assert seen.cumulative() == [(0.1, 0), (1, 0)]
 
 
-def test_a_distribution_is_a_copy_that_nothing_changes() -> None:
+def test_distribution_is_immutable_snapshot() -> None:
     histogram = Histogram([1])
     before = histogram.distribution()
     histogram.add(1)

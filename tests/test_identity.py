@@ -1,5 +1,4 @@
-"""Keys, signatures and key files. ``test_hostile_signatures.py`` tries those that no honest peer
-makes."""
+"""Keys, signatures and key files. ``util/test_ed25519_vectors.py`` covers crafted signatures."""
 
 import copy
 import errno
@@ -38,7 +37,7 @@ RFC_8032 = [
 
 
 @pytest.mark.parametrize(("seed", "public_key", "message", "signature"), RFC_8032)
-def test_keys_and_signatures_are_those_of_rfc_8032(seed, public_key, message, signature) -> None:
+def test_keys_and_signatures_match_rfc_8032_vectors(seed, public_key, message, signature) -> None:
     keypair = Keypair.from_seed(bytes.fromhex(seed))
     assert keypair.peer_id.hex() == public_key
     assert keypair.sign(bytes.fromhex(message)).hex() == signature
@@ -67,18 +66,18 @@ def test_one_flipped_bit_anywhere_breaks_the_signature(field: str) -> None:
     st.binary(max_size=130) | st.binary(min_size=64, max_size=64),
 )
 @settings(max_examples=400)
-def test_any_bytes_get_an_answer(peer_id, message, signature) -> None:
+def test_verify_never_raises_on_arbitrary_bytes(peer_id, message, signature) -> None:
     assert verify(peer_id, message, signature) is False
     assert is_valid_peer_id(peer_id) in (True, False)
 
 
-def test_a_valid_peer_id_is_32_bytes() -> None:
+def test_peer_id_must_be_32_bytes() -> None:
     good = Keypair.from_seed(bytes(32)).peer_id
     for other in (good[:31], good + b"\0", b"", bytearray(good), good.hex(), None):
         assert not is_valid_peer_id(other)
 
 
-def test_a_repr_never_shows_the_secret() -> None:
+def test_keypair_repr_omits_secret() -> None:
     keypair = Keypair.from_seed(bytes(range(32)))
     for text in (repr(keypair), str(keypair), f"{[keypair]}"):
         assert short(keypair.peer_id) in text
@@ -86,28 +85,28 @@ def test_a_repr_never_shows_the_secret() -> None:
         assert repr(keypair.seed)[2:-1] not in text
 
 
-def test_a_generated_key_comes_back_from_its_seed() -> None:
-    one, other = Keypair.generate(), Keypair.generate()
-    assert one.peer_id != other.peer_id
-    again = Keypair.from_seed(one.seed)
-    assert again.peer_id == one.peer_id
-    assert verify(one.peer_id, b"hello", again.sign(b"hello"))
-    assert is_valid_peer_id(one.peer_id)
+def test_generated_key_is_restored_from_its_seed() -> None:
+    first, other = Keypair.generate(), Keypair.generate()
+    assert first.peer_id != other.peer_id
+    again = Keypair.from_seed(first.seed)
+    assert again.peer_id == first.peer_id
+    assert verify(first.peer_id, b"hello", again.sign(b"hello"))
+    assert is_valid_peer_id(first.peer_id)
 
 
-def test_a_keypair_is_not_pickled_by_accident() -> None:
+def test_keypair_cannot_be_pickled() -> None:
     with pytest.raises(TypeError, match="seed"):
         pickle.dumps(Keypair.generate())
 
 
-def test_a_copy_of_settings_with_a_keypair_in_them_has_the_same_one() -> None:
+def test_copying_keypair_returns_same_object() -> None:
     settings = {"key": Keypair.generate()}
     assert copy.deepcopy(settings) == copy.copy(settings) == settings
     assert copy.copy(settings["key"]) is settings["key"]
 
 
 @pytest.mark.parametrize("seed", [b"", bytes(31), bytes(33), bytearray(32), "0" * 32, None, 7])
-def test_a_seed_of_another_size_or_type_is_refused(seed) -> None:
+def test_seed_of_wrong_size_or_type_is_rejected(seed) -> None:
     with pytest.raises(UsageError, match="32 bytes") as caught:
         Keypair.from_seed(seed)
     assert "0" * 32 not in str(caught.value)
@@ -117,7 +116,7 @@ def test_short_is_the_first_eight_hexadecimal_digits() -> None:
     assert short(bytes(range(0xA0, 0xC0))) == "a0a1a2a3"
 
 
-def test_a_saved_key_is_loaded_again_and_only_its_owner_may_read_it(tmp_path):
+def test_key_file_round_trips_with_mode_0600_and_is_never_overwritten(tmp_path):
     keypair = Keypair.generate()
     path = tmp_path / "peer.key"
     keypair.save(path)
@@ -128,24 +127,24 @@ def test_a_saved_key_is_loaded_again_and_only_its_owner_may_read_it(tmp_path):
     assert Keypair.load(path).seed == keypair.seed
 
 
-def test_a_key_is_on_the_disk_with_its_folder_before_it_is_used(tmp_path, monkeypatch):
+def test_save_syncs_key_file_and_directory(tmp_path, monkeypatch):
     synced = []
     monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor).st_ino))
     Keypair.generate().save(tmp_path / "peer.key")
     assert synced == [(tmp_path / "peer.key").stat().st_ino, tmp_path.stat().st_ino]
 
 
-def test_a_key_that_cannot_be_synced_leaves_no_file(tmp_path, monkeypatch):
+def test_failed_sync_leaves_no_key_file(tmp_path, monkeypatch):
     def fail(_):
         raise OSError(errno.ENOSPC, "No space left on device")
 
     monkeypatch.setattr(os, "fsync", fail)
-    with pytest.raises(UsageError, match=r"no key can be written to .*No space left"):
+    with pytest.raises(UsageError, match=r"cannot write the key file .*No space left"):
         Keypair.generate().save(tmp_path / "peer.key")
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_key_that_others_may_read_is_refused_with_the_remedy(tmp_path):
+def test_key_file_readable_by_others_is_rejected_with_remedy(tmp_path):
     path = tmp_path / "peer.key"
     Keypair.generate().save(path)
     path.chmod(0o644)
@@ -154,46 +153,46 @@ def test_a_key_that_others_may_read_is_refused_with_the_remedy(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
-        ("", "is no key file; `gossipbook keygen FILE` makes one"),
-        ("gossipbook key 2\npeer 00\nsecret 00\n", "is no key file"),
-        ("gossipbook key 1\npeer 00\nsecret zz\n", "damaged"),
-        (f"gossipbook key 1\npeer {'00' * 32}\nsecret {'11' * 32}\n", "damaged"),
-        ("gossipbook key 1\npeer 00\nsecret 00\nmore\n", "damaged"),
-        ("gossipbook key 1\n", "damaged"),
+        ("", "is not a key file; `gossipbook keygen FILE` makes one"),
+        ("gossipbook key 2\npeer 00\nsecret 00\n", "is not a key file"),
+        ("gossipbook key 1\npeer 00\nsecret zz\n", "corrupt"),
+        (f"gossipbook key 1\npeer {'00' * 32}\nsecret {'11' * 32}\n", "corrupt"),
+        ("gossipbook key 1\npeer 00\nsecret 00\nmore\n", "corrupt"),
+        ("gossipbook key 1\n", "corrupt"),
     ],
 )
-def test_what_is_not_a_key_file_is_refused(tmp_path, text, words):
+def test_malformed_key_file_is_rejected(tmp_path, text, message):
     path = tmp_path / "peer.key"
     path.write_text(text)
     path.chmod(0o600)
-    with pytest.raises(UsageError, match=words):
+    with pytest.raises(UsageError, match=message):
         Keypair.load(path)
 
 
-def test_a_file_of_another_kind_is_called_by_its_name(tmp_path):
-    """And nothing is said about who may read it."""
+def test_load_error_identifies_other_file_types(tmp_path):
+    """The file type is reported instead of the file's permissions."""
     path = tmp_path / "demo.network"
     Genesis("dämo", [Market("ONE")]).save(path)
     path.chmod(0o644)
-    with pytest.raises(UsageError, match=r"demo.network' is no key file but a network file"):
+    with pytest.raises(UsageError, match=r"demo.network' is not a key file but a network file"):
         Keypair.load(path)
 
 
-def test_a_key_is_made_once_and_then_loaded(tmp_path):
+def test_load_or_create_generates_key_only_once(tmp_path):
     path = tmp_path / "peer.key"
     made = Keypair.load_or_create(path)
     assert Keypair.load(path).seed == made.seed
     assert Keypair.load_or_create(path).seed == made.seed
     path.write_text("")
-    with pytest.raises(UsageError, match="is no key file"):
+    with pytest.raises(UsageError, match="is not a key file"):
         Keypair.load_or_create(path)
-    assert path.read_text() == "", "nothing is written over it"
+    assert path.read_text() == "", "the file is not overwritten"
 
 
-def test_a_key_file_that_is_not_there_is_named(tmp_path):
+def test_missing_key_file_or_directory_is_reported(tmp_path):
     with pytest.raises(UsageError, match=r"there is no key file .*nowhere\.key"):
         Keypair.load(tmp_path / "nowhere.key")
-    with pytest.raises(UsageError, match="no key can be written"):
+    with pytest.raises(UsageError, match="cannot write the key file"):
         Keypair.generate().save(tmp_path / "nowhere" / "peer.key")

@@ -1,4 +1,4 @@
-"""`import gossipbook` is quick: what only some programs need is loaded when they ask for it."""
+"""`import gossipbook` is fast: optional heavy modules are imported on first use."""
 
 import pytest
 from support.programs import run_python
@@ -14,7 +14,7 @@ HEAVY = {
 
 
 def loaded_by(statements: str) -> set[str]:
-    """Which heavy modules a new interpreter has after these statements."""
+    """Return the heavy modules that a new interpreter has loaded after these statements."""
     program = f"import sys; {statements}; print(*sys.modules)"
     done = run_python("-c", program)
     assert done.returncode == 0, done.stderr
@@ -34,11 +34,11 @@ def loaded_by(statements: str) -> set[str]:
         ("from gossipbook import *; Peer, sim, TlsTransport, SqliteStore", HEAVY - {"hypothesis"}),
     ],
 )
-def test_only_what_is_asked_for_is_loaded(statements: str, expected: set[str]) -> None:
+def test_heavy_modules_are_imported_lazily(statements: str, expected: set[str]) -> None:
     assert loaded_by(statements) == expected
 
 
-def test_every_public_name_is_there_and_listed() -> None:
+def test_every_public_name_resolves_and_is_listed_by_dir() -> None:
     import gossipbook
 
     assert set(gossipbook.__all__) <= set(dir(gossipbook))

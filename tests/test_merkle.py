@@ -9,7 +9,7 @@ from reference.merkle import naive_root, naive_subtree
 from gossipbook.errors import UsageError
 from gossipbook.merkle import EMPTY_ROOT, MerkleTree, hash_bytes
 
-# Few distinct bytes, so that keys share prefixes, part at either half of a byte, and meet again.
+# Few distinct bytes, so that keys share prefixes, diverge at either nibble, and repeat.
 crowded_keys = st.lists(
     st.sampled_from([0x00, 0x01, 0x10, 0x11, 0xFF]), min_size=3, max_size=3
 ).map(bytes)
@@ -57,7 +57,7 @@ def test_hash_is_blake3_over_the_tag_with_its_length_and_the_parts() -> None:
     assert hash_bytes(b"ta", b"g") != hash_bytes(b"tag")
 
 
-def test_roots_worked_out_by_hand() -> None:
+def test_roots_match_hand_computed_hashes() -> None:
     def leaf(key: bytes, digest: bytes) -> bytes:
         return blake3(b"\x11gossipbook/1 leaf" + key + digest).digest()
 
@@ -79,7 +79,7 @@ def test_roots_worked_out_by_hand() -> None:
     assert tree.root() == top
 
 
-def test_root_of_a_frozen_tree_stays() -> None:
+def test_root_matches_frozen_vector() -> None:
     tree = MerkleTree(1)
     for value in range(0, 256, 5):
         tree.set(bytes([value]), bytes([value]) * 32)
@@ -91,7 +91,7 @@ FROZEN_ROOT = "15415d68cdebc49a769e2a054c47f832f385ac7bafe77610f2fa93db229e2be1"
 
 @given(operations)
 @settings(max_examples=300)
-def test_any_sequence_of_changes_equals_the_definition_and_snapshots_never_change(steps) -> None:
+def test_random_updates_match_reference_and_leave_snapshots_unchanged(steps) -> None:
     tree, items = MerkleTree(3), {}
     kept = []
     for step, key, digest in steps:
@@ -122,7 +122,7 @@ def test_lookups_find_what_was_set_and_nothing_else(items, key, other) -> None:
     assert b"\x00" not in tree
 
 
-def test_a_change_to_the_same_content_leaves_shared_nodes_shared() -> None:
+def test_no_op_updates_keep_nodes_shared_with_snapshot() -> None:
     items = random_items(100, seed=1)
     tree = tree_of(items, 32)
     tree.root()
@@ -134,7 +134,7 @@ def test_a_change_to_the_same_content_leaves_shared_nodes_shared() -> None:
     assert tree._root is snapshot._root
 
 
-def test_a_key_comes_back_beside_the_deleted_key_that_made_its_branch() -> None:
+def test_insert_next_to_deleted_key_matches_reference() -> None:
     tree, items = MerkleTree(3), {}
     for key in (b"\x00\x00\x00", b"\x10\x00\x01", b"\xff\x00\x00"):
         tree.set(key, bytes(32))
@@ -146,14 +146,14 @@ def test_a_key_comes_back_beside_the_deleted_key_that_made_its_branch() -> None:
     assert_same(tree, items)
 
 
-def test_keys_that_share_31_bytes() -> None:
+def test_keys_with_31_byte_common_prefix_match_reference() -> None:
     start = bytes(range(31))
     items = {start + bytes([last]): bytes([last]) * 32 for last in range(256)}
     tree = tree_of(items, 32)
     assert_same(tree, items)
 
 
-def test_keys_that_part_at_every_nibble() -> None:
+def test_keys_diverging_at_every_nibble_match_reference() -> None:
     longest = bytes(128)
     items = {longest: bytes(32)}
     for depth in range(256):
@@ -168,21 +168,21 @@ def test_keys_that_part_at_every_nibble() -> None:
 
 @given(contents, st.lists(st.sampled_from([0, 1, 15]), max_size=6).map(bytes))
 @settings(max_examples=200)
-def test_a_subtree_is_the_tree_of_the_keys_with_the_prefix(items, prefix) -> None:
+def test_subtree_equals_tree_of_keys_with_prefix(items, prefix) -> None:
     tree = tree_of(items)
     part = naive_subtree(items, prefix)
     assert tree.subtree_root(prefix) == naive_root(part)
     assert list(tree.subtree_items(prefix)) == sorted(part.items())
 
 
-def test_a_prefix_that_no_key_can_have_is_answered_like_an_absent_one() -> None:
+def test_invalid_prefix_gives_empty_subtree() -> None:
     tree = tree_of(random_items(100, seed=4), 32)
     for prefix in (b"\x10", b"\xff", bytes(65), b"\x00" * 200):
         assert tree.subtree_root(prefix) == EMPTY_ROOT
         assert list(tree.subtree_items(prefix)) == []
 
 
-def test_a_root_after_one_change_hashes_one_path(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_root_after_one_update_rehashes_one_path(monkeypatch: pytest.MonkeyPatch) -> None:
     import gossipbook.merkle as module
 
     tree = tree_of(random_items(4096, seed=6), 32)
@@ -201,7 +201,7 @@ def test_a_root_after_one_change_hashes_one_path(monkeypatch: pytest.MonkeyPatch
     assert len(calls) <= 6
 
 
-def test_wrong_sizes_are_refused_with_the_right_ones() -> None:
+def test_wrong_size_error_states_expected_sizes() -> None:
     tree = MerkleTree(4)
     with pytest.raises(UsageError, match="keys of 4 and digests of 32 bytes"):
         tree.set(b"abc", bytes(32))

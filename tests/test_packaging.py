@@ -8,7 +8,7 @@ ROOT = Path(__file__).parents[1]
 TEXT_SUFFIXES = {".py", ".md", ".ipynb", ".html", ".js", ".mjs", ".service", ".toml"}
 
 
-def test_no_install_hint_asks_an_index_for_gossipbook() -> None:
+def test_no_install_hint_installs_gossipbook_from_package_index() -> None:
     """The name is unpublished, so anybody could register it."""
     from_index = re.compile(
         r"""gossipbook\[|\b(pip3? install|pipx \w+|uv add|uvx)( +-\S+)* +['"]?gossipbook\b"""

@@ -11,14 +11,14 @@ from gossipbook.randomness import SeededRandom
 seeds = st.one_of(st.integers(), st.binary(max_size=40))
 
 
-def test_draws_are_those_of_the_generator_seeded_with_the_hash_of_the_seed() -> None:
+def test_draws_match_stdlib_generator_seeded_with_sha512() -> None:
     for seed, material in ((7, b"int 7"), (-7, b"int -7"), (b"seven", b"bytes seven")):
         expected = Random(int.from_bytes(sha512(material).digest(), "big"))
         drawn = SeededRandom(seed)
         assert [drawn.bits(64) for _ in range(5)] == [expected.getrandbits(64) for _ in range(5)]
 
 
-def test_frozen_draws_stay() -> None:
+def test_draws_match_frozen_vector() -> None:
     random = SeededRandom(2026)
     drawn = (
         random.bits(32),
@@ -51,7 +51,7 @@ def test_numbers_stay_within_their_bounds(seed, limit) -> None:
         assert -5 <= random.between(-5, limit) <= limit
 
 
-def test_below_gives_each_number_as_often() -> None:
+def test_below_is_uniform() -> None:
     random = SeededRandom(1)
     counts = [0] * 6
     for _ in range(6000):
@@ -69,13 +69,13 @@ def test_chance_is_never_for_0_always_for_65536_and_takes_one_draw() -> None:
 
 
 @given(seeds, st.lists(st.integers(), max_size=20, unique=True), st.integers(0, 25))
-def test_a_sample_holds_distinct_items_and_all_when_there_are_fewer(seed, items, count) -> None:
+def test_sample_is_distinct_and_capped_at_population_size(seed, items, count) -> None:
     sample = SeededRandom(seed).sample(items, count)
     assert len(sample) == min(count, len(items)) == len(set(sample))
     assert set(sample) <= set(items)
 
 
-def test_every_ordered_sample_is_as_likely() -> None:
+def test_ordered_samples_are_uniform() -> None:
     random = SeededRandom(4)
     counts: dict[tuple[int, ...], int] = {}
     for _ in range(12_000):
@@ -86,13 +86,13 @@ def test_every_ordered_sample_is_as_likely() -> None:
 
 
 @given(seeds, st.lists(st.integers(), max_size=20))
-def test_a_shuffle_keeps_the_items(seed, items) -> None:
+def test_shuffle_preserves_items(seed, items) -> None:
     shuffled = items.copy()
     SeededRandom(seed).shuffle(shuffled)
     assert sorted(shuffled) == sorted(items)
 
 
-def test_every_permutation_is_as_likely() -> None:
+def test_shuffle_is_uniform_over_permutations() -> None:
     random = SeededRandom(5)
     counts: dict[str, int] = {}
     for _ in range(6000):
@@ -103,7 +103,7 @@ def test_every_permutation_is_as_likely() -> None:
     assert all(880 <= count <= 1120 for count in counts.values())
 
 
-def test_a_child_depends_on_seed_and_label_and_not_on_what_was_drawn() -> None:
+def test_child_depends_on_seed_and_label_but_not_on_prior_draws() -> None:
     fresh, used = SeededRandom(6), SeededRandom(6)
     used.bits(1000)
     draws = {
@@ -117,12 +117,12 @@ def test_a_child_depends_on_seed_and_label_and_not_on_what_was_drawn() -> None:
     assert len(set(draws.values())) == len(draws)
 
 
-def test_seeds_that_look_alike_give_different_draws() -> None:
+def test_similar_seeds_give_different_draws() -> None:
     seeds = [0, 1, -1, b"", b"0", b"1", b"\x01", b"int 1"]
     assert len({SeededRandom(seed).bits(64) for seed in seeds}) == len(seeds)
 
 
-def test_impossible_requests_are_refused() -> None:
+def test_invalid_arguments_are_rejected() -> None:
     random = SeededRandom(0)
     with pytest.raises(UsageError, match="below"):
         random.below(0)

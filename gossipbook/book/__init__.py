@@ -1,6 +1,6 @@
-"""The market's rules: commands, events, the book, the matching engine, its digest.
+"""Order book: commands, events, the price-time matching engine and its Merkle digest.
 
-Pure: commands come in decoded and in merge order, values go out. Nothing here knows of logs,
-peers, time or chance, and one market's engine does not know of another's. Start with
-`commands.py` for what goes in, `events.py` for what comes out, `matching.py` for the rules.
+The package is pure. It takes decoded commands in merge order and returns values. It has no access
+to logs, peers, clocks or randomness, and the engines of different markets are independent. Start
+with `commands.py` for the inputs, `events.py` for the outputs and `matching.py` for the rules.
 """

@@ -1,7 +1,7 @@
-"""The orders and fills of each author in one market, and what fills add up to.
+"""Per-author indexes of one market's orders, fills and trade totals.
 
-All read on from where they stopped when a reader asks, so they cost nothing if none does, and
-an answer costs what it returns. Commands that are about to be undone are taken off again.
+The indexes are updated lazily and incrementally: they cost nothing until they are queried, and a
+query's cost is proportional to its result. A rollback removes the undone commands from them.
 """
 
 from array import array
@@ -16,15 +16,15 @@ from gossipbook.book.payload import Placement
 from gossipbook.identity import PeerId
 
 Sums: TypeAlias = tuple[int, int, int, int]
-"""Lots bought, lots sold, and what was spent and received for them, in ticks x lots."""
+"""Lots bought, lots sold, cash spent and cash received. Cash is in ticks x lots."""
 
 _Fill = tuple[int, PeerId, int]
-"""(record of the trade, doubled, plus 1 for its maker; author; side): one order's part in it."""
+"""One side of a trade: (2 x the trade's record index, plus 1 for the maker; author; side)."""
 
 
 @final
 class Accounts:
-    """The trades of one history by author. A trade with oneself counts on both sides."""
+    """Indexes the trades of one history by author. A self-trade counts on both sides."""
 
     def __init__(self, history: History) -> None:
         self._history = history
@@ -36,36 +36,38 @@ class Accounts:
         self._final_sums = _RunningSums(history)
 
     def fills(self, author: PeerId, start: int, end: int, last: int | None = None) -> "array[int]":
-        """The author's fills by the commands between two positions, in order, or the `last` of
-        them: for each the record of the trade, doubled, plus 1 where the author's order was the
-        maker."""
+        """Return the author's fills between two command positions, in order, or only the `last`
+        ones.
+
+        A fill is 2 x the trade's record index, plus 1 if the author was the maker.
+        """
         history, covered = self._history, self._covered
         for fill, trader, _ in _fills(history, covered, len(history)):
             self._fills.setdefault(trader, array("Q")).append(fill)
         self._covered = len(history)
-        known = self._fills.get(author, array("Q"))
-        first, stop = (bisect_left(known, 2 * history.first_record(at)) for at in (start, end))
-        return known[first if last is None else max(first, stop - last) : stop]
+        indexed = self._fills.get(author, array("Q"))
+        first, stop = (bisect_left(indexed, 2 * history.first_record(at)) for at in (start, end))
+        return indexed[first if last is None else max(first, stop - last) : stop]
 
     def orders(self, author: PeerId) -> "array[int]":
-        """Which commands placed the author's orders; those carried over come first."""
+        """Return the positions of the author's orders, those carried from a checkpoint first."""
         history, covered = self._history, self._orders_covered.get(author, 0)
-        known = self._orders.setdefault(author, array("Q"))
+        indexed = self._orders.setdefault(author, array("Q"))
         for position in range(covered, len(history)):
             if history.command_keys[position][0] == author and isinstance(
                 history.instructions[position], Placement
             ):
-                known.append(position)
+                indexed.append(position)
         self._orders_covered[author] = len(history)
-        return known
+        return indexed
 
     def sums_of(self, author: PeerId, *, final: bool) -> Sums:
-        """The sum of the author's trades since the history began; with ``final``, of final ones."""
+        """Return the author's totals in this history; with ``final``, of final trades only."""
         bought, sold, spent, received = self._current(final=final).get(author, (0, 0, 0, 0))
         return bought, sold, spent, received
 
     def final_sums(self) -> dict[PeerId, Sums]:
-        """The sum of each author's trades that stand for good."""
+        """Return the totals of final trades for each author who has any."""
         return {
             author: (bought, sold, spent, received)
             for author, (bought, sold, spent, received) in self._current(final=True).items()
@@ -82,10 +84,10 @@ class Accounts:
             return self._final_sums.at(min(history.final, len(history)))
         return self._sums.at(len(history))
 
-    def forget(self, position: int) -> None:
-        """The commands from a position on are about to go."""
-        self._sums.forget(position)
-        self._final_sums.forget(position)
+    def roll_back(self, position: int) -> None:
+        """Remove the commands from ``position`` on. Call this before they are rolled back."""
+        self._sums.roll_back(position)
+        self._final_sums.roll_back(position)
         for author, covered in self._orders_covered.items():
             self._orders_covered[author] = min(covered, position)
             while self._orders[author] and self._orders[author][-1] >= position:
@@ -97,7 +99,7 @@ class Accounts:
 
 
 class _RunningSums:
-    """The sums of all authors over the first commands: as many as were asked for last."""
+    """The trade totals of all authors over a prefix of the history, moved by each query."""
 
     def __init__(self, history: History) -> None:
         self._history = history
@@ -105,8 +107,10 @@ class _RunningSums:
         self._by_author: dict[PeerId, list[int]] = defaultdict(lambda: [0, 0, 0, 0])
 
     def at(self, end: int) -> dict[PeerId, list[int]]:
-        """The sums over so many commands, as [bought, sold, spent, received]. The cost is that of
-        the commands between this question and the one before."""
+        """Return [bought, sold, spent, received] by author over the first ``end`` commands.
+
+        The cost is proportional to the distance from the previous call's ``end``.
+        """
         history, sign = self._history, 1 if end > self._end else -1
         low, high = [max(at, history.carried) for at in sorted((self._end, end))]
         keys, codes, sizes, by_author = history.keys, history.codes, history.lots, self._by_author
@@ -129,14 +133,14 @@ class _RunningSums:
         self._end = end
         return self._by_author
 
-    def forget(self, position: int) -> None:
-        """The commands from a position on are about to go."""
+    def roll_back(self, position: int) -> None:
+        """Remove the commands from ``position`` on. Call this before they are rolled back."""
         if position < self._end:
             self.at(position)
 
 
 def _fills(history: History, start: int, end: int) -> Iterator[_Fill]:
-    """Both sides of each trade by the commands between two positions, the taker's first."""
+    """Yield both sides of each trade between two command positions, the taker's first."""
     for position in range(start, end):
         trades = [
             record

@@ -1,12 +1,12 @@
-"""Funds: what each author may still sell and spend in a market that limits it.
+"""Pre-trade risk checks: the available balance of each author in a market with funds.
 
-    available = endowment + what trades brought - what trades took - what open orders reserve
+    available = endowment + received in trades - paid in trades - reserved by open orders
 
 An open sell order reserves its lots, and an open buy order its limit price times its lots. Amounts
 are indexed by the side that gives them: cash, in ticks x lots, by ``BUY``, and lots by ``SELL``.
 
-The balances follow the records of each command, forwards and backwards. So the matching loop and
-its undo journal know nothing of funds, and a market without them pays nothing.
+Balances are derived from the records of each command, on apply and on rollback. The matching loop
+and its undo journal are therefore independent of funds, and a market without funds has no overhead.
 """
 
 from collections import Counter
@@ -34,18 +34,18 @@ class _Available(dict[PeerId, int]):
     __missing__ = endowment
 
     def changes(self) -> Counter[PeerId]:
-        """Return what is available, minus the endowments."""
+        """Return each author's available amount minus its endowment."""
         return Counter({author: left - self.endowment(author) for author, left in self.items()})
 
 
 @final
 class Balances:
-    """The available funds of all authors, beside one book and its history."""
+    """The available funds of all authors, kept in step with one book and its history."""
 
     def __init__(
         self, market: Market, holdings: Holdings, book: OrderBook, history: History
     ) -> None:
-        """``holdings`` and ``book`` are the state with which the history begins."""
+        """``holdings`` and ``book`` are the state at the start of the history."""
         self._market = market
         self._book = book
         self._history = history
@@ -57,26 +57,26 @@ class Balances:
         for author, side, amount in self._reserved():
             self._available[side][author] -= amount
 
-    def available(self, author: PeerId, side: int, gone: Iterable[RestingOrder]) -> int:
-        """Return what an author can still give on this side, once these orders have expired."""
+    def available(self, author: PeerId, side: int, expired: Iterable[RestingOrder]) -> int:
+        """Return an author's available amount on one side, with ``expired`` orders released."""
         available = self._available[side][author]
-        for order in gone:
+        for order in expired:
             if order.key[0] == author and order.level.side == side:
                 available += cost(side, order.price, order.remaining)
         return available
 
     def covers_placement(
-        self, author: PeerId, placement: Placement, gone: Iterable[RestingOrder]
+        self, author: PeerId, placement: Placement, expired: Iterable[RestingOrder]
     ) -> bool:
-        """Return whether the author can afford a new order. ``gone`` have just expired."""
+        """Return whether the author can afford a new order, with ``expired`` orders released."""
         _, side, price, lots, _, _ = placement
-        available = self.available(author, side, gone)
+        available = self.available(author, side, expired)
         if side == BUY and not price:
             return self._covers_market_buy(author, lots, available)
         return cost(side, price, lots) <= available
 
     def _covers_market_buy(self, author: PeerId, lots: int, cash: int) -> bool:
-        """It costs at most the price of the cheapest lots that other authors offer."""
+        """Return whether ``cash`` pays for the cheapest ``lots`` that other authors offer."""
         asks = self._book.halves[SELL]
         for rank in reversed(asks.ranks):
             for maker in asks.levels[rank]:
@@ -88,7 +88,7 @@ class Balances:
         return True
 
     def covers_replacement(
-        self, order: RestingOrder, replacement: Replacement, gone: Iterable[RestingOrder]
+        self, order: RestingOrder, replacement: Replacement, expired: Iterable[RestingOrder]
     ) -> bool:
         """Return whether the order's author can afford the increase of its reserve, if any."""
         side, lots = order.level.side, replacement.quantity
@@ -96,10 +96,10 @@ class Balances:
             side, replacement.price or order.price, lots or order.remaining - replacement.reduce_by
         )
         increase = after - cost(side, order.price, order.remaining)
-        return increase <= 0 or increase <= self.available(order.key[0], side, gone)
+        return increase <= 0 or increase <= self.available(order.key[0], side, expired)
 
     def count(self, position: int, sign: int = 1) -> None:
-        """Add what the command at this position did; with the sign -1, take it back."""
+        """Apply the balance changes of the command at ``position``; ``sign=-1`` reverts them."""
         history, available = self._history, self._available
         author = history.command_keys[position][0]
         if history.outcomes[position] == ACCEPTED:
@@ -116,8 +116,8 @@ class Balances:
                 continue
             if limit is None:
                 _, taker_side, limit = history.taker(position)
-            # A trade at the price ``code``. What both sides give has been reserved, the taker's
-            # cash at its limit.
+            # A trade at the price ``code``. Both sides pay from their reserves; a taker's cash was
+            # reserved at its limit price.
             if taker_side == BUY:
                 cash[author] += (limit - code) * lots
                 goods[author] += lots
@@ -127,7 +127,7 @@ class Balances:
                 cash[author] += code * lots
 
     def holdings(self) -> Holdings:
-        """Return what trades have changed since the market got funds, for a checkpoint."""
+        """Return each author's net gains since the market has had funds, for a checkpoint."""
         cash, lots = gained = [side.changes() for side in self._available]
         for author, side, amount in self._reserved():
             gained[side][author] += amount
@@ -137,11 +137,15 @@ class Balances:
             )
             for author in sorted({*cash, *lots})
         }
-        return {author: of for author, of in holdings.items() if of != Holding(author)}
+        return {
+            author: holding for author, holding in holdings.items() if holding != Holding(author)
+        }
 
     def has_own_endowment(self, author: PeerId) -> bool:
-        """Return whether funds were given to this key, or to one that it replaced, and have not
-        been passed on. The answer changes only at checkpoints."""
+        """Return whether this key holds an endowment granted to it or to a key that it replaced.
+
+        The result changes only at checkpoints.
+        """
         source = self._begin.get(author, Holding(author)).source
         return source is not None and (source != author or author in self._market.endowments)
 

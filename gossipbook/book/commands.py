@@ -1,9 +1,9 @@
-"""The commands that users write: place, cancel and replace orders, in their own units.
+"""Trading commands in user units: place, cancel and replace orders.
 
-A command that exists is well formed: its side is "buy" or "sell", its price a positive decimal
-number, and a replacement changes something. So a mistake surfaces where it was typed and not at
-another peer. Whether a price falls on a tick is checked with the genesis (`payload.to_integers`),
-whether an order is still open by the engine.
+Constructors validate their arguments: the side is "buy" or "sell", a price is a positive decimal,
+and a replacement changes at least one field. Mistakes therefore raise at the call site, not at
+another peer. Tick and lot sizes are checked against the genesis (`payload.to_integers`), and the
+matching engine checks whether an order is still open.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from gossipbook.genesis.notation import digits, plain_repr
 from gossipbook.identity import PeerId
 
 Expiry: TypeAlias = datetime | timedelta
-"""When an order ends: a moment, or so long after it is signed."""
+"""An order's expiry: an absolute time, or a duration from when the order is signed."""
 
 SIDES: tuple[Side, Side] = ("buy", "sell")
 
@@ -31,19 +31,21 @@ _SHORTEST = timedelta(milliseconds=1)
 
 
 class _Command:
-    """Shows itself as the call that makes it, without what that call may leave out."""
+    """The base class of commands. The repr is the constructor call, without default arguments."""
 
     __slots__: tuple[str, ...] = ()
 
     def __repr__(self) -> str:
-        words = []
+        arguments = []
         for name in self.__slots__:
             value = getattr(self, name)
             if name in ("market", "side", "order_id"):
-                words.append(repr(value))
+                arguments.append(repr(value))
             elif value not in (None, False, "gtc"):
-                words.append(f"{name}={(digits(value) if isinstance(value, Decimal) else value)!r}")
-        return f"{type(self).__name__}({', '.join(words)})"
+                arguments.append(
+                    f"{name}={(digits(value) if isinstance(value, Decimal) else value)!r}"
+                )
+        return f"{type(self).__name__}({', '.join(arguments)})"
 
 
 @dataclass(frozen=True, slots=True, init=False, repr=False)
@@ -54,8 +56,8 @@ class LimitOrder(_Command):
     - `time_in_force`: "gtc" rests until it is filled or cancelled, "ioc" trades what it can and
       cancels the rest, "fok" trades the whole quantity at once or is rejected.
     - `post_only`: reject the order if it would trade on arrival.
-    - `expires`: when the order ends, whatever becomes of its author: a `datetime` with a time zone,
-      or a `timedelta` counted from when the order is signed.
+    - `expires`: when the order expires, even if its author is offline: a `datetime` with a time
+      zone, or a `timedelta` counted from when the order is signed.
 
     Raises `InvalidCommand`.
     """
@@ -91,7 +93,7 @@ class LimitOrder(_Command):
             raise InvalidCommand(f"post_only is {post_only!r}; write True or False")
         if (time_in_force, post_only) not in NUMBERS:
             raise InvalidCommand(
-                f"post_only only rests and {time_in_force!r} never rests; "
+                f"a post_only order must rest, but a {time_in_force!r} order never does; "
                 'use time_in_force="gtc" or leave post_only out'
             )
         put(self, "time_in_force", time_in_force)
@@ -101,7 +103,7 @@ class LimitOrder(_Command):
 
 @dataclass(frozen=True, slots=True, init=False, repr=False)
 class MarketOrder(_Command):
-    """Buy or sell up to `quantity` at whatever the book offers; what finds nothing is cancelled."""
+    """Buy or sell up to `quantity` at the best available prices, and cancel the remainder."""
 
     market: str
     side: Side
@@ -116,7 +118,7 @@ class MarketOrder(_Command):
 
 @dataclass(frozen=True, slots=True, init=False, repr=False)
 class CancelOrder(_Command):
-    """Take back what remains of one's own order."""
+    """Cancel the remaining quantity of one's own order."""
 
     order_id: CommandId
 
@@ -126,16 +128,16 @@ class CancelOrder(_Command):
 
 @dataclass(frozen=True, slots=True, init=False, repr=False)
 class ReplaceOrder(_Command):
-    """Change price or size of one's own resting order; its id stays.
+    """Change the price, size or expiry of one's own resting order. The order keeps its id.
 
     - `price`: the new price.
     - `quantity`: the new remaining quantity.
-    - `reduce_by`: takes so much off whatever remains when the command is applied. If nothing is
-      left, the order is gone.
-    - `expires`: when the order ends now, as in `LimitOrder`.
+    - `reduce_by`: subtracted from the quantity that remains when the command is applied. If nothing
+      is left, the order is cancelled.
+    - `expires`: the new expiry, as in `LimitOrder`.
 
-    A smaller quantity or another end at the same price keeps the place in the queue. A larger
-    quantity or another price moves the order to the end of it.
+    A smaller quantity or a new expiry at the same price keeps the order's time priority. A larger
+    quantity or a new price moves the order to the back of the queue.
     """
 
     order_id: CommandId
@@ -161,7 +163,7 @@ class ReplaceOrder(_Command):
             )
         if quantity is not None and reduce_by is not None:
             raise InvalidCommand(
-                f"quantity={plain_repr(quantity)} and reduce_by={plain_repr(reduce_by)} both say "
+                f"quantity={plain_repr(quantity)} and reduce_by={plain_repr(reduce_by)} both set "
                 "the size; give one of them"
             )
         for name, number in (("price", price), ("quantity", quantity), ("reduce_by", reduce_by)):
@@ -173,7 +175,7 @@ Command: TypeAlias = LimitOrder | MarketOrder | CancelOrder | ReplaceOrder
 
 
 class CommandId(NamedTuple):
-    """Which command: market, author's key, entry number in the author's log, place in the entry.
+    """A command's id: market, author, entry number in the author's log, and index in the entry.
 
     An order's id is the id of the command that placed it.
     """
@@ -191,14 +193,14 @@ class CommandId(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> CommandId:
-        """Read back what `str()` wrote. Raises `InvalidCommand`."""
+        """Parse the output of `str()`. Raises `InvalidCommand`."""
         if isinstance(text, str) and (match := _COMMAND_ID.fullmatch(text)):
             market, author, seq, index = match.groups()
             parsed = cls(market, PeerId(bytes.fromhex(author)), int(seq), int(index))
             if _is_in_range(parsed):
                 return parsed
         raise InvalidCommand(
-            f"{text!r} is not an order id; they look like BTC-USD/<64 hex digits>/<seq>/<index>"
+            f"{text!r} is not an order id; expected the form BTC-USD/<64 hex digits>/<seq>/<index>"
         )
 
 
@@ -249,7 +251,8 @@ def _checked_expiry(expires: object) -> Expiry | None:
     if (
         isinstance(expires, datetime)
         and _has_zone(expires)
-        and expires - EPOCH >= _SHORTEST  # in 1970, too: a board without a battery boots there
+        # 1970 is valid: a machine without a clock battery boots in that year
+        and expires - EPOCH >= _SHORTEST
     ):
         return expires
     raise InvalidCommand(
@@ -259,7 +262,7 @@ def _checked_expiry(expires: object) -> Expiry | None:
 
 
 def _has_zone(time: datetime) -> bool:
-    with suppress(ValueError):  # an empty cell of a table is a datetime, too
+    with suppress(ValueError):  # a data frame's missing value (NaT) is a datetime, too
         return time.utcoffset() is not None
     return False
 
@@ -268,7 +271,7 @@ def _checked_order_id(order_id: object) -> CommandId:
     if not isinstance(order_id, CommandId):
         raise InvalidCommand(
             f"order_id is {order_id!r}; pass the order_id of a receipt, "
-            "or CommandId.parse(text) of a written one"
+            "or CommandId.parse(text) for an id in text form"
         )
     if not isinstance(order_id.market, str) or not _is_in_range(order_id):
         raise InvalidCommand(

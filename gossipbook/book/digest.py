@@ -1,16 +1,16 @@
-"""The Merkle roots by which peers compare their books; only what was touched is hashed again.
+"""Incremental Merkle digests of order books, which peers compare to detect divergence.
 
-Each side of a market is a Merkle tree with one leaf per price level. The market's root is over
-both sides and the running sums of what happened, the book's root over all markets. A root depends
-on the book's content and the market's history alone, never on how either came about.
+Each side of a market is a Merkle tree with one leaf per price level. A market's root covers both
+sides, the running totals and the command outcomes. The book root covers all markets. A root depends
+only on the book's content and the market's history, not on arrival order or rollbacks.
 
     book root -- market root -- bids -- level (price, orders in queue order), at most 64 orders
                      |      \\-- asks -- level (price, tree by ticket -- order), more than 64
              sums, outcomes
 
-A long queue is a tree of its own because a leaf must be hashed whole: one more order behind
-10,000 others would otherwise cost the encoding of them all. Keyed by ticket, the market's running
-number of queueings, the tree keeps the queue's order.
+A long queue has its own tree because a leaf is hashed as a whole: otherwise, appending one order to
+10,000 others would encode them all again. That tree is keyed by ticket (the market's counter of
+enqueued orders), which preserves the queue's order.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -41,9 +41,9 @@ _pack_level = Struct(">QQ").pack  # price, number of orders
 
 @dataclass(frozen=True, slots=True)
 class MarketDigest:
-    """The books and sums of a market at one moment. Equal roots mean equal books and sums.
+    """An immutable digest of a market's book and totals. Equal roots mean equal books and totals.
 
-    `bids` and `asks` are Merkle trees keyed by price (8 bytes, big end first) that never change.
+    `bids` and `asks` are Merkle tree snapshots, keyed by price (8 bytes, big-endian).
     """
 
     symbol: str
@@ -55,27 +55,32 @@ class MarketDigest:
 
 
 def book_root(digests: Iterable[MarketDigest]) -> bytes:
-    """The root over all markets, given in the genesis' order."""
+    """Return the root over all markets, given in the genesis' order."""
     return hash_bytes(BOOK_TAG, *[digest.root for digest in digests])
 
 
 def market_digest(
     symbol: str, bids: MerkleTree, asks: MerkleTree, totals: Totals, outcomes: bytes
 ) -> MarketDigest:
-    """The digest of two trees that are not edited any more, and of what commands led to."""
+    """Return a market's digest, from snapshots of its two trees, its totals and outcome hash."""
     sums = encode_totals(totals)
     root = hash_bytes(MARKET_TAG, symbol.encode(), bids.root(), asks.root(), sums, outcomes)
     return MarketDigest(symbol, totals, outcomes, root, bids, asks)
 
 
 def outcomes_digest(outcomes: bytes | bytearray) -> bytes:
-    """The hash over one byte a command. It is made anew each time: a million commands take less
-    than a millisecond, and nothing has to be undone."""
+    """Return the hash of the outcome codes, one byte per command.
+
+    It is recomputed each time: a million commands take under a millisecond, and there is no state
+    to roll back.
+    """
     return hash_bytes(OUTCOMES_TAG, bytes(outcomes))
 
 
 def encode_totals(totals: Totals) -> bytes:
-    """88 bytes: three counts of 8, lots in 16, price x lots in 32, cancelled lots in 16."""
+    """Encode totals in 88 bytes: three counts (8 each), lots (16), notional (32), cancelled lots
+    (16).
+    """
     return b"".join(
         [value.to_bytes(size, "big") for value, size in zip(totals, _TOTALS_SIZES, strict=True)]
     )
@@ -86,14 +91,14 @@ TOTALS_BYTES = sum(_TOTALS_SIZES)
 
 
 def decode_totals(data: bytes) -> Totals:
-    """The sums in 88 bytes."""
+    """Decode the output of `encode_totals`."""
     stream = BytesIO(data)
     return Totals(*[int.from_bytes(stream.read(size), "big") for size in _TOTALS_SIZES])
 
 
 @final
 class BookHasher:
-    """The trees of one book, brought up to date when asked."""
+    """The Merkle trees of one book, updated on demand."""
 
     def __init__(self) -> None:
         self._sides = (MerkleTree(8), MerkleTree(8))
@@ -106,9 +111,9 @@ class BookHasher:
         touched: Sequence[RestingOrder],
         states: Mapping[Key, RestingOrder | int],
     ) -> None:
-        """Hash again the `stale` ranks of each side, whole, and the levels of `touched` orders.
+        """Rehash the `stale` ranks of each side in full, and the levels of the `touched` orders.
 
-        An order that `states` does not hold has left the book.
+        An order that is not resting according to `states` has left the book.
         """
         ranks = (set(stale[BUY]), set(stale[SELL]))
         in_long_queues: tuple[dict[int, list[RestingOrder]], dict[int, list[RestingOrder]]]
@@ -131,7 +136,7 @@ class BookHasher:
                 self._hash_level(side, rank, levels.get(rank))
 
     def snapshots(self) -> tuple[MerkleTree, MerkleTree]:
-        """Bids and asks as they are now."""
+        """Return snapshots of the bid and ask trees."""
         bids, asks = self._sides
         return bids.snapshot(), asks.snapshot()
 
@@ -154,18 +159,18 @@ class BookHasher:
 
 
 def order_record(key: Key, remaining: int) -> bytes:
-    """50 bytes: author, seq, index, remaining lots."""
+    """Encode an order in 50 bytes: author, seq, index, remaining lots."""
     author, seq, index = key
     return _pack_order(author, seq, index, remaining)
 
 
 def flat_digest(price: int, records: list[bytes]) -> bytes:
-    """A level's leaf: its orders' records, first in the queue first."""
+    """Return the leaf digest of a level, from its order records in queue order."""
     return hash_bytes(LEVEL_TAG, _pack_level(price, len(records)), *records)
 
 
 def queue_digest(price: int, count: int, queue_root: bytes) -> bytes:
-    """The leaf of a level whose queue is long enough to be a tree."""
+    """Return the leaf digest of a level whose queue is hashed as a tree."""
     return hash_bytes(QUEUE_TAG, _pack_level(price, count), queue_root)
 
 
@@ -182,7 +187,7 @@ def _records(level: Level) -> list[bytes]:
 def _update_queue(
     queue: MerkleTree, orders: list[RestingOrder], states: Mapping[Key, RestingOrder | int]
 ) -> None:
-    # Undo gives tickets back, so one that has left may bear the ticket of one that has come.
+    # A rollback reuses tickets, so a removed order and a new one may share one: delete first.
     resting = []
     for order in orders:
         if states.get(order.key) is order:

@@ -1,11 +1,11 @@
-"""The events of commands, in users' units: accepted, rejected, traded, cancelled, replaced.
+"""Market events in user units: accepted, rejected, traded, cancelled, replaced.
 
-An event's `identity` (command, kind, order concerned) occurs at most once in a market's history.
-So two histories can be compared event by event, and a trade that no longer happens is told apart
-from one that now happens at another price.
+An event's `identity` (command, kind, affected order) occurs at most once in a market's history. Two
+histories can therefore be compared event by event, which distinguishes a busted trade from one that
+now has a different price.
 
-A command's events come in this order: its outcome (Accepted, Rejected, Replaced, or Cancelled for
-a cancel and for a reduction to zero), then trades and cancellations as they happened.
+A command emits its outcome first (Accepted, Rejected, Replaced, or Cancelled for a cancel or a
+reduction to zero), then its trades and cancellations in execution order.
 """
 
 from collections.abc import Iterable
@@ -39,7 +39,7 @@ CancellationReason: TypeAlias = Literal[
 REASONS: dict[str, str] = {
     "fok-unfillable": "the book does not hold the whole amount at that price",
     "post-only-would-trade": "it would have traded at once, and post only rests",
-    "target-not-earlier": "the order it names is not older than itself",
+    "target-not-earlier": "its target is not an earlier order",
     "already-filled": "the order was filled already",
     "already-cancelled": "the order was cancelled already",
     "unknown-order": "there is no such order",
@@ -53,7 +53,7 @@ REASONS: dict[str, str] = {
     "reduced-to-zero": "reduced to nothing",
     "expired": "its time was over",
 }
-"""Why a command was rejected, or an order cancelled, in words."""
+"""The human-readable text for each rejection or cancellation reason."""
 OrderState: TypeAlias = Literal["open", "filled", "cancelled", "rejected"]
 
 
@@ -67,15 +67,16 @@ class _Event:
 
     @property
     def identity(self: Any) -> Identity:
-        """(command, kind, order concerned): occurs at most once in a market's history."""
+        """(command, kind, affected order), which is unique in a market's history."""
         order_id = self.maker if isinstance(self, Trade) else getattr(self, "order_id", None)
         return self.command_id, type(self).__name__.lower(), order_id
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Accepted(_Event):
-    """A new order was taken; `price` is None for a market order, `expires` for one that does not
-    end by itself."""
+    """A new order was accepted. `price` is None for a market order, and `expires` is None for an
+    order without an expiry.
+    """
 
     command_id: CommandId
     order_id: OrderId
@@ -87,8 +88,9 @@ class Accepted(_Event):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Carried(_Event):
-    """``quantity`` of an order rested where the history begins that this peer keeps (a checkpoint).
-    So the book follows from the events although older ones are forgotten."""
+    """An order that was resting, with ``quantity`` remaining, at the checkpoint where this peer's
+    history starts. These events let a reader rebuild the book after older events are pruned.
+    """
 
     order_id: OrderId
     side: Side
@@ -104,7 +106,7 @@ class Carried(_Event):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Rejected(_Event):
-    """The state of the book did not allow the command; nothing changed."""
+    """A command was rejected because of the market's state, and had no effect."""
 
     command_id: CommandId
     reason: RejectionReason
@@ -114,8 +116,11 @@ class Rejected(_Event):
 
 
 class Fill(NamedTuple):
-    """One order's side of a trade. `limit` is the price that the order stood at, None for a market
-    order; `price` is what was paid; `expires` is when it would have ended."""
+    """One order's side of a trade.
+
+    `price` is the execution price. `limit` is the order's limit price, or None for a market order.
+    `expires` is the order's expiry at that time.
+    """
 
     order_id: OrderId
     side: Side
@@ -131,15 +136,15 @@ class Fill(NamedTuple):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Trade(_Event):
-    """`quantity` changed hands at the maker's price because of `command_id`.
+    """A trade of `quantity` at the maker's price, caused by the command `command_id`.
 
-    - `taker_limit`: the worst price that the taker would have accepted; None for a market order.
-    - `time`: when the taker signed the command, in UTC, from its log.
-    - `final`: whether nobody could take the trade back any more when this was made. Comparisons
-      ignore it.
+    - `taker_limit`: the taker's limit price; None for a market order.
+    - `time`: when the taker signed the command, in UTC, according to its log.
+    - `final`: whether the trade was already final when this object was created. Comparisons ignore
+      it.
 
-    Trades are listed in merge order, which is the same at every peer: by `time`, but for what was
-    sealed before it came in.
+    Trades are listed in merge order, which is the same at every peer. That is the order of `time`,
+    except that a late command follows everything that was sealed before it arrived.
     """
 
     command_id: CommandId
@@ -157,12 +162,12 @@ class Trade(_Event):
 
     @property
     def id(self) -> str:
-        """24 hex digits, the same at every peer: no other trade of the network has them."""
+        """An id of 24 hex digits, unique in the network and the same at every peer."""
         return hash_bytes(b"trade", f"{self.command_id} {self.maker}".encode()).hex()[:24]
 
     @property
     def fills(self) -> tuple[Fill, Fill]:
-        """The taker's side of it and the maker's."""
+        """The taker's fill and the maker's fill."""
         maker_side: Side = "sell" if self.taker_side == "buy" else "buy"
         price, quantity, time = self.price, self.quantity, self.time
         return (
@@ -181,10 +186,10 @@ class Trade(_Event):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Cancelled(_Event):
-    """`quantity` of an order was taken off, for ever; `price` is None for a market order.
+    """`quantity` of an order was cancelled. `price` is None for a market order.
 
-    `command_id` is the command that did it. An order whose time is over ("expired") ends without
-    one: there it is the command that placed the order.
+    `command_id` is the command that caused the cancellation. For an order that expired (reason
+    "expired"), it is the command that placed the order.
     """
 
     command_id: CommandId
@@ -198,12 +203,12 @@ class Cancelled(_Event):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Replaced(_Event):
-    """An order now has this price and remaining quantity (before it trades, if it then does).
+    """An order has a new price and remaining quantity, before any trades that the change causes.
 
-    `previous` is what remained before, at `previous_price`. So what rests at a price is a sum,
-    whatever the order of the events: what was accepted or moved there, minus what was moved away,
-    traded or cancelled (`market_data.Depth`). It ends at `expires` now, and before it ended at
-    `previous_expires`.
+    `previous`, `previous_price` and `previous_expires` are the old remaining quantity, price and
+    expiry. The volume at a price is therefore a sum that does not depend on the order of events:
+    quantity accepted or moved there, minus quantity moved away, traded or cancelled (see
+    `market_data.Depth`).
     """
 
     command_id: CommandId
@@ -223,18 +228,18 @@ Event: TypeAlias = Accepted | Carried | Rejected | Trade | Cancelled | Replaced
 
 @dataclass(frozen=True, slots=True, repr=False)
 class OrderStatus:
-    """One order as the book has it now. `str()` says it in words: "buy 100 at 50.00 in BTC-USD: 60
-    resting, 40 filled".
+    """The current status of one order. `str()` gives a summary, such as "buy 100 at 50.00 in
+    BTC-USD: 60 resting, 40 filled".
 
-    - `price`: None for market orders.
-    - `quantity`: what was asked for in all, after replacements. An order that was cancelled half
-      way has `filled` below it.
-    - `remaining`: what can still trade; zero unless the state is "open".
-    - `reason`: why it was cancelled or rejected.
+    - `price`: None for a market order.
+    - `quantity`: the total quantity ordered, after replacements. `filled` is smaller if the order
+      was cancelled after a partial fill.
+    - `remaining`: the quantity that can still trade; zero unless the state is "open".
+    - `reason`: why the order was cancelled or rejected.
     - `time`: when its author signed it, in UTC.
-    - `expires`: when it ends by itself; None if it does not.
-    - `final`: whether nobody can take back what is shown here, its fills included. The next fill
-      makes that False again, until it is final, too.
+    - `expires`: its expiry, or None.
+    - `final`: whether this status, including the fills, can no longer be rolled back. A later fill
+      makes it False again until that fill is final.
     """
 
     order_id: OrderId
@@ -251,16 +256,18 @@ class OrderStatus:
 
     @property
     def outcome(self) -> str:
-        """The outcome in words."""
-        some = f"{self.filled:f} filled"
+        """A human-readable summary of the order's state and fills."""
+        filled_text = f"{self.filled:f} filled"
         why = REASONS.get(self.reason or "")
         because = f", {why}" if why else ""
         match self.state:
             case "open":
                 end = f", until {self.expires:%Y-%m-%d %H:%M:%S} UTC" if self.expires else ""
-                return (f"{self.remaining:f} resting, {some}" if self.filled else "resting") + end
+                return (
+                    f"{self.remaining:f} resting, {filled_text}" if self.filled else "resting"
+                ) + end
             case "cancelled" if self.filled:
-                return f"{some}, the rest cancelled{because}"
+                return f"{filled_text}, the rest cancelled{because}"
             case "rejected":
                 return f"REJECTED{because}"
         return f"{self.state}{because}"
@@ -277,10 +284,10 @@ class OrderStatus:
 def net_change(
     old_events: Iterable[Event], new_events: Iterable[Event]
 ) -> tuple[tuple[Event, ...], tuple[Event, ...]]:
-    """(undone, applied): what is left when the events that both sides agree on are struck out.
+    """Return (undone, applied): the events that occur only in the old or only in the new history.
 
-    An event that is on both sides with the same identity and equal fields appears in neither
-    list; the order on each side is kept.
+    An event that has the same identity and equal fields in both appears in neither tuple. Each
+    tuple keeps the order of its history.
     """
     old = {event.identity: event for event in old_events}
     new = {event.identity: event for event in new_events}

@@ -6,8 +6,8 @@ verifies every field that is not encoded (links, counts, volumes, ranks), so a b
 equals the one that other peers build from those bytes. Corruption of an encoded field changes the
 checkpoint's root, which the witnesses' votes expose.
 
-Most of that pass happens in slices shortly before the checkpoint (`EncodedLevels`). Nothing encoded
-outlives a checkpoint, so each one reads every order again.
+Most of that pass runs incrementally, shortly before the checkpoint (`EncodedLevels`). Encodings are
+not cached across checkpoints, so each checkpoint reads every order again.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -31,10 +31,10 @@ from gossipbook.book.snapshot import (
 )
 
 States: TypeAlias = dict[Key, RestingOrder | int]
-"""Each known order: itself while it rests, then 2 x filled lots, plus 1 if it was cancelled."""
+"""Order state by key: the resting order, or once closed, 2 x filled lots, plus 1 if cancelled."""
 
 SHORTEST_ENCODED_AHEAD: Final = 16
-"""For a level with fewer orders, keeping the encoding costs more than it saves."""
+"""The minimum order count of a level that is encoded ahead; caching smaller ones does not pay."""
 
 _TYPE_NUMBERS: Final = {order_type: number for number, order_type in enumerate(RESTING_TYPES)}
 
@@ -108,7 +108,7 @@ class Handover(NamedTuple):
 
     @staticmethod
     def decode(data: bytes) -> "Handover":
-        """Build the book of a market's part of a checkpoint. Raises EncodingError."""
+        """Build the initial state from a market's section of a checkpoint. Raises EncodingError."""
         book = OrderBook()
         if not data:
             return Handover.of(book, NO_TOTALS, 0)
@@ -118,7 +118,7 @@ class Handover(NamedTuple):
         return handover._replace(holdings=market.holdings)
 
     def encode(self) -> bytes:
-        """Return the market's part of a checkpoint."""
+        """Return the market's section of a checkpoint."""
         return encode_sides(self.totals, self.next_ticket, *self.carried.sides, self.holdings)
 
 

@@ -1,4 +1,4 @@
-"""Holdings: what trades and key replacements have made of each author's endowment.
+"""Holdings: each author's net gains from trades, and the effect of key replacements on funds.
 
 A checkpoint carries them for each market with funds. Endowments stay in the market's terms, so
 witnesses can change them as totals without touching the holdings.
@@ -22,18 +22,19 @@ class Holding(NamedTuple):
     """One author's net gains, in ticks x lots and in lots."""
 
     source: PeerId | None
-    """The key whose endowment it draws if the market names none for it: its own, or that of a key
-    that it has replaced. None once it has been replaced itself: then it has no endowment."""
+    """The key whose endowment applies if the market lists none for this author: the author itself,
+    or a key that it replaced. None if the author has been replaced and so has no endowment.
+    """
     cash: int = 0
     lots: int = 0
 
 
 Holdings: TypeAlias = Mapping[PeerId, Holding]
-"""Sorted by author, and without those for whom nothing has changed."""
+"""Holdings sorted by author. Authors with the default holding are omitted."""
 
 
 def cost(side: int, price: int, lots: int) -> int:
-    """Return what this side of an order gives: ticks x lots if it buys, lots if it sells."""
+    """Return what an order pays on this side: ticks x lots for a buy, lots for a sell."""
     return price * lots if side == BUY else lots
 
 
@@ -51,9 +52,9 @@ def inherited(
 ) -> Holdings:
     """Return the holdings after ``new`` has replaced ``old``, whose orders have been cancelled.
 
-    A fresh key takes over the old one's endowment instead of getting one of its own. A key that has
-    funds of its own, by name or by having traded or ordered (``resting``), keeps them and receives
-    the old one's balance.
+    An unused key inherits the old key's endowment instead of receiving its own. A key that already
+    has funds (it is listed in the market, has traded, or is in ``resting``) keeps them, and the old
+    key's balance is added.
     """
     estate, endowments = holdings.get(old, Holding(old)), market.endowments
     if estate.source is None:
@@ -64,7 +65,9 @@ def inherited(
     else:
         heir = estate._replace(source=old if old in endowments else estate.source)
     changed = {**holdings, old: Holding(None), new: heir}
-    return {author: of for author, of in sorted(changed.items()) if of != Holding(author)}
+    return {
+        author: holding for author, holding in sorted(changed.items()) if holding != Holding(author)
+    }
 
 
 def pack_holdings(holdings: Holdings) -> bytes:
@@ -76,9 +79,9 @@ def pack_holdings(holdings: Holdings) -> bytes:
 
 
 def unpack_holdings(data: bytes) -> Holdings:
-    """Raises EncodingError."""
+    """Decode the output of `pack_holdings`. Raises EncodingError."""
     if not data or len(data) % _ROW.size:
-        raise EncodingError(f"holdings take {_ROW.size} bytes each, and are left out if empty")
+        raise EncodingError(f"holdings must be one or more rows of {_ROW.size} bytes")
     holdings = {
         PeerId(author): Holding(
             None if source == _NO_SOURCE else PeerId(source),
@@ -88,9 +91,9 @@ def unpack_holdings(data: bytes) -> Holdings:
         for author, source, cash, lots in _ROW.iter_unpack(data)
     }
     if len(holdings) * _ROW.size != len(data) or [*holdings] != sorted(holdings):
-        raise EncodingError("holdings are sorted by author, each once")
+        raise EncodingError("holdings must be sorted by author, without duplicates")
     if any(holding == Holding(author) for author, holding in holdings.items()):
-        raise EncodingError("holdings leave out authors for whom nothing has changed")
+        raise EncodingError("holdings must omit authors whose holding is the default")
     return holdings
 
 

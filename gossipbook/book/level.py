@@ -1,14 +1,12 @@
-"""The queue of orders that rest at one price.
+"""A price level: the FIFO queue of orders that rest at one price, as a doubly linked list.
 
-Orders leave the queue from anywhere in constant time. A removed order keeps its neighbours and its
-remaining quantity, so undoing the removal is relinking, provided that everything after it has been
-undone before.
+Removal takes constant time at any position. A removed order keeps its links and its remaining
+quantity, so a removal is undone by relinking, provided that all later changes have been undone.
 
     head -> [a] <-> [b] <-> [c] <- tail        remove b:   [a] <-> [c],  b still points at a and c
                                                restore b:  a.next = c.previous = b
 
-The matching loop takes filled orders off the head itself, a whole level at a time; what it leaves
-behind is what `remove` would have left.
+The matching loop unlinks filled orders from the head inline, with the same result as `remove`.
 """
 
 from __future__ import annotations
@@ -20,17 +18,17 @@ from typing import TypeAlias, final
 from gossipbook.identity import PeerId
 
 Key: TypeAlias = tuple[PeerId, int, int]
-"""Which order: (author, seq, index) of the command that placed it."""
+"""An order's key: (author, seq, index) of the command that placed it."""
 
 
 @final
 @dataclass(slots=True, eq=False, repr=False)
 class RestingOrder:
-    """One order's stay in one queue; a new price or place is a new stay, under the same key.
+    """An order in a queue. Requeueing an order creates a new object with the same key.
 
-    `quantity` is the total asked for, so `quantity - remaining` lots are filled. `ticket` is the
-    number that the market drew when the order joined the queue. `expires_ms` is when it ends, in
-    milliseconds since 1970; 0 means never. `signed_ms` is when its author placed it.
+    `quantity` is the total ordered, so `quantity - remaining` lots are filled. `ticket` is the
+    market-wide sequence number assigned when the order joined the queue. `expires_ms` is its expiry
+    in milliseconds since 1970, or 0 for none. `signed_ms` is when its author placed it.
     """
 
     key: Key
@@ -52,9 +50,9 @@ class RestingOrder:
 @final
 @dataclass(slots=True, eq=False, repr=False)
 class Level:
-    """First in, first out. `count` orders with `volume` lots remaining between them.
+    """The FIFO queue at one price: `count` orders with `volume` lots remaining in total.
 
-    `rank` is the price, negated for asks: on both sides the greater rank is the better price.
+    `rank` is the price, negated for asks, so that a greater rank is a better price on both sides.
     """
 
     side: int
@@ -72,7 +70,7 @@ class Level:
             order = order.next
 
     def append(self, order: RestingOrder) -> None:
-        """Queue an order behind all others."""
+        """Add an order to the back of the queue."""
         tail = order.previous = self.tail
         if tail is None:
             self.head = order
@@ -83,7 +81,7 @@ class Level:
         self.volume += order.remaining
 
     def remove(self, order: RestingOrder) -> None:
-        """Take an order out, wherever it stands; it remembers its neighbours."""
+        """Unlink an order. The order keeps its own links, for `restore`."""
         previous, following = order.previous, order.next
         if previous is None:
             self.head = following
@@ -97,7 +95,7 @@ class Level:
         self.volume -= order.remaining
 
     def restore(self, order: RestingOrder) -> None:
-        """Put an order back between the neighbours that it remembers."""
+        """Relink a removed order between its former neighbours."""
         previous, following = order.previous, order.next
         if previous is None:
             self.head = order
@@ -111,6 +109,6 @@ class Level:
         self.volume += order.remaining
 
     def resize(self, order: RestingOrder, change: int) -> None:
-        """Let an order have more or less remaining; it keeps its place."""
+        """Change an order's remaining lots without moving it in the queue."""
         order.remaining += change
         self.volume += change

@@ -1,27 +1,28 @@
-"""The price-time matching engine of one market, and how it undoes commands.
+"""The price-time matching engine of one market, with rollback.
 
-The same commands in the same order give the same book, trades, rejections and digest on every
-machine. No state of the book can make `apply` fail: what the state does not allow becomes a
-rejection with a reason.
+The engine is deterministic: the same commands in the same order give the same book, trades,
+rejections and digest on every machine. `apply` never fails because of the book's state. A command
+that the state does not allow is rejected with a reason.
 
-Rules. The better price is first, at one price the earlier order; trades happen at the maker's
-price. What remains of a limit order rests, of a market or ioc order is cancelled; a fok order
-fills whole or is rejected; a post-only order is rejected when it would trade, also when it is
-replaced into the market. A replacement that lowers the remaining quantity at the same price keeps
-the place; a higher quantity or another price goes to the end of a queue. If the market says
-so, an order does not trade with an order of the same author: the resting one, the incoming one or
-both are cancelled. A cancel or replacement reaches only orders that its own author placed before.
-An order that ends at a time leaves before the first command whose time has reached it.
+Rules. Orders match by price, then by time, at the maker's price. The remainder of a limit order
+rests, and that of a market or IOC order is cancelled. A FOK order fills completely or is rejected.
+A post-only order, or a replacement of one, is rejected if it would trade. A replacement that lowers
+the remaining quantity at the same price keeps its time priority; a higher quantity or a new price
+loses it. The market's self-trade policy can cancel the resting order, the incoming order or both. A
+cancel or replacement can only target an earlier order of the same author. An expiring order is
+removed before the first command whose time is at or after its expiry.
 
 Terms. Outside a market's hours, orders and replacements are rejected, and orders expire at the
-close. Next, an author's funds must cover them (`balances`). Cancels need neither.
+close. Within them, the author's funds must cover the command (`balances`). Cancels are exempt from
+both checks.
 
-Undo. Every change to a resting order appends to a journal, two flat lists: the order, and what was
-done to it. `rewind` walks the journal backwards, to the last place in every queue. (One list of
-tuples would read better, but tuples that live long halve the speed: the garbage collector keeps
-visiting them.)
+Rollback. Every change to a resting order is appended to an undo journal of two flat lists: the
+order and the change. `rewind` replays the journal backwards, which restores every queue exactly. (A
+list of tuples would read better, but long-lived tuples halve the throughput, because the garbage
+collector keeps visiting them.)
 
-The journal also says what was touched since the last digest, so the matching loop marks nothing.
+The journal also identifies the orders changed since the last digest, so the matching loop needs no
+dirty flags.
 """
 
 from __future__ import annotations
@@ -65,27 +66,26 @@ from gossipbook.encoding import MAX_INTEGER
 from gossipbook.genesis import Funds, Market
 from gossipbook.identity import PeerId
 
-# What the journal says was done to an order. A partial fill of n lots is n + 1, so it is at least
-# 2; a replacement that keeps its place is negative (see `_resize_code`). Another end at the time t
-# leaves behind the end before, as `_END_WAS` + t.
+# Change codes in the journal. A partial fill of n lots is n + 1, so it is at least 2. A resize in
+# place is negative (see `_resize_code`). A change of expiry is `_PREVIOUS_EXPIRY` + the old expiry.
 _QUEUED = 0
 _REMOVED = 1
-_END_WAS = 1 << 64
+_PREVIOUS_EXPIRY = 1 << 64
 
 # An order trades with makers of this rank or better: its price, negated for buyers. A market
 # order, whose price is 0, takes any rank.
 _ANY_RANK = -(1 << 64)
 
-# The heap of expiries is compacted when it has doubled, and grown by so many besides.
-_SPARE_ENDS = 1_024
+# The expiry heap is compacted when it exceeds twice its last compacted size plus this margin.
+_EXPIRY_HEAP_MARGIN = 1_024
 
 
 @final
 class MatchingEngine(Reports):
-    """One market's book, history and undo; `Reports` reads the history for people.
+    """One market's book, history and undo journal. `Reports` provides the queries in user units.
 
-    `begin` is what `carried` gave, or a live book: the engine goes on from there. The orders that
-    rested then stand at its first positions, before the first command.
+    `begin` is the initial state: the output of `carried`, or a live book. The orders that rest in
+    it occupy the first positions of the history, before the first command.
     """
 
     def __init__(self, market: Market, *, begin: bytes | Handover = b"") -> None:
@@ -99,17 +99,17 @@ class MatchingEngine(Reports):
         self._book = handover.book
         self._states = handover.states
         self._next_ticket = handover.next_ticket
-        # A heap of when orders end. What has left the book or ends later may still stand here.
+        # A heap of (expiry, key). It may hold stale items for removed or replaced orders.
         self._ends = handover.expiries
         heapify(self._ends)
-        self._most_ends = 2 * len(self._ends) + _SPARE_ENDS
-        self._last_end_ms = max(self._ends)[0] if self._ends else 0  # no order ends later
+        self._expiry_heap_limit = 2 * len(self._ends) + _EXPIRY_HEAP_MARGIN
+        self._last_expiry_ms = max(self._ends)[0] if self._ends else 0  # no order expires later
         self._has_terms = market.has_terms
         self._opens_ms, self._closes_ms = market.opens_ms, market.closes_ms
         self._balances = (
             Balances(market, handover.holdings, self._book, history) if market.funds else None
         )
-        # The matching loop's own names for the history's lists, which are never replaced.
+        # Aliases for the matching loop. The history never replaces these lists.
         self._record_keys = history.keys
         self._record_codes = history.codes
         self._record_lots = history.lots
@@ -131,7 +131,7 @@ class MatchingEngine(Reports):
         self._view: tuple[int, Book] | None = None
         self._other_changes = 0
 
-    # -- what is there ------------------------------------------------------------------------
+    # -- queries ------------------------------------------------------------------------------
 
     @property
     def position(self) -> int:
@@ -140,16 +140,16 @@ class MatchingEngine(Reports):
 
     @property
     def first_position(self) -> int:
-        """The position of its first command, behind the orders that it began with."""
+        """The position of the first command, after the orders carried from a checkpoint."""
         return self._history.carried
 
     def carried_keys(self) -> list[Key]:
-        """The orders that rested when it began."""
+        """Return the keys of the orders that rested in the initial state."""
         return self._carried.keys
 
     @property
     def applied_count(self) -> int:
-        """The number of commands ever applied, those undone since included."""
+        """The number of commands ever applied, including those rolled back since."""
         return len(self._history.outcomes) - self._history.carried + self.undone_count
 
     @property
@@ -164,7 +164,7 @@ class MatchingEngine(Reports):
 
     @property
     def final_position(self) -> int:
-        """So many commands stand for good; the replica says so."""
+        """The position before which all commands are final. The replica sets it."""
         return self._history.final
 
     @final_position.setter
@@ -172,42 +172,45 @@ class MatchingEngine(Reports):
         self._history.final = position
 
     def sums_of(self, author: PeerId, *, final: bool) -> Sums:
-        """(bought, sold, spent, received) of an author since the first position: lots, and ticks x
-        lots; with `final` only what stands for good."""
+        """Return an author's (bought, sold, spent, received) in this history, in lots and in ticks
+        x lots. With `final`, count only final trades.
+        """
         return self.accounts.sums_of(author, final=final)
 
     def final_sums(self) -> dict[PeerId, Sums]:
-        """The same of all authors who traded, as far as it stands for good."""
+        """Return the totals of final trades for each author who has any."""
         return self.accounts.final_sums()
 
     def available(self, author: PeerId, now_ms: int = 0) -> Funds | None:
-        """Return what an author can still sell and spend by now; None in a market without funds."""
+        """Return an author's available funds at `now_ms`, or None in a market without funds."""
         if self._balances is None:
             return None
-        over = self._resting_over(now_ms)
-        cash, lots = [self._balances.available(author, side, over) for side in (BUY, SELL)]
+        expired = self._expired_orders(now_ms)
+        cash, lots = [self._balances.available(author, side, expired) for side in (BUY, SELL)]
         return self.market.funds_from_units(cash, lots)
 
     def has_own_endowment(self, author: PeerId) -> bool:
-        """Return whether this key has funds by name that a replacement key would inherit."""
+        """Return whether this key has an individual endowment that a replacement would inherit."""
         return self._balances is not None and self._balances.has_own_endowment(author)
 
-    def order(self, key: Key, now_ms: int = 0, for_good_ms: int = 0) -> OrderStatus | None:
-        """The order's status by now; None if no command placed it here. With orders that ended
-        by `for_good_ms` nobody trades any more, whatever comes."""
-        return self.status(key, self._states.get(key), now_ms, for_good_ms)
+    def order(self, key: Key, now_ms: int = 0, final_ms: int = 0) -> OrderStatus | None:
+        """Return an order's status at `now_ms`, or None if this history does not have the order.
 
-    def final_order(self, key: Key, for_good_ms: int = 0) -> OrderStatus | None:
+        An expiry at or before `final_ms` is final: no late command can trade with the order.
+        """
+        return self.status(key, self._states.get(key), now_ms, final_ms)
+
+    def final_order(self, key: Key, final_ms: int = 0) -> OrderStatus | None:
         """Return the order's status after the final commands; None if none of them placed it."""
         position = self._index.position_of(key)
         if position is None or position >= self.final_position:
             return None
         is_changed = self._tentative.count(key) > 0
-        state = self._as_final(key) if is_changed else self._states.get(key)
-        status = self.status(key, state, for_good_ms, for_good_ms)
+        state = self._final_state(key) if is_changed else self._states.get(key)
+        status = self.status(key, state, final_ms, final_ms)
         return status if status is None or status.final else replace(status, final=True)
 
-    def _as_final(self, key: Key) -> RestingOrder | int:
+    def _final_state(self, key: Key) -> RestingOrder | int:
         """Return a copy of an order that tentative commands have changed, without these changes.
 
         Under load every seal has many readers, and a `rewind` for each would dominate all else.
@@ -217,26 +220,28 @@ class MatchingEngine(Reports):
         places = [place for place, order in enumerate(orders[start:], start) if order.key == key]
         if not places:  # it was replaced by the same terms
             return self._states[key]
-        stay = orders[places[0]]  # a replacement may have begun others since
-        earlier = replace(stay)
+        first_queued = orders[places[0]]  # a replacement may have requeued the order since
+        earlier = replace(first_queued)
         for place in reversed(places):
             change = self._journal_changes[place]
-            if orders[place] is stay and change != _REMOVED:
+            if orders[place] is first_queued and change != _REMOVED:
                 _undo_change(earlier, change)
         return earlier
 
     def closed_by(
-        self, author: PeerId, last: int | None, now_ms: int = 0, for_good_ms: int = 0
+        self, author: PeerId, last: int | None, now_ms: int = 0, final_ms: int = 0
     ) -> list[OrderStatus]:
-        """The newest `last` (all if None) of the author's orders that were rejected or have ended,
-        oldest first. Costs what it returns, and what the author has resting."""
+        """Return the author's `last` rejected or closed orders (all if None), oldest first.
+
+        The cost is proportional to the result plus the author's resting orders.
+        """
         keys, found = self._history.command_keys, list[OrderStatus]()
         for position in reversed(self.accounts.orders(author)):
             key = keys[position]
             if len(found) == last:
                 break
             if key in self._states or self._history.outcomes[position] >= outcomes.FIRST_REJECTION:
-                status = self.order(key, now_ms, for_good_ms)
+                status = self.order(key, now_ms, final_ms)
                 assert status is not None
                 if status.state != "open":
                     found.append(status)
@@ -254,57 +259,63 @@ class MatchingEngine(Reports):
         yield from sorted([key for key in changed if type(states[key]) is int], reverse=True)
 
     def depth(self, levels: int, now_ms: int = 0) -> tuple[list[PriceLevel], list[PriceLevel]]:
-        """The best prices of both sides, bids first, without orders whose time is over by now."""
-        over = self._resting_over(now_ms)
-        bids, asks = [self._book.depth(self.market, side, levels, over) for side in (BUY, SELL)]
+        """Return the best bid and ask levels, without the orders that have expired by `now_ms`."""
+        expired = self._expired_orders(now_ms)
+        bids, asks = [self._book.depth(self.market, side, levels, expired) for side in (BUY, SELL)]
         return bids, asks
 
-    def _resting_over(self, now_ms: int) -> Sequence[RestingOrder]:
-        """The orders in the book whose time is over."""
-        ends, found = self._ends, dict[Key, RestingOrder]()
+    def _expired_orders(self, now_ms: int) -> Sequence[RestingOrder]:
+        """Return the orders that are still in the book but have expired by `now_ms`."""
+        expiries, found = self._ends, dict[Key, RestingOrder]()
         places = [0]
-        while places:  # down the heap as far as it is due
+        while places:  # visit only the heap items that are due
             place = places.pop()
-            if place < len(ends) and ends[place][0] <= now_ms:
+            if place < len(expiries) and expiries[place][0] <= now_ms:
                 places += 2 * place + 1, 2 * place + 2
-                if (order := self._ending(*ends[place])) is not None:
+                if (order := self._order_expiring_at(*expiries[place])) is not None:
                     found[order.key] = order
         return tuple(found.values())
 
     def ended(self, now_ms: int) -> list[Cancelled]:
-        """The ends of the orders whose time is over by now and that no command has taken off yet,
-        in the order in which the next one will. The end is the order's own: `command_id` is what
-        placed it."""
-        over = sorted(self._resting_over(now_ms), key=lambda order: (order.expires_ms, order.key))
-        return [self.end_of(order) for order in over]
+        """Return the events for orders that have expired by `now_ms` but are still in the book.
+
+        They are in the order in which the next command will remove them. Each event's `command_id`
+        is the command that placed the order.
+        """
+        expired = sorted(
+            self._expired_orders(now_ms), key=lambda order: (order.expires_ms, order.key)
+        )
+        return [self.expiry_event(order) for order in expired]
 
     def next_end(self, after_ms: int) -> int | None:
-        """The time at which the next order ends by itself, of those that end later than that."""
-        if after_ms >= self._last_end_ms:
-            return None  # a closed market keeps its expired orders, and is not searched for them
-        ends, places, earliest = self._ends, [0], None
-        while ends and self._ending(*ends[0]) is None:
-            heappop(ends)  # an undo that brings the order back notes its end again
+        """Return the earliest expiry of a resting order after `after_ms`, or None."""
+        if after_ms >= self._last_expiry_ms:
+            return None  # avoids scanning the expired orders of a closed market
+        expiries, places, earliest = self._ends, [0], None
+        while expiries and self._order_expiring_at(*expiries[0]) is None:
+            heappop(expiries)  # a rollback that restores the order schedules its expiry again
         while places:
             place = places.pop()
-            if place >= len(ends) or (earliest is not None and ends[place][0] >= earliest):
+            if place >= len(expiries) or (earliest is not None and expiries[place][0] >= earliest):
                 continue
-            if ends[place][0] > after_ms and self._ending(*ends[place]) is not None:
-                earliest = ends[place][0]
+            if (
+                expiries[place][0] > after_ms
+                and self._order_expiring_at(*expiries[place]) is not None
+            ):
+                earliest = expiries[place][0]
             else:
                 places += 2 * place + 1, 2 * place + 2
         return earliest
 
     def effort_from(self, position: int) -> int:
-        """The cost of undoing or applying everything from a position on: its commands, and what
-        they did to orders."""
+        """Return the cost of undoing or replaying from `position` on, in commands plus records."""
         history = self._history
         if position == len(history):
             return 0
         return len(history) - position + len(history.codes) - history.starts[position]
 
     def resting(self, author: PeerId) -> list[Key]:
-        """The author's orders that rest, best prices first."""
+        """Return the keys of the author's resting orders, best prices first."""
         return [
             order.key
             for side in (BUY, SELL)
@@ -313,8 +324,10 @@ class MatchingEngine(Reports):
         ]
 
     def closing(self, author: PeerId, market: int = 0) -> tuple[tuple[Key, Cancellation], ...]:
-        """Cancels of all that rests of an author's orders, for when a seal closes the log; under
-        ids that no entry has. ``market`` is the number that the cancels carry."""
+        """Return cancels for all the author's resting orders, for a seal that closes its log.
+
+        Their keys are outside the range that entries use. ``market`` is their market number.
+        """
         return tuple(
             (
                 (author, MAX_INTEGER - place // MAX_COMMANDS, place % MAX_COMMANDS),
@@ -324,7 +337,7 @@ class MatchingEngine(Reports):
         )
 
     def book(self) -> Book:
-        """The resting orders now, as a value that later commands do not change."""
+        """Return an immutable snapshot of the resting orders."""
         version = self.version
         if self._view is None or self._view[0] != version:
             dump, totals = self._book.dump(), self._history.totals()
@@ -333,14 +346,14 @@ class MatchingEngine(Reports):
 
             def root() -> bytes:
                 if self.version == version and get_ident() == thread_id:
-                    return self.digest().root  # which other threads must not bring up to date
+                    return self.digest().root  # updates the trees, so only on the engine's thread
                 return _digest_of(self.market.symbol, dump, totals, results).root
 
             self._view = (version, Book(self.market, dump, root))
         return self._view[1]
 
     def digest(self) -> MarketDigest:
-        """The digest that peers compare. The cost follows what was touched since the last."""
+        """Return the digest that peers compare. Only changes since the last call are hashed."""
         version = self.version
         if self._digest is None or self._digest[0] != version:
             touched = self._touched_orders()
@@ -356,22 +369,22 @@ class MatchingEngine(Reports):
         return self._digest[1]
 
     def _touched_orders(self) -> list[RestingOrder]:
-        """The orders that something was done to, or undone, since the last digest."""
+        """Return the orders that a command or a rollback has changed since the last digest."""
         if self._digested >= 0:
             latest = self._digested_ticket
             return [
                 order
                 for order in self._journal_orders[self._digested :] + self._also_touched
-                if order.level.count or order.ticket < latest  # others came and left in between
+                if order.level.count or order.ticket < latest  # skip orders added and removed since
             ]
-        # There was no digest since the engine began with these orders: hash everything once.
+        # This is the first digest of an engine that started with orders: hash everything.
         self._hasher = BookHasher()
         for half in self._book.halves:
             self._stale_ranks[half.side].update(half.ranks)
         return []
 
     def carried(self) -> bytes:
-        """The market as it stands, by value: what another engine can `begin` with."""
+        """Return a serialized snapshot of the market, for another engine's `begin`."""
         return self._handover().encode()
 
     def _handover(self, ahead: EncodedLevels | None = None) -> Handover:
@@ -381,7 +394,7 @@ class MatchingEngine(Reports):
         return handover._replace(holdings=self._balances.holdings())
 
     def encode_ahead(self, order_count: int) -> int:
-        """Do the work of `hand_over` for about so many orders. Returns for how many it did."""
+        """Pre-encode about `order_count` orders for `hand_over`, and return the actual count."""
         if self._encoded is None:
             self._encoded = EncodedLevels(self._book)
             self._encoded_at = len(self._journal_orders)
@@ -395,9 +408,9 @@ class MatchingEngine(Reports):
             self._encoded.discard(self._journal_orders[start:])
 
     def hand_over(self) -> tuple[bytes, MatchingEngine]:
-        """Return what `carried` would, and an engine that equals one begun with that but reuses
-        this book and its Merkle trees. From now on only the history of this engine can be read;
-        `retire` frees the rest.
+        """Return the result of `carried`, and a successor that reuses this book and its Merkle
+        trees. The successor equals an engine built from that result. Afterwards, only this engine's
+        history may be read; `retire` frees the rest.
 
         Raises an exception, and changes nothing, if the book is corrupt.
         """
@@ -415,22 +428,24 @@ class MatchingEngine(Reports):
         self._other_changes += 1  # a `Book` taken earlier must not ask for the digest any more
         return carried, engine
 
-    def successor(self, past: Callable[[Key], int | None] | None = None) -> MatchingEngine:
-        """An engine that goes on where this one stands and has nothing of its past but the sums.
+    def successor(self, closed_state: Callable[[Key], int | None] | None = None) -> MatchingEngine:
+        """Return a new engine with this engine's book and totals, but without its history.
 
-        `past` says of an order that no longer rests how it ended (`closed_orders` tells them).
-        Without it nobody knows, and a cancel of such an order finds an unknown one.
+        `closed_state` looks up the state of a closed order, as yielded by `closed_orders`. Without
+        it, a cancel of such an order is rejected as "unknown-order".
         """
         engine = MatchingEngine(self.market, begin=self.carried())
-        if past is not None:
-            engine._states = _StatesWithPast(past, engine._states)
+        if closed_state is not None:
+            engine._states = _StatesWithFallback(closed_state, engine._states)
         return engine
 
     def retire(self) -> None:
-        """Give up the book and the way back: a successor goes on. What happened can still be read,
-        and all of it is final."""
+        """Free the book and the undo journal once a successor has replaced this engine.
+
+        The history remains readable, and all of it becomes final.
+        """
         for order, change in zip(self._journal_orders, self._journal_changes, strict=True):
-            if change == _REMOVED:  # nobody will put it back: cut the cycles of dead neighbours
+            if change == _REMOVED:  # it is never restored: break the reference cycles
                 order.previous = order.next = None
         self._journal_orders.clear()
         self._journal_changes.clear()
@@ -445,11 +460,11 @@ class MatchingEngine(Reports):
         self.final_position = self.position
 
     def closed_orders(self) -> Iterator[tuple[Key, int]]:
-        """The orders that this engine saw end, each with a number that says how."""
+        """Yield the key and state code of each order that was closed in this engine."""
         return ((key, state) for key, state in self._states.items() if type(state) is int)
 
     def outcome_codes(self) -> bytes:
-        """One byte a command: what the digest's hash of outcomes is made of."""
+        """Return the outcome codes that the digest hashes, one byte per command."""
         return bytes(self._history.outcomes[self._history.carried :])
 
     # -- applying -----------------------------------------------------------------------------
@@ -457,8 +472,10 @@ class MatchingEngine(Reports):
     def apply(
         self, key: Key, instruction: Instruction, time_ms: int = 0, not_before_ms: int = 0
     ) -> None:
-        """Apply the next command in merge order. `key` is (author, seq, index). Its time says which
-        orders have ended, but counts as `not_before_ms` there if it is earlier."""
+        """Apply the next command in merge order. `key` is (author, seq, index).
+
+        Expiries and trading hours are evaluated at the later of `time_ms` and `not_before_ms`.
+        """
         history = self._history
         now_ms = max(time_ms, not_before_ms)
         self._marks.append(len(self._journal_orders))
@@ -466,10 +483,10 @@ class MatchingEngine(Reports):
         history.command_keys.append(key)
         history.instructions.append(instruction)
         history.times.append(time_ms)
-        over = self._take_over(now_ms) if self._ends and self._ends[0][0] <= now_ms else ()
+        expired = self._remove_expired(now_ms) if self._ends and self._ends[0][0] <= now_ms else ()
         kind = type(instruction)
         if self._has_terms and not isinstance(instruction, Cancellation):
-            outcome = self._apply_terms(key, instruction, time_ms, now_ms, over)
+            outcome = self._apply_terms(key, instruction, time_ms, now_ms, expired)
         elif kind is Placement:
             outcome = self._place(key, instruction, time_ms, now_ms)  # type: ignore[arg-type]
         elif kind is Cancellation:
@@ -478,7 +495,7 @@ class MatchingEngine(Reports):
             outcome = self._replace(key, instruction, now_ms)  # type: ignore[arg-type]
         else:  # see `in_finer_units`
             outcome = outcomes.OUT_OF_RANGE
-        for order in over:
+        for order in expired:
             code = pack_code(outcomes.EXPIRED, order.level.side, order.price)
             self._record(order.key, code, order.remaining)
         history.outcomes.append(outcome)
@@ -491,7 +508,7 @@ class MatchingEngine(Reports):
         command: Placement | Replacement,
         signed_ms: int,
         now_ms: int,
-        over: Sequence[RestingOrder],
+        expired: Sequence[RestingOrder],
     ) -> int:
         """Place or replace an order, if the market's hours and the author's funds allow it."""
         if now_ms < self._opens_ms or 0 < self._closes_ms <= now_ms:
@@ -500,7 +517,7 @@ class MatchingEngine(Reports):
         if self._closes_ms:
             command = ending_by(command, self._closes_ms)
         if type(command) is Placement:
-            if balances and not balances.covers_placement(key[0], command, over):
+            if balances and not balances.covers_placement(key[0], command, expired):
                 return outcomes.INSUFFICIENT_FUNDS
             return self._place(key, command, signed_ms, now_ms)
         if type(command) is not Replacement:
@@ -509,38 +526,40 @@ class MatchingEngine(Reports):
         if (
             balances
             and type(order) is RestingOrder
-            and not balances.covers_replacement(order, command, over)
+            and not balances.covers_replacement(order, command, expired)
         ):
             return outcomes.INSUFFICIENT_FUNDS
         return self._replace(key, command, now_ms)
 
-    def _take_over(self, now_ms: int) -> list[RestingOrder]:
-        """Take the orders out whose time is over. They are recorded behind what the command does,
-        whose outcome comes first."""
-        ends, over = self._ends, []
-        while ends and ends[0][0] <= now_ms:
-            order = self._ending(*heappop(ends))
+    def _remove_expired(self, now_ms: int) -> list[RestingOrder]:
+        """Remove and return the orders that have expired by `now_ms`.
+
+        The caller records them after the command's own records, so that its outcome comes first.
+        """
+        expiries, expired = self._ends, []
+        while expiries and expiries[0][0] <= now_ms:
+            order = self._order_expiring_at(*heappop(expiries))
             if order is not None:
                 self._states[order.key] = (order.quantity - order.remaining) << 1 | 1
                 self._journal(order, _REMOVED)
                 self._book.remove(order)
-                over.append(order)
-        return over
+                expired.append(order)
+        return expired
 
-    def _ending(self, expires_ms: int, key: Key) -> RestingOrder | None:
-        """The order, if it rests and ends at this time."""
+    def _order_expiring_at(self, expires_ms: int, key: Key) -> RestingOrder | None:
+        """Return the order if it is resting with exactly this expiry, else None."""
         order = self._states.get(key)
         return order if type(order) is RestingOrder and order.expires_ms == expires_ms else None
 
-    def _note_end(self, order: RestingOrder) -> None:
+    def _schedule_expiry(self, order: RestingOrder) -> None:
         if not order.expires_ms:
             return
         heappush(self._ends, (order.expires_ms, order.key))
-        if order.expires_ms > self._last_end_ms:
-            self._last_end_ms = order.expires_ms
-        if len(self._ends) > self._most_ends:
-            self._ends = sorted({end for end in self._ends if self._ending(*end)})
-            self._most_ends = 2 * len(self._ends) + _SPARE_ENDS
+        if order.expires_ms > self._last_expiry_ms:
+            self._last_expiry_ms = order.expires_ms
+        if len(self._ends) > self._expiry_heap_limit:
+            self._ends = sorted({end for end in self._ends if self._order_expiring_at(*end)})
+            self._expiry_heap_limit = 2 * len(self._ends) + _EXPIRY_HEAP_MARGIN
 
     def _place(self, key: Key, placement: Placement, signed_ms: int, now_ms: int) -> int:
         _, side, price, quantity, order_type, expires_ms = placement
@@ -574,8 +593,7 @@ class MatchingEngine(Reports):
     def _match(self, author: PeerId, makers: Half, limit: int, remaining: int) -> int:
         """Trade `remaining` lots with the best makers whose rank is at least `limit`.
 
-        Gives the lots that are left; below zero when that many are to be cancelled because they
-        met an order of the same author.
+        Returns the unfilled lots, negated if the self-trade policy requires cancelling them.
         """
         guarded = self._guarded
         states, levels, ranks = self._states, makers.levels, makers.ranks
@@ -626,7 +644,7 @@ class MatchingEngine(Reports):
         return remaining
 
     def _can_fill(self, author: PeerId, makers: Half, limit: int, quantity: int) -> bool:
-        """Whether `_match` would fill the whole quantity."""
+        """Return whether `_match` would fill the whole quantity."""
         for level in makers:
             if level.rank < limit:
                 return False
@@ -651,7 +669,7 @@ class MatchingEngine(Reports):
             return outcomes.TARGET_NOT_EARLIER
         order = self._states.get((author, target_seq, target_index))
         if type(order) is not RestingOrder:
-            return _why_not_open(order)
+            return _rejection_for_closed(order)
         self._cancel_resting(order, outcomes.REQUESTED)
         return outcomes.CANCELLED
 
@@ -662,7 +680,7 @@ class MatchingEngine(Reports):
             return outcomes.TARGET_NOT_EARLIER
         order = self._states.get((author, target_seq, target_index))
         if type(order) is not RestingOrder:
-            return _why_not_open(order)
+            return _rejection_for_closed(order)
         if expires_ms:
             self.is_timed = True
             if expires_ms <= now_ms:
@@ -681,14 +699,14 @@ class MatchingEngine(Reports):
             self._record(order.key, pack_code(outcomes.REPLACED_TO, side, old_price), remaining)
             self._resize(order, remaining - order.remaining)
             if expires_ms:
-                self._journal(order, _END_WAS + order.expires_ms)
+                self._journal(order, _PREVIOUS_EXPIRY + order.expires_ms)
                 order.expires_ms = expires_ms
-                self._note_end(order)
+                self._schedule_expiry(order)
             return outcomes.REPLACED_IN_PLACE
         return self._requeue(order, price or level.price, remaining, expires_ms or order.expires_ms)
 
     def _requeue(self, order: RestingOrder, price: int, remaining: int, expires_ms: int) -> int:
-        """Let an order leave its place for the end of a queue, trading on the way if it can."""
+        """Move an order to the back of the queue at `price`, after matching it if it crosses."""
         key, side = order.key, order.level.side
         makers = self._book.halves[1 - side]
         limit = price if side == SELL else -price
@@ -732,7 +750,7 @@ class MatchingEngine(Reports):
         )
         level.append(order)
         self._states[key] = order
-        self._note_end(order)
+        self._schedule_expiry(order)
         self._journal_orders.append(order)
         self._journal_changes.append(_QUEUED)
 
@@ -761,7 +779,7 @@ class MatchingEngine(Reports):
         self._journal_orders.append(order)
         self._journal_changes.append(change)
 
-    # -- going back ---------------------------------------------------------------------------
+    # -- rollback -- ---------------------------------------------------------------------------
 
     def rewind(self, position: int) -> None:
         """Undo all commands from `position` on."""
@@ -775,7 +793,7 @@ class MatchingEngine(Reports):
         if start < self._encoded_at:
             self._discard_encoded(start)
             self._encoded_at = start
-        if start < self._digested:  # what the last digest saw, the next one has to look at
+        if start < self._digested:  # the next digest must rehash what the last one included
             self._also_touched += orders[start : self._digested]
             self._digested = start
         queued = 0
@@ -784,14 +802,14 @@ class MatchingEngine(Reports):
             if change == _REMOVED:
                 book.restore(order)
                 states[order.key] = order
-                self._note_end(order)
+                self._schedule_expiry(order)
             elif change == _QUEUED:
                 book.remove(order)
                 queued += 1
             else:
                 order.level.volume += _undo_change(order, change)
-                if change >= _END_WAS:
-                    self._note_end(order)
+                if change >= _PREVIOUS_EXPIRY:
+                    self._schedule_expiry(order)
         del orders[start:]
         del changes[start:]
         del self._marks[position - first :]
@@ -808,28 +826,30 @@ class MatchingEngine(Reports):
 
     @property
     def version(self) -> int:
-        """A number that grows with every change."""
+        """A counter that increases with every change of state."""
         return len(self._history.outcomes) + 2 * self.undone_count + self._other_changes
 
-    # -- faults -------------------------------------------------------------------------------
+    # -- integrity checks---------------------------------------------------------------------
 
     def check(self) -> None:
-        """Raise AssertionError, naming what, if the book contradicts itself."""
+        """Check the engine's invariants. Raises AssertionError that describes the violation."""
         self._book.check()
         resting = [order for side in (BUY, SELL) for order in self._book.orders(side)]
         for order in resting:
-            assert self._states.get(order.key) is order, f"{order.key} is not the one known"
+            assert self._states.get(order.key) is order, (
+                f"{order.key} differs from the order in the state table"
+            )
         known = sum([type(state) is RestingOrder for state in self._states.values()])
-        assert known == len(resting), f"{known} orders are known as open, {len(resting)} rest"
-        ends = {(order.expires_ms, order.key) for order in resting if order.expires_ms}
-        assert ends <= {*self._ends}, "an order's end is not known"
+        assert known == len(resting), f"{known} open orders, but {len(resting)} in the book"
+        expiries = {(order.expires_ms, order.key) for order in resting if order.expires_ms}
+        assert expiries <= {*self._ends}, "an order is missing from the expiry heap"
         assert len(self._marks) == self.position - self.first_position, "marks and commands differ"
 
     def scrub(self, count: int) -> None:
-        """Have the next `count` price levels hashed afresh, round and round.
+        """Mark the next `count` price levels for rehashing, in round-robin order.
 
-        So memory that changed without a command is noticed by a later digest. Of a long queue
-        only the front is: hashing 10,000 orders each time would cost more than it is worth.
+        A later digest then exposes memory corruption. Only the front of a long queue is rehashed,
+        because hashing 10,000 orders each time would cost too much.
         """
         self._other_changes += 1
         side, rank = self._scrubbed
@@ -852,34 +872,33 @@ class MatchingEngine(Reports):
         self._scrubbed = (side, rank)
 
 
-class _StatesWithPast(dict[Key, RestingOrder | int]):
-    """The states of orders, those included that ended before."""
+class _StatesWithFallback(dict[Key, RestingOrder | int]):
+    """Order states, with a fallback lookup for orders that an earlier engine closed."""
 
-    __slots__ = ("_past",)
+    __slots__ = ("_closed_state",)
 
     def __init__(
-        self, past: Callable[[Key], int | None], resting: dict[Key, RestingOrder | int]
+        self, closed_state: Callable[[Key], int | None], resting: dict[Key, RestingOrder | int]
     ) -> None:
         super().__init__(resting)
-        self._past = past
+        self._closed_state = closed_state
 
     def get(self, key: Key, default: Any = None) -> Any:
-        """The state of an order, or None if there never was one."""
+        """Return an order's state, or None if the order is unknown."""
         known = super().get(key)
-        return self._past(key) if known is None else known
+        return self._closed_state(key) if known is None else known
 
 
-def _why_not_open(state: int | None) -> int:
+def _rejection_for_closed(state: int | None) -> int:
     if state is None:
         return outcomes.UNKNOWN_ORDER
     return outcomes.ALREADY_CANCELLED if state & 1 else outcomes.ALREADY_FILLED
 
 
 def _undo_change(order: RestingOrder, change: int) -> int:
-    """Undo a journalled change that left the order in its place. Returns the lots that its level
-    gains."""
-    if change >= _END_WAS:
-        order.expires_ms = change - _END_WAS
+    """Undo a journalled in-place change of an order, and return the lots that its level gains."""
+    if change >= _PREVIOUS_EXPIRY:
+        order.expires_ms = change - _PREVIOUS_EXPIRY
         return 0
     if change > 0:
         lots = change - 1
@@ -891,7 +910,7 @@ def _undo_change(order: RestingOrder, change: int) -> int:
 
 
 def _resize_code(change: int) -> int:
-    """A change of size, up or down, as a negative number."""
+    """Encode a size change of either sign as a negative journal code."""
     return -2 * change if change > 0 else 2 * change + 1
 
 
@@ -900,7 +919,7 @@ def _resize_of(code: int) -> int:
 
 
 def _digest_of(symbol: str, dump: Dump, totals: Totals, results: bytes) -> MarketDigest:
-    """The digest of a book that is no longer there, from its dump."""
+    """Compute the digest of an earlier state of a book from its dump."""
     book, hasher = OrderBook(), BookHasher()
     book.load(dump)
     bids, asks = book.halves

@@ -1,10 +1,10 @@
-"""Both sides of one market's book: which prices are there, and which of them is best.
+"""The bid and ask sides of one market's book, as sorted price levels.
 
-On both sides prices are ranked so that greater is better: a bid's rank is its price, an ask's is
-its price negated. The matching loop therefore knows one comparison for both. The best rank is the
-last of a sorted list, and a level exists exactly while an order rests at it.
+Prices are ranked so that greater is better on both sides: a bid's rank is its price, and an ask's
+rank is its negated price. The matching loop therefore needs only one comparison. The best rank is
+the last item of a sorted list, and a level exists only while it has orders.
 
-`Book` is the user's view of it: Decimals, order ids, frozen at the moment it was taken.
+`Book` is the public, immutable snapshot, with Decimals and order ids.
 """
 
 from bisect import bisect_left, insort
@@ -46,7 +46,7 @@ class Half:
         self.ranks: list[int] = []
 
     def level_at(self, rank: int) -> Level:
-        """The level of this rank, opened if no order rests there yet."""
+        """Return the level with this rank, creating it if necessary."""
         level = self.levels.get(rank)
         if level is None:
             level = self.levels[rank] = Level(self.side, rank * self.sign, rank)
@@ -54,23 +54,23 @@ class Half:
         return level
 
     def open_level(self, level: Level) -> None:
-        """Put a level back that was closed when its last order left."""
+        """Reinsert a level that was removed when it became empty."""
         self.levels[level.rank] = level
         insort(self.ranks, level.rank)
 
     def close_level(self, level: Level) -> None:
-        """Forget a level without orders."""
+        """Remove an empty level."""
         del self.levels[level.rank]
         del self.ranks[bisect_left(self.ranks, level.rank)]
 
     def __iter__(self) -> Iterator[Level]:
-        """Levels, best first."""
+        """Iterate over the levels, best price first."""
         levels = self.levels
         return iter([levels[rank] for rank in reversed(self.ranks)])
 
 
 class PriceLevel(NamedTuple):
-    """`orders` orders that rest at `price` with `quantity` between them."""
+    """One price level: its `price`, total resting `quantity`, and number of `orders`."""
 
     price: Decimal
     quantity: Decimal
@@ -92,48 +92,48 @@ class OrderBook:
         self.halves = (Half(BUY), Half(SELL))
 
     def depth(
-        self, market: Market, side: int, levels: int, over: Sequence[RestingOrder] = ()
+        self, market: Market, side: int, levels: int, expired: Sequence[RestingOrder] = ()
     ) -> list[PriceLevel]:
-        """The best price levels of a side, best first, without the orders whose time is `over`."""
+        """Return the best price levels of a side, best first, without the `expired` orders."""
         half = self.halves[side]
-        gone = Counter[int](), Counter[int]()  # orders and lots, by rank
-        for order in over:
+        excluded = Counter[int](), Counter[int]()  # orders and lots, by rank
+        for order in expired:
             if order.level.side == side:
-                gone[0][order.level.rank] += 1
-                gone[1][order.level.rank] += order.remaining
-        best = [half.levels[rank] for rank in half.ranks[: -levels - len(gone[0]) - 1 : -1]]
+                excluded[0][order.level.rank] += 1
+                excluded[1][order.level.rank] += order.remaining
+        best = [half.levels[rank] for rank in half.ranks[: -levels - len(excluded[0]) - 1 : -1]]
         return [
-            _price_level(market, level.price, level.volume - gone[1][level.rank], count)
+            _price_level(market, level.price, level.volume - excluded[1][level.rank], count)
             for level in best
-            if (count := level.count - gone[0][level.rank])
+            if (count := level.count - excluded[0][level.rank])
         ][:levels]
 
     def orders(self, side: int) -> Iterator[RestingOrder]:
-        """Every order of a side, best price first, then in queue order."""
+        """Yield every order of a side, best price first, then in queue order."""
         for level in self.halves[side]:
             yield from level
 
     def remove(self, order: RestingOrder) -> None:
-        """Take an order out of its queue, and its level off the book if it was the last there."""
+        """Remove an order from its queue, and remove its level if that is now empty."""
         level = order.level
         level.remove(order)
         if level.count == 0:
             self.halves[level.side].close_level(level)
 
     def restore(self, order: RestingOrder) -> None:
-        """Undo `remove`, everything after it having been undone before."""
+        """Undo `remove`. All later changes must have been undone already."""
         level = order.level
         if level.count == 0:
             self.halves[level.side].open_level(level)
         level.restore(order)
 
     def dump(self) -> Dump:
-        """All resting orders by value."""
+        """Return a copy of all resting orders as plain tuples."""
         bids, asks = [tuple(map(_dumped, self.orders(side))) for side in (BUY, SELL)]
         return bids, asks
 
     def load(self, dump: Dump, times: Sequence[Iterable[int]] = ((), ())) -> None:
-        """Become the book that was dumped. `times` are when its orders were signed, if known."""
+        """Replace the book's content with a dump. `times` are the signing times, if known."""
         self._clear()
         for half, orders, signed in zip(self.halves, dump, map(iter, times), strict=True):
             for key, price, quantity, remaining, ticket, order_type, expires_ms in orders:
@@ -144,7 +144,7 @@ class OrderBook:
                 level.append(order)
 
     def check(self) -> None:
-        """Raise AssertionError naming the first thing that is not as it must be."""
+        """Check the book's invariants. Raises AssertionError that describes the first violation."""
         for half in self.halves:
             name = SIDES[half.side]
             assert half.ranks == sorted(half.levels), f"{name}: ranks and levels differ"
@@ -156,7 +156,7 @@ class OrderBook:
     def _clear(self) -> None:
         for half in self.halves:
             for level in half:
-                for order in list(level):  # the links are cycles that only the collector would find
+                for order in list(level):  # break reference cycles, to free the orders at once
                     order.previous = order.next = None
                 level.head = level.tail = None
             half.levels.clear()
@@ -166,25 +166,25 @@ class OrderBook:
 def _check_level(level: Level, where: str) -> None:
     previous, count, volume, ticket = None, 0, 0, -1
     for order in level:
-        assert order.level is level, f"{where}: {order.key} thinks it rests elsewhere"
+        assert order.level is level, f"{where}: {order.key} points to another level"
         assert order.previous is previous, f"{where}: {order.key} has the wrong order before it"
-        assert order.ticket > ticket, f"{where}: {order.key} stands before its turn"
+        assert order.ticket > ticket, f"{where}: {order.key} has a ticket out of order"
         assert 1 <= order.remaining <= order.quantity, (
             f"{where}: {order.key} has {order.remaining} of {order.quantity} lots"
         )
         previous, count, ticket = order, count + 1, order.ticket
         volume += order.remaining
     assert level.tail is previous, f"{where}: the tail is not the last order"
-    assert level.count == count > 0, f"{where}: {level.count} counted, {count} there"
+    assert level.count == count > 0, f"{where}: count is {level.count}, counted {count}"
     assert level.volume == volume, f"{where}: volume {level.volume}, orders sum to {volume}"
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class BookOrder:
-    """One resting order; `quantity` is what remains of it.
+    """One resting order. `quantity` is its remaining quantity.
 
-    `expires` is when it ends, None if it does not by itself. It may be over: an order leaves the
-    book with the next command of the market.
+    `expires` is its expiry, or None. It may be in the past: an expired order is removed only by the
+    market's next command.
     """
 
     order_id: OrderId
@@ -203,14 +203,14 @@ SHOWN_LEVELS = 10
 
 @final
 class Book:
-    """One market's book as it was when this was taken; it never changes.
+    """An immutable snapshot of one market's book.
 
     - `bids`, `asks`: tuples of `PriceLevel`, best first.
     - `orders`: every resting order in queue order: bids, best price first, then asks; within a
       price, first come first.
     - `root`: the 32-byte Merkle root that other peers' books are compared with.
 
-    Books are equal if all of this is. A book can be pickled and copied.
+    Books are equal if all these attributes are. A book can be pickled and copied.
     """
 
     def __init__(self, market: Market, dump: Dump, root: Callable[[], bytes]) -> None:
@@ -240,7 +240,7 @@ class Book:
         return self.asks[0] if self.asks else None
 
     def depth(self, n: int) -> tuple[tuple[PriceLevel, ...], tuple[PriceLevel, ...]]:
-        """The best `n` bids and the best `n` asks."""
+        """Return the best `n` bids and the best `n` asks."""
         return self.bids[:n], self.asks[:n]
 
     @cached_property
@@ -274,7 +274,7 @@ class Book:
         return hash(self.root)
 
     def __getstate__(self) -> dict[str, object]:
-        """For pickle and copy: the root, and not the function that works it out."""
+        """Return the state for pickle and copy, with the root instead of its callback."""
         return {"_market": self._market, "_dump": self._dump, "root": self.root}
 
     def __repr__(self) -> str:
@@ -284,7 +284,7 @@ class Book:
         )
 
     def _repr_html_(self) -> str:
-        """The ladder that a notebook shows: asks above, bids below, a bar for each quantity."""
+        """Render a price ladder for notebooks: asks above bids, with a bar for each quantity."""
         bids, asks = self.depth(SHOWN_LEVELS)
         largest = max([float(level.quantity) for level in bids + asks], default=1)
         rows = []

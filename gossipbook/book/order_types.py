@@ -1,4 +1,4 @@
-"""The types of limit orders, a row each. The matching engine carries out what they mean."""
+"""The table of limit order types. The matching engine implements their semantics."""
 
 from typing import Any, Literal, NamedTuple, TypeAlias
 
@@ -7,9 +7,8 @@ OrderTypeName: TypeAlias = Literal["gtc", "ioc", "fok", "post"]
 
 
 class OrderType(NamedTuple):
-    """`name` is the type's word at the prompt and in matching cases, `meaning` is its help.
-
-    `time_in_force` and `post_only` choose it in a `LimitOrder`.
+    """A limit order type. `name` identifies it at the prompt and in matching cases, and `meaning`
+    is its help text. `time_in_force` and `post_only` select it in a `LimitOrder`.
     """
 
     name: OrderTypeName
@@ -30,10 +29,10 @@ ORDER_TYPES = (
     OrderType("post", "gtc", True, "only rests: is rejected if it would trade at once"),
 )
 GTC, IOC, FOK, POST_ONLY = range(len(ORDER_TYPES))
-"""The types' numbers on the wire: their places in the table."""
+"""The wire codes of the types: their indexes in `ORDER_TYPES`."""
 
 RESTING_TYPES = (GTC, POST_ONLY)
-"""The types that can rest. In a checkpoint their numbers are the places in this tuple."""
+"""The types that can rest. A checkpoint encodes them by their index in this tuple."""
 
 BY_NAME: dict[str, OrderType] = {order_type.name: order_type for order_type in ORDER_TYPES}
 NUMBERS = {

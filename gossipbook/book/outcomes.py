@@ -1,16 +1,16 @@
-"""The outcome of each command of one market, in flat lists that undo truncates.
+"""One market's command history, in flat lists that a rollback truncates.
 
-Per command there are its key, its time, the command itself, one byte of outcome and the place where
-its records begin; per record a key, a code and a number of lots. `reports.py` makes events from
-them when a reader asks.
+For each command, the history stores its key, time, instruction, one-byte outcome and the index of
+its first record. A record describes one effect on an order: a key, a code and a number of lots.
+`reports.py` builds events from them on demand.
 
-A record's code is a price above zero for a trade; anything else is packed into a number below zero
-(see `pack_code`). A replacement makes two records: `REPLACED_FROM` with the old price and the lots
-that remained, and `REPLACED_TO` with the new price and the lots that remain now. The taker of a
-trade is not written down: it is the order that the command placed or replaced.
+A trade's code is its price, which is positive. All other codes are negative (see `pack_code`). A
+replacement has two records: `REPLACED_FROM` with the old price and remaining lots, and
+`REPLACED_TO` with the new ones. A trade's taker is not stored: it is the order that the command
+placed or replaced.
 
-The engine appends to the lists directly, and the sums are made from them in bulk when a reader
-asks: a trade costs three appends while orders are being matched, and nothing else.
+The engine appends to the lists directly, and totals are computed in bulk on demand, so recording a
+trade costs only three appends.
 """
 
 from array import array
@@ -27,7 +27,7 @@ CANCELLED = 1
 REPLACED_IN_PLACE = 2
 REPLACED_AND_QUEUED = 3
 REDUCED_TO_ZERO = 4
-CARRIED = 5  # no command: an order that rested when this history began
+CARRIED = 5  # not a command: an order that was resting when this history started
 FIRST_REJECTION = 16
 
 REJECTION_REASONS: tuple[RejectionReason, ...] = get_args(RejectionReason)
@@ -59,18 +59,19 @@ _PLACEHOLDER = Placement(0, 0, 0, 0, 0)
 
 
 def pack_code(kind: int, side: int, price: int) -> int:
-    """The code of a record that is no trade: below zero. A market order has price 0."""
+    """Return the negative code of a non-trade record. A market order has price 0."""
     return -(kind | side << 4 | price << 5)
 
 
 def unpack_code(code: int) -> tuple[int, int, int]:
-    """(kind, side, price) of a record that is no trade."""
+    """Return (kind, side, price) of a non-trade record."""
     return -code & 15, -code >> 4 & 1, -code >> 5
 
 
 class Totals(NamedTuple):
-    """Running sums since the market began; `notional` is the sum of price x lots traded,
-    `cancelled` the lots that were cancelled for whatever reason."""
+    """A market's cumulative totals. `notional` is the sum of price x lots over all trades, and
+    `cancelled` is the number of lots cancelled for any reason.
+    """
 
     commands: int
     trades: int
@@ -87,17 +88,17 @@ NO_TOTALS = Totals(0, 0, 0, 0, 0, 0)
 class History:
     """Outcomes and records of all commands applied so far.
 
-    A history that begins at a checkpoint has first the orders that rested there, as if each were a
-    command without records, and goes on with the ``totals`` of what came before. It holds only
-    the keys of those orders: their instructions and times are placeholders.
+    A history that starts at a checkpoint continues from its ``totals``. The orders that rested
+    there come first, each as a command without records. Only their keys are stored: their
+    instructions and times are placeholders.
     """
 
     def __init__(self, totals: Totals = NO_TOTALS, carried: Sequence[Key] = ()) -> None:
-        self.carried = len(carried)  # so many orders stand before the first command
+        self.carried = len(carried)  # the number of carried orders before the first command
         self.command_keys: list[Key] = list(carried)
         self.instructions: list[Instruction] = [_PLACEHOLDER] * self.carried
         self.times = array("Q", [0]) * self.carried  # in milliseconds since 1970
-        self.final = 0  # so many commands are sealed: nobody can take them back
+        self.final = 0  # commands before this position are sealed, and are never rolled back
         self.outcomes = bytearray([CARRIED]) * self.carried
         self.starts = array("Q", [0]) * self.carried
         self.keys: list[Key] = []
@@ -108,26 +109,26 @@ class History:
         self._summed_records = 0
 
     def __len__(self) -> int:
-        """The number of commands applied and orders carried over."""
+        """Return the number of commands applied and orders carried over."""
         return len(self.outcomes)
 
     def records(self, position: int) -> list[tuple[Key, int, int]]:
-        """(key, code, lots) of everything that the command at `position` did."""
+        """Return (key, code, lots) for each record of the command at `position`."""
         start, end = self.starts[position], self.end(position)
         return list(
             zip(self.keys[start:end], self.codes[start:end], self.lots[start:end], strict=True)
         )
 
     def first_record(self, position: int) -> int:
-        """The index at which the records of the command at `position` begin, or will begin."""
+        """Return the index of the first record of the command at `position`, existing or next."""
         return self.starts[position] if position < len(self.starts) else len(self.codes)
 
     def end(self, position: int) -> int:
-        """The index at which the records of the command at `position` end."""
+        """Return the index at which the records of the command at `position` end."""
         return self.first_record(position + 1)
 
     def taker(self, position: int) -> tuple[Key, int, int]:
-        """(order, side, limit in ticks) of the order that the command at `position` lets trade."""
+        """Return (order key, side, limit in ticks) of the taker of the command at `position`."""
         key, instruction = self.command_keys[position], self.instructions[position]
         if isinstance(instruction, Placement):
             return key, instruction.side, instruction.price
@@ -136,7 +137,7 @@ class History:
         return (key[0], instruction.target_seq, instruction.target_index), side, limit
 
     def totals(self) -> Totals:
-        """The running sums. The cost is that of what happened since they were last asked for."""
+        """Return the cumulative totals. Only commands since the previous call are summed."""
         commands, records = len(self.outcomes), len(self.codes)
         if self._summed_commands < commands:
             self._summed = self._shifted(
@@ -146,7 +147,7 @@ class History:
         return self._summed
 
     def truncate(self, position: int) -> None:
-        """Forget the commands from `position` on."""
+        """Remove the commands from `position` on."""
         if position == len(self.outcomes):
             return
         first = self.starts[position]
@@ -167,7 +168,7 @@ class History:
     def _shifted(
         self, sign: int, command: int, command_end: int, record: int, record_end: int
     ) -> Totals:
-        """The sums with a range of commands and its range of records added or taken away."""
+        """Return the totals after adding or subtracting a range of commands and their records."""
         commands, trades, rejections, lots, notional, cancelled = self._summed
         codes = self.codes[record:record_end]
         sizes = self.lots[record:record_end]

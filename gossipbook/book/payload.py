@@ -1,17 +1,17 @@
-"""Commands in integers, and the bytes of an entry's payload.
+"""Entry payloads: commands in integer units (instructions), and their wire encoding.
 
 A payload is an array of 1 to 256 commands, each an array that begins with its kind. A cancel or
-replacement names its target by seq and index alone, the author being the signer, so a cancel of
-another author's order cannot even be written.
+replacement identifies its target by seq and index only. The author is always the signer, so a
+cancel of another author's order cannot be expressed.
 
     [0, market, side, price, quantity, order type(, expires)]       limit order
     [1, market, side, quantity]                                     market order
     [2, market, seq, index]                                         cancel
     [3, market, seq, index, price, quantity, reduce_by(, expires)]  replace (0 = leave as it is)
 
-Prices are ticks, quantities are lots, markets are numbers of revisions; an order expires at a
-time in milliseconds since 1970. A number between the commands is the id that the author gave to the
-call with which the following ones were submitted; 0 ends it.
+Prices are in ticks and quantities in lots. A market is a revision number, and an expiry is in
+milliseconds since 1970. An integer between commands sets the client id (idempotency key) of the
+commands that follow; 0 clears it.
 """
 
 import re
@@ -50,8 +50,8 @@ _LATEST_MS = ms_at(datetime.max.replace(tzinfo=UTC))
 class Placement(NamedTuple):
     """A new order. `price` 0 means a market order, whose `order_type` is IOC.
 
-    `expires_ms` is when it ends, in milliseconds since 1970; 0 means never. Below zero, which only
-    stands until the command is signed, it ends so long afterwards (see `dated`).
+    `expires_ms` is the expiry in milliseconds since 1970, or 0 for none. A negative value is a
+    duration, which `dated` converts to a time when the command is signed.
     """
 
     market: int
@@ -63,7 +63,7 @@ class Placement(NamedTuple):
 
 
 class Cancellation(NamedTuple):
-    """Take back the signer's order (target_seq, target_index)."""
+    """Cancel the signer's order (target_seq, target_index)."""
 
     market: int
     target_seq: int
@@ -98,7 +98,7 @@ Instruction: TypeAlias = Placement | Cancellation | Replacement
 
 
 def dated(instructions: Iterable[Instruction], time_ms: int) -> tuple[Instruction, ...]:
-    """The commands as they are signed at this time: what ends so long afterwards ends then."""
+    """Return the commands with relative expiries made absolute, given the signing time."""
     return tuple(
         [
             instruction._replace(expires_ms=time_ms - instruction.expires_ms)
@@ -110,7 +110,7 @@ def dated(instructions: Iterable[Instruction], time_ms: int) -> tuple[Instructio
 
 
 def ending_by(command: Placement | Replacement, closes_ms: int) -> Placement | Replacement:
-    """Return the command as it counts in a market that closes then: its order rests no longer."""
+    """Return the command with its resting order's expiry capped at the market's close."""
     if isinstance(command, Replacement):
         is_longer = command.expires_ms > closes_ms
     else:
@@ -120,8 +120,10 @@ def ending_by(command: Placement | Replacement, closes_ms: int) -> Placement | R
 
 
 def in_finer_units(instruction: Instruction, market: int, ticks: int, lots: int) -> Instruction:
-    """Return the command for revision `market`, in which so many ticks and lots make one of the
-    command's. If it becomes too large, it gets a type that the engine rejects."""
+    """Convert a command to revision `market`, multiplying prices by `ticks` and sizes by `lots`.
+
+    A result that overflows gets a type that the engine rejects.
+    """
     if isinstance(instruction, Cancellation):
         return instruction._replace(market=market)
     price, quantity = instruction.price * ticks, instruction.quantity * lots
@@ -136,8 +138,10 @@ def in_finer_units(instruction: Instruction, market: int, ticks: int, lots: int)
 
 
 def in_units(instruction: Instruction, market: int, ticks: int, lots: int) -> Instruction:
-    """As `in_finer_units`, for a command that is signed again in a continued network. It has to be
-    encodable, so price and quantity are capped."""
+    """Convert a command like `in_finer_units`, for signing again in a continued network.
+
+    The result must be encodable, so price and quantity are capped.
+    """
     scaled = in_finer_units(instruction, market, ticks, lots)
     if isinstance(scaled, Cancellation):
         return scaled
@@ -149,8 +153,7 @@ def in_units(instruction: Instruction, market: int, ticks: int, lots: int) -> In
 def encode_payload(
     instructions: Sequence[Instruction], client_ids: Sequence[int] | None = None
 ) -> bytes:
-    """The payload of an entry that carries these commands, in this order. `client_ids`: the id of
-    the call that each was submitted with, 0 for none."""
+    """Encode commands as an entry's payload. `client_ids` has each one's client id, or 0."""
     assert 1 <= len(instructions) <= MAX_COMMANDS, f"{len(instructions)} commands in one entry"
     if client_ids is None:
         return encode([_to_array(instruction) for instruction in instructions])
@@ -165,41 +168,45 @@ def encode_payload(
 
 
 def decode_payload(data: bytes, market_count: int) -> tuple[Instruction, ...]:
-    """The commands of a payload. Raises `EncodingError` for anything out of form or range."""
+    """Decode a payload's commands. Raises `EncodingError` if it is malformed or out of range."""
     return decode_calls(data, market_count)[0]
 
 
 def decode_calls(data: bytes, market_count: int) -> tuple[tuple[Instruction, ...], tuple[int, ...]]:
-    """The commands of a payload, and the id of the call that each was submitted with; no ids if
-    none of them has one. Raises `EncodingError` for anything out of form or range."""
+    """Decode a payload's commands and their client ids. The ids are empty if no command has one.
+
+    Raises `EncodingError` if the payload is malformed or out of range.
+    """
     if len(data) > MAX_PAYLOAD_BYTES:
-        raise EncodingError(f"a payload of {len(data)} bytes; at most {MAX_PAYLOAD_BYTES}")
+        raise EncodingError(
+            f"payload has {len(data)} bytes; at most {MAX_PAYLOAD_BYTES} are allowed"
+        )
     form = _PAYLOAD.fullmatch(data)
     if form is None:
-        raise EncodingError(f"a payload is 1 to {MAX_COMMANDS} commands of known form and range")
-    # Without its length, which is compared afterwards, an array ends where its items do.
+        raise EncodingError(f"malformed payload: expected 1 to {MAX_COMMANDS} valid commands")
+    # Decode as an indefinite-length array, and compare the declared length afterwards.
     items: list[Any] = cbor2.loads(b"\x9f" + data[form.end(1) :] + b"\xff")
     count = int.from_bytes(form[1][1:], "big") or data[0] - 0x80
     if count != len(items):
-        raise EncodingError(f"a payload of {len(items)} items claims to have {count}")
+        raise EncodingError(f"payload declares {count} items, but has {len(items)}")
     client_ids: list[int] = []
     if int in map(type, items):
         items, client_ids = _without_ids(items)
     commands = tuple(
         [
-            # A limit order without an end: 0.2 us less than by its constructor.
+            # A limit order without an expiry; this is 0.2 us faster than the constructor.
             _new_tuple(Placement, (*item[1:], 0)) if len(item) == 6 else _KINDS[item[0]](*item[1:])
             for item in items
         ]
     )
     for command in commands:
         if command.market >= market_count:
-            raise EncodingError(f"market {command.market} of {market_count}")
+            raise EncodingError(f"unknown market {command.market}; there are only {market_count}")
     return commands, tuple(client_ids)
 
 
 def _without_ids(items: list[Any]) -> tuple[list[Any], list[int]]:
-    """The commands, and the id of each one's call."""
+    """Split a payload's items into the commands and the client id of each."""
     commands, client_ids = [], []
     latest = 0
     for item in items:
@@ -207,7 +214,7 @@ def _without_ids(items: list[Any]) -> tuple[list[Any], list[int]]:
             commands.append(item)
             client_ids.append(latest)
         elif item == latest:
-            raise EncodingError("a call's id that says nothing")
+            raise EncodingError("payload has a redundant client id")
         else:
             latest = item
     return commands, client_ids
@@ -216,9 +223,9 @@ def _without_ids(items: list[Any]) -> tuple[list[Any], list[int]]:
 def to_instructions(
     command: Command | Sequence[Command], genesis: Genesis, author: PeerId
 ) -> tuple[Instruction, ...]:
-    """One command, or a list of 1 to 256 for one entry, in ticks and lots as `author` signs them.
+    """Convert one command, or a list of 1 to 256, to the instructions that `author` signs.
 
-    Raises `UnknownMarket`, and `InvalidCommand` for what no state of the book could make right.
+    Raises `UnknownMarket`, and `InvalidCommand` for a command that is invalid in any book.
     """
     commands = command if isinstance(command, list | tuple) else (command,)
     if not 1 <= len(commands) <= MAX_COMMANDS:
@@ -227,10 +234,10 @@ def to_instructions(
 
 
 def to_integers(command: Command, genesis: Genesis, author: PeerId) -> Instruction:
-    """The command in ticks and lots, as `author` would sign it.
+    """Convert a command to ticks and lots, as `author` would sign it.
 
-    Raises `UnknownMarket`, and `InvalidCommand` for what is off tick or lot, beyond 2^63, or aims
-    at another author's order.
+    Raises `UnknownMarket`. Raises `InvalidCommand` if an amount is not a multiple of the tick or
+    lot size or exceeds 2^63 - 1 units, or if the target is another author's order.
     """
     if isinstance(command, LimitOrder):
         index = genesis.revision_of(command.market)
@@ -269,7 +276,7 @@ def to_integers(command: Command, genesis: Genesis, author: PeerId) -> Instructi
 
 
 def user_command(instruction: Instruction, market: Market, author: PeerId) -> Command:
-    """The command that a user would have written to make `author` sign this."""
+    """Convert an instruction that `author` signed back to a command in user units."""
     if isinstance(instruction, Placement):
         side = SIDES[instruction.side]
         quantity = market.lots_to_quantity(instruction.quantity)
@@ -297,7 +304,7 @@ def user_command(instruction: Instruction, market: Market, author: PeerId) -> Co
 
 
 def expiry(expires_ms: int) -> datetime | None:
-    """The order's end in UTC; the last moment that Python knows if that is later."""
+    """Convert an expiry to UTC, capped at the largest `datetime`; None for 0."""
     return time_at(min(expires_ms, _LATEST_MS)) if expires_ms else None
 
 
@@ -340,9 +347,9 @@ _KINDS: Final[tuple[Callable[..., Instruction], ...]] = (
     Replacement,
 )
 
-# What a payload may be: integers in their shortest form, in arrays that begin with their length and
-# kind. This takes a fifth of the time of looking at each number in Python, and `cbor2`, who knows
-# many things that we do not want to meet, may read what has this form.
+# The payload grammar: integers in their shortest form, in arrays that begin with their length and
+# kind. Matching it takes a fifth of the time of checking each number in Python. Only input that
+# matches reaches `cbor2`, which supports many features that untrusted data must not trigger.
 _NUMBER = rb"(?:[\0-\x17]|\x18[\x18-\xff]|\x19(?!\0)..|\x1a(?!\0\0).{4}|\x1b(?!\0{4})[\0-\x7f].{7})"
 _ABOVE_0 = rb"(?!\0)" + _NUMBER
 _TARGET = _NUMBER * 2 + rb"(?:[\0-\x17]|\x18[\x18-\xff])"  # market, seq, index

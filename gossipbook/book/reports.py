@@ -1,4 +1,4 @@
-"""Events, trades and the state of an order in users' units, made from the outcomes when asked."""
+"""Queries on a market's history: events, trades and order status, built in user units on demand."""
 
 from array import array
 from bisect import bisect_left, bisect_right
@@ -50,8 +50,8 @@ from gossipbook.book.trade_columns import TradeColumns, trade_columns
 from gossipbook.genesis import Market, time_at
 from gossipbook.identity import PeerId
 
-_HAVE_AN_ORDER_REST = ACCEPTED, REPLACED_IN_PLACE, REPLACED_AND_QUEUED
-"""The outcomes after which an order ends as the command says."""
+_OUTCOMES_THAT_SET_EXPIRY = ACCEPTED, REPLACED_IN_PLACE, REPLACED_AND_QUEUED
+"""The outcomes after which an order has the expiry that the command specifies."""
 
 
 class CommandRecord(NamedTuple):
@@ -64,7 +64,7 @@ class CommandRecord(NamedTuple):
 
 
 class Reports:
-    """Reads one market's history for people."""
+    """Read-only queries on one market's history, in user units."""
 
     def __init__(self, market: Market, history: History, carried: CarriedOrders) -> None:
         self.market = market
@@ -74,10 +74,10 @@ class Reports:
         self._tentative = TentativeRecords(history)
         self.accounts = Accounts(history)
         self.is_timed = carried.has_expiries or bool(market.opens or market.closes)
-        """Whether a command so far depends on when it counts as given. The engine sets it."""
+        """Whether any command so far depends on its effective time. The engine sets it."""
 
     def events(self, position: int) -> tuple[Event, ...]:
-        """The events of the command at a position, its outcome first."""
+        """Return the events of the command at a position, its outcome first."""
         return tuple(self._events(position))
 
     def _events(self, position: int) -> Iterator[Event]:
@@ -111,7 +111,11 @@ class Reports:
                 old_price, old_lots = ticks, lots
                 continue
             key = history.keys[record]
-            order_id, side, end = self._command_id(key), SIDES[side_code], self._end(key, position)
+            order_id, side, end = (
+                self._command_id(key),
+                SIDES[side_code],
+                self._expiry_at(key, position),
+            )
             price, quantity = self._price(ticks), market.lots_to_quantity(lots)
             if kind != REPLACED_TO:
                 reason = CANCELLATION_REASONS[kind]
@@ -128,11 +132,11 @@ class Reports:
                     side,
                     market.ticks_to_price(old_price),
                     end,
-                    self._end(key, position - 1),
+                    self._expiry_at(key, position - 1),
                 )
 
     def outcome(self, key: Key) -> Event | None:
-        """The first event of a command; None if it was not applied here."""
+        """Return the first event of a command; None if it was not applied here."""
         position = self._index.position_of(key)
         return None if position is None else next(self._events(position))
 
@@ -158,21 +162,22 @@ class Reports:
         return history.instructions[position], history.times[position]
 
     def update_indexes(self, author: PeerId | None) -> None:
-        """Bring up to date the final sums, and what finds this author's orders."""
+        """Update the final totals, and the indexes that queries for this author's orders use."""
         self.accounts.update_final_sums()
         if author is not None and self.accounts.orders(author):
             self._index.extend()
 
     def trades(self, last: int | None = None, *, final: bool = False) -> list[Trade]:
-        """The newest `last` trades (all if None), oldest first; of those that are final."""
+        """Return the `last` trades (all if None), oldest first. With `final`, only final ones."""
         records = self._index.trades()
         end = len(records) - (self.tentative_trade_count if final else 0)
         wanted = records[0 if last is None else max(0, end - last) : end]
         return [self._trade(self._position_at(record), record) for record in wanted]
 
     def latest_signed_ms(self, until: Key) -> tuple[int, bool]:
-        """Return the latest time at which a command up to `until` was signed, and whether that
-        command is here. If it is not, all commands count."""
+        """Return the latest signing time of the commands up to `until`, and whether this history
+        has that command. If it does not, all commands are considered.
+        """
         history, position = self._history, self._index.position_of(until)
         end = len(history) if position is None else position + 1
         return max(history.times[history.carried : end], default=0), position is not None
@@ -195,8 +200,7 @@ class Reports:
     def fills(
         self, author: PeerId, start: int = 0, end: int | None = None, last: int | None = None
     ) -> list[Fill]:
-        """The author's fills that the commands between two positions led to, oldest
-        first, or the `last` of it."""
+        """Return the author's fills between two positions, oldest first, or only the `last`."""
         stop = len(self._history) if end is None else end
         return [
             self._trade(self._position_at(fill >> 1), fill >> 1).fills[fill & 1]
@@ -204,14 +208,16 @@ class Reports:
         ]
 
     def fills_of(self, key: Key) -> list[Fill]:
-        """The fills of one order that stand for good."""
+        """Return the final fills of one order."""
         history, placed = self._history, self._index.position_of(key)
         if placed is None or placed >= history.final:
             return []
         start = history.end(placed)
         later = history.keys[start : history.first_record(history.final)]
-        # It takes when it is placed or replaced; a replacement, like a maker, has its key recorded.
-        positions = {self._position_at(at) for at, of in enumerate(later, start) if of == key}
+        # An order is a taker only when placed or replaced. Replacements and makers have records.
+        positions = {
+            self._position_at(at) for at, record_key in enumerate(later, start) if record_key == key
+        }
         return [
             self._trade(position, record).fills[history.keys[record] == key]
             for position in (placed, *sorted(positions))
@@ -221,17 +227,19 @@ class Reports:
 
     @property
     def tentative_trade_count(self) -> int:
-        """The number of trades that may still be taken back."""
+        """The number of trades that may still be rolled back."""
         history, records = self._history, self._index.trades()
         if history.final == len(history):
             return 0
         return len(records) - bisect_left(records, history.starts[history.final])
 
     def status(
-        self, key: Key, state: RestingOrder | int | None, now_ms: int = 0, for_good_ms: int = 0
+        self, key: Key, state: RestingOrder | int | None, now_ms: int = 0, final_ms: int = 0
     ) -> OrderStatus | None:
-        """The order's status by now, given what the engine knows of it. Nobody trades any more
-        with orders that ended by `for_good_ms`."""
+        """Return an order's status at `now_ms`, given its `state` in the engine.
+
+        An expiry at or before `final_ms` is final: no late command can trade with the order.
+        """
         position = self._index.position_of(key)
         if position is None:
             return None
@@ -270,39 +278,39 @@ class Reports:
             reason,
             time_at(signed_ms),
             expiry(expires_ms) if name == "open" else None,
-            position < self._history.final and self._stands(key, state, reason, for_good_ms),
+            position < self._history.final and self._is_status_final(key, state, reason, final_ms),
         )
 
-    def _stands(
-        self, key: Key, state: RestingOrder | int | None, reason: str | None, for_good_ms: int
+    def _is_status_final(
+        self, key: Key, state: RestingOrder | int | None, reason: str | None, final_ms: int
     ) -> bool:
-        """Whether nobody can take back what became of an order that is final itself."""
+        """Return whether the status of an order with a final placement is itself final."""
         touched = self._tentative.count(key)
         if reason != "expired" or state is None:
             return not touched
-        if 0 < self._index.expires_ms(key, len(self._history)) <= for_good_ms:
-            touched -= type(state) is int  # the next command took it off, which changes nothing
+        if 0 < self._index.expires_ms(key, len(self._history)) <= final_ms:
+            touched -= type(state) is int  # a tentative command only removed the expired order
             return touched <= 0
         return not touched and type(state) is int
 
-    def end_of(self, order: RestingOrder) -> Cancelled:
-        """The end of an order whose time is over."""
+    def expiry_event(self, order: RestingOrder) -> Cancelled:
+        """Return the cancellation event of an expired order."""
         order_id, side = self._command_id(order.key), SIDES[order.level.side]
         remaining, price = self.market.lots_to_quantity(order.remaining), self._price(order.price)
         end = expiry(order.expires_ms)
         return Cancelled(order_id, order_id, remaining, "expired", side, price, end)
 
     def forget(self, position: int) -> None:
-        """The commands from a position on are about to be undone."""
-        self._index.forget(position)
-        self._tentative.forget(position)
-        self.accounts.forget(position)
+        """Remove the commands from `position` on from the indexes, before they are rolled back."""
+        self._index.roll_back(position)
+        self._tentative.roll_back(position)
+        self.accounts.roll_back(position)
 
     def _command_id(self, key: Key) -> CommandId:
         return CommandId(self.market.symbol, *key)
 
     def _position_at(self, record: int) -> int:
-        """The command that made a record."""
+        """Return the position of the command that created a record."""
         return bisect_right(self._history.starts, record) - 1
 
     def _price(self, ticks: int) -> Decimal | None:
@@ -321,20 +329,21 @@ class Reports:
             market.symbol,
             self._price(limit),
             time_at(history.times[position]),
-            self._end(taker, position),
-            self._end(history.keys[record], position),
+            self._expiry_at(taker, position),
+            self._expiry_at(history.keys[record], position),
             position < history.final,
         )
 
-    def _end(self, key: Key, position: int) -> datetime | None:
-        """The order's end, as it was after the command at this position."""
+    def _expiry_at(self, key: Key, position: int) -> datetime | None:
+        """Return the order's expiry after the command at `position`."""
         return expiry(self._index.expires_ms(key, position))
 
 
 @final
 class Index:
-    """The places of commands, trades and what else was done to an order. Reads on from where it
-    stopped when a reader asks, and so costs nothing if none does."""
+    """An index of a history's commands, trades and order changes. It is extended lazily, so it
+    costs nothing until it is queried.
+    """
 
     def __init__(self, history: History, carried: CarriedOrders, closes_ms: int) -> None:
         self._history = history
@@ -344,35 +353,35 @@ class Index:
         self._positions: dict[Key, int] = {}
         self._trades = array("Q")  # records
         self._changes: dict[Key, list[int]] = {}  # records of replacements and cancellations
-        self._ends: dict[Key, list[tuple[int, int]]] = {}  # positions, and the new end from there
+        self._expiries: dict[Key, list[tuple[int, int]]] = {}  # (position, expiry from there on)
 
     def position_of(self, key: Key) -> int | None:
-        """Which command has this key."""
+        """Return the position of the command with this key, or None."""
         self.extend()
         position = self._positions.get(key)
         return self._carried.positions.get(key) if position is None else position
 
     def trades(self) -> "array[int]":
-        """The records of all trades."""
+        """Return the records of all trades."""
         self.extend()
         return self._trades
 
     def last_change(self, key: Key) -> int | None:
-        """The latest replacement of an order, or its cancellation."""
+        """Return the record of an order's latest replacement or cancellation, or None."""
         self.extend()
         changes = self._changes.get(key)
         return changes[-1] if changes else None
 
     def expires_ms(self, key: Key, position: int) -> int:
-        """The order's end in ms, as it was after the command at this position; 0 for never."""
+        """Return the order's expiry in ms after the command at `position`, or 0 for none."""
         self.extend()
-        ends = self._ends.get(key)
-        if ends and (count := bisect_left(ends, (position + 1,))):
-            return ends[count - 1][1]
+        expiries = self._expiries.get(key)
+        if expiries and (count := bisect_left(expiries, (position + 1,))):
+            return expiries[count - 1][1]
         return self._carried.expires_ms(key)
 
     def extend(self) -> None:
-        """Read the commands that were applied since the last call."""
+        """Index the commands that were applied since the last call."""
         history, start, end = self._history, self._covered, len(self._history)
         if start == end:
             return
@@ -382,13 +391,13 @@ class Index:
                 self._trades.append(record)
             else:
                 self._changes.setdefault(history.keys[record], []).append(record)
-        for position, key, expires_ms in self._ends_in(start, end):
-            if history.outcomes[position] in _HAVE_AN_ORDER_REST:
-                self._ends.setdefault(key, []).append((position, expires_ms))
+        for position, key, expires_ms in self._expiries_in(start, end):
+            if history.outcomes[position] in _OUTCOMES_THAT_SET_EXPIRY:
+                self._expiries.setdefault(key, []).append((position, expires_ms))
         self._covered = end
 
-    def _ends_in(self, start: int, end: int) -> Iterator[tuple[int, Key, int]]:
-        """The commands that say when an order ends: (position, order, when)."""
+    def _expiries_in(self, start: int, end: int) -> Iterator[tuple[int, Key, int]]:
+        """Yield (position, order key, expiry) for each command that sets an expiry."""
         history = self._history
         for position, instruction in enumerate(history.instructions[start:end], start):
             if isinstance(instruction, Cancellation) or not (
@@ -405,8 +414,8 @@ class Index:
         """Return the expiry that a command sets, given the market's close; 0 for none."""
         return (ending_by(command, self._closes_ms) if self._closes_ms else command).expires_ms
 
-    def forget(self, position: int) -> None:
-        """The commands from a position on are about to go."""
+    def roll_back(self, position: int) -> None:
+        """Remove the commands from `position` on. Call this before they are rolled back."""
         position = max(position, self._history.carried)
         if position >= self._covered:
             return
@@ -420,8 +429,8 @@ class Index:
                     del self._changes[history.keys[record]]
         for key in history.command_keys[position : self._covered]:
             del self._positions[key]
-        for _, key, _ in self._ends_in(position, self._covered):
-            ends = self._ends.pop(key, [])
-            if kept := [end for end in ends if end[0] < position]:
-                self._ends[key] = kept
+        for _, key, _ in self._expiries_in(position, self._covered):
+            expiries = self._expiries.pop(key, [])
+            if kept := [end for end in expiries if end[0] < position]:
+                self._expiries[key] = kept
         self._covered = position

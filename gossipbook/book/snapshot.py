@@ -1,9 +1,9 @@
-"""A market at a checkpoint, by value: its sums, and the orders that rest.
+"""The snapshot of one market in a checkpoint: its totals and its resting orders.
 
-An engine that begins with it goes on exactly as the one that it was taken from. How the other
-orders ended is not in it: from then on nobody knows them any more.
+An engine restored from a snapshot behaves like the original, except that closed orders are not
+included and are therefore unknown to it.
 
-    [sums, next ticket, bids, asks]     best price first, in queue order, 99 bytes an order
+    [sums, next ticket, bids, asks]     best price first, in queue order, 99 bytes per order
 
 In a market with funds, a fifth field has the ``holdings`` once there are any.
 """
@@ -25,8 +25,9 @@ LOW_BITS = (1 << 64) - 1
 
 
 class CarriedMarket(NamedTuple):
-    """The sums since the market began, and what rests; ``times`` are when each order was signed, in
-    milliseconds since 1970, in the order of the dump."""
+    """A decoded market snapshot: cumulative totals and resting orders. ``times`` has each order's
+    signing time in milliseconds since 1970, in the order of the dump.
+    """
 
     totals: Totals
     next_ticket: int
@@ -35,7 +36,7 @@ class CarriedMarket(NamedTuple):
     holdings: Holdings
 
     def encode(self) -> bytes:
-        """Return the market as bytes: equal for equal markets."""
+        """Return the canonical encoding: equal markets give equal bytes."""
         bids, asks = [
             b"".join(map(_pack, *side)) for side in zip(self.dump, self.times, strict=True)
         ]
@@ -48,13 +49,13 @@ NOTHING_CARRIED = CarriedMarket(NO_TOTALS, 0, ((), ()), ((), ()), {})
 def encode_sides(
     totals: Totals, next_ticket: int, bids: bytes, asks: bytes, holdings: Holdings
 ) -> bytes:
-    """The market as bytes, given the records of its orders."""
+    """Encode a market snapshot from the packed order records of its two sides."""
     packed = [pack_holdings(holdings)] if holdings else []
     return encode([encode_totals(totals), next_ticket, bids, asks, *packed])
 
 
 def decode_market(data: bytes) -> CarriedMarket:
-    """Raises EncodingError."""
+    """Decode a market snapshot. Raises EncodingError."""
     fields, holdings = decode(data, max_size=len(data)), NOTHING_CARRIED.holdings
     match fields:
         case [*first, bytes(packed)] if len(first) == 4:
@@ -65,7 +66,9 @@ def decode_market(data: bytes) -> CarriedMarket:
         ) == TOTALS_BYTES and not (len(bids) % ORDER_RECORD.size or len(asks) % ORDER_RECORD.size):
             pass
         case _:
-            raise EncodingError("a market is [sums, next ticket, bids, asks(, holdings)]")
+            raise EncodingError(
+                "a market snapshot must be [totals, next ticket, bids, asks(, holdings)]"
+            )
     halves = [
         [unpack_order(fields) for fields in ORDER_RECORD.iter_unpack(side)] for side in (bids, asks)
     ]
@@ -79,17 +82,17 @@ def decode_market(data: bytes) -> CarriedMarket:
 
 def _pack(order: DumpedOrder, time_ms: int) -> bytes:
     (author, seq, index), price, quantity, remaining, ticket, order_type, expires_ms = order
-    filled = quantity - remaining  # over many replacements more than 64 bits may hold
+    filled = quantity - remaining  # can exceed 64 bits after many replacements
     sizes = filled >> 64, filled & LOW_BITS, remaining
     number = RESTING_TYPES.index(order_type)
     return ORDER_RECORD.pack(author, seq, index, price, *sizes, ticket, number, expires_ms, time_ms)
 
 
 def unpack_order(fields: tuple[int, ...]) -> tuple[DumpedOrder, int]:
-    """Return the order with these fields of a record, and when it was signed."""
+    """Return the order and its signing time from the fields of a packed record."""
     author, seq, index, price, high, low, remaining, ticket, number, expires_ms, time_ms = fields
     key = PeerId(author), seq, index  # type: ignore[arg-type]  # the struct's first field is bytes
     if number >= len(RESTING_TYPES):
-        raise EncodingError(f"no type of order that rests has the number {number}")
+        raise EncodingError(f"unknown resting order type {number}")
     quantity = (high << 64 | low) + remaining
     return (key, price, quantity, remaining, ticket, RESTING_TYPES[number], expires_ms), time_ms

@@ -1,10 +1,10 @@
-"""One market's history read once from front to back, in memory that does not grow with it.
+"""Single-pass replay of one market's history, without holding the history in memory.
 
-A `StreamingMarket` gives the same trades, sums and digest as a `MatchingEngine` that was given the
-same commands, and can neither go back nor be asked about the past. Every so many commands the
-engine is replaced by one that knows the resting orders only; how the others ended goes to
-`PastOrders`, which may keep them on a disk. What stays in memory is the book, one byte a command,
-and the latest stretch.
+A `StreamingMarket` gives the same trades, totals and digest as a `MatchingEngine` with the same
+commands, but supports neither rollback nor history queries. After each batch of commands, it
+replaces its engine with one that has only the resting orders. The states of closed orders go to
+`PastOrders`, which may store them on disk. Only the book, one byte per command and the current
+batch stay in memory.
 """
 
 from collections.abc import Callable, Iterable
@@ -19,12 +19,12 @@ from gossipbook.book.payload import Instruction
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 
-STRETCH_COMMANDS = 16_384
-"""Commands between two engines: replacing one costs about as much as the book has orders."""
+BATCH_COMMANDS = 16_384
+"""Commands per engine. Replacing an engine takes time proportional to the size of the book."""
 
 
 class PastOrders(Protocol):
-    """The ends of orders, by key: a number to keep and to give back."""
+    """A key-value store for the state codes of closed orders."""
 
     def put(self, ended: Iterable[tuple[Key, int]]) -> None: ...
 
@@ -34,22 +34,24 @@ class PastOrders(Protocol):
 
 
 class StreamingMarket:
-    """The market as far as it has been read, from `begin` on, which is what a checkpoint says of
-    it. `on_trades` gets the trades of each stretch."""
+    """A market that is replayed once, starting from the checkpoint snapshot `begin`.
+
+    `on_trades` is called with the trades of each batch.
+    """
 
     def __init__(
         self,
         market: Market,
-        past: PastOrders,
+        closed_orders: PastOrders,
         on_trades: Callable[[list[Trade]], None] | None = None,
         *,
-        stretch: int = STRETCH_COMMANDS,
+        batch_size: int = BATCH_COMMANDS,
         begin: bytes = b"",
     ) -> None:
         self._market = market
-        self._past = past
+        self._closed_orders = closed_orders
         self._on_trades = on_trades
-        self._stretch = stretch
+        self._batch_size = batch_size
         self._engine = MatchingEngine(market, begin=begin)
         self._outcomes = bytearray()
 
@@ -58,28 +60,28 @@ class StreamingMarket:
     ) -> None:
         """Apply the next command in merge order, as an engine does."""
         self._engine.apply(key, instruction, time_ms, not_before_ms)
-        if self._engine.position - self._engine.first_position >= self._stretch:
-            self._turn_over()
+        if self._engine.position - self._engine.first_position >= self._batch_size:
+            self._rotate_engine()
 
     def close(self, authors: Iterable[PeerId], time_ms: int) -> None:
-        """Cancel what rests of these authors' orders: a seal of this time closes their logs."""
+        """Cancel the resting orders of authors whose logs are closed by a seal at `time_ms`."""
         closing = [self._engine.closing(author) for author in sorted(authors)]
         for cancels in closing:
             for key, cancel in cancels:
                 self.apply(key, cancel, time_ms)
 
     def forget(self) -> None:
-        """There is a checkpoint here: from now on nobody knows the orders that have ended."""
-        self._turn_over()
-        self._past.clear()
+        """Prune the closed orders and outcomes, as a peer does at a checkpoint."""
+        self._rotate_engine()
+        self._closed_orders.clear()
         self._outcomes.clear()
 
     def carried(self) -> bytes:
-        """Return the market as a checkpoint would hold it."""
+        """Return the market's snapshot, as stored in a checkpoint."""
         return self._engine.carried()
 
     def revise(self, market: Market, begin: bytes) -> None:
-        """After `forget`: resume under other terms, with what `carried` gave adapted to them."""
+        """Resume with new terms from the converted snapshot `begin`. Call `forget` first."""
         self._market, self._engine = market, MatchingEngine(market, begin=begin)
 
     def has_own_endowment(self, author: PeerId) -> bool:
@@ -98,17 +100,17 @@ class StreamingMarket:
         return self._engine.totals
 
     def finish(self) -> MarketDigest:
-        """Hand out the last trades; what the market holds and has seen."""
-        self._turn_over()
+        """Emit the remaining trades, and return the market's digest."""
+        self._rotate_engine()
         digest = self._engine.digest()
         outcomes = outcomes_digest(self._outcomes)
         return market_digest(self._market.symbol, digest.bids, digest.asks, self.totals, outcomes)
 
-    def _turn_over(self) -> None:
+    def _rotate_engine(self) -> None:
         engine = self._engine
         if self._on_trades is not None:
             self._on_trades(engine.trades())
-        self._past.put(engine.closed_orders())
+        self._closed_orders.put(engine.closed_orders())
         self._outcomes += engine.outcome_codes()
-        self._engine = engine.successor(self._past.get)
+        self._engine = engine.successor(self._closed_orders.get)
         engine.retire()

@@ -1,8 +1,8 @@
-"""Which orders were touched by commands that may still be taken back.
+"""Tracks which orders were changed by tentative commands, which may still be rolled back.
 
-What an order looks like stands for good as long as none of these touched it. They are counted over
-the end of the history that is not final. It moves on with every seal, so a question costs what has
-happened since the one before.
+An order's status is final if no tentative command has changed it. The counts cover the non-final
+tail of the history and are updated incrementally, so a query costs only the changes since the
+previous one.
 """
 
 from typing import final
@@ -21,14 +21,16 @@ class TentativeRecords:
         self._counts: dict[Key, int] = {}
 
     def count(self, key: Key) -> int:
-        """Count how often tentative commands traded with an order, replaced or cancelled it.
-        A trade counts for its maker: the taker was touched by the command that brought it in."""
+        """Return how often tentative commands traded with, replaced or cancelled an order.
+
+        A trade counts only for its maker: the taker was placed or replaced by the same command.
+        """
         history = self._history
         self._move(min(history.final, len(history)), len(history))
         return self._counts.get(key, 0)
 
-    def forget(self, position: int) -> None:
-        """The commands from a position on are about to go."""
+    def roll_back(self, position: int) -> None:
+        """Remove the commands from ``position`` on. Call this before they are rolled back."""
         if position < self._end:
             self._move(min(position, self._start), position)
 

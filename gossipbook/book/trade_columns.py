@@ -1,4 +1,4 @@
-"""Many trades at once, in ticks and lots, by column: far cheaper to make than ``Trade`` objects."""
+"""Trades in columnar form, in ticks and lots, which is far cheaper than ``Trade`` objects."""
 
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
@@ -13,7 +13,7 @@ from gossipbook.identity import PeerId
 
 
 class TradeColumns(NamedTuple):
-    """One value for each trade in each column."""
+    """A batch of trades. Each column has one value per trade."""
 
     takers: Sequence[PeerId]
     makers: Sequence[PeerId]
@@ -24,7 +24,7 @@ class TradeColumns(NamedTuple):
     command_indexes: Sequence[int]
     taker_seq_xors: Sequence[int]
     taker_index_xors: Sequence[int]
-    """The taker's order XOR the command: 0 unless the command is a replacement."""
+    """The taker's order id XOR the command's id: 0 unless the command is a replacement."""
     maker_seqs: Sequence[int]
     maker_indexes: Sequence[int]
     prices: Sequence[int]
@@ -67,8 +67,8 @@ def trade_columns(
     taker_expiries: Sequence[int]
     seq_xors = index_xors = taker_expiries = maker_expiries = zeros
     if {*map(type, placements)} == {Placement} and not has_close:
-        _, sides, limits, _, _, ends = zip(*placements, strict=True)
-        taker_expiries = ends  # an order that trades when it is placed has not been replaced
+        _, sides, limits, _, _, expiries = zip(*placements, strict=True)
+        taker_expiries = expiries  # an order that trades when it is placed has not been replaced
     else:
         taker_keys, sides, limits = zip(*map(history.taker, positions), strict=True)
         seq_xors = [key[1] ^ seq for key, seq in zip(taker_keys, command_seqs, strict=True)]

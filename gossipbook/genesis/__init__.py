@@ -28,7 +28,7 @@ from gossipbook.genesis.network import (
 from gossipbook.genesis.timestamps import EPOCH, MAX_START_MS, ms_at, time_at
 
 _Unit = Unit
-"""The name under which pickles of 0.1 and 0.3 refer to it."""
+"""The name by which pickles from releases 0.1 and 0.3 refer to `Unit`."""
 
 __all__ = [
     "CHECKPOINT_EVERY",

@@ -1,6 +1,6 @@
-"""Exact conversion between the decimals that people write and the whole units that peers count in.
+"""Exact conversion between decimal amounts and integer ticks or lots.
 
-It is integer arithmetic: it never rounds unless asked to, and ignores the caller's decimal context.
+All arithmetic uses integers. It rounds only on request, and ignores the caller's decimal context.
 """
 
 import re
@@ -20,13 +20,13 @@ from gossipbook.genesis.notation import digits, plain_repr
 MAX_DECIMALS: Final = 18
 
 DecimalLike: TypeAlias = Decimal | str | int
-"""A price or a quantity. Floats are refused, for 0.1 is not exactly one tenth."""
+"""A price or a quantity. Floats are refused, because 0.1 is not exactly one tenth."""
 
 
 _NUMBER: Final = re.compile(r"[+-]?[0-9]+(?:\.[0-9]+)?(?:[eE]([+-]?[0-9]+))?")
 _MAX_TEXT_LENGTH: Final = 128
 _MAX_MAGNITUDE: Final = 64  # 2^63 ticks of the largest size, 2^63, are below 10^38
-_MOST_DECIMALS: Final = 10**_MAX_MAGNITUDE
+_MAX_DENOMINATOR: Final = 10**_MAX_MAGNITUDE
 
 
 class Unit(NamedTuple):
@@ -36,17 +36,17 @@ class Unit(NamedTuple):
     decimals: int
 
     def whole_units(self, value: DecimalLike, what: str, unit: str, symbol: str) -> int:
-        """The value in units. Raises InvalidCommand if it is not a whole number of them."""
+        """Return the value in units. Raises InvalidCommand if it is not a multiple of the unit."""
         count, rest = self._divide(value, what, unit, symbol)
         if rest:
-            raise InvalidCommand(self._off_unit(value, count, what, unit, symbol))
+            raise InvalidCommand(self._not_a_multiple_message(value, count, what, unit, symbol))
         return count
 
     def rounded(
         self, value: DecimalLike | float, what: str, unit: str, symbol: str, *, up: bool
     ) -> Decimal:
-        """The nearest multiple of the unit above or below the value."""
-        exact = self._meant(value) if isinstance(value, float) else value
+        """Round the value up or down to a multiple of the unit."""
+        exact = self._snap_float(value) if isinstance(value, float) else value
         count, rest = self._divide(exact, what, unit, symbol)
         count += up and rest > 0
         if count == 0:
@@ -55,23 +55,25 @@ class Unit(NamedTuple):
             )
         return self.decimal(count)
 
-    def _meant(self, value: float) -> DecimalLike:
-        """The multiple of the unit that a computed float just misses; otherwise the float's digits,
-        so that 0.1 is a tenth."""
+    def _snap_float(self, value: float) -> DecimalLike:
+        """Snap a float to a multiple of the unit if it is within rounding error of one.
+
+        Otherwise return its shortest decimal form, so that 0.1 is exactly one tenth.
+        """
         if isfinite(value):
             scale = int(10**self.decimals)
             numerator, denominator = value.as_integer_ratio()
-            scaled, one = numerator * scale, denominator * self.mantissa
-            count = (2 * scaled + one) // (2 * one)  # the nearest; it is off by missing / one
-            missing = abs(scaled - count * one)
+            scaled, divisor = numerator * scale, denominator * self.mantissa
+            count = (2 * scaled + divisor) // (2 * divisor)  # the nearest; off by error / divisor
+            error = abs(scaled - count * divisor)
             bit, below = ulp(value).as_integer_ratio()
             last_bits = 4 * bit * denominator * scale
-            if count > 0 and (missing * 1_000_000 <= one or missing * below <= last_bits):
+            if count > 0 and (error * 1_000_000 <= divisor or error * below <= last_bits):
                 return self.decimal(count)
         return digits(value)
 
     def _divide(self, value: DecimalLike, what: str, unit: str, symbol: str) -> tuple[int, int]:
-        """The whole units in a positive value, and whether anything is left."""
+        """Divide a positive value by the unit, and return the quotient and the remainder."""
         try:
             numerator, denominator = exact_ratio(value)
         except ValueError as error:
@@ -90,14 +92,16 @@ class Unit(NamedTuple):
         return count, rest
 
     def decimal(self, count: int) -> Decimal:
-        """The value of so many units. Built from text, which no decimal context rounds."""
+        """Return the value of `count` units. It is built from text to avoid context rounding."""
         return Decimal(f"{count * self.mantissa}E-{self.decimals}")
 
     def text(self) -> str:
-        """The size in plain digits, the same for equal sizes."""
+        """Return the size in plain digits, the same for equal sizes."""
         return f"{self.decimal(1):f}"
 
-    def _off_unit(self, value: DecimalLike, below: int, what: str, unit: str, symbol: str) -> str:
+    def _not_a_multiple_message(
+        self, value: DecimalLike, below: int, what: str, unit: str, symbol: str
+    ) -> str:
         nearest = f"{self.decimal(below):f} or " if below else ""
         return (
             f"{what} {shorten(value)} for {symbol} is not a multiple of the {unit} size "
@@ -106,8 +110,10 @@ class Unit(NamedTuple):
 
 
 def plain(value: object) -> object:
-    """The int that a whole number of another type stands for, as tables and arrays hold them;
-    anything else as it is."""
+    """Convert an integer of another type, as found in arrays and data frames, to `int`.
+
+    Any other value is returned unchanged.
+    """
     if not isinstance(value, int | str | Decimal):
         with suppress(TypeError):
             return index(value)  # type: ignore[arg-type]
@@ -115,9 +121,9 @@ def plain(value: object) -> object:
 
 
 def exact_ratio(value: object) -> tuple[int, int]:
-    """Numerator and denominator of an exact number, in lowest terms, both bounded.
+    """Return the numerator and denominator of an exact number, bounded and in lowest terms.
 
-    Raises ValueError with the end of a sentence that begins with the value.
+    Raises ValueError with a message that the caller appends to the value, such as "is too large".
     """
     if isinstance(value, Decimal):
         return _ratio(value)
@@ -139,7 +145,7 @@ def exact_ratio(value: object) -> tuple[int, int]:
 
 
 def _ratio(value: Decimal) -> tuple[int, int]:
-    """As `exact_ratio`, for a Decimal."""
+    """Return `exact_ratio` of a Decimal."""
     if not value.is_finite():
         raise ValueError("is not a finite number; write a number")
     if len(str(value)) > _MAX_TEXT_LENGTH < len(value.as_tuple().digits):
@@ -149,7 +155,7 @@ def _ratio(value: Decimal) -> tuple[int, int]:
         raise ValueError("is too large")
     if magnitude >= -_MAX_MAGNITUDE:
         numerator, denominator = value.as_integer_ratio()
-        if _MOST_DECIMALS % denominator == 0:
+        if _MAX_DENOMINATOR % denominator == 0:
             return numerator, denominator
     raise ValueError("has too many decimals")
 
@@ -174,7 +180,7 @@ def unit_of(value: DecimalLike, what: str) -> Unit:
 
 
 def shorten(value: object) -> str:
-    """The value for a message, however large it is."""
+    """Format a value of any size for an error message, truncating it if necessary."""
     if type(value) is int and value.bit_length() > 256:
         return f"of {value.bit_length()} bits"
     text = digits(value) if isinstance(value, Decimal) else plain_repr(value)

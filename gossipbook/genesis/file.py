@@ -1,7 +1,7 @@
-"""The text of network files.
+"""The network file format.
 
-A network file holds a genesis as text that can be mailed; a reader notices lost and changed lines.
-The names of members are for people, and the id does not depend on them::
+A network file holds a genesis as text that can be sent by email. A checksum detects lost and
+changed lines. Member names are for display only, and do not affect the network id::
 
     gossipbook network 1
     # demo: BTC-USD
@@ -33,14 +33,15 @@ from gossipbook.merkle import hash_bytes
 from gossipbook.util.text import decode_text
 
 FILE_HEADS: Final = "gossipbook network 1", "gossipbook network 2", "gossipbook network 3"
-"""Files of version 2 hold a network that continues another, and those of version 3 begin with a
-market that has funds or hours. A file has the lowest version that fits."""
+"""The header line of each format version. Version 2 adds networks that continue another, and
+version 3 adds initial markets with funds or hours. A file uses the lowest sufficient version.
+"""
 FILE_LINE_WIDTH: Final = 72  # mail programs break lines from 78 characters on
-MAX_FILE_BYTES: Final = 16 << 20  # the largest genesis takes 6 MB here, names for all 7 MB
+MAX_FILE_BYTES: Final = 16 << 20  # the largest genesis takes 6 MB, or 7 MB with member names
 
 
 def read_lines(name: str) -> list[str]:
-    """The lines of a network file; white space around them may have changed on the way."""
+    """Read a network file's non-empty lines, without the whitespace that email may change."""
     try:
         with open(name, "rb") as file:
             data = file.read(MAX_FILE_BYTES)
@@ -50,14 +51,14 @@ def read_lines(name: str) -> list[str]:
             "ask somebody of your network for theirs"
         ) from None
     except OSError as error:
-        raise UsageError(f"no network can be read from {name!r}: {error}") from None
+        raise UsageError(f"cannot read the network file {name!r}: {error}") from None
     lines = []
     with suppress(UsageError):
         lines = [line.strip() for line in decode_text(data).split("\n") if line.strip()]
     if not lines or not lines[0].startswith("gossipbook network "):
         toml = name if name.endswith(".toml") else "MARKETS.toml"
         raise UsageError(
-            f"{name!r} is no network file{but_what(data)}; `gossipbook genesis {toml}` makes one"
+            f"{name!r} is not a network file{but_what(data)}; `gossipbook genesis {toml}` makes one"
         )
     if lines[0] not in FILE_HEADS:
         raise UsageError(
@@ -69,12 +70,12 @@ def read_lines(name: str) -> list[str]:
 
 
 def parse(lines: list[str]) -> tuple[bytes, dict[str, bytes], bytes]:
-    """Network id, named members and encoded genesis. Raises ValueError for damaged lines."""
+    """Return (network id, members by name, encoded genesis). Raises ValueError if corrupt."""
     *body, end = lines
     if not end.startswith("end "):
-        raise ValueError("its end is missing")
+        raise ValueError("its end line is missing")
     if end != f"end {checksum(body)}":
-        raise ValueError("its checksum does not hold")
+        raise ValueError("its checksum does not match")
     network_id = b""
     members: dict[str, bytes] = {}
     genesis_at = body.index("genesis")
@@ -87,12 +88,12 @@ def parse(lines: list[str]) -> tuple[bytes, dict[str, bytes], bytes]:
             case ["member", key, member]:
                 members[member] = bytes.fromhex(key)
             case _:
-                raise ValueError(f"nothing in it may read {line[:40]!r}")
+                raise ValueError(f"unexpected line {line[:40]!r}")
     return network_id, members, b64decode("".join(body[genesis_at + 1 :]), validate=True)
 
 
 def revision_lines(market: Market) -> list[str]:
-    """Comments, so that 0.3 reads the file, too."""
+    """Format a market revision as comment lines, so that release 0.3 can still read the file."""
     sizes = f"{market.tick_size:f} {market.lot_size:f}"
     lines = [f"# revision {market.symbol} {sizes} {market.self_trade}"]
     if market.opens or market.closes:
@@ -103,7 +104,7 @@ def revision_lines(market: Market) -> list[str]:
 
 
 def read_revisions(lines: list[str]) -> list[Market]:
-    """Raises InvalidGenesis."""
+    """Parse the market revisions in a network file's comments. Raises InvalidGenesis."""
     revisions: list[tuple[Market, dict[PeerId | None, Funds]]] = []
     for line in lines[2:]:  # the second line begins with the network's name, which may be anything
         try:
@@ -120,7 +121,7 @@ def read_revisions(lines: list[str]) -> list[Market]:
         except InvalidGenesis:
             raise
         except (ValueError, OverflowError):
-            raise InvalidGenesis(f"the line {line[:40]!r} cannot be read") from None
+            raise InvalidGenesis(f"cannot parse the line {line[:40]!r}") from None
     return [replace(market, funds=funds) if funds else market for market, funds in revisions]
 
 

@@ -11,7 +11,7 @@ from gossipbook.genesis.notation import digits
 from gossipbook.identity import PeerId
 
 MAX_FUNDED_KEYS: Final = 1_300
-"""So many rows fit the one entry in which a witness approves a market."""
+"""The limit that keeps a witness's approval of a market within one entry."""
 
 
 class _Amounts(NamedTuple):

@@ -41,7 +41,7 @@ _put = object.__setattr__
 
 
 class _Omitted(str):
-    """A default argument, as distinct from the same value when it is given."""
+    """A default argument value that can be distinguished from the same value passed explicitly."""
 
     __slots__ = ()
 
@@ -56,15 +56,15 @@ class Market:
     """One market, its units and its terms. Raises InvalidGenesis.
 
     - `tick_size`: prices are multiples of it; 1 by default.
-    - `lot_size`: quantities are multiples of it; 1 by default, so name one, such as "0.0001", if
-      fractions of a coin are traded.
-    - `self_trade`: what happens when an order meets one of the same author: "allow",
+    - `lot_size`: quantities are multiples of it; 1 by default. Set it, for example to "0.0001", to
+      trade fractions of a coin.
+    - `self_trade`: the policy for an order that would match one of the same author: "allow",
       "cancel-resting", "cancel-incoming" or "cancel-both".
-    - `funds`: what each member begins with, or a dict of `Funds` by key, in which None stands for
-      all others. Every peer rejects orders that they do not cover. By default there is no limit.
-      It is kept as a read-only mapping.
-    - `opens`, `closes`: datetimes with a time zone. Orders are rejected before the one and from the
-      other on, and resting orders expire at the close.
+    - `funds`: each member's initial funds, or a dict of `Funds` by key, in which None stands for
+      all other keys. Every peer rejects orders that the funds do not cover. By default there is no
+      limit. It is stored as a read-only mapping.
+    - `opens`, `closes`: datetimes with a time zone. Orders are rejected before `opens` and from
+      `closes` on, and resting orders expire at the close.
 
     Both sizes are given as Decimal, str or int and kept as plain Decimals: "0.010" and "0.01" are
     the same.
@@ -119,7 +119,7 @@ class Market:
 
     def _set_funds(self, funds: object) -> None:
         rows = {} if funds is None else _checked_rows(funds, self.symbol)
-        endowments = {key: self._in_units(of) for key, of in rows.items()}
+        endowments = {key: self._in_units(amounts) for key, amounts in rows.items()}
         exact = {key: self.funds_from_units(*units) for key, units in endowments.items()}
         _put(self, "funds", FundsTable(exact) if exact else None)
         _put(self, "endowments", {key: endowments[key] for key in self.funds or ()})
@@ -162,7 +162,7 @@ class Market:
 
     @property
     def has_terms(self) -> bool:
-        """Whether it has funds or trading hours."""
+        """Whether the market has funds or trading hours."""
         return bool(self.funds or self.opens or self.closes)
 
     @property
@@ -176,7 +176,7 @@ class Market:
         return ms_at(self.closes or EPOCH)
 
     def is_open(self, time: datetime) -> bool:
-        """Return whether its hours let an order in at this time."""
+        """Return whether this time is within the market's trading hours."""
         return (self.opens or time) <= time and (self.closes is None or time < self.closes)
 
     def without_terms(self) -> "Market":
@@ -188,9 +188,9 @@ class Market:
     def amending(self, present: "Market", *, clear: Collection[str] = ()) -> "Market":
         """Return the market that results if witnesses list this one in place of `present`.
 
-        Omitted funds and hours are kept, unless `clear` names them, and so are the funds of keys
-        that are not named. If this market sets or clears terms, omitted sizes and an omitted policy
-        are kept, too. Raises InvalidGenesis if the result is no valid market.
+        Omitted funds and hours are kept unless `clear` lists them, and so are the funds of omitted
+        keys. If this market sets or clears terms, omitted sizes and an omitted policy are kept,
+        too. Raises InvalidGenesis if the result is not a valid market.
         """
         kept = {name: None if name in clear else getattr(present, name) for name in TERMS}
         closes = self.closes or kept["closes"]
@@ -205,7 +205,7 @@ class Market:
         )
 
     def fields(self) -> list[Encodable]:
-        """The values to encode."""
+        """Return the market's fields as they are encoded in a genesis or listing."""
         policy = SELF_TRADE_POLICIES.index(self.self_trade)
         sizes = self._tick.text().encode(), self._lot.text().encode()
         if not self.has_terms:
@@ -215,8 +215,10 @@ class Market:
 
     @staticmethod
     def read(fields: object) -> "Market":
-        """The market with these encoded fields. Raises EncodingError, and InvalidGenesis for values
-        that no market has."""
+        """Build a market from its encoded fields.
+
+        Raises EncodingError if they are malformed, and InvalidGenesis for invalid values.
+        """
         match fields:
             case [bytes(symbol), bytes(tick), bytes(lot), int(policy)] if policy < len(
                 SELF_TRADE_POLICIES
@@ -234,55 +236,58 @@ class Market:
                 opens, closes = [time_at(ms) if ms else None for ms in (opens_ms, closes_ms)]
                 return replace(bare, funds=funds or None, opens=opens, closes=closes)
         raise EncodingError(
-            "a market is an array of symbol, tick, lot, self-trade policy (0 to 3), and if it has "
-            "terms: opens, closes, funds"
+            "a market must be an array of symbol, tick, lot, self-trade policy (0 to 3), and if "
+            "it has terms: opens, closes, funds"
         )
 
     @staticmethod
     def read_strictly(fields: object) -> "Market":
-        """The market with these encoded fields, with sizes in their lowest form. Raises
-        EncodingError for anything else."""
+        """Build a market from its encoded fields. Raises EncodingError unless they are valid and
+        canonical.
+        """
         try:
             market = Market.read(fields)
         except (UsageError, UnicodeDecodeError) as error:
             raise EncodingError(f"not a valid market: {error}") from None
         if market.fields() != fields:
-            raise EncodingError("a market has its sizes in their lowest form, and its funds sorted")
+            raise EncodingError(
+                "non-canonical market: sizes must be in shortest form, funds sorted"
+            )
         return market
 
     def price_to_ticks(self, price: DecimalLike) -> int:
-        """The price in ticks: 1 to 2^63-1. Raises InvalidCommand for any other price."""
+        """Convert a price to ticks. Raises InvalidCommand unless it is 1 to 2^63-1 whole ticks."""
         return self._tick.whole_units(price, "price", "tick", self.symbol)
 
     def quantity_to_lots(self, quantity: DecimalLike) -> int:
-        """The quantity in lots: 1 to 2^63-1. Raises InvalidCommand for any other quantity."""
+        """Convert a quantity to lots. Raises InvalidCommand unless it is 1 to 2^63-1 whole lots."""
         return self._lot.whole_units(quantity, "quantity", "lot", self.symbol)
 
     def round_price(self, price: DecimalLike | float, side: Side) -> Decimal:
-        """The nearest price on a tick that is no worse for this side: down for a buyer, up for a
-        seller.
+        """Round a price to a tick in this side's favour: down for a buyer, up for a seller.
 
-        Takes floats, too, for prices that were computed. A float that misses a tick by its last
-        bits (4 units in the last place) or by a millionth of a tick counts as that tick, so
-        ``0.1 + 0.2`` is 0.30 for both sides. Raises InvalidCommand if that leaves no tick.
+        Floats are accepted, for computed prices. A float within 4 units in the last place, or a
+        millionth of a tick, of a tick counts as that tick, so ``0.1 + 0.2`` is 0.30 for both sides.
+        Raises InvalidCommand if the result is less than one tick.
         """
         return self._tick.rounded(price, "price", "tick", self.symbol, up=side == "sell")
 
     def round_quantity(self, quantity: DecimalLike | float) -> Decimal:
-        """The quantity in whole lots, rounded down. A float counts as the lots that it just misses,
-        as in ``round_price``. Raises InvalidCommand for less than one."""
+        """Round a quantity down to whole lots. Floats have the same tolerance as in
+        ``round_price``. Raises InvalidCommand if the result is less than one lot.
+        """
         return self._lot.rounded(quantity, "quantity", "lot", self.symbol, up=False)
 
     def ticks_to_price(self, ticks: int) -> Decimal:
-        """The price with as many decimals as the tick size has: 6400010 is 64000.10."""
+        """Convert ticks to a price with the tick size's decimals, such as 6400010 to 64000.10."""
         return self._tick.decimal(ticks)
 
     def lots_to_quantity(self, lots: int) -> Decimal:
-        """The quantity with as many decimals as the lot size has."""
+        """Convert lots to a quantity with the lot size's decimals."""
         return self._lot.decimal(lots)
 
     def funds_from_units(self, cash: int, lots: int) -> Funds:
-        """The funds with so many ticks x lots of cash, and so many lots."""
+        """Convert `cash`, in ticks x lots, and `lots` to `Funds`."""
         return Funds(self._lot.decimal(lots), self._cash_unit.decimal(cash))
 
     @property

@@ -40,7 +40,7 @@ from gossipbook.merkle import hash_bytes
 from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 RULES: Final = 3
-"""The version of header, payload grammar, matching and digest that this library has."""
+"""The version of the entry header, payload grammar, matching rules and digest in this library."""
 
 MAX_MARKETS: Final = 1024
 MAX_REVISIONS: Final = 65_536
@@ -56,9 +56,9 @@ QUORUMS: Final[tuple[Quorum, Quorum]] = ("two-thirds", "majority")
 
 
 class Continued(NamedTuple):
-    """The end of another network, with which this one begins.
+    """The final state of the predecessor network, from which a continuation starts.
 
-    The state after seal ``number`` there is checkpoint ``number`` here.
+    The state after the predecessor's seal ``number`` is checkpoint ``number`` of the new network.
     """
 
     networks: tuple[bytes, ...]
@@ -66,18 +66,20 @@ class Continued(NamedTuple):
     number: int
     final_number: int
     final_id: bytes
-    """The latest seal there that the witnesses made final. Later ones covered what was still
-    open."""
+    """The predecessor's last seal that its witnesses finalized. Later seals cover the entries that
+    were still tentative.
+    """
     contents_hash: bytes
     """The hash of the checkpoint's contents."""
     sums_since: int
     sums_digest: bytes
-    """The checkpoint since which trades are counted there, and the digest of what each author
-    traded; the digest is empty if the witnesses have yet to sign it."""
+    """The predecessor's checkpoint from which trade totals are counted, and the digest of the
+    totals by author. The digest is empty if the witnesses have not signed it yet.
+    """
 
 
 class _Revised(NamedTuple):
-    """The origin and the market revisions of a genesis that has some."""
+    """The original genesis and the market revisions of a revised genesis."""
 
     origin: "Genesis"
     revisions: tuple[Market, ...]
@@ -87,24 +89,24 @@ class _Revised(NamedTuple):
 @with_defaults_for_old_pickles(_revised=None)
 @dataclass(frozen=True, slots=True, init=False)
 class Genesis:
-    """A network's definition: peers can talk to each other only if their `network_id` is equal.
+    """A network's definition. Peers can connect only if their `network_id` is equal.
 
-    - `markets`: the markets with which it begins. A peer's `genesis` shows the present ones, under
-      the same `network_id`, after witnesses have listed more (`ListMarket`).
-    - `members`: the keys that may connect and write; None lets anyone do both. A dict such as
-      `{"alice": key}` gives them `names` for people to read, which do not change the network.
+    - `markets`: the initial markets. After witnesses list more (`ListMarket`), a peer's `genesis`
+      shows the current ones under the same `network_id`.
+    - `members`: the keys that may connect and write; None allows any key. A dict such as `{"alice":
+      key}` also gives them display `names`, which do not affect the `network_id`.
     - `start`: no entry may be dated before it. Milliseconds since 1970, or a datetime with a time
       zone (rounded down to a millisecond); None for no limit.
-    - `witnesses`: the members, up to 31, that agree on what is final. By default all members, if
-      there are so few. Without witnesses (`[]`, or an open network that names none) nothing is ever
-      final.
-    - `quorum`: by default more than two thirds of the witnesses decide, so fewer than a third may
-      be away or lie. With "majority" more than half decide: fewer than half may be away, and none
-      may lie. Use that if all witnesses are your own.
-    - `checkpoint_every`: after about so many commands, history is summed up in a checkpoint, and
-      peers forget what is older. Not without witnesses.
-    - `continues`: the network whose last state is the first of this one. `continue_network` sets
-      it.
+    - `witnesses`: the validators, up to 31 members, that finalize trades by consensus. The default
+      is all members if there are at most 31. Without witnesses (`[]`, or an open network that lists
+      none), nothing becomes final.
+    - `quorum`: by default, a quorum is more than two thirds of the witnesses, so fewer than a third
+      may be offline or Byzantine. With "majority", it is more than half: fewer than half may be
+      offline, and none may be Byzantine. Use that if you operate all witnesses yourself.
+    - `checkpoint_every`: the approximate number of commands between checkpoints. Peers prune the
+      history before a checkpoint. Requires witnesses.
+    - `continues`: the network whose last state is the initial state of this one. `continue_network`
+      sets it.
 
     Raises InvalidGenesis.
     """
@@ -179,7 +181,7 @@ class Genesis:
         _put(self, "network_id", hash_bytes(b"gossipbook/1 network", encoded))
 
     def refusal_of(self, market: Market) -> str | None:
-        """Why this network cannot have a market with these funds; None if it can."""
+        """Return the reason why this network cannot list a market with these funds, or None."""
         if self.members is None and any(market.endowments.get(None, ())):
             return (
                 f"funds of {market.symbol}: anybody can make keys for an open network, so funds "
@@ -194,7 +196,7 @@ class Genesis:
 
     @property
     def first_seal(self) -> int:
-        """The seal after which the network begins: 0, or the last of the network before it."""
+        """The seal number at which the network starts: 0, or its predecessor's last seal."""
         return 0 if self.continues is None else self.continues.number
 
     @property
@@ -204,8 +206,9 @@ class Genesis:
 
     @property
     def revisions(self) -> tuple[Market, ...]:
-        """Every revision of every market, oldest first. A signed command names its market by the
-        position here."""
+        """Every revision of every market, oldest first. A signed command identifies its market by
+        an index into this tuple.
+        """
         return self.markets if self._revised is None else self._revised.revisions
 
     @property
@@ -214,49 +217,51 @@ class Genesis:
         return self.revisions[len(self.origin.markets) :]
 
     def revision_of(self, symbol: str) -> int:
-        """The position of a market's latest revision in `revisions`. Raises UnknownMarket."""
+        """Return the index of a market's latest revision in `revisions`. Raises UnknownMarket."""
         position = self.market_index(symbol)
         return position if self._revised is None else self._revised.latest[symbol]
 
     def with_revisions(self, later: Sequence[Market]) -> "Genesis":
-        """The same network, with these `later_revisions`. Raises InvalidGenesis."""
+        """Return the same network, with these `later_revisions`. Raises InvalidGenesis."""
         origin = self.origin
         if not later:
             return origin
-        revisions, made = (*origin.markets, *later), copy(origin)
+        revisions, result = (*origin.markets, *later), copy(origin)
         latest = {market.symbol: number for number, market in enumerate(revisions)}
-        _put(made, "markets", _checked_markets(revisions[number] for number in latest.values()))
-        _put(made, "_positions", {symbol: position for position, symbol in enumerate(latest)})
-        _put(made, "_revised", _Revised(origin, revisions, latest))
-        return made
+        _put(result, "markets", _checked_markets(revisions[number] for number in latest.values()))
+        _put(result, "_positions", {symbol: position for position, symbol in enumerate(latest)})
+        _put(result, "_revised", _Revised(origin, revisions, latest))
+        return result
 
     def lists(self, symbol: str) -> bool:
-        """Whether there is a market with this symbol."""
+        """Return whether there is a market with this symbol."""
         return type(symbol) is str and symbol in self._positions
 
     def changed(self, **fields: Any) -> "Genesis":
-        """A new network with other values in these fields, which begins with the present markets.
-        Members keep their names."""
-        made = replace(self, **fields)
-        return made if made.names else made.named_like(self)
+        """Return a new network with these fields changed, starting with the current markets.
+
+        Members keep their names.
+        """
+        result = replace(self, **fields)
+        return result if result.names else result.named_like(self)
 
     def named_like(self, other: "Genesis") -> "Genesis":
-        """The same network, with the names that its members have in another."""
-        made = copy(self.origin)
-        names = {key: name for key, name in other.names.items() if made.is_member(key)}
-        _put(made, "names", names)
-        return made.with_revisions(self.later_revisions)
+        """Return the same network with the member names of `other`."""
+        result = copy(self.origin)
+        names = {key: name for key, name in other.names.items() if result.is_member(key)}
+        _put(result, "names", names)
+        return result.with_revisions(self.later_revisions)
 
     def follows(self, network_id: bytes) -> bool:
-        """Whether this network continues the one with this id, directly or through others."""
+        """Return whether this network continues the one with this id, directly or indirectly."""
         return self.continues is not None and network_id in self.continues.networks
 
     def market(self, symbol: str) -> Market:
-        """The market with this symbol. Raises UnknownMarket."""
+        """Return the market with this symbol. Raises UnknownMarket."""
         return self.markets[self.market_index(symbol)]
 
     def market_index(self, symbol: str) -> int:
-        """The market's position in `markets`. Raises UnknownMarket."""
+        """Return the market's position in `markets`. Raises UnknownMarket."""
         position = self._positions.get(symbol) if type(symbol) is str else None
         if position is None:
             raise UnknownMarket(
@@ -266,7 +271,7 @@ class Genesis:
         return position
 
     def is_member(self, peer_id: bytes) -> bool:
-        """Whether this key may connect and write; every key may if no members are listed."""
+        """Return whether this key may connect and write; every key may if no members are listed."""
         return self._member_set is None or peer_id in self._member_set
 
     def save(self, path: str | os.PathLike[str], *, replace: bool = False) -> None:
@@ -290,9 +295,9 @@ class Genesis:
             )
         try:
             if replace:
-                beside = Path(f"{os.fspath(path)}.new")
-                beside.write_text(text, encoding="utf-8")
-                os.replace(beside, path)
+                temporary = Path(f"{os.fspath(path)}.new")
+                temporary.write_text(text, encoding="utf-8")
+                os.replace(temporary, path)
             else:
                 with open(path, "x", encoding="utf-8") as file:
                     file.write(text)
@@ -302,14 +307,14 @@ class Genesis:
             ) from None
         except OSError as error:
             raise UsageError(
-                f"no network file can be written to {os.fspath(path)!r}: {error}"
+                f"cannot write the network file {os.fspath(path)!r}: {error}"
             ) from None
 
     @staticmethod
     def load(path: str | os.PathLike[str]) -> "Genesis":
-        """The genesis in a network file, which `save` or `gossipbook genesis` wrote.
+        """Load a network file written by `save` or `gossipbook genesis`.
 
-        Raises UsageError if the file is missing, damaged, of a newer version or of another kind.
+        Raises UsageError if the file is missing, corrupt, of a newer version or of another type.
         """
         name = os.fspath(path)
         lines = read_lines(name)
@@ -317,21 +322,21 @@ class Genesis:
             network_id, members, encoded = parse(lines)
         except ValueError as error:
             raise UsageError(
-                f"the network file {name!r} is damaged: {error}; ask for it again, and send it as "
+                f"the network file {name!r} is corrupt: {error}; ask for it again, sent as "
                 "an attachment"
             ) from None
         try:
             genesis = Genesis.decode(encoded).with_revisions(read_revisions(lines))
-            if members:  # those that were admitted later have no names
+            if members:  # members admitted later have no names
                 genesis = genesis.named_like(Genesis(genesis.name, genesis.origin.markets, members))
         except (EncodingError, UsageError) as error:
             raise UsageError(f"the network in {name!r} is refused: {error}") from None
         if genesis.network_id != network_id or set(members.values()) - set(genesis.members or ()):
-            raise UsageError(f"the id or a member in {name!r} is not that of the network in it")
+            raise UsageError(f"the id or a member in {name!r} does not match the file's genesis")
         return genesis
 
     def encode(self) -> bytes:
-        """The bytes that `decode` reads. Their hash is the `network_id`."""
+        """Return the canonical encoding, whose hash is the `network_id`."""
         markets: list[Encodable] = [market.fields() for market in self.origin.markets]
         members: Sequence[Encodable] = self.members or ()
         continues: list[Encodable] = []
@@ -353,7 +358,7 @@ class Genesis:
 
     @staticmethod
     def decode(data: bytes) -> "Genesis":
-        """The genesis that was encoded. Raises EncodingError for all other bytes."""
+        """Decode the output of `encode`. Raises EncodingError for any other bytes."""
         item: Any = decode(data, max_size=MAX_GENESIS_SIZE_BYTES)
         match item:
             case [
@@ -369,10 +374,12 @@ class Genesis:
             ] if len(continues) <= 1:
                 pass
             case [int(rules), *_] if rules != RULES:
-                raise EncodingError(f"a genesis with rules {rules}; this library has rules {RULES}")
+                raise EncodingError(
+                    f"the genesis has rules {rules}; this library has rules {RULES}"
+                )
             case _:
                 raise EncodingError(
-                    "a genesis is [rules, name, start, markets, members, witnesses, quorum, "
+                    "a genesis must be [rules, name, start, markets, members, witnesses, quorum, "
                     "commands between checkpoints(, what it continues)]"
                 )
         try:
@@ -386,12 +393,14 @@ class Genesis:
                 witnesses=witnesses,
                 quorum=QUORUMS[quorum],
                 checkpoint_every=checkpoint_every,
-                continues=_decoded_end(*continues) if continues else None,
+                continues=_decode_continued(*continues) if continues else None,
             )
         except (UsageError, UnicodeDecodeError) as error:
             raise EncodingError(f"not a valid genesis: {error}") from error
         if genesis.encode() != data:
-            raise EncodingError("a genesis with members out of order or sizes not in lowest form")
+            raise EncodingError(
+                "non-canonical genesis: members out of order, or sizes not in shortest form"
+            )
         return genesis
 
 
@@ -409,7 +418,10 @@ def _check_name(name: str) -> None:
 
 
 def _is_unprintable(point: int) -> bool:
-    """Control characters and lone surrogates; by number, as Unicode tables change."""
+    """Return whether a code point is a control character or a surrogate.
+
+    The ranges are fixed here because Unicode tables change between Python versions.
+    """
     return point < 0x20 or 0x7F <= point < 0xA0 or 0xD800 <= point < 0xE000
 
 
@@ -439,10 +451,10 @@ def _checked_witnesses(
         return ()
     checked = _checked_members(given, "witness")
     assert checked is not None
-    strangers = [key for key in checked if members is not None and key not in members]
-    if strangers:
+    non_members = [key for key in checked if members is not None and key not in members]
+    if non_members:
         raise InvalidGenesis(
-            f"witness {strangers[0].hex()[:16]} is not a member; witnesses are members, too"
+            f"witness {non_members[0].hex()[:16]} is not a member; add it to the members"
         )
     if len(checked) > MAX_WITNESSES:
         raise InvalidGenesis(f"{len(checked)} witnesses; name up to {MAX_WITNESSES}")
@@ -455,7 +467,7 @@ def _checked_members(
     if members is None:
         return None
     if isinstance(members, str | bytes):
-        raise InvalidGenesis(f"one value; put the public key of each {what} into a list")
+        raise InvalidGenesis(f"got a single value; put the public key of each {what} into a list")
     given = list(members)
     for member in given:
         if not is_valid_peer_id(member):
@@ -487,7 +499,7 @@ def _checked_names(members: Mapping[str, bytes]) -> dict[PeerId, str]:
 def _start_ms(start: int | datetime | None) -> int:
     if start is None:
         return 0
-    is_told_in_ms = type(start) is int
+    is_given_in_ms = type(start) is int
     if isinstance(start, datetime):
         if start.utcoffset() is None:
             raise InvalidGenesis(
@@ -501,11 +513,11 @@ def _start_ms(start: int | datetime | None) -> int:
         )
     if not 0 <= start <= MAX_START_MS:
         raise InvalidGenesis(f"start {start} ms is out of range; use 0 to {MAX_START_MS}")
-    if is_told_in_ms and start in _LIKE_SECONDS:  # no error: such a network may run
+    if is_given_in_ms and start in _LIKE_SECONDS:  # only a warning: such a network may exist
         when = f"{time_at(start):%Y-%m-%d}"
         warnings.warn(
-            f"start={start} counts milliseconds, so the network begins on {when}; a new one whose "
-            "start is in seconds wants them times 1,000, or a datetime",
+            f"start={start} is in milliseconds, so the network begins on {when}; if you meant "
+            "seconds, multiply by 1,000 or pass a datetime (this creates a different network)",
             stacklevel=3,
         )
     return start
@@ -514,7 +526,7 @@ def _start_ms(start: int | datetime | None) -> int:
 _LIKE_SECONDS = range(10**9, 10**11)  # from 2001 on, if they were seconds
 
 
-def _decoded_end(item: object) -> Continued:
+def _decode_continued(item: object) -> Continued:
     match item:
         case [
             bytes(ids),
@@ -536,8 +548,8 @@ def _decoded_end(item: object) -> Continued:
             final = final_number, final_id
             return Continued(networks, number, *final, contents_hash, sums_since, sums_digest)
     raise EncodingError(
-        "a genesis continues [network ids, last seal, final seal, its id, hash of the state, since "
-        "when trades are counted, their digest]"
+        "the `continues` field must be [network ids, last seal, final seal, its id, state hash, "
+        "first checkpoint of the trade totals, their digest]"
     )
 
 

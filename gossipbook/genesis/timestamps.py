@@ -8,10 +8,10 @@ EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def time_at(ms: int) -> datetime:
-    """The time so many milliseconds after the beginning of 1970, in UTC."""
+    """Convert milliseconds since 1970 to a UTC datetime."""
     return EPOCH + timedelta(milliseconds=ms)
 
 
 def ms_at(time: datetime) -> int:
-    """The whole milliseconds from the beginning of 1970 to this time."""
+    """Convert a datetime to milliseconds since 1970, rounded down."""
     return (time - EPOCH) // timedelta(milliseconds=1)

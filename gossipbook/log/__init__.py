@@ -1,5 +1,5 @@
-"""The signed, hash-chained logs of all authors, and the order in which their entries are read.
+"""Replicated logs: one signed hash chain per author, and the total order of their entries.
 
-Every result depends on the set of entries only, never on their order of arrival or their senders.
-This package does not look into payloads.
+Every result depends only on the set of entries, never on their arrival order or their senders. This
+package treats payloads as opaque.
 """

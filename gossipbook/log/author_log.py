@@ -1,22 +1,22 @@
-"""One author's log: it connects entries, knows the missing ones, and notices forks.
+"""One author's hash-chained log: links entries, tracks gaps and detects forks (equivocation).
 
-The log admits every valid entry that connects. It never asks a clock, and an entry may come early,
-late or twice. Entries that arrive before their ancestors wait in a small bounded buffer. All
-entries offered here have had their signatures checked.
+The log accepts every valid entry that extends its chain. It never reads a clock, and entries may
+arrive early, late or twice. Entries that arrive before their ancestors wait in a bounded buffer.
+The caller must have verified all signatures.
 
-When evidence shows that the author forked at seq k (`forked_at`), entries from k on do not count::
+If the author is proven to have forked at seq k (`forked_at`), the entries from k on are void::
 
     offered:   0 -- 1 -- 2 -- 3 -- 4          k = 3: entries 3, 3' and 4 are void,
-                          \\-- 3'             0, 1 and 2 count for ever
+                          \\-- 3'             0, 1 and 2 stay valid
 
-An entry at k may still contradict the one before it, which would move the fork to k - 1. So the
-headers seen at k are remembered (two suffice, if they name different ancestors), and k depends on
-what was offered and not on the order.
+An entry at k may also contradict its predecessor, which moves the fork to k - 1. The log therefore
+keeps the headers seen at k (two with different `prev` suffice), so that k depends only on the set
+of entries and not on their arrival order.
 
-In a network with witnesses, sealed entries count even if a fork is proven later, on the branch that
-the seal names. So entries that do not count are kept aside for a while, since a seal may cover
-them. A log that a seal closes ends there. Sealed entries may be dropped: then the log begins later,
-and keeps only the number of the dropped ones and the last one's id and time.
+In a network with witnesses, sealed entries stay valid even if a fork is proven later, on the branch
+that the seal chose. A bounded number of void entries is therefore retained, because a seal may
+still cover them. A seal can also close a log permanently. Sealed entries may be pruned; the log
+then keeps only their count, and the id and timestamp of the last one.
 """
 
 from bisect import bisect_left
@@ -32,27 +32,28 @@ from gossipbook.util.limits import drop_oldest
 
 MAX_WAITING = 2_048
 MAX_WAITING_BYTES = 4_194_304
-"""Limits on the entries kept while their ancestors are fetched (two chunks of a parallel fetch, and
-pushes)."""
+"""Limits on the entries buffered while their ancestors are fetched: enough for two chunks of a
+parallel fetch, plus pushed entries.
+"""
 
 
 class LogBegin(NamedTuple):
-    """The dropped beginning of a log: its length, and its last entry's id and time."""
+    """The pruned prefix of a log: its length, and its last entry's id and timestamp."""
 
     length: int = 0
     head_id: EntryId = NO_ENTRY
     hlc: int = -1
-    """Its effective timestamp."""
+    """The last entry's effective timestamp."""
 
 
 class Offered(NamedTuple):
     """The result of offering an entry or a proof to a log."""
 
-    added: list[Entry]  # these connected now, in order of seq
-    voided: list[Entry]  # these counted before, and no longer do
-    proof: ForkProof | None  # new evidence, of an earlier fork than before
-    duplicate: bool  # nothing in it was new
-    gap: bool  # it waits for its ancestors
+    added: list[Entry]  # newly connected entries, in order of seq
+    voided: list[Entry]  # previously valid entries that are now void
+    proof: ForkProof | None  # set if this proves an earlier fork than was known
+    duplicate: bool  # the offer contained nothing new
+    gap: bool  # the entry's ancestors are missing
 
 
 _DUPLICATE = Offered([], [], None, True, False)
@@ -60,13 +61,13 @@ _WAITING = Offered([], [], None, False, True)
 
 
 class AuthorLog:
-    """The entries of one author that count, without a gap.
+    """The valid entries of one author, without gaps.
 
-    ``entries`` holds those from seq ``first`` on: the others are sealed, and were dropped.
+    ``entries`` starts at seq ``first``. Earlier entries were sealed and have been pruned.
     """
 
     is_closed = False
-    """Whether a seal has ended the log."""
+    """Whether a seal has closed the log."""
 
     def __init__(
         self,
@@ -80,22 +81,23 @@ class AuthorLog:
         self.author = author
         self._begin = begin or LogBegin()
         self.first = self._begin.length
-        """The seq of the first entry that is here, or would be."""
+        """The seq of the first entry that has not been pruned."""
         self.sealed_length = self._begin.length
-        """The number of sealed entries, including the dropped ones."""
+        """The number of sealed entries, including pruned ones."""
         self.entries: list[Entry] = []
         self.proof: ForkProof | None = None
         self._waiting: dict[int, Entry] = {}
         self._waiting_bytes = 0
         self._at_fork: list[SignedHeader] = []  # at seq k, with different prev: at most two
-        self._aside: dict[EntryId, Entry] = {}  # entries that do not count, by id
+        # Void entries by id, retained in case a seal covers them.
+        self._void: dict[EntryId, Entry] = {}
         self._has_witnesses = has_witnesses
         self._network_id = network_id
         self._earliest_hlc = hlc_at(start_ms)
 
     @property
     def length(self) -> int:
-        """The number of entries that count, including the dropped ones."""
+        """The number of valid entries, including pruned ones."""
         return self.first + len(self.entries)
 
     @property
@@ -103,23 +105,25 @@ class AuthorLog:
         return self.entries[-1].id if self.entries else self._begin.head_id
 
     def begin_at(self, length: int) -> LogBegin:
-        """The beginning of the log up to seq ``length``, whose entry is here or is the next."""
+        """Return the summary of the first ``length`` entries. ``length`` must be at least
+        ``first``.
+        """
         if length == self.first:
             return self._begin
         last = self.entries[length - self.first - 1]
         return LogBegin(length, last.id, last.effective_hlc)
 
     def between(self, first: int, end: int) -> list[Entry]:
-        """The entries from seq ``first`` on and below ``end``, as far as they are here."""
+        """Return the available entries with a seq in ``range(first, end)``."""
         return self.entries[max(0, first - self.first) : max(0, end - self.first)]
 
     def uncounted(self) -> list[Entry]:
-        """The entries that are here and do not count, or not yet."""
-        return [*self._aside.values(), *self._waiting.values()]
+        """Return the retained entries that are void or still waiting for their ancestors."""
+        return [*self._void.values(), *self._waiting.values()]
 
     def forget_before(self, length: int) -> None:
-        """Drop the entries below this seq, which must be sealed."""
-        assert length <= self.sealed_length, "only what is sealed may be forgotten"
+        """Prune the entries below seq ``length``, which must all be sealed."""
+        assert length <= self.sealed_length, "only sealed entries may be pruned"
         if length > self.first:
             begin = self.begin_at(length)
             del self.entries[: length - self.first]
@@ -135,46 +139,47 @@ class AuthorLog:
         return len(self._waiting)
 
     def next_missing(self, seq: int) -> int:
-        """The first seq at or after ``seq`` that neither counts nor waits."""
+        """Return the first seq at or after ``seq`` that is neither in the log nor buffered."""
         seq = max(seq, self.length)
         while seq in self._waiting:
             seq += 1
         return seq
 
     def id_at(self, seq: int) -> EntryId | None:
-        """The id of the entry that counts at ``seq``; None beyond the head, and for dropped entries
-        but the last."""
+        """Return the id of the valid entry at ``seq``. Returns None beyond the head, and for all
+        pruned entries except the last.
+        """
         place = seq - self.first
         if 0 <= place < len(self.entries):
             return self.entries[place].id
         return self._begin.head_id if place == -1 and self.first else None
 
     def holds(self, entry: Entry) -> bool:
-        """Whether ``entry`` counts."""
+        """Return whether ``entry`` is the valid entry at its seq."""
         return self.id_at(entry.seq) == entry.id
 
     def length_below(self, hlc: int) -> int:
-        """The number of entries with an effective timestamp below ``hlc``."""
+        """Return the number of entries with an effective timestamp below ``hlc``."""
         entries = self.entries
         if not entries or entries[-1].effective_hlc < hlc:
             return self.length
         return self.first + bisect_left(entries, hlc, key=lambda entry: entry.effective_hlc)
 
     def offer(self, entry: Entry) -> Offered:
-        """Take a verified entry. Raises InvalidEntry if it can never belong to the log."""
-        assert entry.author == self.author, "an entry is offered to its own author's log"
+        """Add a verified entry. Raises InvalidEntry if it can never belong to the log."""
+        assert entry.author == self.author, "the entry belongs to another author's log"
         if self.is_closed:
             return _DUPLICATE
         offered = self._offer(entry)
         if self._has_witnesses and self.proof is not None:
-            self._keep_aside([entry, *offered.voided])
+            self._retain_void([entry, *offered.voided])
         return offered
 
-    def _keep_aside(self, entries: Iterable[Entry]) -> None:
+    def _retain_void(self, entries: Iterable[Entry]) -> None:
         for entry in entries:
             if not self.holds(entry):
-                self._aside[entry.id] = entry
-        drop_oldest(self._aside, MAX_WAITING)
+                self._void[entry.id] = entry
+        drop_oldest(self._void, MAX_WAITING)
 
     def _offer(self, entry: Entry) -> Offered:
         if entry.hlc < self._earliest_hlc:
@@ -183,22 +188,22 @@ class AuthorLog:
             )
         seq = entry.seq
         follows = seq == self.length and entry.prev == self.head_id
-        if follows and self.proof is None and not self._waiting:  # nearly always
+        if follows and self.proof is None and not self._waiting:  # the common case
             self._connect(entry)
             return Offered([entry], [], None, False, False)
-        proof = self._evidence_in(entry)
+        proof = self._find_fork(entry)
         if proof is not None:
             return self.convict(proof)
         if seq < self.length:
             return _DUPLICATE
         if self.proof is not None and seq >= self.proof.seq:
             if seq == self.proof.seq:
-                self._remember(signed_header(entry))
+                self._record_fork_header(signed_header(entry))
             return _DUPLICATE
         if seq > self.length:
             return self._wait(entry)
         if entry.prev != self.head_id:
-            return _DUPLICATE  # it continues another branch than the dropped entry
+            return _DUPLICATE  # it extends a different branch than the last pruned entry
         added = [entry]
         self._connect(entry)
         while self._waiting:
@@ -206,22 +211,24 @@ class AuthorLog:
             if following is None:
                 break
             self._waiting_bytes -= following.size_bytes
-            proof = self._evidence_in(following)
+            proof = self._find_fork(following)
             if proof is not None:
-                convicted = self.convict(proof)
-                voided = {id(void) for void in convicted.voided}
-                return convicted._replace(
+                forked = self.convict(proof)
+                voided = {id(void) for void in forked.voided}
+                return forked._replace(
                     added=[entry for entry in added if id(entry) not in voided],
-                    voided=[void for void in convicted.voided if all(void is not a for a in added)],
+                    voided=[void for void in forked.voided if all(void is not a for a in added)],
                 )
             self._connect(following)
             added.append(following)
         return Offered(added, [], None, False, False)
 
     def convict(self, proof: ForkProof) -> Offered:
-        """Take a checked proof: entries from its fork on stop counting. A later fork than the known
-        one changes nothing."""
-        assert proof.author == self.author, "a proof is about its own author's log"
+        """Apply a verified fork proof, which voids the unsealed entries from its seq on.
+
+        A proof of a later fork than the known one has no effect.
+        """
+        assert proof.author == self.author, "the proof concerns another author's log"
         if self.is_closed:
             return _DUPLICATE
         forked_at = self.forked_at
@@ -234,11 +241,11 @@ class AuthorLog:
             self.proof = proof
             first_void = max(proof.seq, self.sealed_length)
             voided = self._cut(first_void)
-            self._keep_aside(voided if self._has_witnesses else ())
+            self._retain_void(voided if self._has_witnesses else ())
             for seq in [seq for seq in self._waiting if seq >= proof.seq]:
                 self._waiting_bytes -= self._waiting.pop(seq).size_bytes
         for signed in (proof.first, proof.second):
-            self._remember(signed)
+            self._record_fork_header(signed)
         before = self._held(proof.seq - 1)
         for signed in self._at_fork:
             if before is not None and signed.header.prev != before.id:
@@ -250,13 +257,14 @@ class AuthorLog:
     # ---------------------------------------------------------------- seals
 
     def run_to(self, length: int, head_id: EntryId) -> list[Entry] | None:
-        """The entries after the sealed ones, up to the one with this id; None if some are not here.
-        They may stand on another branch than the one that counts."""
+        """Return the unsealed entries of the branch that ends at ``head_id``, or None if some are
+        missing. The branch may differ from the currently valid one.
+        """
         if self.id_at(length - 1) == head_id:
             return self.between(self.sealed_length, length)
         run: list[Entry] = []
         for seq in range(length - 1, self.sealed_length - 1, -1):
-            entry = self._aside.get(head_id)
+            entry = self._void.get(head_id)
             if entry is None and self.id_at(seq) == head_id:
                 entry = self._held(seq)
             if entry is None or entry.seq != seq:
@@ -267,8 +275,10 @@ class AuthorLog:
         return run[::-1] if head_id == before else None
 
     def seal(self, run: Sequence[Entry]) -> tuple[list[Entry], list[Entry]]:
-        """Note that these entries are sealed, and count for good. Returns those that did not count
-        before, and those that no longer do."""
+        """Mark these entries as sealed, which makes them permanently valid.
+
+        Returns the entries that became valid, and those that became void.
+        """
         added: list[Entry] = []
         voided: list[Entry] = []
         for entry in run:
@@ -277,16 +287,18 @@ class AuthorLog:
                 self._connect(entry)
                 added.append(entry)
         self.sealed_length += len(run)
-        self._keep_aside(voided)
+        self._retain_void(voided)
         return added, voided
 
     def close(self, proof: ForkProof | None) -> list[Entry]:
-        """End the log after its sealed entries, for this fork or because the author was removed.
-        Returns the entries that no longer count."""
+        """Close the log after its sealed entries, because of a fork or the author's removal.
+
+        Returns the entries that became void.
+        """
         voided = self._cut(self.sealed_length)
         self.proof, self.is_closed = proof, True
         self._waiting.clear()
-        self._aside.clear()
+        self._void.clear()
         self._waiting_bytes = 0
         return voided
 
@@ -299,8 +311,8 @@ class AuthorLog:
 
     # ---------------------------------------------------------------- evidence
 
-    def _remember(self, signed: SignedHeader) -> None:
-        """Keep a header at seq k, if it names another ancestor than those that are kept."""
+    def _record_fork_header(self, signed: SignedHeader) -> None:
+        """Keep a header at the fork's seq if its ``prev`` differs from those already kept."""
         known = [kept.header.prev for kept in self._at_fork]
         if (
             signed.header.seq == self.forked_at
@@ -309,9 +321,8 @@ class AuthorLog:
         ):
             self._at_fork.append(signed)
 
-    def _evidence_in(self, entry: Entry) -> ForkProof | None:
-        """The proof of the earliest fork that ``entry`` makes together with the entries here, or
-        None."""
+    def _find_fork(self, entry: Entry) -> ForkProof | None:
+        """Return a proof of the earliest fork between ``entry`` and the known entries, or None."""
         seq = entry.seq
         before = self._held(seq - 1)
         if before is not None and before.id != entry.prev:
@@ -336,7 +347,7 @@ class AuthorLog:
 
     def _prove(self, first: SignedHeader, second: SignedHeader) -> ForkProof:
         proof = prove_fork(self._network_id, first, second)
-        assert proof is not None, "two headers were taken for evidence and are none"
+        assert proof is not None, "the two headers do not prove a fork"
         return proof
 
     def _wait(self, entry: Entry) -> Offered:

@@ -1,16 +1,16 @@
-"""Time: hybrid logical timestamps, and a clock corrected by the network's.
+"""Hybrid logical clock (HLC) timestamps, and correction of the wall clock by the peers' clocks.
 
-A timestamp is one integer, ``milliseconds << 16 | counter``. An author stamps each entry later
-than everything it has applied, so an answer never sorts before its question. Three clocks meet
-here, none of which this file reads by itself:
+A timestamp is one integer, ``milliseconds << 16 | counter``. An author stamps each entry later than
+everything it has applied, so timestamps respect causality. This module reads no clock itself. It
+relates three:
 
-- the machine's wall clock, which arrives as an argument;
-- the *local clock*: the wall clock without fresh jumps, plus a correction of at most 60 s;
-- the *logical clock*: the highest timestamp written or applied, never going back.
+- the machine's wall clock, which is passed as an argument;
+- the *local clock*: the wall clock without unconfirmed jumps, plus a correction of at most 60 s;
+- the *logical clock*: the highest timestamp written or applied, which never decreases.
 
-The correction is a vote of the links' clocks and our own. More than half of them overrule our own
-clock: then it follows the median. In a tie, as between two peers, it goes half the way, and half a
-second at most. So two peers a second apart meet in the middle, and one link that is hours off does
+The correction is the median offset of the linked peers' clocks and our own, so a majority overrules
+our clock. In a tie, as between two peers, the clock moves halfway, but by at most half a second.
+Two peers that are a second apart therefore meet in the middle, and one peer that is hours off does
 no harm.
 """
 
@@ -22,36 +22,38 @@ MAX_CORRECTION_US = 60_000_000
 DEFAULT_TOLERANCE_MS = 250
 
 MAX_TIE_US = 500_000
-"""The most by which half of the clocks can move ours: twice the tolerance, which never stops us
-from signing."""
+"""The largest correction in a tie. It is twice the tolerance, which never blocks signing."""
 
 MAX_GAP_US = 2_000_000
-"""Two clocks that differ by more stay more than a second apart, and witnesses cannot agree on the
-time of a seal: the user is told."""
-
-MAX_STEP_US = 2_000_000
-"""A wall clock that moves further than this against the monotonic one has jumped. Programs that
-keep the time (NTP) may step by less, and an entry dated 2 s ahead does not block its key for long.
+"""The clock difference that is reported to the user. Beyond it, two clocks stay more than a second
+apart after correction, and witnesses cannot agree on the time of a seal.
 """
 
-JUMP_PATIENCE_US = 2_000_000
-"""The time in which the links' clocks can confirm a jump: each link is pinged meanwhile. Submits
-wait, so it is well below the 5 s after which they are refused."""
+MAX_STEP_US = 2_000_000
+"""The largest change of the wall clock against the monotonic clock that is not treated as a jump.
+NTP may step by less, and an entry dated 2 s ahead does not block its key for long.
+"""
+
+JUMP_CONFIRMATION_US = 2_000_000
+"""The time allowed for peers to confirm a clock jump; each link is pinged meanwhile. Submits wait
+during it, so it is well below the 5 s after which they are refused.
+"""
 
 REFUTED_JUMP_US = 5_000_000
-"""The additional time that a jump has to last if most links contradict it. They may be as wrong as
-our clock was before it was set; and if they are right, the user should hear of it."""
+"""The additional time that a jump must last if most peers contradict it. They may be as wrong as
+our clock was before it was set. If they are right, the user should be warned.
+"""
 
 
 class Instant(NamedTuple):
-    """The driver's time: timers use ``monotonic_us`` only, entries ``wall_us`` only."""
+    """The driver's current time. Timers use only ``monotonic_us``, and entries only ``wall_us``."""
 
     monotonic_us: int
     wall_us: int
 
 
 def hlc_at(milliseconds: int) -> int:
-    """The first timestamp of a millisecond since 1970."""
+    """Return the first timestamp of a millisecond since 1970."""
     return milliseconds << COUNTER_BITS
 
 
@@ -60,63 +62,68 @@ def hlc_milliseconds(hlc: int) -> int:
 
 
 def hlc_second(hlc: int) -> int:
-    """The whole second since 1970 in which a timestamp lies."""
+    """Return the whole second since 1970 in which a timestamp lies."""
     return (hlc >> COUNTER_BITS) // 1000
 
 
 def middle_offsets_us(link_offsets_us: Iterable[int]) -> tuple[int, int]:
-    """The two middle ones of {0 for ourselves} and the links' offsets, the one nearer to our own
-    clock first. They are equal if the number of clocks is odd."""
+    """Return the two middle values of the links' offsets and our own offset of 0.
+
+    The one closer to 0 comes first. They are equal if the number of clocks is odd.
+    """
     offsets = sorted([0, *link_offsets_us])
     low, high = offsets[(len(offsets) - 1) // 2], offsets[len(offsets) // 2]
     return (low, high) if abs(low) <= abs(high) else (high, low)
 
 
 def median_offset_us(link_offsets_us: Iterable[int]) -> int:
-    """The median over {0 for ourselves} and the links' offsets. Of two middle ones, the mean, but
-    not more than ``MAX_TIE_US`` from the one nearer to our own clock."""
+    """Return the median of the links' offsets and our own offset of 0.
+
+    For an even count, return the mean of the two middle values, but at most ``MAX_TIE_US`` from the
+    one closer to 0.
+    """
     nearer, farther = middle_offsets_us(link_offsets_us)
     return nearer + _bounded((farther - nearer) // 2, MAX_TIE_US)
 
 
-def _bounded(value: int, most: int) -> int:
-    return max(-most, min(most, value))
+def _bounded(value: int, limit: int) -> int:
+    return max(-limit, min(limit, value))
 
 
 class NetworkClock:
-    """The machine's clock, corrected by the links' clocks.
+    """The machine's clock, corrected by the clocks of linked peers.
 
-    If the wall clock jumps, time goes on here as the monotonic clock says, until the wall clock is
-    back or the jump is believed. An entry dated hours ahead would block its key for hours. But no
-    jump can be ignored for good: monotonic clocks stand still while a machine sleeps.
+    If the wall clock jumps, this clock follows the monotonic clock until the wall clock returns or
+    the jump is accepted, because an entry dated hours ahead would block its key for hours. A jump
+    cannot be ignored permanently: monotonic clocks stop while a machine is suspended.
     """
 
     def __init__(self) -> None:
         self.median_us = 0
         """The lead of the median clock over this machine's, in microseconds, unbounded."""
         self.jump_us = 0
-        """The wall clock's jump ahead, negative if it went back; 0 once that is believed."""
+        """The size of an unaccepted wall clock jump, negative if backwards; otherwise 0."""
         self.judge_us = 0
-        """The monotonic time at which to decide whether to believe it."""
+        """The monotonic time at which to decide whether to accept the jump."""
         self.is_in_doubt = False
-        """Whether the links have yet to confirm a jump: nothing is signed meanwhile."""
+        """Whether a jump awaits confirmation by peers. Nothing is signed meanwhile."""
         self._is_linked = False
         self._ahead_us: int | None = None  # the wall clock's lead over the monotonic clock
         self._middle_us = (0, 0)
 
     def look(self, now: Instant) -> None:
-        """Notice whether the wall clock has jumped since the last look."""
+        """Detect whether the wall clock has jumped since the previous call."""
         ahead_us, jump_before_us = now.wall_us - now.monotonic_us, self.jump_us
         self.jump_us = 0 if self._ahead_us is None else ahead_us - self._ahead_us
         if abs(self.jump_us) <= MAX_STEP_US:
             self.believe_jump()
             self._ahead_us = ahead_us
         elif abs(self.jump_us - jump_before_us) > MAX_STEP_US:
-            self.judge_us = now.monotonic_us + JUMP_PATIENCE_US
+            self.judge_us = now.monotonic_us + JUMP_CONFIRMATION_US
             self.is_in_doubt = self._is_linked
 
     def believe_jump(self) -> None:
-        """Follow the wall clock to wherever the next look finds it."""
+        """Accept the jump: the next reading of the wall clock becomes the new reference."""
         self._ahead_us, self.jump_us, self.is_in_doubt = None, 0, False
 
     def update(self, link_offsets_us: Iterable[int]) -> None:
@@ -131,28 +138,32 @@ class NetworkClock:
 
     @property
     def skew_us(self) -> int:
-        """The lead of the links' clocks over this machine's. In a tie between clocks far apart,
-        that of the clocks that disagree with it."""
+        """The lead of the peers' clocks over this machine's. In a tie between distant clocks, it is
+        the lead of the side that disagrees with this machine.
+        """
         nearer_us, farther_us = self._middle_us
         return farther_us if abs(farther_us - nearer_us) > MAX_GAP_US else self.median_us
 
     @property
     def out_of_bounds(self) -> bool:
-        """Whether this machine's clock is further off than the correction may reach."""
+        """Whether this machine's clock is off by more than can be corrected."""
         return self.correction_us != self.skew_us
 
     @property
     def uncorrected_lag_us(self) -> int:
-        """The lag that the local clock keeps after its correction, if more than half of all clocks
-        agree on it; otherwise 0. Entries dated by it would jump the queue."""
+        """The local clock's remaining lag after correction, if a majority of clocks agrees on it;
+        otherwise 0. Entries dated by a lagging clock would gain unfair time priority.
+        """
         return max(0, self._middle_us[0] - MAX_CORRECTION_US)
 
     def local_ms(self, wall_us: int) -> int:
         return (wall_us - self.jump_us + self.correction_us) // 1000
 
     def median_ms(self, wall_us: int) -> int:
-        """The median clock, in milliseconds; in a tie, the latest time that it may be. No entry is
-        signed with a date far ahead of it."""
+        """Return the median clock's time in milliseconds; in a tie, its latest possible value.
+
+        No entry is signed with a timestamp far ahead of this time.
+        """
         return (wall_us - self.jump_us + max(self.median_us, self._middle_us[0])) // 1000
 
 
@@ -167,5 +178,5 @@ class LogicalClock:
             self.high_water = effective_hlc
 
     def next(self, local_ms: int) -> int:
-        """The timestamp for a new entry. Changes nothing: ``observe`` it once it is signed."""
+        """Return the timestamp for a new entry. Call ``observe`` once the entry is signed."""
         return max(hlc_at(local_ms), self.high_water + 1)

@@ -1,15 +1,14 @@
-"""Entries: an author's signed commands, as values and as bytes.
+"""Log entries: an author's signed commands, and their encoding.
 
-An entry is a header, a payload and a signature. The header names the payload by its hash, so the
-header and the signature suffice to prove which payload an author signed, and at which place in its
-log::
+An entry consists of a header, a payload and a signature. The header contains the payload's hash, so
+header and signature suffice to prove which payload an author signed at which position in its log::
 
     header    = [version, author, seq, prev, hlc, kind, payload size, BLAKE3(names || payload)]
     id        = BLAKE3(tag || network id || header)
     signature = Ed25519(author, tag || id)
 
-``names`` are the heads of other logs that the author had read (40 bytes each). In a network with
-witnesses, an entry counts only after those that it names.
+``names`` are the entry's causal dependencies: heads of other logs that the author had read, 40
+bytes each. In a network with witnesses, an entry is applied only after its dependencies.
 
 Whether an entry connects to the ones before it is checked in ``author_log``, its signature in
 ``verification``, its payload in ``book.payload``.
@@ -27,15 +26,16 @@ from gossipbook.identity import Keypair, PeerId, short, verify
 from gossipbook.merkle import hash_bytes
 
 EntryId = NewType("EntryId", bytes)
-"""32 bytes: the hash that names an entry, everywhere."""
+"""The 32-byte hash that identifies an entry."""
 
 MergeKey = tuple[int, PeerId, int]
-"""(effective hlc, author, seq): the place of an entry in the total order."""
+"""(effective hlc, author, seq): an entry's sort key in the total order."""
 
 VERSION = 2
 KIND_COMMANDS = 0
 KIND_APPROVAL = 1
-"""The payload is a change of members or witnesses, which the author approves."""
+"""The kind of an entry whose payload is a change of members or witnesses that the author approves.
+"""
 NO_ENTRY = EntryId(bytes(32))
 """The ``prev`` of an author's first entry, and the head of an empty log."""
 
@@ -46,7 +46,7 @@ MAX_SEQ = (1 << 63) - 1
 MAX_RUN_ENTRIES = 1_024
 MAX_RUN_BYTES = 262_144
 MAX_REMEMBERED_BYTES = 1_048_576
-"""Bytes of runs whose decoded entries are remembered (they take a few times as much)."""
+"""The limit of the decode cache, in encoded bytes. Decoded entries take a few times as much."""
 
 _ID_TAG = b"gossipbook/1 entry"
 _PAYLOAD_TAG = b"gossipbook/1 payload"
@@ -54,13 +54,13 @@ _SIGNATURE_PREFIX = b"gossipbook/1 entry signature\0"
 
 
 Name = tuple[PeerId, int]
-"""The head of a log: its author, and its length."""
+"""A causal dependency on the head of another log: (author, length)."""
 
-_NAME = Struct(">32sQ")
+_DEPENDENCY = Struct(">32sQ")
 
 
 class Header(NamedTuple):
-    """The signed part of an entry: all but the payload, which it names by its hash."""
+    """The signed part of an entry. It includes the payload only by its hash."""
 
     author: PeerId
     seq: int
@@ -75,17 +75,17 @@ class Header(NamedTuple):
 
     @classmethod
     def decode(cls, data: bytes) -> "Header":
-        """The header in ``data``. Raises EncodingError or InvalidEntry."""
+        """Decode a header. Raises EncodingError or InvalidEntry."""
         fields: Any = decode(data, max_size=MAX_HEADER_BYTES)
         match fields:
             case [int(version), bytes(), int(), bytes(), int(), int(), int(), bytes()]:
                 header = cls(*fields[1:])
             case _:
-                raise InvalidEntry("a header is an array of eight fields; this one is not")
+                raise InvalidEntry("malformed header: expected an array of eight fields")
         if version != VERSION:
             raise InvalidEntry(f"header version {version}; this library reads version {VERSION}")
         if not len(header.author) == len(header.prev) == len(header.payload_hash) == 32:
-            raise InvalidEntry("author, prev and payload hash of a header are 32 bytes each")
+            raise InvalidEntry("author, prev and payload hash of a header must be 32 bytes each")
         _check_fields(header.author, header.seq, header.prev, header.kind, header.payload_size)
         return header
 
@@ -96,9 +96,8 @@ class Header(NamedTuple):
 class Entry:
     """One signed entry.
 
-    Immutable, except for the last three fields. They depend on the id alone (which commits to the
-    whole chain before the entry) and are filled in later, so peers in one process can share the
-    object.
+    Immutable, except for the last three fields, which are computed later. They depend only on the
+    id, which commits to the whole preceding chain, so peers in one process can share the object.
     """
 
     __slots__ = (
@@ -147,11 +146,11 @@ class Entry:
         return f"<Entry {short(self.author)}:{self.seq} {self.id.hex()[:8]}>"
 
     def changed(self, **fields: Any) -> "Entry":
-        """A copy with other values in these fields, and with nothing worked out yet."""
-        made = copy(self)
+        """Return a copy with these fields changed, and with the computed fields reset."""
+        result = copy(self)
         for name, value in {"merge_key": None, "decoded": None, "client_ids": (), **fields}.items():
-            setattr(made, name, value)
-        return made
+            setattr(result, name, value)
+        return result
 
     @property
     def header(self) -> Header:
@@ -166,7 +165,7 @@ class Entry:
 
     @property
     def effective_hlc(self) -> int:
-        """The timestamp that counts, known once the entry has connected to its log."""
+        """The timestamp used for ordering, available once the entry is connected to its log."""
         assert self.merge_key is not None, f"{self!r} has not connected to its log yet"
         return self.merge_key[0]
 
@@ -187,7 +186,7 @@ def sign_entry(
     names: tuple[Name, ...] = (),
     kind: int = KIND_COMMANDS,
 ) -> Entry:
-    """A new entry by ``keypair``. The caller must use each ``seq`` only once."""
+    """Create and sign an entry. The caller must use each ``seq`` only once."""
     packed = pack_names(names)
     entry_id = _entry_id(network_id, keypair.peer_id, seq, prev, hlc, kind, packed, payload)
     return Entry(
@@ -214,10 +213,9 @@ def restore_entry(
     payload: object,
     signature: object,
 ) -> Entry:
-    """An entry from its parts, as a store or a run of entries has them; its signature is not
-    checked.
+    """Build an entry from its stored or received fields, without verifying the signature.
 
-    Raises InvalidEntry if the parts cannot be an entry.
+    Raises InvalidEntry if a field is invalid.
     """
     if not (
         isinstance(hlc, int)
@@ -228,7 +226,7 @@ def restore_entry(
         and isinstance(signature, bytes)
         and len(signature) == 64
     ):
-        raise InvalidEntry(f"entry {short(author)}:{seq} has parts of a wrong kind or size")
+        raise InvalidEntry(f"entry {short(author)}:{seq} has a field of the wrong type or size")
     _check_fields(author, seq, prev, kind, len(payload))
     return Entry(
         author=author,
@@ -244,25 +242,25 @@ def restore_entry(
 
 
 def signature_is_good(author: PeerId, entry_id: EntryId, signature: bytes) -> bool:
-    """Whether ``author`` signed the entry or header named ``entry_id``. Takes about 60 us."""
+    """Return whether ``author`` signed the entry with this id. Takes about 60 us."""
     return verify(author, _SIGNATURE_PREFIX + entry_id, signature)
 
 
 @dataclass(frozen=True, slots=True)
 class SignedHeader:
-    """A header with its signature: enough to prove that an author signed a payload, without that
-    payload."""
+    """A header with its signature. It proves that an author signed a payload, without including the
+    payload.
+    """
 
     header: Header
     signature: bytes
 
     def check(self, network_id: bytes) -> EntryId:
-        """The id of the header. Raises BadSignature if the author did not sign it."""
+        """Verify the signature, and return the entry's id. Raises BadSignature."""
         entry_id = self.header.id(network_id)
         if not signature_is_good(self.header.author, entry_id, self.signature):
             raise BadSignature(
-                f"the signature on {short(self.header.author)}:{self.header.seq} "
-                "is not its author's"
+                f"the signature of entry {short(self.header.author)}:{self.header.seq} is invalid"
             )
         return entry_id
 
@@ -272,7 +270,7 @@ def signed_header(entry: Entry) -> SignedHeader:
 
 
 def encode_run(entries: Sequence[Entry]) -> bytes:
-    """Consecutive entries of one author as bytes, with author, first seq and first prev only once::
+    """Encode a run (consecutive entries of one author), with the shared fields only once::
 
     [author, first seq, first prev, hlc, kind, names, payload, signature, hlc, kind, ...]
     """
@@ -287,9 +285,11 @@ def encode_run(entries: Sequence[Entry]) -> bytes:
 def _decode_run(data: bytes, network_id: bytes) -> tuple[Entry, ...]:
     fields = decode(data, max_size=MAX_RUN_BYTES)
     if not isinstance(fields, list) or len(fields) < 8 or (len(fields) - 3) % 5:
-        raise InvalidEntry("a run of entries is [author, seq, prev] and five fields an entry")
+        raise InvalidEntry(
+            "a run of entries must be [author, seq, prev] plus five fields per entry"
+        )
     if len(fields) > 3 + 5 * MAX_RUN_ENTRIES:
-        raise InvalidEntry(f"a run holds at most {MAX_RUN_ENTRIES} entries")
+        raise InvalidEntry(f"a run may hold at most {MAX_RUN_ENTRIES} entries")
     author, seq, prev = fields[:3]
     if not (
         isinstance(author, bytes)
@@ -298,7 +298,7 @@ def _decode_run(data: bytes, network_id: bytes) -> tuple[Entry, ...]:
         and len(author) == 32
         and len(prev) == 32
     ):
-        raise InvalidEntry("a run starts with a 32-byte author, a seq and a 32-byte prev")
+        raise InvalidEntry("a run must start with a 32-byte author, a seq and a 32-byte prev")
     entries = []
     for at in range(3, len(fields), 5):
         entry = restore_entry(network_id, PeerId(author), seq, EntryId(prev), *fields[at : at + 5])
@@ -309,54 +309,58 @@ def _decode_run(data: bytes, network_id: bytes) -> tuple[Entry, ...]:
 
 
 class _RunDecoder:
-    """``decode_run``, with a cache bounded in bytes, since remote peers choose what is decoded."""
+    """A caching run decoder. The cache is bounded in bytes, because peers control the input."""
 
     def __init__(self) -> None:
         self.__wrapped__ = _decode_run
-        self._known: dict[tuple[bytes, bytes], tuple[Entry, ...]] = {}
-        self.remembered_bytes = 0
+        self._cache: dict[tuple[bytes, bytes], tuple[Entry, ...]] = {}
+        self.cached_bytes = 0
 
     def __call__(self, data: bytes, network_id: bytes) -> tuple[Entry, ...]:
-        """The entries of a run, ids and chain worked out, signatures not checked.
+        """Decode a run, and compute its entry ids and chain. Signatures are not verified.
 
         A pure function of its arguments, with a cache, so that peers in one process decode a run
         once. Raises EncodingError or InvalidEntry.
         """
         key = (data, network_id)
-        entries = self._known.pop(key, None)
+        entries = self._cache.pop(key, None)
         if entries is None:
             entries = _decode_run(data, network_id)
-            self.remembered_bytes += len(data)
-        self._known[key] = entries  # in the order of use, for the eviction below
-        while self.remembered_bytes > MAX_REMEMBERED_BYTES:
-            oldest, _ = next(iter(self._known))
-            self.remembered_bytes -= len(oldest)
-            del self._known[next(iter(self._known))]
+            self.cached_bytes += len(data)
+        self._cache[key] = entries  # in the order of use, for the eviction below
+        while self.cached_bytes > MAX_REMEMBERED_BYTES:
+            oldest, _ = next(iter(self._cache))
+            self.cached_bytes -= len(oldest)
+            del self._cache[next(iter(self._cache))]
         return entries
 
     def cache_clear(self) -> None:
-        self._known.clear()
-        self.remembered_bytes = 0
+        self._cache.clear()
+        self.cached_bytes = 0
 
 
 decode_run = _RunDecoder()
 
 
 def pack_names(names: Iterable[Name]) -> bytes:
-    """40 bytes a name."""
-    return b"".join([_NAME.pack(*name) for name in names])
+    """Encode causal dependencies, 40 bytes each."""
+    return b"".join([_DEPENDENCY.pack(*name) for name in names])
 
 
 def unpack_names(data: bytes, author: PeerId) -> tuple[Name, ...]:
-    """The names in an entry of this author. Raises InvalidEntry."""
+    """Decode the causal dependencies of an entry by ``author``. Raises InvalidEntry."""
     if not data:
         return ()
-    if len(data) % _NAME.size or len(data) > MAX_NAMES * _NAME.size:
-        raise InvalidEntry(f"up to {MAX_NAMES} names take {_NAME.size} bytes each")
-    names = tuple((PeerId(named), length) for named, length in _NAME.iter_unpack(data))
-    authors = [named for named, _ in names]
+    if len(data) % _DEPENDENCY.size or len(data) > MAX_NAMES * _DEPENDENCY.size:
+        raise InvalidEntry(
+            f"an entry may have up to {MAX_NAMES} dependencies of {_DEPENDENCY.size} bytes each"
+        )
+    names = tuple((PeerId(other), length) for other, length in _DEPENDENCY.iter_unpack(data))
+    authors = [other for other, _ in names]
     if authors != sorted(set(authors)) or author in authors or not all(n for _, n in names):
-        raise InvalidEntry("an entry names the heads of other logs, sorted, each once")
+        raise InvalidEntry(
+            "dependencies must be non-empty logs of other authors, sorted and unique"
+        )
     return names
 
 
@@ -379,11 +383,11 @@ def _check_fields(author: bytes, seq: int, prev: bytes, kind: int, payload_size:
     if seq > MAX_SEQ:
         problem = f" has a seq beyond {MAX_SEQ}"
     elif kind not in (KIND_COMMANDS, KIND_APPROVAL):
-        problem = f" is of kind {kind}; these rules know only kinds 0 and 1"
+        problem = f" has unknown kind {kind}; expected 0 or 1"
     elif payload_size > MAX_PAYLOAD_BYTES:
         problem = f" has a payload of {payload_size} bytes; at most {MAX_PAYLOAD_BYTES}"
     elif (seq == 0) != (prev == NO_ENTRY):
-        problem = ": seq 0, and only seq 0, has 32 zero bytes as its prev"
+        problem = ": prev must be all zeros if and only if seq is 0"
     else:
         return
     raise InvalidEntry(f"entry {short(author)}:{seq}{problem}")

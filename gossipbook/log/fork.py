@@ -1,6 +1,6 @@
-"""Equivocation: the proof that an author forked its log, and from which seq on.
+"""Fork proofs: evidence that an author equivocated, and at which seq.
 
-Evidence is two correctly signed headers of one author that no single log can hold::
+A proof is two validly signed headers of one author that cannot belong to the same log::
 
     same seq, different ids            o---o---A          the fork is at that seq
                                             \\--A'
@@ -8,9 +8,9 @@ Evidence is two correctly signed headers of one author that no single log can ho
     one's prev is not the earlier           \\--(?)--B     the fork is at s
     one's id
 
-Nothing else matters, neither timestamps nor ancestors nor payloads. So every peer judges a pair of
-headers alike, and a proof of a few hundred bytes convinces any peer. ``forked_at`` of an author is
-the least seq with evidence; its entries below that count, and the others do not.
+Timestamps, earlier ancestors and payloads are irrelevant. Every peer therefore evaluates a pair of
+headers in the same way, and a proof takes only a few hundred bytes. An author's ``forked_at`` is
+the lowest seq with a proof. Its entries below that seq are valid, and the others are void.
 """
 
 from dataclasses import dataclass
@@ -24,7 +24,7 @@ MAX_PROOF_BYTES = 640
 
 
 def fork_seq(network_id: bytes, first: Header, second: Header) -> int | None:
-    """The seq at which two headers show their author's log forked; None if they show nothing."""
+    """Return the seq at which two headers prove a fork, or None if they do not conflict."""
     if first.author != second.author:
         return None
     if first.seq == second.seq:
@@ -54,20 +54,20 @@ class ForkProof:
 
     @classmethod
     def decode(cls, data: bytes, network_id: bytes) -> "ForkProof":
-        """The proof in ``data``, with its headers compared but no signature checked: ``check`` does
-        that, if the proof is news.
+        """Decode a proof and compare its headers. The signatures are not verified: call ``check``
+        if the proof is new.
 
-        Raises EncodingError or InvalidEntry (the headers are no evidence).
+        Raises EncodingError, or InvalidEntry if the headers do not prove a fork.
         """
         match decode(data, max_size=MAX_PROOF_BYTES):
             case [bytes(h1), bytes(s1), bytes(h2), bytes(s2)]:
                 first = SignedHeader(Header.decode(h1), s1)
                 second = SignedHeader(Header.decode(h2), s2)
             case _:
-                raise InvalidEntry("a fork proof is two headers, each with its signature")
+                raise InvalidEntry("a fork proof must be two headers, each with its signature")
         proof = prove_fork(network_id, first, second)
         if proof is None:
-            raise InvalidEntry("these two headers can stand in one log: they prove no fork")
+            raise InvalidEntry("invalid fork proof: the two headers do not conflict")
         return proof
 
     def check(self, network_id: bytes) -> None:
@@ -77,7 +77,7 @@ class ForkProof:
 
 
 def prove_fork(network_id: bytes, first: SignedHeader, second: SignedHeader) -> ForkProof | None:
-    """The proof that two signed headers make, or None. The signatures must have been checked."""
+    """Return a proof if two headers conflict, else None. The caller verifies the signatures."""
     seq = fork_seq(network_id, first.header, second.header)
     if seq is None:
         return None

@@ -1,9 +1,9 @@
-"""The frontier: the entries that a peer holds, in 80 bytes an author, and one hash over all of
-them.
+"""The frontier: a version vector with head hashes, which summarizes the entries that a peer has.
 
-The frontier maps each author to the length and head id of its log, and to `forked_at`, the seq at
-which it is proven to have forked, if it is. Logs are hash chains, so equal frontiers mean equal
-sets of entries; because the frontier is a Merkle tree, 32 bytes compare two of them.
+It maps each author to the length and head id of its log, and to `forked_at`, the seq of a proven
+fork if there is one. That takes 80 bytes per author. Logs are hash chains, so equal frontiers mean
+equal sets of entries. The frontier is a Merkle tree, so two frontiers are compared by their 32-byte
+roots.
 """
 
 from collections.abc import Iterable, Iterator
@@ -22,9 +22,9 @@ _RECORD = Struct(">32sQ32sQ")
 HEAD_BYTES = _RECORD.size
 
 PARTS = 256
-"""Authors whose ids begin with the same byte are a part of the frontier, with that number."""
+"""The number of frontier partitions. The first byte of an author's id selects its partition."""
 ALL_PARTS = (1 << PARTS) - 1
-"""Some parts are a number whose bits stand for them."""
+"""The bitmask that selects all partitions."""
 
 
 class Head(NamedTuple):
@@ -36,7 +36,7 @@ class Head(NamedTuple):
     forked_at: int | None = None
 
     def pack(self) -> bytes:
-        """80 bytes, big endian, in the order of the fields; all ones if no fork is known."""
+        """Encode the fields in 80 bytes, big-endian. No fork is encoded as all ones."""
         fork = _NO_FORK if self.forked_at is None else self.forked_at
         return _RECORD.pack(self.author, self.length, self.head_id, fork)
 
@@ -50,19 +50,19 @@ def pack_heads(heads: Iterable[Head]) -> bytes:
 
 
 def unpack_heads(data: bytes) -> Iterator[Head]:
-    """The heads in ``data``. Raises ProtocolViolation for an impossible length or field."""
+    """Decode log heads. Raises ProtocolViolation for an invalid size or field."""
     try:
         records = _RECORD.iter_unpack(data)
     except StructError:
         raise ProtocolViolation(
-            f"{len(data)} bytes of heads; each takes {HEAD_BYTES} bytes"
+            f"log heads have {len(data)} bytes; expected a multiple of {HEAD_BYTES}"
         ) from None
     for author, length, head_id, seq in records:
         fork = None if seq == _NO_FORK else seq
         if length >= 1 << 63 or (length == 0) != (head_id == NO_ENTRY):
-            raise ProtocolViolation(f"no log has length {length} and head {head_id.hex()[:8]}")
+            raise ProtocolViolation(f"invalid log head: length {length}, id {head_id.hex()[:8]}")
         if fork is not None and fork >= 1 << 63:
-            raise ProtocolViolation(f"no log forks at {fork}")
+            raise ProtocolViolation(f"invalid log head: fork seq {fork} exceeds 2^63-1")
         yield Head(PeerId(author), length, EntryId(head_id), fork)
 
 
@@ -88,7 +88,7 @@ class Frontier:
         return self._heads.get(author) or Head(author, 0, NO_ENTRY)
 
     def heads(self, parts: int = ALL_PARTS) -> list[Head]:
-        """All heads, or those of some parts, sorted by author."""
+        """Return the heads in the partitions that the bitmask selects, sorted by author."""
         if parts == ALL_PARTS:
             return sorted(self._heads.values())
         tree = self.tree()
@@ -107,12 +107,12 @@ class Frontier:
         return self.tree().root()
 
     def part_root(self, part: int) -> bytes:
-        """The hash over the heads of one part."""
+        """Return the Merkle root of the heads in one partition."""
         return self.tree().subtree_root(bytes(divmod(part, 16)))
 
 
 def set_leaf(tree: MerkleTree, head: Head) -> None:
-    """Write a head into a tree over heads."""
+    """Set or delete a head's leaf in a Merkle tree of heads."""
     if head.is_empty:
         tree.delete(head.author)
     else:

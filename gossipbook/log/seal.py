@@ -1,9 +1,9 @@
-"""Seals, each of which makes the next piece of history final, and the witnesses' votes for them.
+"""Seals (finalized blocks of log heads), witness votes and quorum certificates.
 
-A seal names, for each log that grew, its new length and head. So the seal tells which entries it
-covers, and on which branch of a forked log. Seals form a chain. A seal is final once a quorum of
-the witnesses has voted ``FINAL`` for it, and with it every trade of the orders that it covers;
-``consensus/voting.py`` has the rules of voting.
+A seal lists the new length and head of each log that grew. This determines which entries it covers,
+and which branch of a forked log. Seals form a hash chain. A seal, and every trade of the orders
+that it covers, is final once a quorum of witnesses has voted ``FINAL`` for it. The voting rules are
+in ``consensus/voting.py``.
 
     id        = BLAKE3(tag || network id || seal)
     signature = Ed25519(witness, tag || network id || number, view, kind, value)
@@ -24,7 +24,7 @@ from gossipbook.log.entry import EntryId
 from gossipbook.merkle import hash_bytes
 
 SealId = NewType("SealId", bytes)
-"""32 bytes: the hash that names a seal."""
+"""The 32-byte hash that identifies a seal."""
 
 NO_SEAL = SealId(bytes(32))
 """The parent of the first seal, and the value of a vote to skip."""
@@ -33,7 +33,7 @@ ACCEPT, FINAL, SKIP, STATE = range(4)
 """Kinds of votes; ``STATE`` is for the hash of the state after a seal (a checkpoint)."""
 
 MAX_BACKDATING_MS: Final = 2_000
-"""The most by which a command's time may lie before its seal's."""
+"""The maximum time by which a command's effective time may precede its seal's time."""
 
 LEVEL: Final = 1
 """The level of replicated state that an upgrade seal activates. 0.3 has level 0. Level 1 adds the
@@ -46,13 +46,13 @@ MAX_SEAL_BYTES: Final = 131_072
 _SEAL_TAG = b"gossipbook/1 seal"
 _VOTE_PREFIX = b"gossipbook/1 vote\0"
 _LOG = Struct(">32sQ32s")
-_QUESTION = Struct(">QIB32s")
+_VOTE_BODY = Struct(">QIB32s")
 _VOTE = Struct(">QIB32s32s64s")
 VOTE_BYTES = _VOTE.size
 
 
 class SealedLog(NamedTuple):
-    """The length and head that a seal gives to one log."""
+    """The length and head of one log as of a seal."""
 
     author: PeerId
     length: int
@@ -61,8 +61,11 @@ class SealedLog(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Seal:
-    """The entries that become final together. ``time_ms`` is by its leader's clock. ``proofs`` are
-    encoded fork proofs: the logs of these authors end with this seal."""
+    """A block of entries that become final together.
+
+    ``time_ms`` comes from the leader's clock. ``proofs`` are encoded fork proofs; this seal closes
+    the logs of their authors.
+    """
 
     number: int
     parent: SealId
@@ -73,9 +76,9 @@ class Seal:
 
     @property
     def not_before_ms(self) -> int:
-        """The earliest time at which its commands count as given, which matters for orders that
-        expire. So an order that expired long ago trades with no late command, however early that is
-        dated."""
+        """The earliest effective time of the sealed commands. It prevents a late, backdated command
+        from trading with an order that expired long ago.
+        """
         return max(0, self.time_ms - MAX_BACKDATING_MS)
 
     def encode(self) -> bytes:
@@ -90,14 +93,14 @@ class Seal:
         logs: Iterable[SealedLog],
         proofs: Iterable[bytes] = (),
     ) -> "Seal":
-        """A seal with its id; logs and proofs are sorted here."""
+        """Create a seal and compute its id. Logs and proofs are sorted here."""
         logs, proofs = tuple(sorted(logs)), tuple(sorted(proofs))
         data = _encode(number, parent, time_ms, logs, proofs)
         return Seal(number, parent, time_ms, logs, proofs, _id_of(network_id, data))
 
     @staticmethod
     def decode(data: bytes, network_id: bytes) -> "Seal":
-        """The seal in ``data``. Raises EncodingError or ProtocolViolation."""
+        """Decode a seal. Raises EncodingError or ProtocolViolation."""
         fields: Any = decode(data, max_size=MAX_SEAL_BYTES)
         upgrade = None
         match fields:
@@ -107,35 +110,39 @@ class Seal:
             case [int(number), bytes(parent), int(time_ms), bytes(packed), *proofs]:
                 pass
             case _:
-                raise ProtocolViolation("a seal is [number, parent, time, logs, proofs...]")
+                raise ProtocolViolation("a seal must be [number, parent, time, logs, proofs...]")
         if number < 1 or len(parent) != 32 or not all(type(proof) is bytes for proof in proofs):
             raise ProtocolViolation(
-                "a seal has a number from 1, a 32-byte parent, and byte strings"
+                "a seal needs a positive number, a 32-byte parent, and byte strings as proofs"
             )
         try:
             logs = tuple(SealedLog(*log) for log in _LOG.iter_unpack(packed))
         except StructError:
-            raise ProtocolViolation("the logs of a seal take 72 bytes each") from None
+            raise ProtocolViolation("the logs of a seal must take 72 bytes each") from None
         authors = [log.author for log in logs]
         if authors != sorted(set(authors)) or list(proofs) != sorted(set(proofs)):
-            raise ProtocolViolation("logs and proofs of a seal are sorted, each once")
+            raise ProtocolViolation("the logs and proofs of a seal must be sorted and unique")
         if len(logs) > MAX_LOGS or len(proofs) > MAX_PROOFS:
-            raise ProtocolViolation(f"a seal names up to {MAX_LOGS} logs and {MAX_PROOFS} proofs")
+            raise ProtocolViolation(
+                f"a seal may have up to {MAX_LOGS} logs and {MAX_PROOFS} proofs"
+            )
         seal = Seal(number, SealId(parent), time_ms, logs, tuple(proofs), _id_of(network_id, data))
         if upgrade is None:
             return seal
         if len(upgrade[1]) != 32:
-            raise ProtocolViolation("an upgrade seal ends with [level, since, a 32-byte digest]")
+            raise ProtocolViolation(
+                "an upgrade seal must end with [level, since, a 32-byte digest]"
+            )
         return UpgradeSeal.of(seal, network_id, *upgrade)
 
 
 @dataclass(frozen=True, slots=True)
 class UpgradeSeal(Seal):
-    """A seal that also activates ``LEVEL``. 0.3 cannot decode it, and so stops finalizing here.
+    """A seal that also activates ``LEVEL``. Release 0.3 cannot decode it, and stops finalizing.
 
-    It names the positions at the latest checkpoint before it, which later checkpoints build on:
-    their digest, and the checkpoint since which they count. It is a subclass because user-written
-    stores pickle seals.
+    It identifies the trade totals at the preceding checkpoint, on which later checkpoints build:
+    their digest, and the checkpoint from which they are counted. It is a subclass because
+    user-written stores pickle seals.
     """
 
     sums_since: int
@@ -149,8 +156,8 @@ class UpgradeSeal(Seal):
     def of(seal: Seal, network_id: bytes, sums_since: int, sums_digest: bytes) -> "UpgradeSeal":
         """Return the upgrade seal that covers the same as ``seal``."""
         covers = seal.number, seal.parent, seal.time_ms, seal.logs, seal.proofs
-        unnamed = UpgradeSeal(*covers, NO_SEAL, sums_since, sums_digest)
-        return replace(unnamed, id=_id_of(network_id, unnamed.encode()))
+        without_id = UpgradeSeal(*covers, NO_SEAL, sums_since, sums_digest)
+        return replace(without_id, id=_id_of(network_id, without_id.encode()))
 
 
 def _encode(
@@ -180,90 +187,98 @@ class Vote(NamedTuple):
         return self._replace(signature=keypair.sign(self._message(network_id)))
 
     def is_good(self, network_id: bytes) -> bool:
-        """Whether the witness signed it. Takes about 60 us."""
+        """Return whether the witness's signature is valid. Takes about 60 us."""
         return _verify(self.witness, self._message(network_id), self.signature)
 
     def _message(self, network_id: bytes) -> bytes:
-        return _VOTE_PREFIX + network_id + _QUESTION.pack(*self[:4])
+        return _VOTE_PREFIX + network_id + _VOTE_BODY.pack(*self[:4])
 
 
 @lru_cache(maxsize=4_096)
 def _verify(witness: PeerId, message: bytes, signature: bytes) -> bool:
-    """Cached, since a vote comes again in certificates, and at other peers of the process."""
+    """Verify a signature, with a cache: votes recur in certificates and at in-process peers."""
     return verify(witness, message, signature)
 
 
 def pack_votes(votes: Iterable[Vote]) -> bytes:
-    """``VOTE_BYTES`` (141) a vote."""
+    """Encode votes, ``VOTE_BYTES`` (141) each."""
     return b"".join([_VOTE.pack(*vote) for vote in votes])
 
 
 def unpack_votes(data: bytes) -> tuple[Vote, ...]:
-    """The votes in ``data``. Raises ProtocolViolation for an impossible vote."""
+    """Decode votes. Raises ProtocolViolation for a malformed vote."""
     try:
         votes = tuple(Vote(*fields) for fields in _VOTE.iter_unpack(data))
     except StructError:
-        raise ProtocolViolation(f"votes take {VOTE_BYTES} bytes each") from None
+        raise ProtocolViolation(f"votes must take {VOTE_BYTES} bytes each") from None
     for vote in votes:
         if vote.number < 1 or vote.kind > STATE or (vote.kind == SKIP) != (vote.value == NO_SEAL):
             raise ProtocolViolation(
-                "a vote accepts a seal, finds it final, skips a view, or names a state"
+                "invalid vote: needs a positive number, a known kind, and a value unless it is SKIP"
             )
     return votes
 
 
 class FinalSeal(NamedTuple):
-    """A seal with its certificate: votes of a quorum that find it final."""
+    """A seal with its quorum certificate of ``FINAL`` votes."""
 
     seal: Seal
     certificate: tuple[Vote, ...]
 
     def has_quorum(self, witnesses: Sequence[PeerId], quorum: int) -> bool:
-        """Whether ``quorum`` of these witnesses voted for it. Signatures are not checked."""
+        """Return whether ``quorum`` of these witnesses voted. Signatures are not verified."""
         return len({vote.witness for vote in self.certificate} & set(witnesses)) >= quorum
 
     def is_certified(self, witnesses: Sequence[PeerId], quorum: int, network_id: bytes) -> bool:
-        """Whether a quorum of these witnesses voted for it in one view."""
-        question = self.seal.number, FINAL, self.seal.id
-        return is_certificate(self.certificate, question, witnesses, quorum, network_id)
+        """Return whether the certificate has valid votes of a quorum of witnesses in one view."""
+        subject = self.seal.number, FINAL, self.seal.id
+        return is_certificate(self.certificate, subject, witnesses, quorum, network_id)
 
 
 def is_certificate(
     votes: Sequence[Vote],
-    question: tuple[int, int, bytes],
+    subject: tuple[int, int, bytes],
     witnesses: Sequence[PeerId],
     quorum: int,
     network_id: bytes,
 ) -> bool:
-    """Whether a quorum of these witnesses voted for (number, kind, value) in one view, each once,
-    and no other key did: so there are never more signatures to check than witnesses."""
+    """Return whether the votes are a valid quorum certificate for (number, kind, value).
+
+    All votes must be in one view, from distinct witnesses. That also limits the number of
+    signatures to verify to the number of witnesses.
+    """
     signers = {vote.witness for vote in votes}
     if not (quorum <= len(signers) == len(votes) and signers <= set(witnesses)):
         return False
-    number, kind, value = question
+    number, kind, value = subject
     expected = number, votes[0].view, kind, value
     return all(vote[:4] == expected and vote.is_good(network_id) for vote in votes)
 
 
 def with_final_votes(seals: Iterable[Seal], votes: Iterable[Vote]) -> Iterator[FinalSeal]:
-    """The seals with the votes that find them final, in the order of their numbers. Whether these
-    are a quorum is still to be checked."""
+    """Yield each seal with its ``FINAL`` votes of one view, ordered by seal number.
+
+    The caller must check that the votes form a quorum.
+    """
     by_id = {seal.id: seal for seal in seals}
-    equal: dict[tuple[int, int, SealId], dict[PeerId, Vote]] = {}
+    groups: dict[tuple[int, int, SealId], dict[PeerId, Vote]] = {}
     for vote in votes:
         if vote.kind == FINAL:
-            equal.setdefault((vote.number, vote.view, vote.value), {})[vote.witness] = vote
-    for (_, _, value), voters in sorted(equal.items()):
+            groups.setdefault((vote.number, vote.view, vote.value), {})[vote.witness] = vote
+    for (_, _, value), voters in sorted(groups.items()):
         if value in by_id:
             yield FinalSeal(by_id[value], tuple(voters.values()))
 
 
 def quorum_of(count: int, *, majority: bool = False) -> int:
-    """The number of witnesses, of ``count``, whose votes decide: all but the liars that the network
-    bears (fewer than a third), or more than half if none lies."""
+    """Return the quorum size for ``count`` witnesses.
+
+    It is n - f, where f is the number of Byzantine witnesses tolerated (fewer than a third). With
+    ``majority``, it is more than half, which tolerates none.
+    """
     return count // 2 + 1 if majority else count - (count - 1) // 3
 
 
 def votes_needed(genesis: Genesis, witnesses: Sequence[PeerId]) -> int:
-    """The number of these witnesses whose votes decide in a network."""
+    """Return the quorum size for these witnesses under the network's quorum rule."""
     return quorum_of(len(witnesses), majority=genesis.quorum == "majority")

@@ -1,10 +1,10 @@
-"""A cache of checked signatures: each is checked once per process.
+"""A signature cache, so that each entry is verified only once per process.
 
-Peers that share a process (tests, experiments, several markets of one application) meet the same
-entries again and again. ``Verifier`` remembers which entries it has found good and hands every
-caller the same object, so a second peer pays neither the 60 us nor the memory. Only a check that
-succeeded fills the cache, and the key holds id *and* signature, so nothing unchecked passes.
-The cache holds entries weakly: it is as large as what the process keeps anyway.
+Peers that share a process (tests, experiments, several markets of one application) receive the same
+entries. ``Verifier`` caches verified entries and returns the same object to every caller, which
+saves other peers both the 60 us and the memory. Only a successful check fills the cache, and the
+key includes the id *and* the signature, so no unverified entry passes. The cache holds weak
+references, so it retains nothing that the process would otherwise free.
 """
 
 from collections.abc import Iterable
@@ -14,21 +14,21 @@ from gossipbook.log.entry import Entry, signature_is_good
 
 
 class Verifier:
-    """Checks signatures, remembering the good ones.
+    """Verifies entry signatures, and caches the valid ones.
 
-    Several threads may use one: at worst they check a signature twice.
+    It is thread-safe: at worst, two threads verify the same signature.
     """
 
     def __init__(self) -> None:
         self._verified: WeakValueDictionary[bytes, Entry] = WeakValueDictionary()
         self.checked_count = 0
-        """The number of signatures that libsodium checked (the others were known to be good)."""
+        """The number of signatures that libsodium has verified, excluding cache hits."""
 
     def check(self, entries: Iterable[Entry]) -> list[Entry | None]:
-        """The entry to keep for each of these, or None if its signature is bad.
+        """Return the shared instance of each entry, or None if its signature is invalid.
 
-        After the first bad signature no other is checked, and the rest are None, too: a million
-        forged ones cost as much as one.
+        Verification stops at the first invalid signature, and the remaining results are None. A
+        million forged entries therefore cost as much as one.
         """
         checked: list[Entry | None] = []
         waiting = list(entries)

@@ -1,1 +1,1 @@
-"""Utilities that know nothing of order books or peers: clocks, files, limits and text."""
+"""Utilities that are independent of order books and peers: clocks, files, limits and text."""

@@ -1,7 +1,7 @@
-"""The time: the machine's, or trio's virtual time in tests.
+"""Wall clock selection: the machine's time, or trio's virtual time in tests.
 
-Under trio's ``MockClock`` nothing may take real time: its autojump would run ahead of it. So the
-wall clock then follows trio's, and worker threads are not used.
+Under trio's ``MockClock``, autojump would run ahead of any work that takes real time. The wall
+clock therefore follows trio's clock in that case, and worker threads are not used.
 """
 
 import sys
@@ -15,11 +15,11 @@ VIRTUAL_EPOCH_S = 1_767_225_600.0
 
 
 def is_virtual_time() -> bool:
-    """Whether trio runs on a MockClock."""
+    """Return whether trio runs on a MockClock."""
     testing = sys.modules.get("trio.testing")
     return testing is not None and isinstance(trio.lowlevel.current_clock(), testing.MockClock)
 
 
 def default_clock() -> Callable[[], float]:
-    """Seconds since 1970: the machine's, or in virtual time trio's since 2026."""
+    """Return a clock in seconds since 1970: the machine's, or a virtual one that starts in 2026."""
     return (lambda: VIRTUAL_EPOCH_S + trio.current_time()) if is_virtual_time() else time

@@ -1,4 +1,4 @@
-"""Keeps file descriptors from forked children, which would hold on to locks and ports."""
+"""Detaches file descriptors in forked children, which would otherwise hold locks and ports."""
 
 import os
 from contextlib import suppress
@@ -18,7 +18,7 @@ _parent_only: WeakSet[_HasDescriptor] = WeakSet()
 
 
 def close_on_fork(resource: _HasDescriptor) -> None:
-    """Keep an open file or socket from forked children, as close-on-exec does for programs."""
+    """Detach an open file or socket in forked children, as close-on-exec does on exec."""
     with FORK_GUARD:
         _parent_only.add(resource)
 

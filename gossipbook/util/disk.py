@@ -1,8 +1,8 @@
-"""Bring files and folders onto the disk, so that they survive a power loss.
+"""Durable writes: sync files and directories, so that they survive a power loss.
 
-The kernel keeps what was written in its cache until ``fsync``; a new or renamed file is there after
-a power loss only if its folder was synced, too. macOS needs a request of its own, since ``fsync``
-there leaves the drive's cache as it is.
+Written data stays in the kernel's cache until ``fsync``. A new or renamed file survives a power
+loss only if its directory was synced, too. macOS needs F_FULLFSYNC, because its ``fsync`` does not
+flush the drive's cache.
 """
 
 import errno
@@ -15,17 +15,18 @@ except ImportError:  # Windows
 
 CANNOT_OPEN = (errno.EACCES, errno.EPERM, errno.EISDIR)
 CANNOT_SYNC = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EBADF)
-"""Errors that say that folders cannot be synced here, not that the disk fails. Windows gives the
-first for each folder, and some network and FUSE file systems the second."""
+"""Errors that mean that directory sync is unsupported, not that the disk has failed. Windows cannot
+open any directory, and some network and FUSE file systems cannot sync one.
+"""
 
 
 def sync_descriptor(descriptor: int) -> None:
-    """Return when all that was written to the open file is on the disk. Raises OSError."""
+    """Flush an open file's data to stable storage. Raises OSError."""
     full_sync = getattr(fcntl, "F_FULLFSYNC", None)  # macOS
     if full_sync is not None:
         try:
             fcntl.fcntl(descriptor, full_sync)
-        except OSError:  # some file systems know only fsync
+        except OSError:  # some file systems support only fsync
             pass
         else:
             return
@@ -33,7 +34,7 @@ def sync_descriptor(descriptor: int) -> None:
 
 
 def sync_folder(folder: str | os.PathLike[str]) -> None:
-    """Return when the disk knows which files the folder has: the new, renamed and removed ones.
+    """Flush a directory, so that created, renamed and removed files are durable.
 
     Does nothing if this system cannot sync folders. Raises OSError if the disk fails.
     """

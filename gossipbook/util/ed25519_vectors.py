@@ -1,10 +1,10 @@
-"""Keys and signatures that no honest peer makes, and about which Ed25519 libraries disagree.
+"""Edge-case test vectors: crafted keys and signatures on which Ed25519 libraries disagree.
 
-Peers that judged one of them differently would hold different books, so ``identity`` tries them all
-when it is imported. Ed25519's curve has points of small order besides its group of prime order.
-Releases of libsodium differ about keys and commitments (the first half of a signature) that contain
-such a point: up to 1.0.20, keys with a part of order two count as valid, and a release to come
-accepts commitments that have one.
+Peers that evaluated one of them differently would diverge, so ``identity`` checks them all on
+import. Besides its prime-order group, the curve has points of small order. Releases of libsodium
+differ on keys and commitments (the first half of a signature) with such a component: up to 1.0.20,
+keys with a component of order two are valid, and the development version accepts commitments that
+have one.
 """
 
 from typing import Final, NamedTuple
@@ -12,14 +12,14 @@ from typing import Final, NamedTuple
 MESSAGE: Final = b"gossipbook"
 
 
-class HostileSignature(NamedTuple):
-    """A signature of `MESSAGE`, and the verdict that all peers must reach."""
+class SignatureVector(NamedTuple):
+    """A signature of `MESSAGE`, and the results that all peers must compute for it."""
 
-    shows: str
+    description: str
     key: bytes
     signature: bytes
     is_peer_id: bool
-    """Whether the key can be a peer's."""
+    """Whether the key is a valid peer id."""
     is_accepted: bool
 
 
@@ -27,14 +27,14 @@ _KEY: Final = bytes.fromhex("1df504fdb5b4b1eade34336d07513c1fc123ce83eda7394d4fb
 _MIXED_KEY: Final = bytes.fromhex(
     "d00afb024a4b4e1521cbcc92f8aec3e03edc317c1258c6b2b04cf3bebd9bdb33"
 )
-"""`_KEY` with a part of order two."""
+"""`_KEY` with a component of order two."""
 _COMMITMENT: Final = bytes.fromhex(
     "5866666666666666666666666666666666666666666666666666666666666666"
 )
-"""An honest one, used again: the base point of the curve."""
+"""A valid commitment, shared by several vectors: the base point of the curve."""
 
 SIGNATURES: Final = (
-    HostileSignature(
+    SignatureVector(
         "an honest signature",
         _KEY,
         _COMMITMENT
@@ -42,7 +42,7 @@ SIGNATURES: Final = (
         is_peer_id=True,
         is_accepted=True,
     ),
-    HostileSignature(
+    SignatureVector(
         "a scalar that is not reduced",
         _KEY,
         _COMMITMENT
@@ -50,8 +50,8 @@ SIGNATURES: Final = (
         is_peer_id=True,
         is_accepted=False,
     ),
-    HostileSignature(
-        "a commitment with a part of order two",
+    SignatureVector(
+        "a commitment with a component of order two",
         _KEY,
         bytes.fromhex(
             "9599999999999999999999999999999999999999999999999999999999999999"
@@ -60,16 +60,16 @@ SIGNATURES: Final = (
         is_peer_id=True,
         is_accepted=False,
     ),
-    HostileSignature(
-        "a key with a part of order two that cancels out",
+    SignatureVector(
+        "a key with a component of order two that cancels out",
         _MIXED_KEY,
         _COMMITMENT
         + bytes.fromhex("8040095968e77207fbd180c60cf1fe2d281b54d57232fec2f954bfb8d1001f0e"),
         is_peer_id=False,
         is_accepted=True,
     ),
-    HostileSignature(
-        "a key with a part of order two that does not",
+    SignatureVector(
+        "a key with a component of order two that does not cancel out",
         _MIXED_KEY,
         bytes.fromhex(
             "c9a3f86aae465f0e56513864510f3997561fa2c9e85ea21dc2292309f3cd6022"
@@ -78,7 +78,7 @@ SIGNATURES: Final = (
         is_peer_id=False,
         is_accepted=False,
     ),
-    HostileSignature(
+    SignatureVector(
         "a commitment of order one",
         _KEY,
         bytes.fromhex(
@@ -88,8 +88,8 @@ SIGNATURES: Final = (
         is_peer_id=True,
         is_accepted=False,
     ),
-    HostileSignature(
-        "a commitment in a second spelling",
+    SignatureVector(
+        "a commitment in a non-canonical encoding",
         _KEY,
         bytes.fromhex(
             "eeffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f"
@@ -98,7 +98,7 @@ SIGNATURES: Final = (
         is_peer_id=True,
         is_accepted=False,
     ),
-    HostileSignature(
+    SignatureVector(
         "a key of order one",
         bytes.fromhex("0100000000000000000000000000000000000000000000000000000000000000"),
         _COMMITMENT
@@ -106,15 +106,15 @@ SIGNATURES: Final = (
         is_peer_id=False,
         is_accepted=False,
     ),
-    HostileSignature(
-        "a key in a second spelling",
+    SignatureVector(
+        "a key in a non-canonical encoding",
         bytes.fromhex("eeffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f"),
         _COMMITMENT
         + bytes.fromhex("0100000000000000000000000000000000000000000000000000000000000000"),
         is_peer_id=False,
         is_accepted=False,
     ),
-    HostileSignature(
+    SignatureVector(
         "a key of order two",
         bytes.fromhex("ecffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f"),
         _COMMITMENT

@@ -1,49 +1,52 @@
-"""Limits on the cost of remote peers: how often something may happen, how much is remembered."""
+"""Rate and size limits that bound the resources which remote peers can consume."""
 
 from typing import Any
 
-_WHOLE = 1_000_000  # levels are whole millionths, at any rate
+_TOKEN = 1_000_000  # the bucket counts millionths of a token, so that refills are exact
 
 
 class TokenBucket:
-    """Lets through ``per_s`` a second on average, and up to ``at_once`` after a pause (by default
-    one second's worth).
+    """A rate limiter with an average of ``per_s`` tokens per second and a burst of ``at_once`` (by
+    default, one second's worth).
 
-    Times are microseconds of any monotonic clock; with whole ones all results are exact.
+    Times are microseconds of any monotonic clock. With integer times, all results are exact.
     """
 
-    __slots__ = ("_left", "_most", "_per_s", "_updated_us", "refused_count")
+    __slots__ = ("_capacity", "_level", "_per_s", "_updated_us", "refused_count")
 
     def __init__(self, per_s: int, at_once: int | None = None) -> None:
         self._per_s = per_s
-        self._most = (per_s if at_once is None else at_once) * _WHOLE
-        self._left: float = self._most
+        self._capacity = (per_s if at_once is None else at_once) * _TOKEN
+        self._level: float = self._capacity
         self._updated_us: float = 0
         self.refused_count = 0
         """The number of refusals by ``take``; a caller that reports it may set it back to 0."""
 
     def is_empty(self, now_us: float) -> bool:
-        """Whether ``take`` would refuse."""
-        self._left = min(self._most, self._left + (now_us - self._updated_us) * self._per_s)
+        """Return whether ``take`` would refuse."""
+        self._level = min(self._capacity, self._level + (now_us - self._updated_us) * self._per_s)
         self._updated_us = now_us
-        return self._left < _WHOLE
+        return self._level < _TOKEN
 
     def take(self, amount: int, now_us: float) -> bool:
-        """Whether ``amount`` is granted. A bucket that is not empty grants any amount and owes
-        the rest, so that one large answer is late rather than never."""
+        """Take ``amount`` tokens, and return whether they were granted.
+
+        A non-empty bucket grants any amount and goes into debt, so a large request is delayed
+        rather than starved.
+        """
         if self.is_empty(now_us):
             self.refused_count += 1
             return False
-        self._left -= amount * _WHOLE
+        self._level -= amount * _TOKEN
         return True
 
     def penalize(self, amount: int, now_us: float) -> None:
         """Take ``amount`` even if less is left. The debt never exceeds ``at_once``."""
         self.is_empty(now_us)
-        self._left = max(self._left - amount * _WHOLE, -self._most)
+        self._level = max(self._level - amount * _TOKEN, -self._capacity)
 
 
-def drop_oldest(items: dict[Any, Any], most: int) -> None:
-    """Keep the ``most`` items that were put in last."""
-    while len(items) > most:
+def drop_oldest(items: dict[Any, Any], limit: int) -> None:
+    """Delete the oldest items, by insertion order, until at most ``limit`` remain."""
+    while len(items) > limit:
         del items[next(iter(items))]

@@ -1,4 +1,4 @@
-"""Text files as people's programs save them."""
+"""Reads text and CSV files in the encodings and dialects that editors and spreadsheets write."""
 
 import csv
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
@@ -12,21 +12,23 @@ SEPARATORS = ",;\t|"
 
 
 def decode_text(data: bytes) -> str:
-    """The text in a file: UTF-8, or UTF-16 with its mark, with any line ends. Raises UsageError,
-    which names the first byte that is neither."""
+    """Decode UTF-8, or UTF-16 with a byte order mark, and normalize the line endings.
+
+    Raises UsageError with the first invalid byte.
+    """
     is_utf_16 = data.startswith((BOM_UTF16_LE, BOM_UTF16_BE))
     try:
         text = data.decode("utf-16" if is_utf_16 else "utf-8-sig")
     except UnicodeDecodeError as error:
         raise UsageError(
-            f"byte {error.start + 1}, {data[error.start]:#04x}, is no text in UTF-8; save the file "
+            f"byte {error.start + 1}, {data[error.start]:#04x}, is not valid UTF-8; save the file "
             "as UTF-8"
         ) from None
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
 def lines_of(path: str | PathLike[str]) -> list[str]:
-    """The lines of a text file. Raises UsageError, which begins with the file."""
+    """Return the lines of a text file. Raises UsageError with the path in its message."""
     try:
         with open(path, "rb") as file:
             return decode_text(file.read()).split("\n")
@@ -39,7 +41,7 @@ def is_comment(line: str) -> bool:
 
 
 def separator_of(line: str) -> str:
-    """The sign between the cells of a table."""
+    """Guess a table's cell separator from one line."""
     return max(SEPARATORS, key=line.count)
 
 

@@ -1,4 +1,4 @@
-"""What each author ordered and traded, against all that the slow twin remembers."""
+"""Per-author orders, fills and totals, compared with the reference model."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ TEA = Market("TEA", tick_size="0.5", lot_size="0.1")
 
 
 def naive_sums(events: Iterable[list[Event]]) -> dict[bytes, Sums]:
-    """Every trade counted once for each side, in lots and in ticks x lots."""
+    """Sum each trade for both sides, in lots and in ticks x lots."""
     sums: dict[bytes, Sums] = {}
-    for event in (one for some in events for one in some):
+    for event in (event for batch in events for event in batch):
         for fill in event.fills if isinstance(event, Trade) else ():
             lots = int(fill.quantity / TEA.lot_size)
             value = lots * int(fill.price / TEA.tick_size)
@@ -38,7 +38,7 @@ def naive_sums(events: Iterable[list[Event]]) -> dict[bytes, Sums]:
 
 
 def fills_of(author: bytes, events: Iterable[list[Event]]) -> list[Fill]:
-    trades = [event for some in events for event in some if isinstance(event, Trade)]
+    trades = [event for batch in events for event in batch if isinstance(event, Trade)]
     return [fill for trade in trades for fill in trade.fills if fill.order_id.author == author]
 
 
@@ -48,13 +48,13 @@ def fills_of(author: bytes, events: Iterable[list[Event]]) -> list[Fill]:
     seed=st.integers(0, 2**32),
     self_trade=st.sampled_from(["allow", "cancel-resting"]),
 )
-def test_sums_are_those_of_all_trades_however_much_was_undone(seed: int, self_trade: str) -> None:
+def test_totals_and_fills_match_reference_after_rollbacks(seed: int, self_trade: str) -> None:
     random = SeededRandom(seed)
     market = Market("TEA", tick_size="0.5", lot_size="0.1", self_trade=self_trade)
     commands = random_commands(random, 120, authors=3)
-    twin = NaiveMarket(market)
+    model = NaiveMarket(market)
     for command in commands:
-        twin.apply(*command)
+        model.apply(*command)
     engine = MatchingEngine(market)
     for _ in range(25):
         for command in commands[engine.position :][: random.below(40)]:
@@ -62,18 +62,18 @@ def test_sums_are_those_of_all_trades_however_much_was_undone(seed: int, self_tr
         engine.final_position = final = random.between(
             min(engine.final_position, engine.position), engine.position
         )
-        now = naive_sums(twin.events[: engine.position])
-        for_good = naive_sums(twin.events[:final])
+        now = naive_sums(model.events[: engine.position])
+        final_totals = naive_sums(model.events[:final])
         if random.chance(40_000):
-            assert engine.final_sums() == for_good
+            assert engine.final_sums() == final_totals
         for author in {key[0] for key, _ in commands}:
-            made = fills_of(author, twin.events[: engine.position])
+            made = fills_of(author, model.events[: engine.position])
             assert engine.fills(author) == made
             start, last = random.below(engine.position + 1), random.below(5)
-            since = fills_of(author, twin.events[start : engine.position])
+            since = fills_of(author, model.events[start : engine.position])
             assert engine.fills(author, start) == since
             assert engine.fills(author, start, last=last) == since[max(0, len(since) - last) :]
-            assert engine.fills(author, 0, final) == fills_of(author, twin.events[:final])
+            assert engine.fills(author, 0, final) == fills_of(author, model.events[:final])
             orders = [
                 engine.order(key)
                 for key, instruction, *_ in commands[: engine.position]
@@ -83,11 +83,11 @@ def test_sums_are_those_of_all_trades_however_much_was_undone(seed: int, self_tr
             assert engine.closed_by(author, None) == closed
             assert engine.closed_by(author, last) == closed[max(0, len(closed) - last) :]
             assert engine.sums_of(author, final=False) == now.get(author, (0, 0, 0, 0))
-            assert engine.sums_of(author, final=True) == for_good.get(author, (0, 0, 0, 0))
+            assert engine.sums_of(author, final=True) == final_totals.get(author, (0, 0, 0, 0))
         engine.rewind(random.between(final, engine.position))
 
 
-def test_a_trade_with_oneself_counts_on_both_sides() -> None:
+def test_self_trade_counts_on_both_sides() -> None:
     engine = MatchingEngine(TEA)
     engine.apply((A, 0, 0), Placement(0, BUY, 10, 3, GTC))
     engine.apply((A, 1, 0), Placement(0, SELL, 0, 2, IOC))
@@ -98,13 +98,13 @@ def test_a_trade_with_oneself_counts_on_both_sides() -> None:
     assert engine.final_sums() == {A: (2, 2, 20, 20)}
 
 
-@pytest.mark.parametrize("is_asked_before", [True, False])
-def test_who_traded_only_in_what_was_undone_did_not_trade(is_asked_before: bool) -> None:
+@pytest.mark.parametrize("is_queried_before", [True, False])
+def test_rolled_back_trades_leave_no_totals(is_queried_before: bool) -> None:
     engine = MatchingEngine(TEA)
     engine.apply((A, 0, 0), Placement(0, BUY, 10, 3, GTC))
     engine.apply((B, 0, 0), Placement(0, SELL, 0, 2, IOC))
     engine.final_position = 2
-    if is_asked_before:
+    if is_queried_before:
         assert engine.final_sums() == {A: (2, 0, 20, 0), B: (0, 2, 0, 20)}
     engine.rewind(1)
     assert engine.sums_of(B, final=False) == (0, 0, 0, 0)

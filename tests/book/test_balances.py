@@ -1,4 +1,4 @@
-"""The rules of funds and hours, one at a time, with amounts worked out by hand."""
+"""Each rule of funds and trading hours, with hand-computed amounts."""
 
 from dataclasses import replace
 
@@ -60,7 +60,7 @@ def test_open_orders_reserve_lots_or_limit_price_times_lots() -> None:
     assert desk.left(A, B) == [Funds(3, 40), Funds(5, 100)]
 
 
-def test_key_without_a_row_has_the_default_funds_or_nothing() -> None:
+def test_unlisted_key_has_default_funds_or_nothing() -> None:
     rows = {A: Funds(quantity=1), B: Funds()}
     assert Desk(Market("X", funds=rows)).left(A, C) == [Funds(1, 0), Funds(0, 0)]
     with_default = Desk(Market("X", funds=rows | {None: Funds(cash=7)}))
@@ -79,7 +79,7 @@ def test_buyer_pays_the_makers_price_and_reserves_its_limit_for_the_rest() -> No
     assert desk.left(A, B, C) == [Funds(3, 100), Funds(5, 100), Funds(5, 100)]
 
 
-def test_ended_orders_reserve_nothing() -> None:
+def test_closed_and_expired_orders_reserve_nothing() -> None:
     desk = Desk()
     desk.buy(A, 1, at=10)
     desk.buy(A, 1, at=20, kind=IOC)
@@ -89,7 +89,7 @@ def test_ended_orders_reserve_nothing() -> None:
     assert desk.left(A) == [Funds(5, 10)]
     desk.time_ms = 3_000
     assert desk.left(A) == [Funds(5, 100)]
-    assert desk.buy(A, 1, at=100) is None  # the very command that takes the expired order off
+    assert desk.buy(A, 1, at=100) is None  # this same command removes the expired order
 
 
 @pytest.mark.parametrize("kind", [GTC, IOC, FOK, POST_ONLY])
@@ -102,7 +102,7 @@ def test_uncovered_order_is_rejected_whole_even_if_it_would_trade_for_less(kind:
     assert desk.buy(B, 1, at=100, kind=kind) != UNCOVERED
 
 
-def test_market_buy_needs_the_price_of_the_cheapest_lots_of_others() -> None:
+def test_market_buy_needs_cash_for_cheapest_asks_of_other_authors() -> None:
     desk = Desk()
     desk.sell(A, 2, at=41)
     desk.sell(C, 2, at=30)
@@ -112,7 +112,7 @@ def test_market_buy_needs_the_price_of_the_cheapest_lots_of_others() -> None:
     assert desk.left(B) == [Funds(8, 0)]
 
 
-def test_market_buy_needs_nothing_for_lots_that_nobody_offers() -> None:
+def test_market_buy_needs_no_cash_beyond_available_liquidity() -> None:
     desk = Desk()
     desk.sell(A, 1, at=60)
     assert desk.buy(B, 1_000, at=0, kind=IOC) is None
@@ -120,7 +120,7 @@ def test_market_buy_needs_nothing_for_lots_that_nobody_offers() -> None:
 
 
 def test_own_cheap_offer_does_not_cover_a_market_buy() -> None:
-    """The policy cancels that offer, and the order would go on to the expensive one."""
+    """The policy cancels that offer, so the order would match the expensive one."""
     desk = Desk(replace(FUNDED, self_trade="cancel-resting"))
     desk.sell(B, 1, at=1)
     desk.sell(A, 1, at=101)
@@ -142,7 +142,7 @@ def test_replacement_needs_only_the_increase_and_changes_nothing_if_rejected() -
 
 
 def test_replacement_without_an_increase_passes_while_its_author_is_overdrawn() -> None:
-    """Tentatively it can be: a revision ignores orders that have expired by the seal's time."""
+    """A tentative overdraft is possible: a revision ignores orders expired by the seal's time."""
     desk = Desk()
     desk.buy(A, 4, at=20)
     desk.engine = MatchingEngine(Market("X", funds=Funds(cash=10)), begin=desk.engine.carried())
@@ -155,7 +155,7 @@ def test_replacement_without_an_increase_passes_while_its_author_is_overdrawn() 
     [(999, 0, CLOSED), (1_000, 0, None), (8_999, 0, None), (9_000, 0, CLOSED),
      (999, 1_000, None), (8_999, 9_000, CLOSED)],
 )  # fmt: skip
-def test_hours_include_the_opening_and_exclude_the_close_by_the_time_that_counts(
+def test_hours_include_open_and_exclude_close_by_effective_time(
     time_ms: int, not_before_ms: int, reason: str | None
 ) -> None:
     desk = Desk(WITH_HOURS)
@@ -164,14 +164,14 @@ def test_hours_include_the_opening_and_exclude_the_close_by_the_time_that_counts
     assert desk.change(A, 0, at=11) == desk.buy(B, 1, at=10) == reason
 
 
-def test_cancel_needs_no_open_market() -> None:
+def test_cancel_is_accepted_outside_trading_hours() -> None:
     desk = Desk(WITH_HOURS)
     desk.buy(A, 1, at=10)
     desk.time_ms = 999
     assert desk.apply(A, Cancellation(0, 0, 0)) is None
 
 
-def test_checks_come_in_the_order_hours_range_funds_others() -> None:
+def test_rejection_precedence_is_hours_then_range_then_funds() -> None:
     desk, oversized = Desk(WITH_HOURS), OversizedPlacement(0, BUY, 1 << 63, 1, GTC)
     assert desk.buy(A, 1, at=100, expires_ms=1_500) == "expired"
     assert desk.buy(A, 1, at=101, expires_ms=1_500) == UNCOVERED
@@ -191,7 +191,7 @@ def test_resting_orders_expire_at_the_close_at_the_latest() -> None:
     assert desk.engine.next_end(9_000) is None
 
 
-def test_trade_with_oneself_changes_no_funds_but_both_orders_must_be_covered() -> None:
+def test_self_trade_changes_no_funds_but_both_orders_must_be_covered() -> None:
     desk = Desk()
     desk.sell(A, 5, at=25)
     assert desk.buy(A, 5, at=25) == UNCOVERED
@@ -213,7 +213,7 @@ def test_order_that_a_self_trade_policy_cancels_releases_its_reserve(
     assert desk.left(A) == [left]
 
 
-def test_ledger_columns_have_the_expiries_that_the_close_has_lowered() -> None:
+def test_trade_columns_cap_expiries_at_market_close() -> None:
     desk = Desk(WITH_HOURS)
     desk.sell(A, 2, at=10)
     desk.buy(B, 1, at=10)

@@ -1,4 +1,4 @@
-"""Commands refuse, where they are written, what no market could take."""
+"""Command constructors validate their arguments."""
 
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal, localcontext
@@ -48,12 +48,12 @@ def test_numbers_are_kept_as_exact_decimals():
     ],
     ids=repr,
 )
-def test_what_is_not_well_formed_is_refused(changes):
+def test_malformed_limit_order_is_rejected(changes):
     with pytest.raises(InvalidCommand):
         limit(**changes)
 
 
-def test_a_replacement_changes_something_and_gives_one_size():
+def test_replacement_requires_a_change_and_at_most_one_size():
     for arguments in (
         {},
         {"quantity": 1, "reduce_by": 1},
@@ -82,14 +82,14 @@ def test_a_replacement_changes_something_and_gives_one_size():
     ],
     ids=repr,
 )
-def test_an_order_is_named_by_its_command_id(order_id):
+def test_cancel_and_replace_reject_invalid_order_id(order_id):
     with pytest.raises(InvalidCommand):
         CancelOrder(order_id)
     with pytest.raises(InvalidCommand):
         ReplaceOrder(order_id, price=1)
 
 
-def test_a_board_whose_clock_begins_in_1970_can_say_when_an_order_ends():
+def test_expiry_in_1970_is_accepted():
     soon = datetime(1970, 1, 1, 0, 10, 40, tzinfo=UTC)
     assert limit(expires=soon).expires == ReplaceOrder(ID, expires=soon).expires == soon
 
@@ -107,21 +107,21 @@ def test_a_board_whose_clock_begins_in_1970_can_say_when_an_order_ends():
     ],
     ids=repr,
 )
-def test_when_an_order_ends_is_a_moment_or_a_length_of_time(expires):
+def test_expiry_must_be_aware_datetime_or_positive_timedelta(expires):
     with pytest.raises(InvalidCommand, match=r"timedelta\(minutes=10\)"):
         limit(expires=expires)
     with pytest.raises(InvalidCommand, match="expires is"):
         ReplaceOrder(ID, expires=expires)
 
 
-def test_a_message_names_the_value_and_the_remedy():
+def test_error_message_includes_value_and_remedy():
     with pytest.raises(InvalidCommand, match=r'price is 1\.5 \(float\).*price="12\.50"'):
         limit(price=1.5)
     with pytest.raises(InvalidCommand, match=r'side is .long.; write "buy" or "sell"'):
         MarketOrder("X", "long", quantity=1)
 
 
-def test_a_command_id_reads_back_what_it_writes():
+def test_command_id_round_trips_through_str():
     assert str(ID) == "BTC/USD/" + "ab" * 32 + "/7/3"
     assert CommandId.parse(str(ID)) == ID
     assert type(CommandId.parse(str(ID))) is CommandId
@@ -144,12 +144,12 @@ def test_a_command_id_reads_back_what_it_writes():
         None,
     ],
 )
-def test_what_is_not_a_command_id_is_refused(text):
+def test_parse_rejects_malformed_command_id(text):
     with pytest.raises(InvalidCommand):
         CommandId.parse(text)
 
 
-def test_commands_are_values():
+def test_commands_are_immutable_and_hashable():
     assert limit() == limit()
     assert hash(limit()) == hash(limit())
     with pytest.raises(AttributeError):
@@ -173,6 +173,6 @@ def test_commands_are_values():
         (ReplaceOrder(ID, reduce_by=3), f"ReplaceOrder(OrderId.parse('{ID}'), reduce_by='3')"),
     ],
 )
-def test_a_command_shows_itself_as_the_call_that_makes_it(command, shown):
+def test_command_repr_evaluates_to_equal_command(command, shown):
     assert repr(command) == shown
     assert eval(shown, {**globals(), "OrderId": CommandId}) == command

@@ -1,4 +1,4 @@
-"""Market and book roots written out by hand with BLAKE3 alone."""
+"""Market and book roots, checked against hashes computed directly with BLAKE3."""
 
 from blake3 import blake3
 
@@ -24,7 +24,7 @@ def eight(number):
     return number.to_bytes(8, "big")
 
 
-def test_a_small_markets_root_worked_out_by_hand():
+def test_market_root_matches_hand_computed_hash():
     engine = MatchingEngine(Market("BTC-USD", "0.01", "0.0001"))
     engine.apply((A, 0, 0), Placement(0, BUY, 0x11, 5, GTC))
     engine.apply((B, 7, 2), Placement(0, BUY, 0x12, 6, GTC))
@@ -42,7 +42,7 @@ def test_a_small_markets_root_worked_out_by_hand():
     )
     leaf_11 = tagged(b"gossipbook/1 leaf", eight(0x11) + level_11)
     leaf_12 = tagged(b"gossipbook/1 leaf", eight(0x12) + level_12)
-    # The keys 00..11 and 00..12 part at their last nibble, the sixteenth: depth 15; bits 1 and 2.
+    # The keys 00..11 and 00..12 differ at their last nibble, the sixteenth: depth 15; bits 1 and 2.
     bids = tagged(b"gossipbook/1 node", b"\x0f" + b"\x00\x06" + leaf_11 + leaf_12)
     asks = tagged(b"gossipbook/1 empty", b"")
     sums = eight(4) + eight(1) + eight(0) + (4).to_bytes(16, "big") + (4 * 0x12).to_bytes(32, "big")
@@ -58,12 +58,12 @@ def test_a_small_markets_root_worked_out_by_hand():
     )
 
 
-def test_sums_take_88_bytes_however_large():
+def test_totals_always_encode_in_88_bytes():
     most = Totals(2**64 - 1, 2**64 - 1, 2**64 - 1, 2**127, 2**190, 2**127)
     assert len(encode_totals(most)) == len(encode_totals(NO_TOTALS)) == 88
 
 
-def test_a_digest_taken_earlier_does_not_change():
+def test_digest_is_unaffected_by_later_commands():
     engine = MatchingEngine(Market("X"))
     engine.apply((A, 0, 0), Placement(0, BUY, 5, 5, GTC))
     earlier = engine.digest()
@@ -75,7 +75,7 @@ def test_a_digest_taken_earlier_does_not_change():
     assert engine.digest() == earlier
 
 
-def test_the_order_of_a_queue_shows_in_the_hash():
+def test_level_hash_depends_on_queue_order():
     def root_of(keys):
         book, hasher = OrderBook(), BookHasher()
         for ticket, key in enumerate(keys):

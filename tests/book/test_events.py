@@ -1,4 +1,4 @@
-"""What counts as the same event, and what an order says of itself."""
+"""Event identity, the difference between two histories, and order status text."""
 
 from decimal import Decimal
 
@@ -32,7 +32,7 @@ def cancelled(order, quantity=1):
 ACCEPTED = Accepted(B, B, "buy", Decimal(1), Decimal(5))
 
 
-def test_events_on_both_sides_are_struck_out_and_the_rest_keeps_its_order():
+def test_net_change_drops_common_events_and_preserves_order():
     other = CommandId("X", b"c" * 32, 0, 0)
     old = [ACCEPTED, trade(A), trade(other), cancelled(B, 3)]
     new = [ACCEPTED, trade(other), trade(A), cancelled(B, 2)]
@@ -42,7 +42,7 @@ def test_events_on_both_sides_are_struck_out_and_the_rest_keeps_its_order():
     assert net_change(old, old) == ((), ())
 
 
-def test_one_identity_with_other_fields_is_undone_and_applied():
+def test_net_change_reports_modified_event_as_undone_and_applied():
     assert net_change([trade(quantity=1)], [trade(quantity=2)]) == (
         (trade(quantity=1),),
         (trade(quantity=2),),
@@ -50,13 +50,13 @@ def test_one_identity_with_other_fields_is_undone_and_applied():
     assert net_change([trade(price=1)], [trade(price=1)]) == ((), ())
 
 
-def test_a_trade_keeps_its_id_if_only_its_size_changes_and_no_other_has_it():
+def test_trade_id_is_unique_and_independent_of_size_and_price():
     other = CommandId("X", b"c" * 32, 0, 0)
     assert trade(quantity=1).id == trade(quantity=2, price=3).id == "e70257e5b14bf100e9b994ec"
-    assert len({one.id for one in (trade(A), trade(other))}) == 2
+    assert len({event.id for event in (trade(A), trade(other))}) == 2
 
 
-def test_identities_tell_apart_kinds_commands_and_orders():
+def test_identity_distinguishes_kind_command_and_order():
     events = [
         ACCEPTED,
         Rejected(B, "unknown-order"),
@@ -73,7 +73,7 @@ def test_identities_tell_apart_kinds_commands_and_orders():
 
 
 @pytest.mark.parametrize(
-    ("state", "price", "remaining", "filled", "reason", "words"),
+    ("state", "price", "remaining", "filled", "reason", "summary"),
     [
         ("open", "50.00", 10, 0, None, "50.00 in X: resting"),
         ("open", "50.00", 6, 4, None, "50.00 in X: 6 resting, 4 filled"),
@@ -97,11 +97,11 @@ def test_identities_tell_apart_kinds_commands_and_orders():
         ),
     ],
 )
-def test_an_order_says_what_became_of_it(state, price, remaining, filled, reason, words):
+def test_order_status_str_summarizes_outcome(state, price, remaining, filled, reason, summary):
     price, amounts = price and Decimal(price), [Decimal(n) for n in (10, remaining, filled)]
     order = OrderStatus(B, state, "buy", price, *amounts, reason, EPOCH)
-    assert str(order) == f"buy 10 at {words}"
+    assert str(order) == f"buy 10 at {summary}"
 
 
-def test_every_reason_has_words():
+def test_every_reason_has_a_description():
     assert REASONS.keys() == {*REJECTION_REASONS, *CANCELLATION_REASONS.values()}

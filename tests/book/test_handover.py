@@ -1,4 +1,4 @@
-"""An engine that takes over a live book equals one that is built from the checkpoint's bytes."""
+"""An engine that reuses a live book equals one built from the checkpoint's bytes."""
 
 import pytest
 from hypothesis import given, settings
@@ -22,7 +22,7 @@ SIGNED_MS = 1_767_225_600_000
 
 
 def observed(engine: MatchingEngine, keys: list[Key], now_ms: int) -> list[object]:
-    """Everything that can be read from an engine, but for its digest."""
+    """Return an engine's observable state, except for its digest."""
     engine.check()
     return [
         engine.carried(),
@@ -49,8 +49,7 @@ def observed(engine: MatchingEngine, keys: list[Key], now_ms: int) -> list[objec
 def test_reused_state_equals_the_state_rebuilt_from_the_bytes(
     seed: int, policy: str, prices: tuple[int, int], expire: bool
 ) -> None:
-    """With digests, scrubs, early encoding and undos at random moments, in short and long
-    queues."""
+    """Digests, scrubs, pre-encoding and rollbacks are interleaved at random."""
     market = Market("X-Y", tick_size=1, lot_size=1, self_trade=policy)  # type: ignore[arg-type]
     random = SeededRandom(seed)
     ending_from_ms = SIGNED_MS if expire else None
@@ -58,7 +57,7 @@ def test_reused_state_equals_the_state_rebuilt_from_the_bytes(
         random, 600, prices=prices, resting=True, ending_from_ms=ending_from_ms
     )
     keys = [key for key, _ in commands]
-    reused, rebuilt, twin = MatchingEngine(market), MatchingEngine(market), NaiveMarket(market)
+    reused, rebuilt, model = MatchingEngine(market), MatchingEngine(market), NaiveMarket(market)
     for now_ms, (key, command) in enumerate(commands, SIGNED_MS):
         if random.below(20) == 0:
             position = reused.position
@@ -78,17 +77,17 @@ def test_reused_state_equals_the_state_rebuilt_from_the_bytes(
             old, expected = reused, rebuilt.carried()
             carried, reused = old.hand_over()
             old.retire()
-            twin.forget()
+            model.forget()
             assert carried == expected
             rebuilt = MatchingEngine(market, begin=carried)
             assert observed(reused, keys, now_ms) == observed(rebuilt, keys, now_ms)
         reused.apply(key, command, now_ms)
         rebuilt.apply(key, command, now_ms)
-        assert list(reused.events(reused.position - 1)) == twin.apply(key, command, now_ms)
+        assert list(reused.events(reused.position - 1)) == model.apply(key, command, now_ms)
         if random.below(60) == 0:
-            assert reused.digest().root == twin.root()
+            assert reused.digest().root == model.root()
     assert observed(reused, keys, now_ms) == observed(rebuilt, keys, now_ms)
-    assert reused.digest().root == rebuilt.digest().root == twin.root()
+    assert reused.digest().root == rebuilt.digest().root == model.root()
 
 
 def with_asks(count: int = 6, *, levels: int = 2) -> MatchingEngine:
@@ -137,12 +136,12 @@ def test_digest_after_a_handover_hashes_only_what_changed(
     assert tags.count(digest.ORDER_TAG) + tags.count(digest.LEVEL_TAG) == hash_count
 
 
-def test_encoding_ahead_takes_each_long_level_once() -> None:
+def test_encode_ahead_encodes_each_long_level_once() -> None:
     engine = with_asks(62, levels=4)  # 16, 16, 15 and 15 orders
     assert [engine.encode_ahead(1) for _ in range(3)] == [16, 16, 0]
 
 
-def test_encoding_ahead_skips_a_level_that_has_closed_meanwhile() -> None:
+def test_encode_ahead_skips_level_removed_meanwhile() -> None:
     engine = with_asks(32)
     assert engine.encode_ahead(0) == 0
     engine.apply((B, 0, 0), Placement(0, BUY, 100, 80, GTC), 2_000)
@@ -168,7 +167,7 @@ def test_levels_encoded_ahead_follow_commands_and_undos(change: str, slices: int
     assert successor.carried_keys() == MatchingEngine(MARKET, begin=carried).carried_keys()
 
 
-def test_corruption_after_encoding_ahead_spares_this_checkpoint_and_shows_in_the_next() -> None:
+def test_corruption_after_encode_ahead_appears_only_in_next_checkpoint() -> None:
     engine = with_asks(40)
     expected = engine.carried()
     engine.encode_ahead(40)
@@ -191,7 +190,7 @@ def test_scrubbing_resumes_after_a_handover_where_it_stopped() -> None:
 
 
 @pytest.mark.parametrize("name", DETECTED)
-def test_handover_refuses_a_book_that_contradicts_itself(name: str) -> None:
+def test_handover_rejects_inconsistent_book(name: str) -> None:
     engine = with_asks()
     DETECTED[name](engine)
     with pytest.raises(AssertionError, match="corrupt book"):

@@ -19,19 +19,19 @@ MARKET = Market("X", funds=ROWS)
 TRADED = {OLD: Holding(OLD, cash=-30, lots=3)}
 
 
-def test_fresh_key_takes_over_gains_and_endowment_through_two_replacements() -> None:
+def test_new_key_inherits_gains_and_endowment_across_two_replacements() -> None:
     once = inherited(TRADED, MARKET, old=OLD, new=NEW, resting=())
     twice = inherited(once, MARKET, old=NEW, new=NEWER, resting=())
     assert twice == {OLD: Holding(None), NEW: Holding(None), NEWER: Holding(OLD, -30, 3)}
     assert [endowment_of(key, MARKET, twice) for key in twice] == [(0, 0), (0, 0), (50, 5)]
 
 
-def test_later_row_for_the_new_key_replaces_the_inherited_endowment() -> None:
+def test_explicit_funds_override_inherited_endowment() -> None:
     holdings = inherited(TRADED, MARKET, old=OLD, new=NEW, resting=())
     assert endowment_of(NEW, Market("X", funds=ROWS | {NEW: Funds(cash=70)}), holdings) == (70, 0)
 
 
-def test_key_with_funds_of_its_own_receives_the_balance() -> None:
+def test_replacement_key_with_own_funds_receives_old_balance() -> None:
     named = Market("X", funds=ROWS | {NEW: Funds(cash=70)})
     expected = {OLD: Holding(None), NEW: Holding(NEW, 20, 8)}
     assert inherited(TRADED, named, old=OLD, new=NEW, resting=()) == expected
@@ -40,7 +40,7 @@ def test_key_with_funds_of_its_own_receives_the_balance() -> None:
     assert inherited(both_traded, MARKET, old=OLD, new=NEW, resting=())[NEW] == (NEW, 24, 7)
 
 
-def test_key_passes_its_funds_on_only_once() -> None:
+def test_funds_are_inherited_only_once() -> None:
     once = inherited(TRADED, MARKET, old=OLD, new=NEW, resting=())
     assert inherited(once, MARKET, old=OLD, new=NEWER, resting=()) == once
 
@@ -58,6 +58,6 @@ FIRST, SECOND = pack_holdings(TRADED), pack_holdings({NEW: Holding(NEW, 30, -3)}
     [b"", FIRST[:-1], SECOND + FIRST, FIRST + FIRST, pack_holdings({OLD: Holding(OLD)})],
     ids=["empty", "short", "unsorted", "twice", "unchanged"],
 )
-def test_holdings_have_one_encoding(data: bytes) -> None:
+def test_non_canonical_holdings_are_rejected(data: bytes) -> None:
     with pytest.raises(EncodingError, match="holdings"):
         unpack_holdings(data)

@@ -1,4 +1,4 @@
-"""One queue: who is first, and how a removed order finds its place again."""
+"""Removing orders from a price level's queue, and restoring them."""
 
 from gossipbook.book.level import Level, RestingOrder
 from gossipbook.book.order_types import GTC
@@ -16,7 +16,7 @@ def seqs(level):
     return [order.key[1] for order in level]
 
 
-def test_an_order_leaves_from_anywhere_and_comes_back_to_where_it_was():
+def test_removed_order_is_restored_to_its_queue_position():
     for seq in range(3):
         level, orders = queue(3)
         level.remove(orders[seq])

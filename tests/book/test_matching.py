@@ -1,4 +1,4 @@
-"""The engine against its slow twin, forwards, backwards and by hand."""
+"""The matching engine: comparison with the reference model, rollback, and hand-written cases."""
 
 import pytest
 from hypothesis import given, settings
@@ -24,8 +24,7 @@ def market(self_trade="allow"):
 
 
 def dated_commands(random, count, **kwargs):
-    """Commands of every kind, with the time of each: not always rising, as when late ones come, and
-    some count as given later."""
+    """Return random commands with times. Some times decrease, and some have a `not_before_ms`."""
     return [
         (key, command, max(0, number - random.below(4)), random.choice((0, 0, 0, number)))
         for number, (key, command) in enumerate(
@@ -35,7 +34,7 @@ def dated_commands(random, count, **kwargs):
 
 
 def view(engine):
-    """Everything of an engine that anybody can see."""
+    """Return the observable state of an engine."""
     book = engine.book()
     return (
         [(order.order_id, order.side, order.price, order.quantity) for order in book.orders],
@@ -47,42 +46,42 @@ def view(engine):
     )
 
 
-def assert_equals_twin(engine, twin):
+def assert_equals_model(engine, model):
     book = engine.book()
     orders = [(order.order_id, order.side, order.price, order.quantity) for order in book.orders]
-    assert orders == twin.orders()
-    assert tuple(engine.totals) == twin.totals()
-    assert engine.digest().root == twin.root()
+    assert orders == model.orders()
+    assert tuple(engine.totals) == model.totals()
+    assert engine.digest().root == model.root()
     assert book.root == engine.digest().root
 
 
 @pytest.mark.parametrize("self_trade", SELF_TRADES)
 @pytest.mark.parametrize("seed", repeated(range(6), first=3))
-def test_every_command_does_what_the_twin_does(self_trade, seed):
+def test_every_command_matches_reference_model(self_trade, seed):
     random = SeededRandom(seed)
-    engine, twin = MatchingEngine(market(self_trade)), NaiveMarket(market(self_trade))
+    engine, model = MatchingEngine(market(self_trade)), NaiveMarket(market(self_trade))
     commands = dated_commands(random, 400, authors=random.between(2, 6))
     for position, (key, *command) in enumerate(commands):
         engine.apply(key, *command)
-        assert list(engine.events(position)) == twin.apply(key, *command)
-        assert engine.events(position)[0] == twin.events[position][0]
+        assert list(engine.events(position)) == model.apply(key, *command)
+        assert engine.events(position)[0] == model.events[position][0]
         engine.check()
         if random.chance(16_000):
-            assert_equals_twin(engine, twin)
+            assert_equals_model(engine, model)
             for order_key in [key for key, *_ in commands[: position + 2]]:
-                assert engine.order(order_key) == twin.statuses.get(order_key)
-    assert_equals_twin(engine, twin)
-    trades = [e for events in twin.events for e in events if isinstance(e, Trade)]
+                assert engine.order(order_key) == model.statuses.get(order_key)
+    assert_equals_model(engine, model)
+    trades = [e for events in model.events for e in events if isinstance(e, Trade)]
     assert engine.trades() == trades
-    assert min(engine.totals) > 10  # the stream did trade and did break rules
+    assert min(engine.totals) > 10  # the stream produced trades and rejections
 
 
-def test_the_streams_reach_every_outcome_and_reason():
+def test_random_commands_cover_every_outcome_and_reason():
     seen = set()
     for self_trade in SELF_TRADES:
-        twin = NaiveMarket(market(self_trade))
+        model = NaiveMarket(market(self_trade))
         for command in dated_commands(SeededRandom(5), 1500):
-            for event in twin.apply(*command):
+            for event in model.apply(*command):
                 extra = getattr(event, "reason", None) or getattr(event, "kept_place", None)
                 seen.add((type(event).__name__, extra))
     assert seen == {
@@ -119,7 +118,7 @@ def test_the_streams_reach_every_outcome_and_reason():
 @pytest.mark.long
 @pytest.mark.parametrize("self_trade", SELF_TRADES)
 @pytest.mark.parametrize("farthest", [1, 16, 250])
-def test_rewinding_anywhere_and_replaying_leaves_no_trace(self_trade, farthest):
+def test_rewind_and_replay_restore_identical_state(self_trade, farthest):
     random = SeededRandom(farthest)
     commands = dated_commands(random, 250)
     straight = MatchingEngine(market(self_trade))
@@ -146,7 +145,7 @@ def test_rewinding_anywhere_and_replaying_leaves_no_trace(self_trade, farthest):
         if random.chance(40_000):
             assert view(engine) == views[reached]
             assert [engine.events(p) for p in range(reached)] == events[:reached]
-            made = [e for some in events[:reached] for e in some if isinstance(e, Trade)]
+            made = [e for batch in events[:reached] for e in batch if isinstance(e, Trade)]
             assert engine.trades() == made
     for command in commands[engine.position :]:
         engine.apply(*command)
@@ -163,7 +162,7 @@ def test_rewinding_anywhere_and_replaying_leaves_no_trace(self_trade, farthest):
     seed=st.integers(0, 2**32),
     self_trade=st.sampled_from(SELF_TRADES),
 )
-def test_late_commands_give_the_book_of_those_who_had_them_in_time(count, seed, self_trade):
+def test_late_commands_give_same_book_as_in_order_delivery(count, seed, self_trade):
     random = SeededRandom(seed)
     ordered = dated_commands(random, count)
     late = sorted(random.sample(range(len(ordered)), 12))
@@ -180,24 +179,24 @@ def test_late_commands_give_the_book_of_those_who_had_them_in_time(count, seed, 
             engine.apply(*ordered[again])
         if random.chance(20_000):
             engine.digest()
-    twin = NaiveMarket(market(self_trade))
+    model = NaiveMarket(market(self_trade))
     for command in ordered:
-        twin.apply(*command)
+        model.apply(*command)
     engine.check()
-    assert_equals_twin(engine, twin)
-    assert [list(engine.events(p)) for p in range(engine.position)] == twin.events
+    assert_equals_model(engine, model)
+    assert [list(engine.events(p)) for p in range(engine.position)] == model.events
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(4)))
-def test_long_queues_hash_as_their_content_says(seed):
+def test_long_queue_digest_matches_reference_across_rollbacks(seed):
     random = SeededRandom(1000 + seed)
     commands = random_commands(random, 900, authors=5, prices=(1, 2), resting=True)
-    twin, roots = NaiveMarket(market()), []
-    roots.append(twin.root())
+    model, roots = NaiveMarket(market()), []
+    roots.append(model.root())
     for key, command in commands:
-        twin.apply(key, command)
-        roots.append(twin.root())
+        model.apply(key, command)
+        roots.append(model.root())
     longest = max(level.orders for level in run(commands).book().bids)
     assert longest > 64
     engine = MatchingEngine(market())
@@ -228,14 +227,14 @@ def kinds(engine, position):
 
 
 def resting(engine):
-    """(author, seq, ticks, lots) of every resting order, in queue order."""
+    """Return (author, seq, ticks, lots) of every resting order, in queue order."""
     return [
         (o.order_id.author, o.order_id.seq, int(o.price * 2), int(o.quantity * 10))
         for o in engine.book().orders
     ]
 
 
-def test_trades_happen_at_the_makers_price_and_first_come_first_served():
+def test_orders_match_in_price_time_priority_at_maker_price():
     engine = run(
         [
             ((A, 0, 0), Placement(0, SELL, 10, 5, GTC)),
@@ -263,7 +262,7 @@ def test_trades_happen_at_the_makers_price_and_first_come_first_served():
         ("cancel-both", 4, False),
     ],
 )
-def test_a_fok_counts_only_what_it_could_trade_with(self_trade, lots, fills):
+def test_fok_counts_only_liquidity_allowed_by_self_trade_policy(self_trade, lots, fills):
     engine = run(
         [
             ((B, 0, 0), Placement(0, SELL, 10, 3, GTC)),
@@ -288,7 +287,7 @@ def test_a_fok_counts_only_what_it_could_trade_with(self_trade, lots, fills):
         ("cancel-both", [], [Accepted, Trade, Cancelled, Cancelled]),
     ],
 )
-def test_orders_of_one_author_meet_as_the_market_says(self_trade, left, events):
+def test_self_trade_policy_decides_which_order_is_cancelled(self_trade, left, events):
     engine = run(
         [
             ((B, 0, 0), Placement(0, SELL, 9, 2, GTC)),
@@ -301,7 +300,7 @@ def test_orders_of_one_author_meet_as_the_market_says(self_trade, left, events):
     assert resting(engine) == left
 
 
-def test_post_only_never_takes_also_when_it_is_moved():
+def test_post_only_never_takes_liquidity_even_when_replaced():
     engine = run(
         [
             ((A, 0, 0), Placement(0, SELL, 10, 2, GTC)),
@@ -316,7 +315,7 @@ def test_post_only_never_takes_also_when_it_is_moved():
     assert resting(engine) == [(B, 1, 8, 2), (A, 0, 10, 2)]
 
 
-def test_a_decrease_keeps_the_place_and_an_increase_or_new_price_loses_it():
+def test_size_decrease_keeps_priority_and_increase_or_new_price_loses_it():
     queue = [((A, seq, 0), Placement(0, BUY, 10, 5, GTC)) for seq in range(3)]
 
     def after(*replacement):
@@ -332,38 +331,38 @@ def test_a_decrease_keeps_the_place_and_an_increase_or_new_price_loses_it():
     assert after(0, 0, 5) == [(A, 1, 10, 5), (A, 2, 10, 5)]
 
 
-def test_a_corrupted_book_shows_once_it_is_scrubbed():
+def test_scrub_exposes_corrupt_book_in_digest():
     commands = random_commands(SeededRandom(3), 200, prices=(1, 40))
-    engine, honest = run(commands), run(commands)
-    assert engine.digest() == honest.digest()
+    engine, intact = run(commands), run(commands)
+    assert engine.digest() == intact.digest()
     assert "remaining" in corrupt(engine, "book", SeededRandom(1))
-    assert engine.digest() == honest.digest()
+    assert engine.digest() == intact.digest()
     levels = len(engine.book().bids) + len(engine.book().asks)
     for _ in range(levels):
         engine.scrub(1)
-        if engine.digest() != honest.digest():
+        if engine.digest() != intact.digest():
             break
-    assert engine.digest().root != honest.digest().root
-    assert engine.digest().totals == honest.digest().totals
+    assert engine.digest().root != intact.digest().root
+    assert engine.digest().totals == intact.digest().totals
 
 
-def test_a_corrupted_trade_shows_in_the_sums():
+def test_corrupt_trade_changes_totals_and_digest():
     commands = random_commands(SeededRandom(3), 200)
-    engine, honest = run(commands), run(commands)
+    engine, intact = run(commands), run(commands)
     assert "trade" in corrupt(engine, "trades", SeededRandom(1))
-    assert engine.digest().root != honest.digest().root
-    assert engine.trades() != honest.trades()
-    assert engine.totals.lots != honest.totals.lots
+    assert engine.digest().root != intact.digest().root
+    assert engine.trades() != intact.trades()
+    assert engine.totals.lots != intact.totals.lots
     assert sum(t.quantity for t in engine.trades()) == engine.totals.lots * market().lot_size
 
 
-def test_there_is_nothing_to_corrupt_in_an_empty_market():
+def test_corrupting_empty_market_does_nothing():
     engine = MatchingEngine(market())
     assert corrupt(engine, "book", SeededRandom(0)) == ""
     assert corrupt(engine, "trades", SeededRandom(0)) == ""
 
 
-def test_scrubbing_a_sound_book_changes_nothing():
+def test_scrub_of_intact_book_keeps_digest():
     engine = run(random_commands(SeededRandom(8), 300, prices=(1, 2), resting=True))
     root = engine.digest().root
     for count in (1, 2, 3, 100, 0):
@@ -371,18 +370,18 @@ def test_scrubbing_a_sound_book_changes_nothing():
         assert engine.digest().root == root
 
 
-def test_digest_behind_a_trimmed_journal_is_right():
+def test_first_digest_after_many_commands_matches_reference():
     commands = random_commands(SeededRandom(11), 600, prices=(1, 30))
-    engine, twin = MatchingEngine(market()), NaiveMarket(market())
+    engine, model = MatchingEngine(market()), NaiveMarket(market())
     for key, command in commands:
         engine.apply(key, command)
-        twin.apply(key, command)
-    assert engine.digest().root == twin.root()
+        model.apply(key, command)
+    assert engine.digest().root == model.root()
 
 
 def test_numbers_near_the_limit_do_not_overflow():
     most = 2**63 - 1
-    engine, twin = MatchingEngine(market()), NaiveMarket(market())
+    engine, model = MatchingEngine(market()), NaiveMarket(market())
     commands = [
         ((A, 0, 0), Placement(0, SELL, most, most, GTC)),
         ((A, 1, 0), Placement(0, SELL, most, most, GTC)),
@@ -392,12 +391,12 @@ def test_numbers_near_the_limit_do_not_overflow():
     ]
     for key, command in commands:
         engine.apply(key, command)
-        twin.apply(key, command)
-    assert engine.totals == twin.totals()
-    assert engine.digest().root == twin.root()
+        model.apply(key, command)
+    assert engine.totals == model.totals()
+    assert engine.digest().root == model.root()
 
 
-def test_commands_are_given_in_merge_order_with_their_outcomes():
+def test_commands_are_listed_in_merge_order_with_outcomes():
     engine = run(
         [
             ((A, 0, 0), Placement(0, SELL, 10, 2, GTC)),

@@ -1,4 +1,4 @@
-"""The resting orders, and the user's frozen view of them."""
+"""The order book structure, and the public immutable `Book` snapshot."""
 
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
@@ -39,7 +39,7 @@ def find(book, seq):
     return order
 
 
-def test_removals_are_undone_in_reverse_whatever_their_order():
+def test_removals_in_any_order_are_undone_in_reverse():
     for seed in range(50):
         random = SeededRandom(seed)
         book = filled_book()
@@ -57,7 +57,7 @@ def test_removals_are_undone_in_reverse_whatever_their_order():
         assert book.dump() == before
 
 
-def test_what_is_dumped_loads_again():
+def test_dump_and_load_round_trip():
     book, other = filled_book(), OrderBook()
     other.load(book.dump())
     other.check()
@@ -66,7 +66,7 @@ def test_what_is_dumped_loads_again():
     assert other.dump() == ((), ())
 
 
-def test_the_check_names_what_is_wrong():
+def test_check_describes_each_invariant_violation():
     def broken(change):
         book = filled_book()
         change(book)
@@ -77,7 +77,7 @@ def test_the_check_names_what_is_wrong():
     assert "volume" in broken(lambda book: setattr(best_bids(book), "volume", 7))
     assert "counted" in broken(lambda book: setattr(best_bids(book), "count", 7))
     assert "tail" in broken(lambda book: setattr(best_bids(book), "tail", None))
-    assert "before its turn" in broken(lambda book: setattr(find(book, 1), "ticket", 0))
+    assert "ticket out of order" in broken(lambda book: setattr(find(book, 1), "ticket", 0))
     assert "lots" in broken(lambda book: setattr(find(book, 1), "remaining", 0))
     assert "before it" in broken(lambda book: setattr(find(book, 1), "previous", None))
     assert "ranks" in broken(lambda book: book.halves[BUY].ranks.reverse())
@@ -92,7 +92,7 @@ def engine_with_orders():
     return engine
 
 
-def test_the_users_book_is_in_decimals():
+def test_book_snapshot_uses_decimals():
     book = engine_with_orders().book()
     assert book.bids == (PriceLevel(Decimal("1.00"), Decimal("1.1"), 2),)
     assert book.best_ask == PriceLevel(Decimal("2.00"), Decimal("0.7"), 1)
@@ -105,7 +105,7 @@ def test_the_users_book_is_in_decimals():
     ]
 
 
-def test_a_book_taken_earlier_never_changes_even_if_read_later():
+def test_book_snapshot_is_unaffected_by_later_commands():
     engine = engine_with_orders()
     root = engine.digest().root
     untouched, read = engine.book(), engine.book()
@@ -121,14 +121,14 @@ def test_a_book_taken_earlier_never_changes_even_if_read_later():
     assert engine.book().orders == untouched.orders
 
 
-def test_a_root_read_in_another_thread_leaves_the_engine_alone(monkeypatch):
+def test_reading_root_from_another_thread_does_not_use_engine(monkeypatch):
     book, root = engine_with_orders().book(), engine_with_orders().digest().root
     with monkeypatch.context() as patched, ThreadPoolExecutor(1) as other_thread:
         patched.delattr(MatchingEngine, "digest")
         assert other_thread.submit(lambda: book.root).result() == root
 
 
-def test_the_book_of_an_empty_market():
+def test_empty_market_has_empty_book_with_root():
     book = MatchingEngine(Market("X")).book()
     assert (book.bids, book.asks, book.orders) == ((), (), ())
     assert book.best_bid is None

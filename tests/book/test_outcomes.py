@@ -1,4 +1,4 @@
-"""Running sums follow what happened, and forget what was undone."""
+"""A history's totals follow its records, and truncation reverts them."""
 
 from gossipbook.book.outcomes import (
     ACCEPTED,
@@ -32,7 +32,7 @@ def add(history, outcome, records):
     history.outcomes.append(outcome)
 
 
-def test_sums_count_trades_only_and_rejections_by_outcome():
+def test_totals_follow_appended_and_truncated_records():
     history = History()
     add(history, ACCEPTED, [(5, 3), (6, 2), (pack_code(IOC_REMAINDER, 0, 5), 9)])
     add(history, TOO_LATE, [])

@@ -1,4 +1,4 @@
-"""Payload bytes written out by hand, and everything that is not a payload."""
+"""Payload encoding: hand-written vectors, round trips and malformed input."""
 
 from datetime import timedelta
 from decimal import Decimal
@@ -56,7 +56,7 @@ def test_payload_bytes_are_frozen():
     assert decode_payload(by_hand, 2) == commands
 
 
-def test_a_calls_id_stands_before_its_commands():
+def test_client_id_is_encoded_before_its_commands():
     cancel = Cancellation(0, 1, 1)
     data = encode_payload([cancel] * 5, [0, 7, 7, 9, 0])
     assert data == encode([[2, 0, 1, 1], 7, *[[2, 0, 1, 1]] * 2, 9, [2, 0, 1, 1], 0, [2, 0, 1, 1]])
@@ -65,14 +65,14 @@ def test_a_calls_id_stands_before_its_commands():
 
 
 @given(st.lists(st.tuples(instructions(2), st.integers(0, 2)), min_size=1, max_size=20))
-def test_what_is_encoded_decodes_to_the_same(submitted):
+def test_payload_round_trips(submitted):
     commands, client_ids = zip(*submitted, strict=True)
     assert decode_payload(encode_payload(commands), 2) == commands
     data = encode_payload(commands, client_ids)
     assert decode_calls(data, 2) == (commands, client_ids if any(client_ids) else ())
 
 
-def test_what_ends_after_a_while_gets_its_time_when_it_is_signed():
+def test_relative_expiry_becomes_absolute_at_signing():
     order = LimitOrder("A/B", "buy", price=5, quantity=2, expires=timedelta(seconds=2))
     placement = to_integers(order, GENESIS, ME)
     assert dated([placement, Cancellation(0, 1, 1)], 10_000) == (
@@ -83,7 +83,7 @@ def test_what_ends_after_a_while_gets_its_time_when_it_is_signed():
 
 
 @given(instructions(2, latest_ms=YEAR_10000_MS - 1))
-def test_integers_and_users_units_say_the_same(instruction):
+def test_instruction_round_trips_through_user_command(instruction):
     command = user_command(instruction, GENESIS.markets[instruction.market], ME)
     if isinstance(instruction, Placement) and instruction.price == 0:
         assert isinstance(command, MarketOrder)
@@ -91,7 +91,7 @@ def test_integers_and_users_units_say_the_same(instruction):
 
 
 @given(st.binary(max_size=80))
-def test_any_bytes_decode_or_are_refused_and_decoding_is_one_to_one(data):
+def test_arbitrary_bytes_are_rejected_or_canonical(data):
     try:
         commands, client_ids = decode_calls(data, 2)
     except EncodingError:
@@ -119,7 +119,7 @@ GOOD = {
                 [0, 0, 1, 1, 1, 4],  # time in force
                 [0, 2, 1, 1, 1, 0],  # no such market
                 [0, 0, 1, 1, 1],
-                [0, 0, 1, 1, 1, 0, 0],  # ends at 0
+                [0, 0, 1, 1, 1, 0, 0],  # expiry 0
                 [0, 0, 1, 1, 1, 0, 5, 5],
                 [0, 0, 1, 1, b"", 0],
                 [1, 0, 2, 1],
@@ -134,7 +134,7 @@ GOOD = {
                 [3, 0, 0, 256, 1, 0, 0],
                 [3, 2, 0, 0, 1, 0, 0],
                 [3, 0, 0, 0, 1, 0],
-                [3, 0, 0, 0, 1, 0, 0, 0],  # ends at 0
+                [3, 0, 0, 0, 1, 0, 0, 0],  # expiry 0
                 [4, 0, 0, 0],
                 [0],
                 [],
@@ -149,23 +149,23 @@ GOOD = {
         [GOOD["limit"]] * 257,
         [GOOD["limit"], [9, 0, 0, 0]],
         [7],
-        [0, GOOD["limit"]],  # no id, where none was
+        [0, GOOD["limit"]],  # clears a client id that was never set
         [GOOD["limit"], 0, GOOD["limit"]],
         [7, GOOD["limit"], 7, GOOD["limit"]],  # the same id again
         [7, 8, GOOD["limit"]],
         [GOOD["limit"], 7],  # an id without commands
     ],
 )
-def test_what_is_out_of_form_or_range_is_refused(item):
+def test_malformed_or_out_of_range_payload_is_rejected(item):
     with pytest.raises(EncodingError):
         decode_payload(encode(item), 2)
 
 
-def test_the_good_neighbours_of_the_refused_are_taken():
+def test_payload_with_boundary_values_is_accepted():
     assert len(decode_payload(encode([*GOOD.values()] * 64), 2)) == 256
 
 
-def test_a_payload_has_a_size_limit_that_full_entries_stay_under():
+def test_largest_payload_fits_size_limit_and_longer_is_rejected():
     worst = Replacement(1023, LIMIT, 255, LIMIT, LIMIT, 0, LIMIT)
     assert len(encode_payload([worst] * 256, [LIMIT - n for n in range(256)])) < MAX_PAYLOAD_BYTES
     with pytest.raises(EncodingError, match="at most 65536"):
@@ -187,7 +187,7 @@ def test_commands_become_ticks_and_lots():
     )
 
 
-def test_what_no_book_could_make_right_raises():
+def test_to_integers_rejects_invalid_commands():
     theirs = CommandId("BTC-USD", OTHER, 0, 0)
     for command in (CancelOrder(theirs), ReplaceOrder(theirs, price=1)):
         with pytest.raises(InvalidCommand, match="only the author"):

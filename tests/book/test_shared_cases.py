@@ -1,11 +1,10 @@
-"""Cases collected from other matching engines' tests.
+"""Conformance cases collected from the tests of other matching engines.
 
-They lie beside the repository, in ../shared/data/matching, with their sources and a README that
-explains the format; where they are not there, these tests are skipped. Two differences in
-language are bridged here: the cases name orders by number and may use a number again, and an
-amendment with `requeue` loses its place whatever it changes, which is a cancel and a new order.
-The two liquibook cases whose `amend_policy` is not "both" hold only where every replacement loses
-its place; they are left out.
+They are stored outside the repository, in ../shared/data/matching, with their sources and a README
+that explains the format. These tests are skipped if the cases are missing. Two differences are
+translated here: the cases identify orders by number and may reuse a number, and an amendment with
+`requeue` always loses time priority, which is a cancel plus a new order. Two liquibook cases, whose
+`amend_policy` is not "both", assume that every replacement loses priority; they are excluded.
 """
 
 import json
@@ -43,11 +42,11 @@ pytestmark = pytest.mark.skipif(not CASES, reason=f"no shared matching cases in 
 
 
 class Runner:
-    """Speaks the language of the cases to an engine."""
+    """Translates the operations of a case into engine commands."""
 
     def __init__(self):
         self.engine = MatchingEngine(Market("X"))
-        self.seq_of = {}  # the case's id -> seq of the order that bears it now
+        self.seq_of = {}  # the case's id -> seq of the order that currently has it
         self.id_of = {}
         self.rejected = []
         self.command = -1
@@ -56,7 +55,7 @@ class Runner:
     def apply(self, instruction):
         seq = self.engine.position
         self.engine.apply((AUTHOR, seq, 0), instruction)
-        if seq < 500 or seq % 100 == 0:  # it looks at every order there is
+        if seq < 500 or seq % 100 == 0:  # the check visits every order, so it is slow
             self.engine.check()
         if isinstance(self.engine.events(seq)[0], Rejected):
             self.rejected.append(self.command)
@@ -84,7 +83,7 @@ class Runner:
         self.place(line, 0, IOC)
 
     def place(self, line, price, order_type):
-        if self.is_open(line["id"]):  # ids are ours to give here, so this cannot be expressed
+        if self.is_open(line["id"]):  # the engine assigns ids, so a duplicate cannot be expressed
             self.rejected.append(self.command)
             return
         side = BUY if line["side"] == "buy" else SELL
@@ -112,7 +111,7 @@ class Runner:
         self.apply(Replacement(0, self.target(line), 0, price, quantity, reduce_by))
 
     def target(self, line):
-        """An unknown id becomes a seq that placed no order: the command's own."""
+        """Return the target's seq. An unknown id maps to the command's own seq, not an order."""
         return self.seq_of.get(line["id"], self.engine.position)
 
     def trades(self):
@@ -156,13 +155,13 @@ class Runner:
 
 
 @pytest.mark.parametrize("case", KEPT, ids=[name for name, _, _ in KEPT])
-def test_the_engine_agrees(case):
+def test_engine_passes_conformance_case(case):
     _, _, lines = case
     runner = Runner()
     for line in lines:
         runner.step(line)
 
 
-def test_only_the_two_cases_of_another_amend_policy_are_left_out():
+def test_only_two_cases_with_another_amend_policy_are_excluded():
     assert len(CASES) == 4 + 24 + 34 + 80
     assert len(CASES) - len(KEPT) == 2

@@ -1,4 +1,4 @@
-"""A market that is carried by value goes on exactly as the one that it came from."""
+"""Market snapshots: a restored engine behaves like the original."""
 
 import pytest
 from hypothesis import given, settings
@@ -29,49 +29,48 @@ def market(self_trade: str = "allow") -> Market:
 @pytest.mark.parametrize("policy", SELF_TRADE_POLICIES)
 @settings(max_examples=25)
 @given(seed=st.integers(0, 1 << 32), places=st.lists(st.integers(1, 120), max_size=3))
-def test_an_engine_that_begins_with_it_does_what_the_twin_does(
+def test_engine_restored_from_snapshot_matches_reference_model(
     policy: str, seed: int, places: list[int]
 ) -> None:
-    """The twin never stops; all that it forgets is how orders ended."""
-    engine, twin = MatchingEngine(market(policy)), NaiveMarket(market(policy))
+    """The model is never restored; at each snapshot, it only prunes its closed orders."""
+    engine, model = MatchingEngine(market(policy)), NaiveMarket(market(policy))
     for place, (key, command) in enumerate(
         random_commands(SeededRandom(seed), 120, ending_from_ms=SIGNED_MS)
     ):
         if place in places:
             engine = MatchingEngine(market(policy), begin=engine.carried())
-            twin.forget()
-        expected = twin.apply(key, command, SIGNED_MS + place)
+            model.forget()
+        expected = model.apply(key, command, SIGNED_MS + place)
         engine.apply(key, command, SIGNED_MS + place)
         assert list(engine.events(engine.position - 1)) == expected
     engine.check()
     orders = [
         (order.order_id, order.side, order.price, order.quantity) for order in engine.book().orders
     ]
-    assert orders == twin.orders()
-    assert tuple(engine.totals) == twin.totals()
-    assert engine.digest().root == twin.root()
+    assert orders == model.orders()
+    assert tuple(engine.totals) == model.totals()
+    assert engine.digest().root == model.root()
     for order_id, *_ in orders:
-        assert engine.order(order_id[1:]) == twin.statuses[order_id[1:]]
+        assert engine.order(order_id[1:]) == model.statuses[order_id[1:]]
 
 
-def test_equal_markets_are_equal_bytes_whatever_was_done_and_undone() -> None:
-    """It may be taken from an engine that began with another, and that went back."""
+def test_snapshot_bytes_are_independent_of_rollbacks_and_restores() -> None:
     commands = random_commands(SeededRandom(3), 200, ending_from_ms=0)
-    straight, winding = MatchingEngine(market()), MatchingEngine(market())
+    straight, rewound = MatchingEngine(market()), MatchingEngine(market())
     for place, (key, command) in enumerate(commands):
         straight.apply(key, command, place)
     for place, (key, command) in enumerate(commands[:150]):
-        winding.apply(key, command, place)
+        rewound.apply(key, command, place)
     for key, command in random_commands(SeededRandom(4), 20):
-        winding.apply((B, *key[1:]), command, 0)
-    winding.rewind(150)
-    winding = MatchingEngine(market(), begin=winding.carried())
+        rewound.apply((B, *key[1:]), command, 0)
+    rewound.rewind(150)
+    rewound = MatchingEngine(market(), begin=rewound.carried())
     for place, (key, command) in enumerate(commands[150:], 150):
-        winding.apply(key, command, place)
-    assert winding.carried() == straight.carried()
+        rewound.apply(key, command, place)
+    assert rewound.carried() == straight.carried()
 
 
-def test_what_rests_and_the_sums_are_carried_and_nothing_else() -> None:
+def test_snapshot_contains_only_resting_orders_and_totals() -> None:
     engine = MatchingEngine(market())
     engine.apply((A, 0, 0), Placement(0, 1, 100, 5, 0), 1_000)
     engine.apply((A, 1, 0), Placement(0, 1, 101, 4, 3, 9_000), 2_000)
@@ -84,8 +83,8 @@ def test_what_rests_and_the_sums_are_carried_and_nothing_else() -> None:
     assert decode_market(data) == CarriedMarket(totals, 3, ((), asks), ((), (1_000, 2_000)), {})
 
 
-def test_an_order_that_was_filled_more_than_64_bits_can_count_is_carried() -> None:
-    """Replacing it again and again adds to what it was filled."""
+def test_snapshot_supports_filled_quantity_above_64_bits() -> None:
+    """Repeated replacements let the filled quantity grow without limit."""
     order = (A, 7, 1), 100, (1 << 70) + 3, 3, 9, GTC, 0
     dump, totals = ((order,), ()), Totals(1, 2, 3, 1 << 100, 1 << 200, 1 << 100)
     market = CarriedMarket(totals, 10, dump, ((50,), ()), {})
@@ -106,12 +105,12 @@ SUMS = bytes(88)
         7,
     ],
 )
-def test_what_is_no_market_is_refused(fields: object) -> None:
-    with pytest.raises(EncodingError, match="a market is"):
+def test_malformed_snapshot_is_rejected(fields: object) -> None:
+    with pytest.raises(EncodingError, match="a market snapshot must be"):
         decode_market(encode(fields))  # type: ignore[arg-type]
 
 
-def test_no_flipped_bit_raises_anything_else() -> None:
+def test_bit_flips_in_snapshot_raise_only_encoding_error() -> None:
     engine = MatchingEngine(market())
     for key, command in random_commands(SeededRandom(1), 12, resting=True):
         engine.apply(key, command)

@@ -1,4 +1,4 @@
-"""Reading once and forgetting gives what remembering everything gives."""
+"""Streaming replay gives the same results as an engine that keeps the whole history."""
 
 from collections.abc import Iterable
 
@@ -18,8 +18,8 @@ from gossipbook.identity import PeerId
 AUTHORS = [PeerId(bytes([number]) * 32) for number in range(3)]
 
 
-class Past:
-    """Ended orders in a dict, with a count of how many were asked for."""
+class ClosedOrders:
+    """Stores closed orders in a dict, and counts the successful lookups."""
 
     def __init__(self) -> None:
         self.ended: dict[Key, int] = {}
@@ -54,13 +54,13 @@ FLOWS = st.integers(0, 60).flatmap(lambda size: st.lists(STEPS, min_size=size, m
 @pytest.mark.long
 @pytest.mark.parametrize("policy", SELF_TRADE_POLICIES)
 @settings(max_examples=60)
-@given(flow=FLOWS, stretch=st.integers(1, 12))
-def test_a_streaming_market_gives_the_trades_sums_and_root_of_an_engine(
-    policy: str, flow: list[tuple[PeerId, Instruction]], stretch: int
+@given(flow=FLOWS, batch_size=st.integers(1, 12))
+def test_streaming_market_matches_engine_trades_totals_and_root(
+    policy: str, flow: list[tuple[PeerId, Instruction]], batch_size: int
 ) -> None:
     market = Market("ONE", self_trade=policy)  # type: ignore[arg-type]
     engine, trades = MatchingEngine(market), list[Trade]()
-    streaming = StreamingMarket(market, Past(), trades.extend, stretch=stretch)
+    streaming = StreamingMarket(market, ClosedOrders(), trades.extend, batch_size=batch_size)
     for seq, (author, instruction) in enumerate(flow):
         engine.apply((author, seq, 0), instruction, seq)
         streaming.apply((author, seq, 0), instruction, seq)
@@ -69,11 +69,11 @@ def test_a_streaming_market_gives_the_trades_sums_and_root_of_an_engine(
     assert trades == engine.trades()
 
 
-def test_how_an_order_ended_is_remembered_over_stretches() -> None:
-    past, a = Past(), AUTHORS[0]
-    streaming = StreamingMarket(Market("ONE"), past, stretch=2)
+def test_closed_order_state_is_kept_across_batches() -> None:
+    closed, a = ClosedOrders(), AUTHORS[0]
+    streaming = StreamingMarket(Market("ONE"), closed, batch_size=2)
     streaming.apply((a, 0, 0), Placement(0, 1, 100, 5, 0), 0)
     streaming.apply((a, 1, 0), Cancellation(0, 0, 0), 1)
     streaming.apply((a, 2, 0), Placement(0, 1, 100, 5, 0), 2)
     streaming.apply((a, 3, 0), Cancellation(0, 0, 0), 3)  # too late: rejected
-    assert streaming.totals.rejections == 1 and past.found == 1
+    assert streaming.totals.rejections == 1 and closed.found == 1

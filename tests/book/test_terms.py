@@ -29,7 +29,7 @@ from gossipbook.replica.revising import revised
 KEYS = [Keypair.from_seed(bytes([number]) * 32).peer_id for number in range(12)]
 START_MS = 1_767_225_600_000
 STEP_MS = 500
-"""Between two commands, so that a few of them fall into the time by which one may be dated back."""
+"""The time between commands, chosen so that several fall within the backdating window."""
 BACKDATING_MS = 2_000
 
 
@@ -41,19 +41,19 @@ class Comparison:
         self.members, self.spare_keys = KEYS[:4], KEYS[4:]
         self.now_ms, self.sealed_ms = START_MS, 0
         self.first = Market("X-Y", "0.5", "0.1", policy)
-        market = replace(self.first, funds={None: self.some_funds()} | self.some_rows())
+        market = replace(self.first, funds={None: self.random_funds()} | self.random_rows())
         if self.random.below(2):
             market = replace(market, opens=self.soon(0, 4), closes=self.soon(20, 90))
-        self.engine, self.twin = MatchingEngine(market), RevisedMarket(market)
+        self.engine, self.model = MatchingEngine(market), RevisedMarket(market)
         self.total = self.owned()
         self.seen = Counter[str]()
 
-    def some_funds(self) -> Funds:
-        """Enough for a few orders."""
+    def random_funds(self) -> Funds:
+        """Return random funds that cover a few orders."""
         return Funds(Decimal(self.random.below(40)) / 10, Decimal(self.random.below(160)) / 20)
 
-    def some_rows(self) -> dict[bytes, Funds]:
-        return {self.random.choice(KEYS[:6]): self.some_funds() for _ in range(2)}
+    def random_rows(self) -> dict[bytes, Funds]:
+        return {self.random.choice(KEYS[:6]): self.random_funds() for _ in range(2)}
 
     def soon(self, fewest_steps: int, most_steps: int):
         return time_at(self.now_ms + STEP_MS * self.random.between(fewest_steps, most_steps))
@@ -75,10 +75,13 @@ class Comparison:
         self.compare_all()
 
     def dated(self, key: Key, command: Instruction) -> tuple[Key, Instruction, int, int]:
-        """Give a command of the stream a member's key, a time, and now and then a huge size. Most
-        replacements get a target that rests, which few have where so much is rejected."""
+        """Give a random command a member's key, a time, and occasionally a huge size.
+
+        Most replacements are redirected to a resting order, because so many orders are rejected
+        that random targets rarely exist.
+        """
         author = self.members[key[0][0] % 4]
-        own = [order.key[1:] for order in self.twin.resting if order.key[0] == author]
+        own = [order.key[1:] for order in self.model.resting if order.key[0] == author]
         if isinstance(command, Replacement) and own and self.random.below(4):
             seq, index = self.random.choice(own)
             command = command._replace(target_seq=seq, target_index=index)
@@ -95,15 +98,15 @@ class Comparison:
         return in_finer_units(command, 0, *factors(self.first, self.engine.market))
 
     def apply(self, key: Key, command: Instruction, *times_ms: int) -> None:
-        engine, twin = self.engine, self.twin
+        engine, model = self.engine, self.model
         engine.apply(key, self.for_engine(command), *times_ms)
-        events = twin.apply(key, twin.converted(command, self.first), *times_ms)
+        events = model.apply(key, model.converted(command, self.first), *times_ms)
         assert list(engine.events(engine.position - 1)) == events
         kind = "market order" if isinstance(command, Placement) and not command.price else None
         if isinstance(events[0], Rejected):
             self.seen[f"{kind or type(command).__name__} {events[0].reason}"] += 1
         self.seen.update(type(event).__name__ for event in events)
-        assert engine.available(key[0], self.now_ms) == twin.available(key[0], self.now_ms)
+        assert engine.available(key[0], self.now_ms) == model.available(key[0], self.now_ms)
         self.check_invariants()
 
     def apply_and_undo(self, commands: list[tuple[Key, Instruction]]) -> None:
@@ -122,7 +125,7 @@ class Comparison:
             assert carried == expected == self.engine.carried()
         else:
             self.engine = MatchingEngine(self.engine.market, begin=self.engine.carried())
-        self.twin.forget()
+        self.model.forget()
         self.sealed_ms = self.now_ms
         self.compare_all()
 
@@ -134,9 +137,9 @@ class Comparison:
             case 1:
                 return replace(market, lot_size=market.lot_size / 5)
             case 2:
-                return replace(market, funds={**(market.funds or {}), **self.some_rows()})
+                return replace(market, funds={**(market.funds or {}), **self.random_rows()})
             case 3:
-                return replace(market, funds=self.random.choice((None, self.some_funds())))
+                return replace(market, funds=self.random.choice((None, self.random_funds())))
             case 4:
                 return replace(market, opens=None, closes=HALTED)
             case 5:
@@ -144,24 +147,24 @@ class Comparison:
         return replace(market, closes=None, funds=market.funds or Funds(4, 8))
 
     def revise(self) -> None:
-        old, new, twin = self.engine.market, self.other_terms(), self.twin
+        old, new, model = self.engine.market, self.other_terms(), self.model
         ended_ms = self.now_ms - BACKDATING_MS
         try:
             begin = revised(self.engine.carried(), old, new, sealed_ms=self.now_ms)
         except UsageError:
-            assert twin.would_overdraw(new, ended_ms)
+            assert model.would_overdraw(new, ended_ms)
             self.seen["refused revision"] += 1
             return
-        assert not twin.would_overdraw(new, ended_ms)
+        assert not model.would_overdraw(new, ended_ms)
         self.engine, self.sealed_ms = MatchingEngine(new, begin=begin), self.now_ms
-        twin.revise(new, self.now_ms)
-        twin.forget()
+        model.revise(new, self.now_ms)
+        model.forget()
         if new.funds != old.funds:
             self.total = self.owned()
         self.compare_all()
 
     def replace_key(self) -> None:
-        """A newcomer takes a member's seat, and gets its funds unless another member does."""
+        """Replace a member with a new key. The funds go to that key or to another member."""
         old, market = self.random.choice(self.members), self.engine.market
         newcomer = self.spare_keys.pop(0)
         new = self.random.choice([newcomer] * 4 + [key for key in self.members if key != old])
@@ -172,8 +175,8 @@ class Comparison:
             self.engine.carried(), market, market, sealed_ms=self.now_ms, replaced=replaced
         )
         self.engine, self.sealed_ms = MatchingEngine(market, begin=begin), self.now_ms
-        self.twin.inherit(old, new)
-        self.twin.forget()
+        self.model.inherit(old, new)
+        self.model.forget()
         has_own_funds = new in self.members or new in (market.funds or ())
         self.members = [newcomer if key == old else key for key in self.members]
         if has_own_funds:
@@ -183,7 +186,7 @@ class Comparison:
         self.compare_all()
 
     def owned(self) -> Amounts | None:
-        """The sum of all members' funds by the engine alone: available, or held by orders."""
+        """Return the engine's total of all members' funds, available or reserved by orders."""
         if self.engine.market.funds is None:
             return None
         total = Amounts()
@@ -201,24 +204,24 @@ class Comparison:
             assert left is None or min(left) >= 0, "a member is overdrawn"
 
     def compare_all(self) -> None:
-        engine, twin = self.engine, self.twin
+        engine, model = self.engine, self.model
         engine.check()
-        assert engine.digest().root == twin.root()
-        assert {key: engine.order(key) for key in twin.statuses} == twin.statuses
+        assert engine.digest().root == model.root()
+        assert {key: engine.order(key) for key in model.statuses} == model.statuses
         for key in KEYS[:7]:
-            assert engine.available(key) == twin.available(key)
+            assert engine.available(key) == model.available(key)
         self.check_invariants()
 
 
 @pytest.mark.parametrize("policy", SELF_TRADE_POLICIES)
-def test_engine_agrees_with_the_reference(policy: str) -> None:
+def test_funds_and_hours_match_reference_model(policy: str) -> None:
     comparison = Comparison(SELF_TRADE_POLICIES.index(policy), policy)
     comparison.run(200)
     assert comparison.seen["Trade"] and comparison.seen["Placement insufficient-funds"]
 
 
 @pytest.mark.long
-def test_engine_agrees_with_the_reference_for_every_rule_and_change() -> None:
+def test_funds_and_hours_match_reference_model_for_every_rule_and_change() -> None:
     seen = Counter[str]()
     for seed in range(4, 68):
         comparison = Comparison(seed, SELF_TRADE_POLICIES[seed % 4])

@@ -1,4 +1,4 @@
-"""A network file is read as it was written, or not at all."""
+"""Network files round-trip exactly, and any corruption is detected."""
 
 import os
 from collections.abc import Callable
@@ -25,7 +25,7 @@ def path(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def text(path: Path) -> str:
-    """The file of ``NAMED``, which stands at ``path``."""
+    """Save ``NAMED`` at ``path``, and return the file's text."""
     NAMED.save(path)
     return path.read_text()
 
@@ -33,21 +33,21 @@ def text(path: Path) -> str:
 @pytest.mark.parametrize(
     "genesis", [OPEN, CLOSED, NAMED, WATCHED], ids=["open", "closed", "named", "watched"]
 )
-def test_what_is_saved_is_loaded(genesis: gb.Genesis, path: Path) -> None:
+def test_network_file_round_trips(genesis: gb.Genesis, path: Path) -> None:
     genesis.save(path)
     loaded = gb.Genesis.load(path)
     assert (loaded, loaded.names) == (genesis, genesis.names)
 
 
-def test_some_members_may_lack_a_name(path: Path) -> None:
-    """Such as those that were admitted before the witnesses listed a market."""
+def test_members_without_names_round_trip(path: Path) -> None:
+    """For example, members admitted before the witnesses listed a market."""
     only_alice = CLOSED.named_like(gb.Genesis("club", MARKETS, members={"alice": ALICE}))
     only_alice.save(path)
     loaded = gb.Genesis.load(path)
     assert (loaded, loaded.names) == (CLOSED, {ALICE: "alice"})
 
 
-def test_the_file_holds_what_it_says_it_holds(text: str) -> None:
+def test_network_file_has_documented_layout(text: str) -> None:
     lines = text.splitlines()
     assert lines[:3] == [
         "gossipbook network 1",
@@ -69,29 +69,27 @@ def test_the_file_holds_what_it_says_it_holds(text: str) -> None:
     ],
     ids=["dos", "bom", "blank lines", "indented", "no last line break"],
 )
-def test_white_space_may_change_on_the_way(
+def test_load_tolerates_whitespace_changes(
     path: Path, text: str, changed: Callable[[str], str]
 ) -> None:
     path.write_bytes(changed(text).encode())
     assert gb.Genesis.load(path) == NAMED
 
 
-def test_a_lost_line_and_a_changed_character_are_noticed_wherever_they_are(
-    path: Path, text: str
-) -> None:
+def test_load_detects_any_lost_line_or_changed_character(path: Path, text: str) -> None:
     lines = text.splitlines()
-    damaged = ["\n".join(lines[:at] + lines[at + 1 :]) for at in range(len(lines))]
+    corrupt = ["\n".join(lines[:at] + lines[at + 1 :]) for at in range(len(lines))]
     for at, character in enumerate(text):
         if not character.isspace():
-            damaged.append(text[:at] + ("x" if character != "x" else "y") + text[at + 1 :])
-    for other in damaged:
+            corrupt.append(text[:at] + ("x" if character != "x" else "y") + text[at + 1 :])
+    for other in corrupt:
         path.write_text(other)
         with pytest.raises(UsageError):
             gb.Genesis.load(path)
 
 
-def refusal_of(path: Path, data: str | bytes) -> str:
-    """What is said about a file with this in it."""
+def load_error(path: Path, data: str | bytes) -> str:
+    """Return the error message for loading a file with this content."""
     path.write_bytes(data if isinstance(data, bytes) else data.encode())
     with pytest.raises(UsageError) as refusal:
         gb.Genesis.load(path)
@@ -99,56 +97,55 @@ def refusal_of(path: Path, data: str | bytes) -> str:
     return str(refusal.value)
 
 
-def test_damage_is_told_with_the_file_and_the_remedy(path: Path, text: str) -> None:
-    for data, words in [
-        (text.rpartition("end")[0], "is damaged: its end is missing; ask for it again"),
-        (text.replace("alice", "alicf"), "is damaged: its checksum does not hold; ask for it"),
+def test_corrupt_file_error_gives_path_and_remedy(path: Path, text: str) -> None:
+    for data, message in [
+        (text.rpartition("end")[0], "is corrupt: its end line is missing; ask for it again"),
+        (text.replace("alice", "alicf"), "is corrupt: its checksum does not match; ask for it"),
         (text.replace("network 1", "network 4"), "use the version of gossipbook that wrote it"),
     ]:
-        assert words in refusal_of(path, data)
+        assert message in load_error(path, data)
 
 
-def test_what_somebody_else_put_together_is_refused(path: Path) -> None:
-    """With the right checksum: only its maker can say what went wrong."""
+def test_inconsistent_file_with_valid_checksum_is_rejected(path: Path) -> None:
     OPEN.save(path)
     head, about, network_id, *genesis, _ = path.read_text().splitlines()
-    for forged, words in [
-        ([f"id {CLOSED.network_id.hex()}", *genesis], "is not that of the network in it"),
-        ([network_id, f"member {ALICE.hex()} a", *genesis], "is not that of the network in it"),
+    for forged, message in [
+        ([f"id {CLOSED.network_id.hex()}", *genesis], "does not match the file's genesis"),
+        ([network_id, f"member {ALICE.hex()} a", *genesis], "does not match the file's genesis"),
         ([network_id, "member 01 alice", *genesis], "is not a public key"),
         (
             [network_id, f"member {ALICE.hex()} \x1b[31m", *genesis],
             r"member name '\x1b[31m' is not allowed",
         ),
-        ([network_id, "genesis", "gA=="], "a genesis is [rules"),
+        ([network_id, "genesis", "gA=="], "a genesis must be [rules"),
     ]:
         lines = [head, about, *forged]
         text = "\n".join([*lines, f"end {checksum(lines)}"])
-        assert words in refusal_of(path, text)
+        assert message in load_error(path, text)
 
 
-def test_a_file_of_another_kind_is_called_by_its_name(path: Path, tmp_path: Path) -> None:
+def test_load_error_identifies_other_file_types(path: Path, tmp_path: Path) -> None:
     gb.Keypair.generate().save(tmp_path / "me.key")
-    for data, words in [
-        ((tmp_path / "me.key").read_bytes(), "is no network file but a key file"),
-        (b"SQLite format 3\0\x10\0\xff\xff" + bytes(99), "is no network file but a store"),
-        (b"gossipbook tape 1\n\0\0\0\x05", "is no network file but a tape"),
-        (b"\xff\xfe\x00", "is no network file; `gossipbook genesis MARKETS.toml` makes one"),
-        (b"", "is no network file; `gossipbook genesis MARKETS.toml` makes one"),
+    for data, message in [
+        ((tmp_path / "me.key").read_bytes(), "is not a network file but a key file"),
+        (b"SQLite format 3\0\x10\0\xff\xff" + bytes(99), "is not a network file but a store"),
+        (b"gossipbook tape 1\n\0\0\0\x05", "is not a network file but a tape"),
+        (b"\xff\xfe\x00", "is not a network file; `gossipbook genesis MARKETS.toml` makes one"),
+        (b"", "is not a network file; `gossipbook genesis MARKETS.toml` makes one"),
     ]:
-        assert words in refusal_of(path, data)
-    toml = refusal_of(tmp_path / "m.toml", "name = 'demo'\n")
-    assert f"is no network file; `gossipbook genesis {tmp_path / 'm.toml'}` makes one" in toml
+        assert message in load_error(path, data)
+    toml = load_error(tmp_path / "m.toml", "name = 'demo'\n")
+    assert f"is not a network file; `gossipbook genesis {tmp_path / 'm.toml'}` makes one" in toml
 
 
-def test_where_nothing_can_be_read_the_path_is_named(tmp_path: Path) -> None:
+def test_load_error_reports_missing_or_unreadable_path(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=r"there is no network file '.*nowhere'; .* makes one"):
         gb.Genesis.load(tmp_path / "nowhere")
-    with pytest.raises(UsageError, match="no network can be read from"):
+    with pytest.raises(UsageError, match="cannot read the network file"):
         gb.Genesis.load(tmp_path)
 
 
-def test_nothing_is_overwritten_unasked(path: Path, text: str) -> None:
+def test_save_overwrites_only_with_replace(path: Path, text: str) -> None:
     with pytest.raises(UsageError, match="exists"):
         OPEN.save(path)
     assert path.read_text() == text
@@ -157,7 +154,7 @@ def test_nothing_is_overwritten_unasked(path: Path, text: str) -> None:
     assert os.listdir(path.parent) == ["one.network"]
 
 
-def test_the_largest_network_goes_into_a_file(path: Path) -> None:
+def test_network_with_maximum_markets_round_trips(path: Path) -> None:
     markets = [gb.Market(f"MARKET-{number:04}-{'X' * 18}", "0.000001") for number in range(1024)]
     genesis = gb.Genesis("large", markets, members=[ALICE])
     genesis.save(path)

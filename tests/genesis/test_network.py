@@ -45,7 +45,7 @@ def test_prices_become_whole_ticks(price, ticks: int) -> None:
     assert BTC.price_to_ticks(price) == ticks
 
 
-NO_NUMBER = ["NaN", "inf", "", "1_000", " 1", "1\n", "1,5", "0x10", ".5", "١", "1" * 1_000]
+NOT_NUMBERS = ["NaN", "inf", "", "1_000", " 1", "1\n", "1,5", "0x10", ".5", "١", "1" * 1_000]
 
 
 @pytest.mark.parametrize(
@@ -61,17 +61,17 @@ NO_NUMBER = ["NaN", "inf", "", "1_000", " 1", "1\n", "1,5", "0x10", ".5", "١", 
         ("is a bool; write a Decimal, str or int", [True]),
         ("is a (NoneType|Fraction)", [None, Fraction(1, 2)]),
         ("not a finite number", [Decimal("NaN"), Decimal("sNaN"), Decimal("Infinity")]),
-        ("not a plain decimal number", NO_NUMBER),
+        ("not a plain decimal number", NOT_NUMBERS),
     ),
 )
-def test_prices_that_are_no_whole_ticks_are_refused_with_the_remedy(reason, price) -> None:
+def test_invalid_price_is_rejected_with_remedy(reason, price) -> None:
     with pytest.raises(InvalidCommand, match=reason) as caught:
         BTC.price_to_ticks(price)
     assert "BTC-USD" in str(caught.value)
     assert len(str(caught.value)) < 400
 
 
-# The sentence ends here: those about a value that was worked out go on with the remedy.
+# Anchored at the end: errors about a value that was actually computed continue with a remedy.
 ABSURD = r"(is too large|too many decimals|than 128 digits|out of range; write it without one)$"
 
 
@@ -87,7 +87,7 @@ ABSURD = r"(is too large|too many decimals|than 128 digits|out of range; write i
         pytest.param(Decimal(1 << 10_000), id="a Decimal of ten thousand bits"),
     ],
 )
-def test_absurd_sizes_are_refused_without_building_them(absurd) -> None:
+def test_huge_numbers_are_rejected_without_being_expanded(absurd) -> None:
     with pytest.raises(InvalidCommand, match=ABSURD):
         BTC.price_to_ticks(absurd)
     with pytest.raises(InvalidGenesis, match=ABSURD):
@@ -120,7 +120,7 @@ sizes = st.builds(
 
 @given(sizes, st.integers(1, MOST))
 @settings(max_examples=200)
-def test_a_price_made_of_ticks_is_those_ticks_times_the_size(size, ticks) -> None:
+def test_ticks_and_prices_round_trip_exactly(size, ticks) -> None:
     market = Market("X", tick_size=size, lot_size=size)
     price = market.ticks_to_price(ticks)
     assert Fraction(price) == Fraction(size) * ticks
@@ -130,7 +130,7 @@ def test_a_price_made_of_ticks_is_those_ticks_times_the_size(size, ticks) -> Non
 
 @given(sizes, st.decimals(allow_nan=False, allow_infinity=False, places=6, min_value=0))
 @settings(max_examples=200)
-def test_a_price_is_taken_exactly_when_it_is_a_whole_number_of_ticks(size, price) -> None:
+def test_price_is_accepted_only_if_multiple_of_tick(size, price) -> None:
     ticks = Fraction(price) / Fraction(size)
     market = Market("X", tick_size=size)
     if ticks.denominator == 1 and 1 <= ticks <= MOST:
@@ -140,7 +140,7 @@ def test_a_price_is_taken_exactly_when_it_is_a_whole_number_of_ticks(size, price
             market.price_to_ticks(price)
 
 
-def test_the_decimal_context_of_the_caller_plays_no_part() -> None:
+def test_conversions_ignore_decimal_context() -> None:
     plain = Market("X", "0.000000000123456789", "123456789123456789")
     price = plain.ticks_to_price(MOST)
     with localcontext(prec=3, rounding=ROUND_UP, Emax=2, Emin=-2, capitals=0) as context:
@@ -160,9 +160,9 @@ def test_the_decimal_context_of_the_caller_plays_no_part() -> None:
 
 
 def test_equal_sizes_make_equal_markets() -> None:
-    one, other = Market("X", "0.010", "1e2"), Market("X", Decimal("1E-2"), 100)
-    assert one == other and hash(one) == hash(other) and repr(one) == repr(other)
-    assert (str(one.tick_size), str(one.lot_size)) == ("0.01", "100")
+    first, second = Market("X", "0.010", "1e2"), Market("X", Decimal("1E-2"), 100)
+    assert first == second and hash(first) == hash(second) and repr(first) == repr(second)
+    assert (str(first.tick_size), str(first.lot_size)) == ("0.01", "100")
 
 
 IMPOSSIBLE_SIZES = [0, "-1", "0.0", 0.01, True, "NaN", None, "1E-19", 1 << 63]
@@ -177,12 +177,12 @@ IMPOSSIBLE_SIZES = [0, "-1", "0.0", 0.01, True, "NaN", None, "1E-19", 1 << 63]
         ("lot_size", "lot_size of X", IMPOSSIBLE_SIZES),
     ),
 )
-def test_impossible_markets_are_refused_by_name(field, reason, value) -> None:
+def test_invalid_market_error_identifies_field(field, reason, value) -> None:
     with pytest.raises(InvalidGenesis, match=reason):
         Market(**{"symbol": "X", field: value})
 
 
-def test_the_shortest_and_longest_symbols_and_sizes_are_taken() -> None:
+def test_market_accepts_boundary_symbols_and_sizes() -> None:
     assert [Market(symbol).symbol for symbol in ("!", "~" * 32)] == ["!", "~" * 32]
     assert Market("X", MOST).price_to_ticks(MOST * MOST) == MOST
     assert Market("X", "1E-18").price_to_ticks("0.000000000000000001") == 1
@@ -216,21 +216,21 @@ def test_the_shortest_and_longest_symbols_and_sizes_are_taken() -> None:
         ),
     ],
 )
-def test_the_network_id_is_the_hash_of_the_fields(genesis, fields, network_id) -> None:
+def test_network_id_is_hash_of_encoded_fields(genesis, fields, network_id) -> None:
     assert genesis.encode() == cbor2.dumps(fields)
     hashed = blake3(b"\x14gossipbook/1 network" + cbor2.dumps(fields)).hexdigest()
     assert genesis.network_id.hex() == hashed == network_id
 
 
-def test_order_and_names_of_members_make_no_other_network() -> None:
-    one = Genesis("demo", [BTC], members=KEYS, start=None)
-    other = Genesis("demo", (BTC,), members=[*KEYS[::-1], *KEYS], start=0)
+def test_network_id_ignores_member_order_and_names() -> None:
+    first = Genesis("demo", [BTC], members=KEYS, start=None)
+    second = Genesis("demo", (BTC,), members=[*KEYS[::-1], *KEYS], start=0)
     names = ("alice", "Bob-2.x_y", "c", "d")
     named = Genesis("demo", [BTC], members=dict(zip(names, KEYS, strict=True)))
-    assert one == other == named and hash(one) == hash(other) == hash(named)
-    assert one.network_id == other.network_id == named.network_id
-    assert one.members == tuple(sorted(KEYS))
-    assert (one.names, named.names) == ({}, dict(zip(KEYS, names, strict=True)))
+    assert first == second == named and hash(first) == hash(second) == hash(named)
+    assert first.network_id == second.network_id == named.network_id
+    assert first.members == tuple(sorted(KEYS))
+    assert (first.names, named.names) == ({}, dict(zip(KEYS, names, strict=True)))
 
 
 def test_markets_are_numbered_as_given() -> None:
@@ -241,21 +241,21 @@ def test_markets_are_numbered_as_given() -> None:
             genesis.market_index(unknown)
 
 
-def test_a_long_list_of_markets_is_shortened_in_messages() -> None:
+def test_unknown_market_error_truncates_long_market_list() -> None:
     genesis = Genesis("demo", [Market(f"M{number}") for number in range(1024)])
     assert genesis.market_index("M1023") == 1023
     with pytest.raises(UnknownMarket, match="M7 and 1016 more"):
         genesis.market_index("X")
 
 
-def test_members_are_those_listed_and_everybody_where_none_are() -> None:
+def test_is_member_checks_list_or_accepts_all_in_open_network() -> None:
     assert Genesis("demo", [BTC]).is_member(KEYS[0])
     closed = Genesis("demo", [BTC], members=KEYS[:1])
     assert closed.is_member(KEYS[0])
     assert not closed.is_member(KEYS[1])
 
 
-def test_starts_are_milliseconds_since_1970() -> None:
+def test_start_is_converted_to_milliseconds_since_1970() -> None:
     start = datetime(2026, 1, 2, 3, 4, 5, 678_999, tzinfo=UTC)
     expected = 1_767_323_045_678
     assert Genesis("demo", [BTC], start=start).start_ms == expected
@@ -294,12 +294,12 @@ BAD_NAMES = ["", "-a", "a-", "a b", "ä", "a\n", "a\x1b[31m", "x" * 33, 7]
         ("continues", "needs witnesses; name some", [END]),
     ),
 )
-def test_impossible_networks_are_refused_with_the_reason(field, reason, value) -> None:
+def test_invalid_genesis_is_rejected_with_reason(field, reason, value) -> None:
     with pytest.raises(InvalidGenesis, match=reason):
         Genesis(**{"name": "demo", "markets": [BTC], field: value})
 
 
-def test_all_members_are_witnesses_where_none_are_named_and_there_are_at_most_31() -> None:
+def test_witnesses_default_to_all_members_up_to_31() -> None:
     many = [Keypair.from_seed(bytes([number]) * 32).peer_id for number in range(32)]
     assert Genesis("demo", [BTC], members=many[:31]).witnesses == tuple(sorted(many[:31]))
     assert Genesis("demo", [BTC], members=many).witnesses == ()
@@ -309,7 +309,7 @@ def test_all_members_are_witnesses_where_none_are_named_and_there_are_at_most_31
         Genesis("demo", [BTC], members=many, witnesses=many)
 
 
-def test_named_witnesses_are_members_sorted_and_once_each() -> None:
+def test_explicit_witnesses_are_sorted_deduplicated_members() -> None:
     named = [KEYS[2], KEYS[0], KEYS[2]]
     for members in (KEYS, None):
         genesis = Genesis("demo", [BTC], members=members, witnesses=named)
@@ -318,7 +318,7 @@ def test_named_witnesses_are_members_sorted_and_once_each() -> None:
         Genesis("demo", [BTC], members=KEYS[:2], witnesses=named)
 
 
-def test_a_checkpoint_may_come_after_each_command_or_never() -> None:
+def test_checkpoint_interval_accepts_boundary_values() -> None:
     for count in (1, MOST):
         genesis = Genesis("demo", [BTC], members=KEYS, checkpoint_every=count)
         assert Genesis.decode(genesis.encode()).checkpoint_every == count
@@ -352,7 +352,7 @@ genesis_values = st.builds(
 @pytest.mark.filterwarnings("ignore:start=")
 @given(genesis_values)
 @settings(max_examples=100)
-def test_a_decoded_genesis_equals_the_encoded_one(genesis) -> None:
+def test_genesis_round_trips(genesis) -> None:
     decoded = Genesis.decode(genesis.encode())
     assert decoded == genesis
     assert decoded.network_id == genesis.network_id
@@ -373,11 +373,11 @@ FIELDS = {
 }
 
 
-def test_the_fields_below_are_a_genesis_until_one_is_changed() -> None:
+def test_unmodified_baseline_fields_decode_as_genesis() -> None:
     assert Genesis.decode(cbor2.dumps([*FIELDS.values()])) == Genesis("demo", [Market("X", "0.01")])
 
 
-def test_a_genesis_that_continues_another_says_so_in_one_more_field() -> None:
+def test_continued_genesis_round_trips_and_follows_predecessors() -> None:
     plain = Genesis("demo", [Market("X")], witnesses=[ALICE])
     genesis = plain.changed(continues=END)
     assert Genesis.decode(genesis.encode()) == genesis != plain
@@ -393,7 +393,7 @@ def test_members_keep_their_names_when_other_fields_change() -> None:
     assert Genesis("demo", [Market("X")], [ALICE]).named_like(genesis).names == {ALICE: "alice"}
 
 
-ENDS = [
+INVALID_CONTINUES = [
     0,
     [],
     [b"", 8, 7, bytes(32), bytes(32), 0, b""],
@@ -404,16 +404,19 @@ ENDS = [
     [bytes(32), 8, 7, bytes(32), bytes(32), 9, b""],
     [bytes(32), 8, 7, bytes(32), bytes(32), 0, b"x"],
 ]
-"""Networks that no other can continue."""
+"""Invalid values of the encoded `continues` field."""
 
 
 @pytest.mark.parametrize(
     ("field", "reason", "value"),
     each(
         ("rules", "rules 3 only", [2]),
-        *[(f, "a genesis is", [b""]) for f in ("rules", "start", "quorum", "checkpoint_every")],
-        *[(f, "a genesis is", [5]) for f in ("name", "markets", "members", "witnesses")],
-        ("quorum", "a genesis is", [2]),
+        *[
+            (f, "a genesis must be", [b""])
+            for f in ("rules", "start", "quorum", "checkpoint_every")
+        ],
+        *[(f, "a genesis must be", [5]) for f in ("name", "markets", "members", "witnesses")],
+        ("quorum", "a genesis must be", [2]),
         ("name", "not a valid genesis", [b"\xff", b""]),
         ("start", "out of range", [1 << 62]),
         ("checkpoint_every", "1 or more", [0]),
@@ -427,17 +430,17 @@ ENDS = [
         ("members", "not a public key", [[bytes(32)], [5]]),
         ("witnesses", "out of order", [[HIGH, LOW], [LOW, LOW]]),
         ("witnesses", "not a public key", [[bytes(32)]]),
-        ("continues", "a genesis continues", ENDS),
+        ("continues", "`continues` field must be", INVALID_CONTINUES),
     ),
 )
-def test_anything_but_the_one_encoding_is_refused(field, reason, value) -> None:
+def test_decode_rejects_invalid_or_non_canonical_genesis(field, reason, value) -> None:
     with pytest.raises(EncodingError, match=reason):
         Genesis.decode(cbor2.dumps([*{**FIELDS, field: value}.values()]))
 
 
 @pytest.mark.parametrize("item", [[], b"", [*FIELDS.values()][:-1], [*FIELDS.values(), [], []]])
-def test_another_number_of_fields_is_refused(item) -> None:
-    with pytest.raises(EncodingError, match=r"a genesis is \[rules, name"):
+def test_decode_rejects_wrong_field_count(item) -> None:
+    with pytest.raises(EncodingError, match=r"a genesis must be \[rules, name"):
         Genesis.decode(cbor2.dumps(item))
 
 
@@ -446,7 +449,7 @@ def test_trailing_bytes_are_refused() -> None:
         Genesis.decode(Genesis("demo", [BTC]).encode() + b"\0")
 
 
-def test_genesis_and_market_are_plain_values() -> None:
+def test_genesis_and_market_are_immutable_and_picklable() -> None:
     genesis = Genesis("demo", [BTC], members=KEYS)
     assert pickle.loads(pickle.dumps(genesis)) == genesis
     assert pickle.loads(pickle.dumps(genesis)).market_index("BTC-USD") == 0
@@ -458,7 +461,7 @@ def test_genesis_and_market_are_plain_values() -> None:
         genesis.name = "other"
 
 
-def test_computed_prices_and_quantities_are_rounded_to_what_the_market_takes() -> None:
+def test_computed_prices_and_quantities_round_to_ticks_and_lots() -> None:
     market = Market("TEA", tick_size="0.05", lot_size="0.1")
     assert market.round_price(9.52, "buy") == Decimal("9.50")
     assert market.round_price(9.52, "sell") == Decimal("9.55")
@@ -475,13 +478,13 @@ UNITS = st.sampled_from(["0.01", "0.05", "0.1", "1", "25", "0.00000001", "0.0003
 
 
 @given(UNITS, st.integers(1, 10**7), st.integers(1, 10**7))
-def test_a_computed_float_counts_as_the_tick_that_it_means(unit, one, other) -> None:
-    """Sums, differences and products of whole ticks, which floats miss by their last bits."""
+def test_float_with_rounding_error_snaps_to_intended_tick(unit, first, second) -> None:
+    """Sums, differences and products of whole ticks are inexact as floats."""
     market, tick = Market("TEA", unit, unit), float(unit)
     computed = {
-        one * tick: one,
-        one * tick + other * tick: one + other,
-        abs(one * tick - other * tick): abs(one - other),
+        first * tick: first,
+        first * tick + second * tick: first + second,
+        abs(first * tick - second * tick): abs(first - second),
     }
     for value, ticks in computed.items():
         if ticks:
@@ -491,9 +494,7 @@ def test_a_computed_float_counts_as_the_tick_that_it_means(unit, one, other) -> 
 
 
 @given(UNITS, st.integers(0, 10**7), st.fractions("1/1000", "999/1000"))
-def test_a_float_between_two_ticks_is_rounded_to_the_one_that_is_no_worse(
-    unit, below, part
-) -> None:
+def test_float_between_ticks_rounds_down_for_buy_and_up_for_sell(unit, below, part) -> None:
     market, value = Market("TEA", unit, unit), float((below + part) * Fraction(unit))
     assert market.round_price(value, "sell") == market.ticks_to_price(below + 1)
     if below:

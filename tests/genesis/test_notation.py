@@ -82,5 +82,5 @@ def test_repr_of_ordinary_amounts_is_the_usual_one() -> None:
     assert repr(level) == "PriceLevel(price=Decimal('10.50'), quantity=Decimal('2'), orders=1)"
 
 
-def test_absurd_exponent_is_not_written_out() -> None:
+def test_huge_exponent_is_not_expanded() -> None:
     assert digits(Decimal("1E+999999999")) == "1E+999999999"

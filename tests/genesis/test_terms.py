@@ -86,7 +86,7 @@ def test_bad_term_names_field_value_and_remedy(terms: dict[str, Any], message: s
         Market("X", "0.5", "0.1", **terms)
 
 
-def test_fraction_with_omitted_sizes_points_to_the_sizes() -> None:
+def test_fractional_funds_error_suggests_setting_tick_and_lot_size() -> None:
     """As in a listing that only raises the funds of a market with a finer tick."""
     with pytest.raises(InvalidGenesis, match="write 2 or 3, or give tick_size and lot_size"):
         Market("X", funds=Funds(cash="2.50"))
@@ -129,7 +129,7 @@ def test_policy_may_be_a_member_of_a_string_enumeration() -> None:
     assert replace(PLAIN, self_trade=policies.BOTH).fields() == PLAIN.fields()
 
 
-def test_replace_keeps_the_amounts_and_recounts_them_in_the_new_units() -> None:
+def test_replace_keeps_funds_and_converts_them_to_new_units() -> None:
     finer = replace(FULL, tick_size="0.1")
     assert (finer.funds, finer.opens, finer.closes) == (ROWS, NINE, TEN)
     assert finer.endowments == {None: (50_000, 15), BOB: (5, 0)}
@@ -187,7 +187,9 @@ def test_repr_evaluates_to_the_market() -> None:
          {"self_trade": "allow", "opens": None}),
     ],
 )  # fmt: skip
-def test_listing_keeps_what_it_omits(listing: gb.ListMarket, changes: dict[str, Any]) -> None:
+def test_listing_keeps_current_values_of_omitted_terms(
+    listing: gb.ListMarket, changes: dict[str, Any]
+) -> None:
     genesis = gb.Genesis("club", [FULL], [ALICE, BOB])
     for given in (listing, pickle.loads(pickle.dumps(listing))):
         assert given.applied_to(genesis) == replace(FULL, **changes)
@@ -222,7 +224,7 @@ def row(key: bytes = b"", cash: int = 1, lots: int = 1) -> bytes:
     ],
     ids=lambda terms: repr(terms)[:24],
 )
-def test_terms_have_one_encoding(terms: list[Any]) -> None:
+def test_invalid_or_non_canonical_terms_are_rejected(terms: list[Any]) -> None:
     fields = [*PLAIN.fields(), *terms]
     with pytest.raises(EncodingError):
         decode_listing(encode([4, fields, 0]))
@@ -236,7 +238,7 @@ def test_listing_in_the_format_of_0_3_has_no_terms() -> None:
 
 
 @pytest.mark.parametrize("size", [b"0.000000000000000001", b"%d" % MAX_INTEGER])
-def test_extreme_terms_decode_to_themselves(size: bytes) -> None:
+def test_extreme_terms_round_trip(size: bytes) -> None:
     fields = [b"X", size, size, 0, 1, MAX_START_MS, row(ALICE, MAX_INTEGER, MAX_INTEGER)]
     assert Market.read_strictly(fields).fields() == fields
 

@@ -1,4 +1,4 @@
-"""One author's chain: the same entries give the same log, however they arrive."""
+"""An author's log depends only on the set of entries, not on their arrival order."""
 
 import pytest
 from hypothesis import given, settings
@@ -42,7 +42,7 @@ def chain(count: int) -> TestAuthor:
 
 
 def make_universe() -> list[Entry]:
-    """A log of eight entries, with branches after 2, 4 and 5 entries, and one on a branch."""
+    """Return a log of eight entries, branches after 2, 4 and 5 entries, and one nested branch."""
     trunk = chain(8)
     entries = list(trunk.entries)
     for length, more in ((2, 4), (4, 3), (5, 2)):
@@ -73,15 +73,15 @@ def test_same_entries_in_any_order_give_the_same_log_and_fork(arrivals: list[Ent
 
 @settings(max_examples=200)
 @given(st.lists(st.sampled_from(UNIVERSE), max_size=24))
-def test_added_and_voided_tell_exactly_what_changed(arrivals: list[Entry]) -> None:
+def test_offer_reports_exactly_the_added_and_voided_entries(arrivals: list[Entry]) -> None:
     log = new_log(TestAuthor(1))
     counting: list[bytes] = []
     for entry in arrivals:
         offered = log.offer(fresh(entry))
         for void in offered.voided:
             counting.remove(void.id)
-        counting += [one.id for one in offered.added]
-        assert counting == [one.id for one in log.entries]
+        counting += [item.id for item in offered.added]
+        assert counting == [item.id for item in log.entries]
         assert (offered.proof is not None) == (offered.proof is log.proof is not None)
 
 
@@ -93,23 +93,23 @@ def test_proofs_and_entries_in_any_order_give_the_same_fork(
     pairs = data.draw(st.lists(st.tuples(*[st.sampled_from(UNIVERSE)] * 2), max_size=4))
     proofs = [
         proof
-        for one, two in pairs
-        if (proof := prove_fork(GENESIS.network_id, signed_header(one), signed_header(two)))
+        for first, second in pairs
+        if (proof := prove_fork(GENESIS.network_id, signed_header(first), signed_header(second)))
     ]
     headers = {
         header.header.id(GENESIS.network_id) for p in proofs for header in (p.first, p.second)
     }
     known = arrivals + [entry for entry in UNIVERSE if entry.id in headers]
     log = new_log(TestAuthor(1))
-    for what in data.draw(st.permutations([*arrivals, *proofs])):
-        if isinstance(what, Entry):
-            log.offer(fresh(what))
+    for arrival in data.draw(st.permutations([*arrivals, *proofs])):
+        if isinstance(arrival, Entry):
+            log.offer(fresh(arrival))
         else:
-            log.convict(what)
+            log.convict(arrival)
     assert log.forked_at == naive_k(known)
 
 
-def test_entries_before_their_ancestors_wait_and_then_connect_together() -> None:
+def test_entries_are_buffered_until_their_ancestors_arrive() -> None:
     author = chain(4)
     log = new_log(author)
     for seq in (3, 1, 2):
@@ -136,7 +136,7 @@ def test_length_below_counts_entries_of_earlier_effective_time() -> None:
     assert log.length_below(at(81)) == 3
 
 
-def test_an_entry_dated_before_the_network_s_start_is_invalid() -> None:
+def test_entry_dated_before_network_start_is_invalid() -> None:
     author = TestAuthor(1)
     entry = author.write(hlc=at(0) - 1)
     log = new_log(author)
@@ -145,7 +145,7 @@ def test_an_entry_dated_before_the_network_s_start_is_invalid() -> None:
     assert log.length == 0
 
 
-def test_an_entry_of_the_farthest_future_is_admitted_and_so_is_the_next() -> None:
+def test_entry_with_maximum_timestamp_and_its_successor_are_accepted() -> None:
     author = TestAuthor(1)
     entries = [author.write(hlc=(1 << 63) - 1), author.write(hlc=at(0))]
     log = new_log(author)
@@ -153,7 +153,7 @@ def test_an_entry_of_the_farthest_future_is_admitted_and_so_is_the_next() -> Non
     assert log.entries[1].effective_hlc == 1 << 63
 
 
-def test_the_waiting_room_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_out_of_order_buffer_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(author_log, "MAX_WAITING", 3)
     author = chain(8)
     log = new_log(author)
@@ -165,10 +165,10 @@ def test_the_waiting_room_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     assert log.length == 8
 
 
-def test_of_a_forked_author_a_bounded_number_of_branches_is_kept(
+def test_retained_void_entries_of_forked_author_are_bounded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A seal may cover any of them, and the author can sign as many as it likes."""
+    """A seal may cover any branch, but a Byzantine author can sign any number of them."""
     monkeypatch.setattr(author_log, "MAX_WAITING", 3)
     log, trunk = new_log(TestAuthor(1), has_witnesses=True), chain(3)
     branches = []
@@ -184,7 +184,7 @@ def test_of_a_forked_author_a_bounded_number_of_branches_is_kept(
 
 
 def chain_to(head: Entry) -> list[Entry]:
-    """The entry and all that it continues."""
+    """Return the entry and all its ancestors, oldest first."""
     by_id = {entry.id: entry for entry in UNIVERSE}
     found = [head]
     while found[0].seq:
@@ -198,7 +198,7 @@ def chain_to(head: Entry) -> list[Entry]:
     st.sampled_from(UNIVERSE),
     st.lists(st.sampled_from(UNIVERSE), max_size=24),
 )
-def test_what_is_sealed_counts_whatever_the_branch_and_whatever_comes(
+def test_sealed_entries_stay_valid_on_any_branch_despite_later_forks(
     before: list[Entry], head: Entry, after: list[Entry]
 ) -> None:
     log = new_log(TestAuthor(1), has_witnesses=True)
@@ -207,7 +207,7 @@ def test_what_is_sealed_counts_whatever_the_branch_and_whatever_comes(
     sealed = [entry.id for entry in chain_to(head)]
     run = log.run_to(head.seq + 1, head.id)
     assert run is None or [entry.id for entry in run] == sealed
-    for entry in chain_to(head):  # as they are fetched where some are missing
+    for entry in chain_to(head):  # simulates fetching the missing entries
         log.offer(fresh(entry))
     run = log.run_to(head.seq + 1, head.id)
     assert run is not None and [entry.id for entry in run] == sealed
@@ -218,13 +218,13 @@ def test_what_is_sealed_counts_whatever_the_branch_and_whatever_comes(
     assert [*counting, *[entry.id for entry in added]] == [entry.id for entry in log.entries]
     for entry in after:
         log.offer(fresh(entry))
-        assert [one.id for one in log.entries[: log.sealed_length]] == sealed
+        assert [item.id for item in log.entries[: log.sealed_length]] == sealed
     everything = [*before, *chain_to(head), *after]
     assert log.forked_at == naive_k(everything)
-    assert [one.effective_hlc for one in log.entries] == naive_effective(log.entries)
+    assert [item.effective_hlc for item in log.entries] == naive_effective(log.entries)
 
 
-def test_without_witnesses_what_does_not_count_is_not_kept() -> None:
+def test_void_entries_are_dropped_without_witnesses() -> None:
     trunk = chain(4)
     log = new_log(trunk)
     for entry in (*trunk.entries, trunk.branch(2).write(buy(7), hlc=at(1))):
@@ -232,7 +232,7 @@ def test_without_witnesses_what_does_not_count_is_not_kept() -> None:
     assert log.length == 2 and log.run_to(4, trunk.entries[3].id) is None
 
 
-def test_a_closed_log_ends_behind_what_is_sealed_and_takes_nothing_more() -> None:
+def test_closed_log_ends_at_sealed_length_and_accepts_nothing() -> None:
     trunk = chain(6)
     log = new_log(trunk, has_witnesses=True)
     for entry in trunk.entries[:5]:
@@ -250,11 +250,11 @@ def test_a_closed_log_ends_behind_what_is_sealed_and_takes_nothing_more() -> Non
     assert log.entries == trunk.entries[:2] and log.forked_at == 4
 
 
-# Logs that begin later
+# Pruned logs
 
 
 def sealed_log(length: int = 3) -> AuthorLog:
-    """A log whose first entries are sealed, and nothing else is here."""
+    """Return a log that has only ``length`` entries, all sealed."""
     log = new_log(TestAuthor(1), has_witnesses=True)
     for entry in UNIVERSE[:length]:
         log.offer(fresh(entry))
@@ -263,16 +263,16 @@ def sealed_log(length: int = 3) -> AuthorLog:
 
 
 SINCE = [entry for entry in UNIVERSE if entry.seq > 2 and chain_to(entry)[:3] == UNIVERSE[:3]]
-"""The entries that go on from the first three, with their branches."""
+"""The descendants of the first three entries, on all branches."""
 
 
 @settings(max_examples=150)
 @given(st.lists(st.sampled_from(SINCE), max_size=16), st.sampled_from(SINCE))
-def test_a_log_without_its_beginning_takes_later_entries_as_a_whole_one(
+def test_pruned_log_handles_new_entries_like_complete_log(
     arrivals: list[Entry], head: Entry
 ) -> None:
-    whole, forgetful = sealed_log(), sealed_log()
-    forgetful.forget_before(3)
+    whole, pruned = sealed_log(), sealed_log()
+    pruned.forget_before(3)
     joined = new_log(TestAuthor(1), has_witnesses=True, begin=whole.begin_at(3))
 
     def answers(log: AuthorLog) -> list[object]:
@@ -287,22 +287,22 @@ def test_a_log_without_its_beginning_takes_later_entries_as_a_whole_one(
 
     for entry in arrivals:
         offered = whole.offer(fresh(entry))
-        expected = [one.id for one in offered.added], [one.id for one in offered.voided]
-        for log in (forgetful, joined):
+        expected = [item.id for item in offered.added], [item.id for item in offered.voided]
+        for log in (pruned, joined):
             same = log.offer(fresh(entry))
-            assert ([one.id for one in same.added], [one.id for one in same.voided]) == expected
+            assert ([item.id for item in same.added], [item.id for item in same.voided]) == expected
             assert same[2:] == offered[2:]
-    assert answers(forgetful) == answers(joined) == answers(whole)
+    assert answers(pruned) == answers(joined) == answers(whole)
     run = whole.run_to(head.seq + 1, head.id)
     if run is not None:
-        for log in (whole, forgetful, joined):
+        for log in (whole, pruned, joined):
             log.seal(log.run_to(head.seq + 1, head.id) or [])
             log.forget_before(head.seq)
-        assert answers(forgetful) == answers(joined) == answers(whole)
-        assert whole.first == forgetful.first == joined.first == head.seq
+        assert answers(pruned) == answers(joined) == answers(whole)
+        assert whole.first == pruned.first == joined.first == head.seq
 
 
-def test_of_what_was_dropped_the_number_and_the_last_id_are_known() -> None:
+def test_pruned_log_keeps_length_and_last_pruned_id() -> None:
     log = sealed_log(5)
     log.forget_before(4)
     assert (log.first, log.length, [entry.seq for entry in log.entries]) == (4, 5, [4])
@@ -317,10 +317,10 @@ def test_of_what_was_dropped_the_number_and_the_last_id_are_known() -> None:
     log.forget_before(5)
     assert (log.first, log.length, log.head_id) == (5, 5, UNIVERSE[4].id)
     log.forget_before(2)
-    assert log.first == 5, "what was dropped does not come back"
+    assert log.first == 5, "pruning is irreversible"
 
 
-def test_between_gives_what_is_left_of_a_range() -> None:
+def test_between_returns_unpruned_part_of_range() -> None:
     log = sealed_log(6)
     log.forget_before(3)
     seqs = {
@@ -330,15 +330,14 @@ def test_between_gives_what_is_left_of_a_range() -> None:
     assert list(seqs.values()) == [[], [], [3, 4], [3], [4, 5], []]
 
 
-def test_only_what_is_sealed_may_be_forgotten() -> None:
+def test_only_sealed_entries_can_be_pruned() -> None:
     log = sealed_log()
     log.offer(fresh(UNIVERSE[3]))
-    with pytest.raises(AssertionError, match="only what is sealed"):
+    with pytest.raises(AssertionError, match="only sealed entries"):
         log.forget_before(4)
 
 
-def test_an_old_fork_ends_a_log_behind_what_is_sealed() -> None:
-    """The proof is about entries that are no longer here."""
+def test_fork_in_pruned_history_voids_only_unsealed_entries() -> None:
     log = sealed_log(4)
     log.forget_before(3)
     for entry in UNIVERSE[4:6]:
@@ -348,4 +347,4 @@ def test_an_old_fork_ends_a_log_behind_what_is_sealed() -> None:
     assert proof is not None and proof.seq == 1
     assert [entry.seq for entry in log.convict(proof).voided] == [4, 5]
     assert (log.length, log.forked_at, log.head_id) == (4, 1, UNIVERSE[3].id)
-    assert log.run_to(6, UNIVERSE[5].id) is not None, "a seal may still take them in"
+    assert log.run_to(6, UNIVERSE[5].id) is not None, "a seal may still cover them"

@@ -1,4 +1,4 @@
-"""Clocks: timestamps that only rise, a bounded correction by the median, and jumps."""
+"""Clocks: monotonic HLC timestamps, bounded median correction, and wall clock jumps."""
 
 import pytest
 from hypothesis import given
@@ -16,14 +16,14 @@ from gossipbook.log.clock import (
 )
 
 
-def test_a_timestamp_is_milliseconds_and_a_counter_of_sixteen_bits() -> None:
+def test_timestamp_is_milliseconds_plus_16_bit_counter() -> None:
     assert hlc_at(1) == 65_536
     assert hlc_milliseconds(hlc_at(1_234) + 65_535) == 1_234
     assert hlc_second(hlc_at(1_999) + 65_535) == 1
     assert hlc_second(hlc_at(2_000)) == 2
 
 
-def test_median_counts_ourselves_as_zero() -> None:
+def test_median_includes_own_offset_of_zero() -> None:
     assert median_offset_us([]) == 0
     assert median_offset_us([10]) == 5  # of 0 and 10, the mean
     assert median_offset_us([10, 30]) == 10
@@ -43,15 +43,15 @@ def test_two_clocks_meet_in_the_middle_and_neither_moves_by_more_than_half_a_sec
 
 
 @given(st.lists(st.integers(-1_000, 1_000)), st.data())
-def test_liars_that_are_no_majority_move_a_right_clock_by_half_a_second_at_most(
+def test_byzantine_clocks_without_majority_shift_clock_by_at_most_half_a_second(
     honest: list[int], data: st.DataObject
 ) -> None:
     most = len(honest) + 1  # our own clock is right, too
-    liars = data.draw(st.lists(st.integers(-(10**15), 10**15), max_size=most))
-    assert -501_000 <= median_offset_us([*honest, *liars]) <= 501_000
+    byzantine = data.draw(st.lists(st.integers(-(10**15), 10**15), max_size=most))
+    assert -501_000 <= median_offset_us([*honest, *byzantine]) <= 501_000
 
 
-def test_the_limit_of_what_is_signed_follows_a_majority_and_not_one_link() -> None:
+def test_signing_time_limit_follows_majority_not_single_peer() -> None:
     clock = NetworkClock()
     clock.update([-7_200_000_000])
     assert (clock.local_ms(10_000_000), clock.median_ms(10_000_000)) == (9_500, 10_000)
@@ -61,7 +61,7 @@ def test_the_limit_of_what_is_signed_follows_a_majority_and_not_one_link() -> No
     assert clock.local_ms(10_000_000) == 3_000 == clock.median_ms(10_000_000)
 
 
-def test_a_tie_that_leaves_two_clocks_far_apart_is_out_of_bounds() -> None:
+def test_tie_between_distant_clocks_is_out_of_bounds() -> None:
     clock = NetworkClock()
     for offsets_us, skew_us, out_of_bounds in (
         ([2_000_000], 500_000, False),
@@ -73,38 +73,38 @@ def test_a_tie_that_leaves_two_clocks_far_apart_is_out_of_bounds() -> None:
         assert (clock.skew_us, clock.out_of_bounds) == (skew_us, out_of_bounds)
 
 
-def looks(clock: NetworkClock, *shown: tuple[float, float]) -> list[float]:
-    """The seconds that a clock shows, given those of the monotonic clock and of the wall clock."""
+def local_times(clock: NetworkClock, *readings: tuple[float, float]) -> list[float]:
+    """Return the local clock's seconds for each (monotonic, wall) reading."""
     times = []
-    for monotonic_s, wall_s in shown:
+    for monotonic_s, wall_s in readings:
         clock.look(Instant(round(monotonic_s * 1e6), round(wall_s * 1e6)))
         times.append(clock.local_ms(round(wall_s * 1e6)) / 1e3)
     return times
 
 
-def test_a_wall_clock_that_jumps_for_a_moment_is_not_followed() -> None:
-    shown = ((1, 101), (2, 102), (3, 7_303), (4, 7_304), (5, 105))
-    assert looks(NetworkClock(), *shown) == [101, 102, 103, 104, 105]
-    assert looks(NetworkClock(), (1, 101), (2, 42), (3, 103)) == [101, 102, 103]
+def test_transient_wall_clock_jump_is_ignored() -> None:
+    readings = ((1, 101), (2, 102), (3, 7_303), (4, 7_304), (5, 105))
+    assert local_times(NetworkClock(), *readings) == [101, 102, 103, 104, 105]
+    assert local_times(NetworkClock(), (1, 101), (2, 42), (3, 103)) == [101, 102, 103]
 
 
-def test_small_steps_and_another_pace_are_followed_at_once() -> None:
-    shown = [(1.0, 101.0), (2.0, 103.9), (3.0, 103.0), (4.0, 102.5), (5.0, 105.0)]
-    assert looks(NetworkClock(), *shown) == [wall for _, wall in shown]
+def test_small_steps_and_drift_are_followed_immediately() -> None:
+    readings = [(1.0, 101.0), (2.0, 103.9), (3.0, 103.0), (4.0, 102.5), (5.0, 105.0)]
+    assert local_times(NetworkClock(), *readings) == [wall for _, wall in readings]
 
 
-def test_a_jump_is_in_doubt_only_while_links_can_tell() -> None:
+def test_clock_jump_awaits_confirmation_only_if_peers_are_linked() -> None:
     clock = NetworkClock()
-    assert looks(clock, (0, 0), (1, 3_601)) == [0, 1] and not clock.is_in_doubt
+    assert local_times(clock, (0, 0), (1, 3_601)) == [0, 1] and not clock.is_in_doubt
     clock.believe_jump()
     clock.update([0])
-    assert looks(clock, (2, 3_602), (3, 7_203)) == [3_602, 3_603] and clock.is_in_doubt
+    assert local_times(clock, (2, 3_602), (3, 7_203)) == [3_602, 3_603] and clock.is_in_doubt
     assert (clock.jump_us, clock.judge_us) == (3_600_000_000, 5_000_000)
     clock.is_in_doubt = False
-    assert looks(clock, (4, 7_204.5)) == [3_604] and not clock.is_in_doubt, "the same jump"
-    assert looks(clock, (5, 9_000)) == [3_605] and clock.is_in_doubt, "another one"
+    assert local_times(clock, (4, 7_204.5)) == [3_604] and not clock.is_in_doubt, "the same jump"
+    assert local_times(clock, (5, 9_000)) == [3_605] and clock.is_in_doubt, "another one"
     clock.believe_jump()
-    assert looks(clock, (6, 9_001)) == [9_001] and not clock.is_in_doubt
+    assert local_times(clock, (6, 9_001)) == [9_001] and not clock.is_in_doubt
 
 
 def test_local_time_is_the_wall_clock_plus_the_median() -> None:
@@ -115,7 +115,7 @@ def test_local_time_is_the_wall_clock_plus_the_median() -> None:
     assert not clock.out_of_bounds
 
 
-def test_correction_stops_at_a_minute_and_says_so() -> None:
+def test_correction_is_capped_at_one_minute_and_flagged() -> None:
     clock = NetworkClock()
     for median_us, correction_us in (
         (MAX_CORRECTION_US, 60_000_000),
@@ -141,6 +141,6 @@ def test_logical_clock_never_goes_back_and_next_changes_nothing() -> None:
     assert clock.high_water == hlc_at(10)
 
 
-def test_counter_runs_over_into_the_milliseconds() -> None:
+def test_counter_overflows_into_milliseconds() -> None:
     clock = LogicalClock(hlc_at(10) + 65_535)
     assert clock.next(10) == hlc_at(11)

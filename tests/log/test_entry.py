@@ -1,4 +1,4 @@
-"""Entries as bytes: one form each, ids that commit to everything, and nothing hostile gets in."""
+"""Entry encoding: canonical form, ids that commit to every field, and malformed input."""
 
 import cbor2
 import pytest
@@ -29,8 +29,8 @@ NETWORK = GENESIS.network_id
 OTHER_NETWORK = Genesis("other", [Market("AAA")]).network_id
 
 
-def named(letter: bytes, length: int) -> bytes:
-    """What an entry says when it names so much of a log."""
+def dependency(letter: bytes, length: int) -> bytes:
+    """Return the encoding of a causal dependency on ``length`` entries of a log."""
     return letter * 32 + length.to_bytes(8)
 
 
@@ -52,15 +52,15 @@ def test_id_is_the_hash_of_tag_network_and_header() -> None:
     assert entry.id == blake3(b"\x12gossipbook/1 entry" + NETWORK + header).digest()
 
 
-def test_an_id_covers_what_the_entry_names() -> None:
-    named = b"n" * 32
-    entry = TestAuthor(1).write(buy(5), names=((named, 7),))
-    packed = named + (7).to_bytes(8)
+def test_entry_id_commits_to_causal_dependencies() -> None:
+    other = b"n" * 32
+    entry = TestAuthor(1).write(buy(5), names=((other, 7),))
+    packed = other + (7).to_bytes(8)
     payload_hash = blake3(b"\x14gossipbook/1 payload" + packed + entry.payload).digest()
     fields = [2, entry.author, 0, bytes(32), entry.hlc, 0, len(entry.payload), payload_hash]
     assert entry.id == blake3(b"\x12gossipbook/1 entry" + NETWORK + cbor2.dumps(fields)).digest()
     (again,) = decode_run(encode_run([entry]), NETWORK)
-    assert (again.id, again.names) == (entry.id, ((named, 7),))
+    assert (again.id, again.names) == (entry.id, ((other, 7),))
     assert fields_of([entry])[5] == packed
 
 
@@ -72,7 +72,7 @@ def test_signature_covers_the_tagged_id() -> None:
     assert not signature_is_good(entry.author, NO_ENTRY, entry.signature)
 
 
-def test_the_largest_header_fits_its_limit() -> None:
+def test_largest_header_fits_size_limit() -> None:
     most = (1 << 63) - 1
     header = Header(b"a" * 32, most, b"p" * 32, most, 0, MAX_PAYLOAD_BYTES, b"h" * 32)  # type: ignore[arg-type]
     assert len(header.encode()) <= MAX_HEADER_BYTES
@@ -95,7 +95,7 @@ def test_the_largest_header_fits_its_limit() -> None:
         (7, b"h" * 16),
     ],
 )
-def test_a_header_with_a_field_that_cannot_be_is_refused(place: int, value: object) -> None:
+def test_header_with_invalid_field_is_rejected(place: int, value: object) -> None:
     fields: list[object] = [2, b"a" * 32, 1, b"p" * 32, at(0), 0, 3, b"h" * 32]
     assert Header.decode(cbor2.dumps(fields)).seq == 1
     for wrong in ([*fields[:place], value, *fields[place + 1 :]], fields[:place], [*fields, 0], 5):
@@ -103,7 +103,7 @@ def test_a_header_with_a_field_that_cannot_be_is_refused(place: int, value: obje
             Header.decode(cbor2.dumps(wrong))
 
 
-def test_signed_header_checks_without_the_payload_and_refuses_a_forged_one() -> None:
+def test_signed_header_verifies_without_payload_and_rejects_forgery() -> None:
     entry = chain(1)[0]
     assert signed_header(entry).check(NETWORK) == entry.id
     with pytest.raises(BadSignature):
@@ -112,14 +112,16 @@ def test_signed_header_checks_without_the_payload_and_refuses_a_forged_one() -> 
         signed_header(entry).check(OTHER_NETWORK)
 
 
-def test_a_run_names_author_seq_and_prev_once_and_gives_the_same_entries() -> None:
+def test_run_encodes_author_once_and_round_trips() -> None:
     entries = chain(5)
     for first in range(5):
         data = encode_run(entries[first:])
         assert data.count(entries[0].author) == 1
         again = decode_run(data, NETWORK)
-        assert [one.id for one in again] == [one.id for one in entries[first:]]
-        assert [one.signature for one in again] == [one.signature for one in entries[first:]]
+        assert [entry.id for entry in again] == [entry.id for entry in entries[first:]]
+        assert [entry.signature for entry in again] == [
+            entry.signature for entry in entries[first:]
+        ]
         assert encode_run(again) == data
 
 
@@ -136,17 +138,17 @@ def test_a_run_names_author_seq_and_prev_once_and_gives_the_same_entries() -> No
         (4, 2),  # kind
         (5, 3),  # names
         (5, b"n" * 39),
-        (5, named(b"n", 0)),  # nothing of a log
-        (5, named(b"n", 1) * 2),
-        (5, named(b"o", 1) + named(b"n", 1)),
-        (5, named(b"n", 1) * 1_025),
+        (5, dependency(b"n", 0)),  # an empty log
+        (5, dependency(b"n", 1) * 2),
+        (5, dependency(b"o", 1) + dependency(b"n", 1)),
+        (5, dependency(b"n", 1) * 1_025),
         (5, TestAuthor(1).author + bytes(7) + b"\1"),  # the author itself
         (6, 3),  # payload
         (7, b"s" * 63),
         (7, []),
     ],
 )
-def test_a_run_with_a_field_that_cannot_be_is_refused(place: int, value: object) -> None:
+def test_run_with_invalid_field_is_rejected(place: int, value: object) -> None:
     fields = fields_of(chain(1))
     fields[place] = value
     with pytest.raises(InvalidEntry):
@@ -168,14 +170,12 @@ START: list[object] = [b"a" * 32, 0, NO_ENTRY]
         ([*START, at(0), 0, b"", bytes(MAX_PAYLOAD_BYTES + 1), b"s" * 64], "payload"),
     ],
 )
-def test_a_run_without_whole_entries_or_beyond_a_limit_is_refused(
-    fields: object, reason: str
-) -> None:
+def test_incomplete_or_oversized_run_is_rejected(fields: object, reason: str) -> None:
     with pytest.raises(InvalidEntry, match=reason):
         decode_run(encode(fields), NETWORK)  # type: ignore[arg-type]
 
 
-def test_decoded_runs_are_remembered_up_to_a_number_of_bytes(
+def test_run_decode_cache_is_lru_and_bounded_in_bytes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     runs = [encode_run([TestAuthor(number).write()]) for number in range(1, 9)]
@@ -184,9 +184,9 @@ def test_decoded_runs_are_remembered_up_to_a_number_of_bytes(
     first = decode_run(runs[0], NETWORK)
     for run in runs:
         decode_run(run, NETWORK)
-        assert decode_run(runs[0], NETWORK) is first  # asked for again and again
-        assert decode_run.remembered_bytes <= 3 * len(runs[0])
-    second = decode_run(runs[1], NETWORK)  # forgotten meanwhile
+        assert decode_run(runs[0], NETWORK) is first  # recently used, so never evicted
+        assert decode_run.cached_bytes <= 3 * len(runs[0])
+    second = decode_run(runs[1], NETWORK)  # evicted meanwhile
     assert second is decode_run(runs[1], NETWORK)
     assert decode_run(runs[0], OTHER_NETWORK) is not first
 
@@ -196,7 +196,7 @@ RUN = encode_run(chain(2))
 
 @settings(max_examples=300)
 @given(st.binary(max_size=200))
-def test_random_bytes_end_in_a_remote_error(data: bytes) -> None:
+def test_random_bytes_raise_remote_error(data: bytes) -> None:
     for decode in (lambda: decode_run(data, NETWORK), lambda: Header.decode(data)):
         with pytest.raises(RemoteError):
             decode()
@@ -204,14 +204,12 @@ def test_random_bytes_end_in_a_remote_error(data: bytes) -> None:
 
 @settings(max_examples=300)
 @given(st.integers(0, len(RUN) - 1), st.integers(1, 255))
-def test_a_run_with_one_byte_changed_is_refused_or_fails_the_signature(
-    at: int, change: int
-) -> None:
+def test_run_with_changed_byte_fails_decoding_or_verification(at: int, change: int) -> None:
     data = bytearray(RUN)
     data[at] ^= change
     try:
         entries = decode_run(bytes(data), NETWORK)
     except RemoteError:
         return
-    good = [signature_is_good(one.author, one.id, one.signature) for one in entries]
+    good = [signature_is_good(entry.author, entry.id, entry.signature) for entry in entries]
     assert not all(good)

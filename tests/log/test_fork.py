@@ -1,4 +1,4 @@
-"""Fork evidence: a fact about two headers, decided alike by everybody, portable and small."""
+"""Fork proofs: which pairs of headers prove equivocation, and how proofs are encoded."""
 
 from itertools import product
 
@@ -22,29 +22,29 @@ def make_universe() -> list[Entry]:
     branch = trunk.branch(2)
     for index in range(3):
         branch.write(buy(20 + index), hlc=at(index))
-    stranger = TestAuthor(2)
+    other_author = TestAuthor(2)
     for index in range(3):
-        stranger.write(buy(10 + index), hlc=at(index))
-    return trunk.entries + branch.entries[2:] + stranger.entries
+        other_author.write(buy(10 + index), hlc=at(index))
+    return trunk.entries + branch.entries[2:] + other_author.entries
 
 
 UNIVERSE = make_universe()
 TRUNK, BRANCH = UNIVERSE[:5], [*UNIVERSE[:2], *UNIVERSE[5:8]]
 
 
-def test_every_pair_is_evidence_exactly_where_the_rule_says_so() -> None:
+def test_fork_seq_matches_reference_rule_for_every_pair() -> None:
     found = 0
-    for one, two in product(UNIVERSE, UNIVERSE):
+    for left, right in product(UNIVERSE, UNIVERSE):
         expected: int | None = None
-        if one.author == two.author:
-            earlier, later = (one, two) if one.seq <= two.seq else (two, one)
+        if left.author == right.author:
+            earlier, later = (left, right) if left.seq <= right.seq else (right, left)
             expected = earlier.seq if is_evidence(earlier, later) else None
-        assert fork_seq(NETWORK, one.header, two.header) == expected, (one, two)
+        assert fork_seq(NETWORK, left.header, right.header) == expected, (left, right)
         found += expected is not None
     assert found == 2 * (3 + 4)  # three pairs of one seq, four of neighbouring ones, either way
 
 
-def test_a_proof_survives_encoding_and_convinces_without_payloads() -> None:
+def test_proof_round_trips_and_verifies_without_payloads() -> None:
     proof = prove_fork(NETWORK, signed_header(BRANCH[3]), signed_header(TRUNK[2]))
     assert proof is not None and proof.seq == 2 and proof.author == TRUNK[0].author
     again = ForkProof.decode(proof.encode(), NETWORK)
@@ -52,32 +52,32 @@ def test_a_proof_survives_encoding_and_convinces_without_payloads() -> None:
     again.check(NETWORK)
 
 
-def test_the_largest_proof_fits_its_limit() -> None:
+def test_largest_proof_fits_size_limit() -> None:
     most = (1 << 63) - 1
-    one, two = (
+    left, right = (
         SignedHeader(Header(b"a" * 32, most, b"p" * 32, most, 0, 65_536, h), b"s" * 64)  # type: ignore[arg-type]
         for h in (b"1" * 32, b"2" * 32)
     )
-    proof = prove_fork(NETWORK, one, two)
+    proof = prove_fork(NETWORK, left, right)
     assert proof is not None and len(proof.encode()) <= MAX_PROOF_BYTES
     assert ForkProof.decode(proof.encode(), NETWORK) == proof
 
 
-def test_headers_that_one_log_can_hold_prove_nothing() -> None:
-    for one, two in ((TRUNK[1], TRUNK[2]), (TRUNK[0], TRUNK[3]), (TRUNK[1], TRUNK[1])):
-        first, second = signed_header(one), signed_header(two)
+def test_consistent_headers_are_not_a_fork_proof() -> None:
+    for left, right in ((TRUNK[1], TRUNK[2]), (TRUNK[0], TRUNK[3]), (TRUNK[1], TRUNK[1])):
+        first, second = signed_header(left), signed_header(right)
         assert prove_fork(NETWORK, first, second) is None
-        with pytest.raises(InvalidEntry, match="prove no fork"):
-            ForkProof.decode(ForkProof(one.author, 0, first, second).encode(), NETWORK)
+        with pytest.raises(InvalidEntry, match="do not conflict"):
+            ForkProof.decode(ForkProof(left.author, 0, first, second).encode(), NETWORK)
 
 
-def test_two_signatures_on_one_header_are_one_entry_and_no_fork() -> None:
+def test_two_signatures_on_one_header_are_not_a_fork() -> None:
     header = TRUNK[2].header
-    one, two = SignedHeader(header, b"1" * 64), SignedHeader(header, b"2" * 64)
-    assert prove_fork(NETWORK, one, two) is None
+    left, right = SignedHeader(header, b"1" * 64), SignedHeader(header, b"2" * 64)
+    assert prove_fork(NETWORK, left, right) is None
 
 
-def test_a_proof_with_a_forged_half_is_refused() -> None:
+def test_proof_with_forged_signature_is_rejected() -> None:
     proof = prove_fork(NETWORK, signed_header(TRUNK[2]), signed_header(BRANCH[2]))
     assert proof is not None
     for forged in (
@@ -89,13 +89,13 @@ def test_a_proof_with_a_forged_half_is_refused() -> None:
 
 
 @pytest.mark.parametrize("wrong", [[], [b"", b"", b""], [1, b"", b"", b""], [b""] * 5, 3, b"x"])
-def test_what_is_not_two_headers_with_signatures_is_refused(wrong: object) -> None:
+def test_malformed_proof_is_rejected(wrong: object) -> None:
     with pytest.raises((InvalidEntry, EncodingError)):
         ForkProof.decode(cbor2.dumps(wrong), NETWORK)
 
 
 @settings(max_examples=200)
 @given(st.binary(max_size=MAX_PROOF_BYTES + 10))
-def test_random_bytes_end_in_a_remote_error(data: bytes) -> None:
+def test_random_bytes_raise_remote_error(data: bytes) -> None:
     with pytest.raises(RemoteError):
         ForkProof.decode(data, NETWORK)

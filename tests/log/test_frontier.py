@@ -1,4 +1,4 @@
-"""Frontiers and cuts: equal roots mean equal sets, at every second, however late entries came."""
+"""The frontier: the encoding of log heads, and Merkle roots that depend only on the heads."""
 
 from struct import pack
 
@@ -28,27 +28,27 @@ def head(author: PeerId, length: int, k: int | None = None) -> Head:
 
 def naive_frontier_root(heads: list[Head]) -> bytes:
     leaves = {}
-    for one in heads:
-        if one.length or one.forked_at is not None:
+    for leaf in heads:
+        if leaf.length or leaf.forked_at is not None:
             packed = pack(
                 ">32sQ32sQ",
-                one.author,
-                one.length,
-                one.head_id,
-                NO_FORK if one.forked_at is None else one.forked_at,
+                leaf.author,
+                leaf.length,
+                leaf.head_id,
+                NO_FORK if leaf.forked_at is None else leaf.forked_at,
             )
-            leaves[bytes(one.author)] = blake3(b"\x11gossipbook/1 head" + packed).digest()
+            leaves[bytes(leaf.author)] = blake3(b"\x11gossipbook/1 head" + packed).digest()
     return naive_root(leaves)
 
 
-def test_a_head_takes_eighty_bytes() -> None:
+def test_head_encodes_in_80_bytes() -> None:
     packed = head(AUTHORS[0], 5).pack()
     assert HEAD_BYTES == len(packed) == 80
     assert packed == AUTHORS[0] + (5).to_bytes(8) + head_id(AUTHORS[0], 5) + b"\xff" * 8
     assert head(AUTHORS[0], 5, 9).pack()[-8:] == (9).to_bytes(8)
 
 
-def test_heads_survive_packing() -> None:
+def test_heads_round_trip() -> None:
     heads = [
         head(AUTHORS[0], 0, 0),
         head(AUTHORS[1], 3),
@@ -71,18 +71,18 @@ def test_heads_survive_packing() -> None:
         b"x" * 81,
     ],
 )
-def test_a_head_that_cannot_be_is_a_violation(record: bytes) -> None:
+def test_invalid_head_is_a_protocol_violation(record: bytes) -> None:
     with pytest.raises(ProtocolViolation):
         list(unpack_heads(record))
 
 
-def test_a_log_may_be_sealed_beyond_its_fork() -> None:
+def test_head_may_extend_beyond_its_fork() -> None:
     (head,) = unpack_heads(pack(">32sQ32sQ", b"a" * 32, 4, b"h" * 32, 3))
     assert (head.length, head.forked_at) == (4, 3)
 
 
 @given(st.binary(max_size=200))
-def test_random_heads_end_in_a_remote_error_or_survive(data: bytes) -> None:
+def test_random_bytes_raise_remote_error_or_round_trip(data: bytes) -> None:
     try:
         heads = list(unpack_heads(data))
     except RemoteError:
@@ -97,12 +97,12 @@ def test_frontier_root_depends_on_the_heads_only(changes: list[tuple[PeerId, int
     for author, length, forked in changes:
         latest[author] = head(author, length, length if forked else None)
         frontier.set(latest[author])
-    heads = sorted(one for one in latest.values() if not one.is_empty)
+    heads = sorted(leaf for leaf in latest.values() if not leaf.is_empty)
     assert frontier.heads() == heads and len(frontier) == len(heads)
     assert frontier.root() == naive_frontier_root(heads)
 
 
-def test_an_author_without_entries_and_forks_leaves_no_leaf() -> None:
+def test_empty_unforked_log_has_no_leaf() -> None:
     frontier = Frontier()
     frontier.set(head(AUTHORS[0], 2))
     frontier.set(head(AUTHORS[0], 0))
@@ -111,14 +111,14 @@ def test_an_author_without_entries_and_forks_leaves_no_leaf() -> None:
 
 
 @given(st.lists(st.tuples(st.sampled_from(AUTHORS), st.integers(0, 9))), st.integers(0, ALL_PARTS))
-def test_parts_split_the_heads_by_the_first_byte(
+def test_partitions_split_heads_by_first_byte_of_author(
     changes: list[tuple[PeerId, int]], parts: int
 ) -> None:
     frontier = Frontier()
     for author, length in changes:
         frontier.set(head(author, length))
-    chosen = [one for one in frontier.heads() if parts >> one.author[0] & 1]
+    chosen = [leaf for leaf in frontier.heads() if parts >> leaf.author[0] & 1]
     assert frontier.heads(parts) == chosen
     for part in {author[0] for author in AUTHORS}:
-        below = [one for one in frontier.heads() if one.author[0] == part]
+        below = [leaf for leaf in frontier.heads() if leaf.author[0] == part]
         assert frontier.part_root(part) == naive_frontier_root(below)

@@ -1,4 +1,4 @@
-"""The merge order: whatever comes in, and whenever, it reads like one sorted list."""
+"""The merge order equals one sorted list, for any arrival order and batching."""
 
 from collections.abc import Sequence
 
@@ -13,7 +13,7 @@ from gossipbook.log.merge import MergeOrder
 
 
 def make_entries() -> list[Entry]:
-    """Three authors, interleaved in time, with ties; one to three commands each."""
+    """Return the entries of three authors, interleaved with ties, of one to three commands each."""
     entries = []
     for number in (1, 2, 3):
         author = TestAuthor(number)
@@ -40,15 +40,15 @@ def key(entry: Entry) -> tuple[int, PeerId, int]:
 
 
 class Reader:
-    """Settles a MergeOrder as the replica does; ``applied`` is a list of (entry, command)."""
+    """Drives a MergeOrder as the replica does. ``applied`` is a list of (entry, command)."""
 
     def __init__(self) -> None:
         self.order = MergeOrder()
         self.applied: list[tuple[Entry, int]] = []
         self.rewinds: list[int] = []
 
-    def settle(self) -> None:
-        """Undo to the first change, and apply what follows."""
+    def apply_pending(self) -> None:
+        """Roll back to the first change, and replay from there."""
         if not self.order.has_changed:
             return
         position = self.order.changed_position(end=len(self.applied))
@@ -61,13 +61,13 @@ class Reader:
 
 def expected(entries: list[Entry], sealed: Sequence[Entry] = ()) -> list[tuple[Entry, int]]:
     ordered = [*sealed, *sorted(entries, key=key)]
-    return [(one, index) for one in ordered for index in range(SIZES[id(one)])]
+    return [(entry, index) for entry in ordered for index in range(SIZES[id(entry)])]
 
 
 @pytest.mark.long
 @settings(max_examples=200)
 @given(st.permutations(ENTRIES), st.data())
-def test_any_arrival_and_any_batching_reads_like_the_sorted_list(
+def test_any_arrival_order_and_batching_gives_sorted_order(
     arrivals: list[Entry], data: st.DataObject
 ) -> None:
     reader = Reader()
@@ -75,22 +75,22 @@ def test_any_arrival_and_any_batching_reads_like_the_sorted_list(
     for entry in arrivals:
         reader.order.add(entry)
         held.append(entry)
-        what = data.draw(st.integers(0, 5))
-        if what == 0:
+        action = data.draw(st.integers(0, 5))
+        if action == 0:
             void = held.pop(data.draw(st.integers(0, len(held) - 1)))
             reader.order.remove(void)
-        if what <= 2:
-            reader.settle()
+        if action <= 2:
+            reader.apply_pending()
             assert reader.applied == expected(held)
             assert list(reader.order) == sorted(held, key=key)
-    reader.settle()
+    reader.apply_pending()
     assert reader.applied == expected(held)
 
 
 @pytest.mark.long
 @settings(max_examples=150)
 @given(st.permutations(ENTRIES), st.data())
-def test_what_is_sealed_comes_first_seal_by_seal_and_the_rest_is_sorted(
+def test_sealed_entries_come_first_in_seal_order_and_rest_is_sorted(
     arrivals: list[Entry], data: st.DataObject
 ) -> None:
     reader = Reader()
@@ -99,57 +99,57 @@ def test_what_is_sealed_comes_first_seal_by_seal_and_the_rest_is_sorted(
     for entry in arrivals:
         reader.order.add(entry)
         held.append(entry)
-        what = data.draw(st.integers(0, 7))
-        if what <= 1 and held:
+        action = data.draw(st.integers(0, 7))
+        if action <= 1 and held:
             void = held.pop(data.draw(st.integers(0, len(held) - 1)))
             reader.order.remove(void)
-            if what == 0:  # a seal names the branch that it stands on
+            if action == 0:  # a seal chose the voided entry's branch
                 reader.order.add(void)
                 held.append(void)
-        if what in (2, 3) and held:
+        if action in (2, 3) and held:
             count = data.draw(st.integers(1, len(held)))
             chosen = sorted(data.draw(st.permutations(held))[:count], key=key)
             reader.order.seal(chosen)
             sealed += chosen
-            held = [one for one in held if one not in chosen]
-        if what <= 4:
-            stands = reader.order.final_position(end=len(reader.applied))
-            before = reader.applied[:stands]
-            assert reader.order.changed_position(end=len(reader.applied)) >= stands
-            reader.settle()
-            assert reader.applied[:stands] == before
+            held = [entry for entry in held if entry not in chosen]
+        if action <= 4:
+            final_count = reader.order.final_position(end=len(reader.applied))
+            before = reader.applied[:final_count]
+            assert reader.order.changed_position(end=len(reader.applied)) >= final_count
+            reader.apply_pending()
+            assert reader.applied[:final_count] == before
             assert reader.applied == expected(held, sealed)
             position = reader.order.final_position(end=len(reader.applied))
             assert reader.applied[:position] == expected([], sealed)
-    reader.settle()
+    reader.apply_pending()
     assert reader.applied == expected(held, sealed)
 
 
-def test_no_more_is_undone_than_must_be() -> None:
+def test_rollback_goes_only_to_earliest_late_entry() -> None:
     in_place = sorted(ENTRIES, key=key)
     ordered = list(in_place)
     late = [ordered.pop(15), ordered.pop(7), ordered.pop(11)]
     reader = Reader()
     for entry in ordered:
         reader.order.add(entry)
-        reader.settle()
+        reader.apply_pending()
     assert set(reader.rewinds) == {0}
     for entry in late:
         reader.order.add(entry)
     assert (reader.order.waiting_count, reader.order.mark) == (3, key(in_place[7]))
-    reader.settle()
+    reader.apply_pending()
     assert reader.rewinds[-1] == sum(SIZES[id(entry)] for entry in ordered[7:])
     assert reader.order.mark is None
     reader.order.seal(in_place[:5])
     reader.order.seal(in_place[5:9])
-    assert not reader.order.has_changed, "these stand where the seals put them"
+    assert not reader.order.has_changed, "these entries are already in sealed order"
 
 
-def test_the_count_below_a_time_leaves_out_what_is_dated_at_it() -> None:
+def test_count_below_excludes_entries_at_the_limit() -> None:
     reader = Reader()
     for entry in ENTRIES:
         reader.order.add(entry)
-    reader.settle()
+    reader.apply_pending()
     limit = at(20)
     below = [entry for entry in sorted(ENTRIES, key=key) if key(entry)[0] < limit]
     assert reader.order.count_below(limit) == len(below)

@@ -1,4 +1,4 @@
-"""Seals and votes as bytes, and who can make a seal final."""
+"""The encoding of seals and votes, and quorum certificates."""
 
 from collections.abc import Callable
 
@@ -45,7 +45,7 @@ def packed(*logs: SealedLog) -> bytes:
 FIELDS: list[object] = [3, b"p" * 32, START_MS, packed(LOGS[1], LOGS[0]), b"one", b"two"]
 
 
-def test_the_id_is_the_hash_of_tag_network_and_bytes_made_by_hand() -> None:
+def test_seal_encoding_and_id_match_hand_computed_values() -> None:
     data = cbor2.dumps(FIELDS)
     assert SEAL.encode() == data
     assert SEAL.id == blake3(b"\x11gossipbook/1 seal" + NETWORK + data).digest()
@@ -71,7 +71,7 @@ def test_the_id_is_the_hash_of_tag_network_and_bytes_made_by_hand() -> None:
         (4, b"zwei"),
     ],
 )
-def test_a_seal_with_a_field_that_cannot_be_is_refused(place: int, value: object) -> None:
+def test_seal_with_invalid_field_is_rejected(place: int, value: object) -> None:
     fields = list(FIELDS)
     fields[place] = value
     with pytest.raises(ProtocolViolation):
@@ -79,12 +79,12 @@ def test_a_seal_with_a_field_that_cannot_be_is_refused(place: int, value: object
 
 
 @pytest.mark.parametrize("item", [[], 5, FIELDS[:3], b"seal"])
-def test_what_is_no_seal_at_all_is_refused(item: object) -> None:
-    with pytest.raises(ProtocolViolation, match=r"a seal is \[number"):
+def test_seal_with_wrong_structure_is_rejected(item: object) -> None:
+    with pytest.raises(ProtocolViolation, match=r"a seal must be \[number"):
         Seal.decode(cbor2.dumps(item), NETWORK)
 
 
-def test_a_seal_names_a_bounded_number_of_logs_and_proofs() -> None:
+def test_seal_limits_number_of_logs_and_proofs() -> None:
     def seal(logs: int, proofs: int) -> bytes:
         heads = [SealedLog(EntryId(at.to_bytes(32)), 1, HEAD) for at in range(logs)]  # type: ignore[arg-type]
         return Seal.make(
@@ -99,7 +99,7 @@ def test_a_seal_names_a_bounded_number_of_logs_and_proofs() -> None:
 
 @settings(max_examples=300)
 @given(st.binary(max_size=200))
-def test_random_bytes_end_in_a_remote_error(data: bytes) -> None:
+def test_random_bytes_raise_remote_error(data: bytes) -> None:
     for read in (lambda: Seal.decode(data, NETWORK), lambda: unpack_votes(data + b"!")):
         with pytest.raises(RemoteError):
             read()
@@ -116,7 +116,7 @@ def vote(at: int, kind: int = FINAL, value: SealId = SEAL.id, *, view: int = 2) 
 VOTES = vote(0, ACCEPT), vote(1, FINAL), vote(2, SKIP, NO_SEAL)
 
 
-def test_votes_take_141_bytes_each_and_come_back() -> None:
+def test_votes_round_trip_in_141_bytes_each() -> None:
     data = pack_votes(VOTES)
     assert len(data) == 3 * 141
     assert unpack_votes(data) == VOTES
@@ -130,16 +130,16 @@ def test_votes_take_141_bytes_each_and_come_back() -> None:
     [
         {"kind": 4},
         {"kind": SKIP},  # with a seal
-        {"value": NO_SEAL},  # finds nothing final
+        {"value": NO_SEAL},  # a FINAL vote without a seal
         {"number": 0},
     ],
 )
-def test_a_vote_that_says_nothing_is_refused(changed: dict[str, object]) -> None:
+def test_vote_with_invalid_field_is_rejected(changed: dict[str, object]) -> None:
     with pytest.raises(ProtocolViolation):
         unpack_votes(pack_votes([VOTES[1]._replace(**changed)]))  # type: ignore[arg-type]
 
 
-def test_a_signature_covers_everything_in_a_vote_and_the_network() -> None:
+def test_vote_signature_covers_every_field_and_network_id() -> None:
     good = vote(1)
     assert good.is_good(NETWORK) and not good.is_good(OTHER_NETWORK)
     for changed in (
@@ -160,7 +160,7 @@ def certified(*votes: Vote) -> bool:
     return FinalSeal(SEAL, votes).is_certified(WITNESSES, 3, NETWORK)
 
 
-def test_a_quorum_makes_a_seal_final() -> None:
+def test_quorum_of_final_votes_certifies_seal() -> None:
     assert certified(vote(0), vote(1), vote(2))
     assert certified(vote(3), vote(2), vote(1), vote(0))
 
@@ -169,7 +169,7 @@ def test_a_quorum_makes_a_seal_final() -> None:
     "third",
     [
         lambda: vote(1),  # a witness counts once
-        lambda: vote(4),  # no witness, or no longer one
+        lambda: vote(4),  # not a current witness
         lambda: vote(2, view=1),  # in another view
         lambda: vote(2, ACCEPT),
         lambda: vote(2, SKIP, NO_SEAL),
@@ -179,17 +179,17 @@ def test_a_quorum_makes_a_seal_final() -> None:
     ],
     ids=["doubled", "former", "view", "accepts", "skips", "another seal", "forged", "number"],
 )
-def test_a_quorum_is_missed_by_one_vote_that_does_not_count(third: Callable[[], Vote]) -> None:
+def test_invalid_vote_does_not_count_towards_quorum(third: Callable[[], Vote]) -> None:
     assert not certified(vote(0), vote(1), third())
 
 
 def test_two_quorums_share_an_honest_witness() -> None:
-    """Where a third may lie; and with a majority, where nobody does, they share one."""
+    """With fewer than a third Byzantine. Majority quorums share one witness, and tolerate none."""
     assert [quorum_of(count) for count in (1, 2, 3, 4, 5, 6, 7, 10, 31)] == [
         *(1, 2, 3, 3, 4, 5, 5, 7, 21)
     ]
     for count in range(1, 32):
-        liars = (count - 1) // 3
-        assert 2 * quorum_of(count) - count > liars
-        assert quorum_of(count) <= count - liars  # the honest suffice
+        byzantine = (count - 1) // 3
+        assert 2 * quorum_of(count) - count > byzantine
+        assert quorum_of(count) <= count - byzantine  # the honest witnesses alone form a quorum
         assert 2 * quorum_of(count, majority=True) - count in (1, 2)

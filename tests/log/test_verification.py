@@ -1,4 +1,4 @@
-"""Signatures are checked once per process, and only a check that succeeded is remembered."""
+"""Signatures are verified once per process, and only valid ones are cached."""
 
 import gc
 
@@ -14,33 +14,33 @@ def forged(entry: Entry, signature: bytes) -> Entry:
     return copy
 
 
-def test_a_good_entry_is_checked_once_and_shared_by_all_who_ask() -> None:
+def test_valid_entry_is_verified_once_and_shared() -> None:
     entry = TestAuthor(1).write(hlc=at(1))
     verifier = Verifier()
     copies = [fresh(entry) for _ in range(5)]
     kept = verifier.check(copies)
-    assert all(one is copies[0] for one in kept)
+    assert all(result is copies[0] for result in kept)
     assert verifier.checked_count == 1
 
 
-def test_each_entry_gets_its_own_answer_in_order() -> None:
+def test_results_are_in_input_order() -> None:
     author = TestAuthor(1)
     entries = [author.write(hlc=at(n)) for n in range(3)]
     assert Verifier().check(entries) == entries
 
 
-def test_after_a_bad_signature_no_other_is_looked_at() -> None:
-    """Who sends forged entries pays for each batch with a link, and we with one check."""
+def test_verification_stops_at_first_invalid_signature() -> None:
+    """A batch of forged entries costs the sender its link, and the receiver only one check."""
     author = TestAuthor(1)
     good, bad, *others = (author.write(hlc=at(n)) for n in range(50))
     verifier = Verifier()
     kept = verifier.check([good, forged(bad, bytes(64)), *others])
     assert kept == [good, None, *[None] * len(others)]
     assert verifier.checked_count == 2
-    assert verifier.check(others) == others, "they are good all the same"
+    assert verifier.check(others) == others, "the skipped entries are still valid"
 
 
-def test_a_bad_signature_never_fills_the_cache() -> None:
+def test_invalid_signature_is_never_cached() -> None:
     entry = TestAuthor(1).write()
     verifier = Verifier()
     for _ in range(3):
@@ -48,7 +48,7 @@ def test_a_bad_signature_never_fills_the_cache() -> None:
     assert verifier.checked_count == 3
 
 
-def test_a_known_id_with_another_signature_is_checked_afresh() -> None:
+def test_cached_id_with_different_signature_is_verified_again() -> None:
     entry = TestAuthor(1).write()
     verifier = Verifier()
     assert verifier.check([entry]) == [entry]
@@ -56,13 +56,13 @@ def test_a_known_id_with_another_signature_is_checked_afresh() -> None:
     assert verifier.check([fresh(entry)]) == [entry]
 
 
-def test_an_author_s_signature_under_another_s_name_is_bad() -> None:
+def test_signature_is_invalid_for_different_author() -> None:
     entry = fresh(TestAuthor(1).write())
     entry.author = TestAuthor(2).author
     assert Verifier().check([entry]) == [None]
 
 
-def test_what_nobody_keeps_is_forgotten() -> None:
+def test_cache_drops_unreferenced_entries() -> None:
     verifier = Verifier()
     author = TestAuthor(1)
     verifier.check([fresh(author.write())])

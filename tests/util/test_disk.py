@@ -1,4 +1,4 @@
-"""What has to survive a power loss is synced, by the means that each system has."""
+"""File and directory sync on each platform."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def failing(number: int) -> object:
 
 
 @pytest.mark.parametrize("number", [errno.EINVAL, errno.ENOTSUP, errno.EBADF])
-def test_a_folder_that_cannot_be_synced_is_left_to_the_system(
+def test_sync_folder_ignores_unsupported_fsync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
 ) -> None:
     monkeypatch.setattr(os, "fsync", failing(number))
@@ -28,16 +28,16 @@ def test_a_folder_that_cannot_be_synced_is_left_to_the_system(
 
 
 @pytest.mark.parametrize("number", [errno.EACCES, errno.EPERM])
-def test_a_folder_that_cannot_be_opened_is_left_to_the_system(
+def test_sync_folder_ignores_directory_that_cannot_be_opened(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
 ) -> None:
-    """Windows opens none."""
+    """Windows cannot open any directory."""
     monkeypatch.setattr(os, "open", failing(number))
     sync_folder(tmp_path)
 
 
 @pytest.mark.parametrize("number", [errno.EIO, errno.ENOSPC])
-def test_a_disk_that_fails_is_told(
+def test_sync_folder_raises_on_disk_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
 ) -> None:
     monkeypatch.setattr(os, "fsync", failing(number))
@@ -46,26 +46,26 @@ def test_a_disk_that_fails_is_told(
 
 
 class MacOS:
-    """Its `fcntl`, with a drive that knows the request or not."""
+    """A fake macOS `fcntl` module, whose drive may or may not support F_FULLFSYNC."""
 
     F_FULLFSYNC = 51
 
-    def __init__(self, *, knows: bool) -> None:
+    def __init__(self, *, is_supported: bool) -> None:
         self.asked: list[int] = []
-        self._knows = knows
+        self._is_supported = is_supported
 
     def fcntl(self, descriptor: int, request: int) -> None:
         self.asked.append(request)
-        if not self._knows:
+        if not self._is_supported:
             raise OSError(errno.ENOTSUP, "Operation not supported")
 
 
-@pytest.mark.parametrize("knows", [True, False])
-def test_macos_is_asked_to_empty_the_drives_cache(
-    monkeypatch: pytest.MonkeyPatch, knows: bool
+@pytest.mark.parametrize("is_supported", [True, False])
+def test_macos_uses_full_fsync_and_falls_back_to_fsync(
+    monkeypatch: pytest.MonkeyPatch, is_supported: bool
 ) -> None:
-    system, synced = MacOS(knows=knows), []
+    system, synced = MacOS(is_supported=is_supported), []
     monkeypatch.setattr(disk, "fcntl", system)
     monkeypatch.setattr(os, "fsync", synced.append)
     sync_descriptor(7)
-    assert (system.asked, synced) == ([51], [] if knows else [7])
+    assert (system.asked, synced) == ([51], [] if is_supported else [7])

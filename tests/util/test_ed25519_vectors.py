@@ -1,6 +1,7 @@
-"""Signatures about which libraries disagree, made anew by slow arithmetic.
+"""The Ed25519 edge-case vectors, regenerated with the reference implementation.
 
-A library that judges one of them differently is refused."""
+A library that gives a different result for one of them is refused.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +12,7 @@ from nacl import bindings
 from reference.ed25519 import BASE, IDENTITY, ORDER, TORSION, Point, decode, digest, holds
 
 from gossipbook.identity import check_library
-from gossipbook.util.ed25519_vectors import MESSAGE, SIGNATURES, HostileSignature
+from gossipbook.util.ed25519_vectors import MESSAGE, SIGNATURES, SignatureVector
 
 SECRET = 7_919
 OF_ORDER_TWO = TORSION[4]
@@ -19,15 +20,15 @@ MIXED_KEY = BASE.times(SECRET).plus(OF_ORDER_TWO)
 
 
 def factor(nonce: int, key: Point) -> int:
-    """What the key is multiplied by in the equation."""
+    """Return the hash by which the verification equation multiplies the key."""
     return digest(BASE.times(nonce).encode(), key.encode(), MESSAGE)
 
 
 EVEN, ODD = (next(n for n in count(1) if factor(n, MIXED_KEY) % 2 == odd) for odd in (0, 1))
 
 
-def made(
-    shows: str,
+def make_vector(
+    description: str,
     *,
     secret: int = SECRET,
     nonce: int = EVEN,
@@ -38,41 +39,53 @@ def made(
     scalar_above: bool = False,
     is_peer_id: bool = False,
     accepted: bool = False,
-) -> HostileSignature:
-    """Signed with these secrets, and with a point of small order added to the key or to the
-    commitment. ``above``: a second spelling of the number."""
+) -> SignatureVector:
+    """Sign with these secrets, and add a small-order point to the key or the commitment.
+
+    The ``*_above`` arguments select a non-canonical encoding.
+    """
     key = BASE.times(secret).plus(in_key).encode(above=key_above)
     commitment = BASE.times(nonce).plus(in_commitment).encode(above=commitment_above)
     scalar = (nonce + digest(commitment, key, MESSAGE) * secret) % ORDER + scalar_above * ORDER
     signature = commitment + scalar.to_bytes(32, "little")
-    return HostileSignature(shows, key, signature, is_peer_id=is_peer_id, is_accepted=accepted)
+    return SignatureVector(description, key, signature, is_peer_id=is_peer_id, is_accepted=accepted)
 
 
 EXPECTED = [
-    made("an honest signature", is_peer_id=True, accepted=True),
-    made("a scalar that is not reduced", scalar_above=True, is_peer_id=True),
-    made("a commitment with a part of order two", in_commitment=OF_ORDER_TWO, is_peer_id=True),
-    made("a key with a part of order two that cancels out", in_key=OF_ORDER_TWO, accepted=True),
-    made("a key with a part of order two that does not", in_key=OF_ORDER_TWO, nonce=ODD),
-    made("a commitment of order one", nonce=0, is_peer_id=True),
-    made("a commitment in a second spelling", nonce=0, commitment_above=True, is_peer_id=True),
-    made("a key of order one", secret=0),
-    made("a key in a second spelling", secret=0, key_above=True),
-    made("a key of order two", secret=0, in_key=OF_ORDER_TWO),
+    make_vector("an honest signature", is_peer_id=True, accepted=True),
+    make_vector("a scalar that is not reduced", scalar_above=True, is_peer_id=True),
+    make_vector(
+        "a commitment with a component of order two", in_commitment=OF_ORDER_TWO, is_peer_id=True
+    ),
+    make_vector(
+        "a key with a component of order two that cancels out", in_key=OF_ORDER_TWO, accepted=True
+    ),
+    make_vector(
+        "a key with a component of order two that does not cancel out",
+        in_key=OF_ORDER_TWO,
+        nonce=ODD,
+    ),
+    make_vector("a commitment of order one", nonce=0, is_peer_id=True),
+    make_vector(
+        "a commitment in a non-canonical encoding", nonce=0, commitment_above=True, is_peer_id=True
+    ),
+    make_vector("a key of order one", secret=0),
+    make_vector("a key in a non-canonical encoding", secret=0, key_above=True),
+    make_vector("a key of order two", secret=0, in_key=OF_ORDER_TWO),
 ]
 
 
-def test_the_signatures_are_those_that_slow_arithmetic_gives() -> None:
+def test_vectors_match_reference_implementation() -> None:
     assert list(SIGNATURES) == EXPECTED
 
 
-@pytest.mark.parametrize("case", EXPECTED, ids=lambda case: case.shows)
-def test_each_fulfils_the_equation_at_least_times_eight(case: HostileSignature) -> None:
-    """So a library that refuses one does so for its form, or because it does not multiply."""
+@pytest.mark.parametrize("case", EXPECTED, ids=lambda case: case.description)
+def test_each_vector_satisfies_cofactored_equation(case: SignatureVector) -> None:
+    """A library can therefore reject one only for its form, or by cofactorless verification."""
     assert holds(case.key, MESSAGE, case.signature, cofactor=8)
 
 
-def test_a_library_that_takes_keys_with_a_part_of_order_two_does_not_run(
+def test_library_accepting_mixed_order_keys_is_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """As libsodium did up to 1.0.20."""
@@ -86,7 +99,7 @@ def test_a_library_that_takes_keys_with_a_part_of_order_two_does_not_run(
         check_library()
 
 
-def test_a_library_that_multiplies_the_equation_does_not_run(
+def test_library_with_cofactored_verification_is_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """As libsodium's development version does."""
@@ -99,5 +112,5 @@ def test_a_library_that_multiplies_the_equation_does_not_run(
         return bytes(strict(signed, key))
 
     monkeypatch.setattr(bindings, "crypto_sign_open", lenient)
-    with pytest.raises(ImportError, match="a commitment with a part of order two"):
+    with pytest.raises(ImportError, match="a commitment with a component of order two"):
         check_library()

@@ -1,4 +1,4 @@
-"""Token buckets: what comes at once, what comes after, what is owed. And the oldest goes first."""
+"""Token buckets (burst, refill and debt), and eviction of the oldest items."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from gossipbook.util.limits import TokenBucket, drop_oldest
 
 
-def test_a_bucket_grants_one_second_s_worth_at_once_and_then_the_rate() -> None:
+def test_bucket_grants_one_second_burst_and_then_the_rate() -> None:
     bucket = TokenBucket(10)
     assert [bucket.take(1, 0) for _ in range(12)] == [True] * 10 + [False] * 2
     assert not bucket.take(1, 99_999)
@@ -15,7 +15,7 @@ def test_a_bucket_grants_one_second_s_worth_at_once_and_then_the_rate() -> None:
     assert [bucket.take(1, 60_000_000) for _ in range(12)] == [True] * 10 + [False] * 2
 
 
-def test_what_may_come_at_once_can_differ_from_the_rate() -> None:
+def test_burst_size_can_differ_from_rate() -> None:
     bucket = TokenBucket(2, at_once=3)
     assert [bucket.take(1, 10e6) for _ in range(5)] == [True, True, True, False, False]
     assert [bucket.take(1, s * 1e6) for s in (10.4, 10.5, 10.6)] == [False, True, False]
@@ -23,16 +23,14 @@ def test_what_may_come_at_once_can_differ_from_the_rate() -> None:
     assert bucket.refused_count == 5
 
 
-def test_a_large_amount_is_granted_once_and_owed() -> None:
+def test_large_amount_is_granted_once_and_creates_debt() -> None:
     bucket = TokenBucket(10)
     assert bucket.take(35, 0)  # 25 owed: two and a half seconds
     assert not bucket.take(1, 2_500_000)
     assert bucket.take(1, 2_600_000)
 
 
-def test_a_penalty_is_paid_before_anything_is_granted_and_never_exceeds_what_comes_at_once() -> (
-    None
-):
+def test_penalty_delays_grants_and_debt_is_capped_at_burst_size() -> None:
     bucket = TokenBucket(10, at_once=20)
     bucket.penalize(15, 0)
     assert [bucket.take(1, 0) for _ in range(6)] == [True] * 5 + [False]
@@ -46,7 +44,7 @@ def test_a_penalty_is_paid_before_anything_is_granted_and_never_exceeds_what_com
     st.integers(1, 1_000),
     st.lists(st.tuples(st.integers(0, 300_000), st.integers(1, 50)), max_size=100),
 )
-def test_a_bucket_never_grants_more_than_rate_burst_and_one_amount(
+def test_bucket_never_grants_more_than_rate_plus_burst_plus_one_request(
     rate: int, requests: list[tuple[int, int]]
 ) -> None:
     bucket = TokenBucket(rate)
@@ -57,13 +55,13 @@ def test_a_bucket_never_grants_more_than_rate_burst_and_one_amount(
     assert granted <= rate + rate * now_us // 1_000_000 + 50
 
 
-def test_asking_often_does_not_lower_the_rate() -> None:
+def test_frequent_requests_do_not_lower_the_rate() -> None:
     bucket = TokenBucket(300)
     granted = sum(bucket.take(1, now_us) for now_us in range(0, 10_000_001, 1_000))
     assert granted == 300 + 3_000
 
 
-def test_the_oldest_are_dropped_and_what_is_put_in_anew_is_young() -> None:
+def test_drop_oldest_evicts_by_insertion_order() -> None:
     items = dict.fromkeys("abcd")
     items["a"] = items.pop("a")
     drop_oldest(items, 2)
