@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import csv
+import io
 import json
 import os
 import re
@@ -114,7 +115,8 @@ def print_rows(options: argparse.Namespace) -> bool:
     if not options.csv:
         print("\n".join(map(json.dumps, found)))
         return True
-    sys.stdout.reconfigure(newline="")  # csv ends its own lines, also on Windows
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(newline="")  # csv ends its own lines, also on Windows
     writer = csv.DictWriter(sys.stdout, dict.fromkeys(name for row in found for name in row))
     writer.writeheader()
     writer.writerows(found)
@@ -133,7 +135,7 @@ def print_list(options: argparse.Namespace) -> bool:
         values = dict.fromkeys(json.dumps(one.get(name)) for one in asked.combinations())
         print(f"  {name:<24}{', '.join(values)}")
     for name, value in scenario.import_world(asked.world).SETTINGS.items():
-        if is_dataclass(value):
+        if isinstance(value, type) and is_dataclass(value):
             print(f"  {name + '.FIELD':<24}any field of {value.__module__}.{value.__name__}")
     return True
 

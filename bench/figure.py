@@ -84,7 +84,7 @@ def _add_legend(panel: Any, explained: set[str], width_in: float) -> float:
         size_in = legend.get_window_extent().size / panel.figure.dpi
         if size_in[0] <= width_in - AXIS_WIDTH_IN:
             break
-    return size_in[1]
+    return float(size_in[1])
 
 
 def _longest(view: View, rows: Sequence[Row]) -> int:

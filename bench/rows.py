@@ -123,12 +123,14 @@ def measure(archive: bytes, digest: str, request: str) -> dict[str, Any]:
         text=True,
     )
     with process:
+        assert process.stdin is not None and process.stdout is not None
         process.stdin.write(request + "\n")
         process.stdin.flush()  # stdin stays open: the process ends when this one does
-        answer = process.stdout.read()
-    if not answer:
+        output = process.stdout.read()
+    if not output:
         return {"error": f"the process ended with status {process.returncode} and no answer"}
-    return json.loads(answer)  # type: ignore[no-any-return]
+    answer: dict[str, Any] = json.loads(output)
+    return answer
 
 
 def _unpacked(archive: bytes, digest: str) -> Path:
@@ -172,8 +174,8 @@ class Rows:
         lists = {name: value for name, value in measures.items() if isinstance(value, list)}
         _append(self._lists, {"run": run.id, **lists})
         middles = {name: middle(value) for name, value in lists.items()}
-        row = {"run": run.id, "scenario": scenario, "world": run.world, "commit": run.code.commit}
-        row |= {"seed": run.seed, **run.settings, **measures, **middles}
+        row: Row = {"run": run.id, "scenario": scenario, "world": run.world}
+        row |= {"commit": run.code.commit, "seed": run.seed, **run.settings, **measures, **middles}
         _append(self.path, row)
         self.by_run[run.id] = row
 
@@ -264,8 +266,8 @@ def _executor(jobs: int, dask: str | None) -> Iterator[tuple[Executor, int]]:
     """An executor, and how many runs it takes at a time: threads here, or the workers of a
     cluster."""
     if dask is None:
-        with ThreadPoolExecutor(jobs) as threads:
-            yield threads, jobs
+        with ThreadPoolExecutor(jobs) as pool:
+            yield pool, jobs
         return
     from cloudpickle import register_pickle_by_value
     from distributed import Client

@@ -206,8 +206,9 @@ def _merged(document: dict[str, Any], smaller: dict[str, Any]) -> dict[str, Any]
     merged = dict(document)
     for name, value in smaller.items():
         before = merged.get(name)
-        keeps = isinstance(value, dict) and isinstance(before, dict) and name != "sweep"
-        merged[name] = {**before, **value} if keeps else value  # type: ignore[dict-item]
+        if isinstance(value, dict) and isinstance(before, dict) and name != "sweep":
+            value = before | value
+        merged[name] = value
     return merged
 
 

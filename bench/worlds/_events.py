@@ -87,8 +87,7 @@ def fork(cluster: Any, random: SeededRandom, *, branches: int = 2) -> None:
 
 
 EVENTS = {
-    one.__name__: one
-    for one in (split, heal, crash, leave, restart, join, clock, slow, fork)  # type: ignore[list-item]
+    one.__name__: one for one in (split, heal, crash, leave, restart, join, clock, slow, fork)
 }
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache, partial
-from typing import Any
+from typing import Any, Literal
 
 import gossipbook as gb
 from gossipbook.book.matching import MatchingEngine
@@ -45,8 +45,9 @@ def commands(resting: Callable[[], list[Any]], random: SeededRandom, share: int)
 def _order(side: int, beyond: int, size: int, time_in_force: Any) -> gb.LimitOrder:
     """An order with a limit ``beyond`` ticks past the middle price."""
     price = MARKET.ticks_to_price(MIDDLE + (-beyond if side else beyond))
-    quantity, name = MARKET.lots_to_quantity(100 * size), ("buy", "sell")[side]
-    return gb.LimitOrder(SYMBOL, name, price=price, quantity=quantity, time_in_force=time_in_force)  # type: ignore[arg-type]
+    quantity = MARKET.lots_to_quantity(100 * size)
+    name: Literal["buy", "sell"] = "sell" if side else "buy"
+    return gb.LimitOrder(SYMBOL, name, price=price, quantity=quantity, time_in_force=time_in_force)
 
 
 def order_flow(count: int, batch: int, seed: int) -> Iterator[tuple[Key, Instruction]]:

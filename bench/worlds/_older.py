@@ -5,29 +5,32 @@ It uses private parts of these simulators, which never change any more.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import gossipbook as gb
 from gossipbook.gossip.interface import Input, Received, Submitted, Verified, Verify
 
+if TYPE_CHECKING:
+    from gossipbook.sim import Arrival
+else:
 
-class Arrival(NamedTuple):
-    """An entry's first arrival at a peer, as ``gb.sim.Arrival``."""
+    class Arrival(NamedTuple):
+        """An entry's first arrival at a peer, as ``gb.sim.Arrival``."""
 
-    peer: int
-    at_s: float
-    sender: int | None
-    hops: int
+        peer: int
+        at_s: float
+        sender: int | None
+        hops: int
 
 
-class OlderCluster(gb.sim.Cluster):  # type: ignore[misc]
+class OlderCluster(gb.sim.Cluster):
     """A cluster that notes the arrivals of each entry."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
-        self._hearing_from: int | None = None
+        self._current_sender: int | None = None
         self._brought_by: dict[tuple[int, int], int | None] = {}  # by peer and token of a check
-        self._reached: dict[tuple[bytes, int], dict[int, Arrival]] = {}  # by author and seq
-        self._travelling: set[tuple[bytes, int]] = set()
+        self._reached: dict[tuple[gb.PeerId, int], dict[int, Arrival]] = {}  # by author and seq
+        self._travelling: set[tuple[gb.PeerId, int]] = set()
         super().__init__(*arguments, **options)
 
     def arrivals(self, receipt: gb.Receipt) -> tuple[Arrival, ...]:
@@ -49,7 +52,7 @@ class OlderCluster(gb.sim.Cluster):  # type: ignore[misc]
             sender = other.peer if one.peer == peer.index else one.peer
         elif isinstance(what, Verified):
             sender = self._brought_by.pop((peer.index, what.token), None)
-        self._hearing_from = sender
+        self._current_sender = sender
         super()._give(peer, what)
         if sender is None or not peer.alive:
             return
@@ -63,5 +66,5 @@ class OlderCluster(gb.sim.Cluster):  # type: ignore[misc]
                 self._travelling.discard((author, seq))
 
     def _verify(self, peer: gb.sim.SimulatedPeer, verify: Verify) -> None:
-        self._brought_by[peer.index, verify.token] = self._hearing_from
+        self._brought_by[peer.index, verify.token] = self._current_sender
         super()._verify(peer, verify)

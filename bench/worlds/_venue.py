@@ -22,8 +22,9 @@ from bench.worlds import GTC, IOC, Lacks
 from bench.worlds._logs import EPOCH_MS, MIDDLE, Log
 from bench.worlds._requests import collect_rarely, keypair_of
 from gossipbook.book.payload import Placement
+from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import encode_run
-from gossipbook.protocol.messages import News, encode_message
+from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
 
 WITNESS = "witness"
@@ -73,9 +74,11 @@ def ledger_bytes(folder: Path, name: str = WITNESS) -> int:
 
 async def _trade(folder: Path, settings: dict[str, Any], seed: int) -> int:
     genesis, network = genesis_of(settings), gb.MemoryNetwork()
-    options = {"store": folder / f"{WITNESS}.db", "transport": network.transport(WITNESS)}
+    store, transport = folder / f"{WITNESS}.db", network.transport(WITNESS)
     async with (
-        gb.open_peer(genesis, keypair_of(WITNESS), alone=True, seed=seed, **options) as peer,
+        gb.open_peer(
+            genesis, keypair_of(WITNESS), alone=True, seed=seed, store=store, transport=transport
+        ) as peer,
         network.transport("gateway").open(genesis, keypair_of("gateway")) as gateway,
         trio.open_nursery() as nursery,
     ):

@@ -21,6 +21,7 @@ from bench.worlds import Measures
 from bench.worlds._floor import check_us
 from bench.worlds._requests import percentile
 from gossipbook.log.seal import Vote
+from gossipbook.replica.replica import Replica
 
 IN_TIME_S = 1.0
 
@@ -65,7 +66,8 @@ class Watcher:
     @property
     def passed_s(self) -> float:
         """The time since the latest event."""
-        return (self.cluster.now_us - self.event_us) / 1_000_000  # type: ignore[no-any-return]
+        now_us: int = self.cluster.now_us
+        return (now_us - self.event_us) / 1_000_000
 
 
 CURVES = "second", "roots", "roots_at_cut", "lacking", "overdue"
@@ -109,10 +111,10 @@ class Roots(Watcher):
 
     def _most_lacking(self, written: dict[Any, int]) -> int:
         """The greatest number of entries that a peer lacks."""
-        heads = [peer.replica.head for peer in self.cluster.correct_peers]
+        replicas: list[Replica] = [peer.replica for peer in self.cluster.correct_peers]
         return max(
-            sum(max(0, length - head(author).length) for author, length in written.items())
-            for head in heads
+            sum(max(0, length - replica.head(author).length) for author, length in written.items())
+            for replica in replicas
         )
 
 

@@ -52,7 +52,7 @@ def _cost_of_terms(flow: Sequence[Any]) -> Measures:
     """Compare markets with terms to one without. They take turns, and make the same trades."""
     if not hasattr(gb, "Funds"):  # an older package
         return {"funds_times": None, "terms_times": None}
-    funded = replace(MARKET, funds=gb.Funds(quantity=10**9, cash=10**12))
+    funded = replace(MARKET, funds={None: gb.Funds(quantity=10**9, cash=10**12)})
     closing = replace(funded, closes=datetime(2100, 1, 1, tzinfo=UTC))
     engines = [MatchingEngine(market) for market in (MARKET, funded, closing)]
     spent_s = [0.0] * len(engines)

@@ -23,7 +23,7 @@ from itertools import islice
 from math import ceil
 from statistics import mean
 from time import process_time
-from typing import Any
+from typing import Any, Literal
 
 import gossipbook as gb
 from bench.worlds import Lacks, Measures, tables
@@ -80,7 +80,8 @@ SETTINGS: dict[str, Any] = {
 def run(settings: dict[str, Any], seed: int) -> Measures:
     """Make one run."""
     if play := own("play"):
-        return play(*make_world(settings, seed, tracked=True))  # type: ignore[no-any-return]
+        measures: Measures = play(*make_world(settings, seed, tracked=True))
+        return measures
     if not (settings["load.seconds"] or settings["follow"]):
         raise gb.UsageError("nothing to do: set follow, or load.seconds")
     measures = trade(settings, seed) if settings["load.seconds"] else {}
@@ -182,8 +183,8 @@ def agree(cluster: gb.sim.Cluster) -> Measures:
     except gb.NotConverged:
         settled_s = None  # some have never met again
     peers = cluster.correct_peers
-    undone = cluster.counters.commands_undone + sum(peer.replica.undone_count for peer in peers)
-    undone /= max(1, sum(peer.entry_count for peer in peers))
+    count = cluster.counters.commands_undone + sum(peer.replica.undone_count for peer in peers)
+    undone = count / max(1, sum(peer.entry_count for peer in peers))
     return {"settled_s": settled_s, "trades": peers[0].replica.trade_count(), "undone": undone}
 
 
@@ -351,7 +352,7 @@ def closing(markets: list[gb.Market], after_s: float) -> list[gb.Market]:
     if not hasattr(gb, "Funds"):
         raise Lacks("funds and trading hours")
     closes = datetime.fromtimestamp(EPOCH_MS / 1_000 + after_s, UTC)
-    funds = gb.Funds(quantity=10**6, cash=10**9)
+    funds: dict[gb.PeerId | None, gb.Funds] = {None: gb.Funds(quantity=10**6, cash=10**9)}
     return [replace(market, funds=funds, closes=closes) for market in markets]
 
 
@@ -400,6 +401,6 @@ def links(settings: dict[str, Any]) -> Any:
 
 def random_order(random: SeededRandom, prices: int = 20) -> gb.LimitOrder:
     """A limit order near a fixed price: about half of them trade."""
-    side = "buy" if random.below(2) else "sell"
+    side: Literal["buy", "sell"] = "buy" if random.below(2) else "sell"
     price, quantity = f"{100 + random.below(prices)}.00", f"{1 + random.below(5)}"
     return gb.LimitOrder(SYMBOL, side, price=price, quantity=quantity)
