@@ -8,6 +8,10 @@ and lists for curves and distributions. ``bench/README.md`` explains the measure
 
 from typing import Any
 
+from bench.worlds._compat import alias_moved_modules
+
+alias_moved_modules()  # before any harness imports gossipbook
+
 Measures = dict[str, Any]
 
 GTC, IOC = 0, 1

@@ -14,9 +14,9 @@ import trio
 import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._platform import require_fine_clock
-from gossipbook.cli.commands.genesis import read_toml
-from gossipbook.cli.commands.replay import _read, run_case
-from gossipbook.cli.prompt.commands import Session
+from gossipbook.cli.common.genesis_toml import read_toml
+from gossipbook.cli.prompt.session import Session
+from gossipbook.cli.replay.runner import read_file, run_case
 
 SETTINGS: dict[str, Any] = {"lines": 10_000}
 
@@ -46,7 +46,7 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
 
 
 def _play(path: Path) -> None:
-    for case in _read(str(path)):
+    for case in read_file(str(path)):
         run_case(case)
 
 

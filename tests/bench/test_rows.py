@@ -12,13 +12,14 @@ import tempfile
 from pathlib import Path
 from typing import Any
 from unittest.mock import MagicMock
+from zipfile import ZipFile
 
 import pytest
 
 from bench import rows
 from bench.__main__ import main
 from bench.rows import Rows, Run, code_of
-from bench.scenario import ScenarioError
+from bench.scenario import WORLDS, ScenarioError
 
 SCENARIO = """
 sweep = { peers = [2, 3, 4] }
@@ -197,6 +198,22 @@ def test_released_package_runs_a_simulated_scenario_and_ratios_are_printed(
     ours, theirs = Rows(tmp_path / "mine.jsonl").answer()
     assert ours["run"] != theirs["run"] and theirs["commit"].startswith(RELEASE_0_3)
     assert f" x{ours['all_s'] / theirs['all_s']:.2f} " in table(capsys)
+
+
+@pytest.mark.long
+def test_harnesses_import_moved_modules_from_a_released_package(tmp_path: Path) -> None:
+    try:
+        code = code_of(RELEASE_0_3)
+    except ScenarioError:
+        pytest.skip("no git history")
+    with ZipFile(io.BytesIO(code.archive)) as archive:
+        archive.extractall(tmp_path)
+    modules = [f"bench.worlds.{path.stem}" for path in WORLDS.glob("[a-z]*.py")]
+    program = (
+        f"import {', '.join(modules)}, hostile.strangers, gossipbook as gb; print(gb.__file__)"
+    )
+    output = subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, text=True)
+    assert Path(output.strip()).samefile(tmp_path / "gossipbook" / "__init__.py")
 
 
 @pytest.mark.long

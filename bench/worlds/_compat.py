@@ -1,0 +1,49 @@
+"""Import fallbacks for older versions of gossipbook (``--against``).
+
+Benchmarks import each name from its current module. If the package under test predates that
+module, an alias in ``sys.modules`` forwards to the former one. An alias imports its target on first
+use, so that a run loads only the modules that it needs.
+"""
+
+import sys
+from importlib import import_module
+from importlib.util import find_spec
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+FORMER_MODULES = {
+    "cli.common.genesis_toml": "cli.network",
+    "cli.prompt.session": "cli.prompt",
+    "cli.replay.runner": "cli.replay",
+    "gossip.decoding": "gossip.fields",
+    "protocol.messages": "gossip.messages",
+    "storage.sqlite.database": "storage.log_file",
+}
+"""The former path of each moved module that a harness or ``tests/hostile/strangers.py`` imports."""
+FORMER_NAMES = {"cli.replay.runner": {"read_file": "_read"}}
+"""For each moved module, the former spelling of the names that changed with the move."""
+
+
+def alias_moved_modules() -> None:
+    """Install an alias for each moved module that the package under test lacks."""
+    package = find_spec("gossipbook")  # locates the package without importing it
+    if package is None or package.origin is None:
+        return
+    for path in FORMER_MODULES:
+        if not Path(package.origin).parent.joinpath(*path.split(".")).with_suffix(".py").exists():
+            sys.modules[f"gossipbook.{path}"] = _Alias(path)
+
+
+class _Alias(ModuleType):
+    """A module that forwards attribute lookups to its former path."""
+
+    def __init__(self, path: str) -> None:
+        super().__init__(f"gossipbook.{path}")
+        self._target = f"gossipbook.{FORMER_MODULES[path]}"
+        self._former_names = FORMER_NAMES.get(path, {})
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("__"):  # tools that scan sys.modules must not trigger the import
+            raise AttributeError(name)
+        return getattr(import_module(self._target), self._former_names.get(name, name))
