@@ -1,7 +1,7 @@
-"""The passage of a peer's store into a network that goes on under other terms.
+"""Migrates a peer's store to a continuation of its network.
 
-One peer makes the next network from its store, and begins it with the state (``continue_store``).
-The stores of the others take along what the state does not say, and fetch it (``follow``).
+One peer creates the continuation and its initial state from its own store (``continue_store``). The
+other peers carry over their local metadata, and recompute or fetch that state (``follow``).
 """
 
 from collections.abc import Iterable, Mapping
@@ -12,12 +12,12 @@ from typing import NamedTuple
 from gossipbook.continuation.last_word import LastWord, last_word
 from gossipbook.continuation.state import (
     End,
+    commit_seal,
     continued,
     current_terms,
     end_by_words,
     late_entries,
-    take,
-    take_what_is_open,
+    seal_applied_entries,
 )
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.genesis import Genesis
@@ -32,25 +32,25 @@ from gossipbook.replica.stored import StoredState, Write, restored
 
 
 class NextNetwork(NamedTuple):
-    """A network that goes on from another, and what a peer's store begins with there."""
+    """A continuation, and the first write of a peer's store in it."""
 
     genesis: Genesis
     write: Write
     blocks: tuple[LedgerBlock, ...] = ()
-    """To be added to the ledger before that write, which drops the logs that they come from."""
+    """Ledger blocks to persist before ``write``, which drops the logs that they derive from."""
 
 
-def is_same_market(one: Genesis, other: Genesis) -> bool:
-    """Whether two networks are equal, or one has gone on from the other."""
+def is_same_market(first: Genesis, second: Genesis) -> bool:
+    """Return whether two networks are equal, or one is a continuation of the other."""
     return (
-        one.network_id == other.network_id
-        or one.follows(other.network_id)
-        or other.follows(one.network_id)
+        first.network_id == second.network_id
+        or first.follows(second.network_id)
+        or second.follows(first.network_id)
     )
 
 
 def replica_of(genesis: Genesis, stored: StoredState, owner: PeerId) -> Replica:
-    """The replica of a store's owner."""
+    """Rebuild the replica from a store, and apply all pending entries."""
     local_ms = hlc_milliseconds(stored.clock_high_water)
     replica = restored(genesis, stored, local_ms=local_ms, owner=owner)
     replica.settle(now_us=0, local_ms=local_ms, at_once=True)
@@ -58,7 +58,7 @@ def replica_of(genesis: Genesis, stored: StoredState, owner: PeerId) -> Replica:
 
 
 def last_word_in(genesis: Genesis, stored: StoredState, owner: PeerId) -> LastWord:
-    """The last word of the owner of a store, without a signature. Raises UsageError."""
+    """Return the unsigned last word of a store's owner. Raises UsageError."""
     return last_word(replica_of(genesis, stored, owner), stored, owner)
 
 
@@ -71,32 +71,33 @@ def continue_store(
     *,
     accept_loss: bool = False,
 ) -> NextNetwork:
-    """The network that goes on from what this store knows, with these terms; by default as it is.
+    """Create a continuation from this store, with ``terms``; by default with the current terms.
 
-    ``words``: the last words of other witnesses. The owner's own is in the store. Raises UsageError
-    for words and terms that do not do, and if another store has to be used.
+    ``words`` are the last words of other witnesses; the owner's is derived from the store. Raises
+    UsageError for invalid or insufficient last words, for invalid terms, and if another store must
+    be used.
     """
     replica = replica_of(genesis, stored, owner)
     damage, length = [*stored.damage], replica.head(owner).length
-    if length < stored.own_length and not replica.is_closed(owner):  # cut when it was last opened
+    if length < stored.own_length and not replica.is_closed(owner):  # truncated on last open
         damage.append(f"{length} of {stored.own_length} own entries are left")
     if damage:
         raise UsageError(
-            f"the store is damaged ({damage[0]}); start its peer once, so that others mend it, or "
-            "continue the network with the store of another peer"
+            f"the store is corrupt ({damage[0]}); start its peer once, so that it is repaired from "
+            "other peers, or continue the network with the store of another peer"
         )
-    said = list(words)
-    for word in said:
+    last_words = list(words)
+    for word in last_words:
         if not word.is_good(genesis.network_id):
             raise UsageError(
-                f"the last word of {short(word.witness)} is not about {genesis.name!r}, or was "
-                "changed on the way; ask for it again"
+                f"the last word of {short(word.witness)} is not valid for {genesis.name!r}: it is "
+                "for another network, or was altered in transit; ask for it again"
             )
-    with suppress(UsageError):  # the owner is no witness, or has lost its votes
-        said.append(last_word(replica, stored, owner))
-    end = end_by_words(replica, stored, said, accept_loss=accept_loss)
-    made = continued(replica, end, terms or current_terms(replica), names_sums=True)
-    return NextNetwork(made[0], _beginning(replica, made[1], stored.peers), (*replica.unwritten,))
+    with suppress(UsageError):  # the owner is not a witness, or has lost its votes
+        last_words.append(last_word(replica, stored, owner))
+    end = end_by_words(replica, stored, last_words, accept_loss=accept_loss)
+    made = continued(replica, end, terms or current_terms(replica), commits_to_totals=True)
+    return NextNetwork(made[0], _first_write(replica, made[1], stored.peers), (*replica.unwritten,))
 
 
 def follow(
@@ -107,60 +108,67 @@ def follow(
     *,
     is_vouched: bool = False,
 ) -> NextNetwork:
-    """The beginning of the owner's store in the network that follows. The state comes from peers,
-    unless it can be made here.
+    """Return the first write of the owner's store in the continuation ``following``. The initial
+    state is recomputed locally if possible, and otherwise fetched from peers later.
 
-    ``is_vouched``: the user knows the first checkpoint from a person they trust. Raises StoreError
-    if that network lacks trades that are final here, or may be a stranger's.
+    ``is_vouched`` means that the user has the first checkpoint from a trusted source. Raises
+    StoreError if the continuation lacks trades that are final in this store, or if unknown
+    witnesses could control it.
     """
     replica = replica_of(genesis, stored, owner)
     _check_nothing_is_lost(replica, following)
     if not is_vouched:
         _check_witnesses_are_known(replica, following)
     following, ended = following.origin, replica_of(genesis, stored, owner)
-    if (state := _made_here(ended, stored, following)) is not None:
-        return NextNetwork(following, _beginning(replica, state, stored.peers), (*ended.unwritten,))
-    beside = replica.remembered_for(following, late_entries(replica, following))
-    write = _beginning(replica, replace(Checkpoint.of(following), beside=beside), stored.peers)
+    if (state := _recompute_initial_state(ended, stored, following)) is not None:
+        return NextNetwork(
+            following, _first_write(replica, state, stored.peers), (*ended.unwritten,)
+        )
+    beside = replica.metadata_for_continuation(following, late_entries(replica, following))
+    write = _first_write(replica, replace(Checkpoint.of(following), beside=beside), stored.peers)
     return NextNetwork(following, write, (*replica.unwritten,))
 
 
 def first_checkpoint(
     genesis: Genesis, stored: StoredState, owner: PeerId, following: Genesis
 ) -> Checkpoint | None:
-    """Recompute the first checkpoint of ``following`` from a store of the network before it.
-    Returns None if the store lacks part of that network's end."""
+    """Recompute the first checkpoint of ``following`` from a store of the previous network. Returns
+    None if the store lacks part of that network's final history.
+    """
     replica = replica_of(genesis, stored, owner)
     if replica.sealed.listed:
         listed = listed_network(replica, {})
         if listed.genesis == following.origin:
             return listed.write.checkpoint
         replica = replica_of(genesis, stored, owner)
-    return _made_here(replica, stored, following)
+    return _recompute_initial_state(replica, stored, following)
 
 
-def _made_here(replica: Replica, stored: StoredState, following: Genesis) -> Checkpoint | None:
-    """The state with which a network begins, if this store holds all that it came from. Then it is
-    also known how the owner's latest orders ended."""
+def _recompute_initial_state(
+    replica: Replica, stored: StoredState, following: Genesis
+) -> Checkpoint | None:
+    """Return a continuation's initial state, if this store has all the history behind it. This also
+    preserves the outcomes of the owner's latest orders.
+    """
     end, sealed = following.continues, replica.sealed
-    assert end is not None, "it goes on from another network"
+    assert end is not None, "the network is not a continuation"
     for seal in stored.seals:
         is_next = seal.id == end.final_id and seal.parent == sealed.id
         if is_next and replica.holds(seal) and not replica.lacks_sums_for(seal):
-            take(replica, seal)  # it is final, but no certificate has come here
+            commit_seal(replica, seal)  # final, although its certificate never arrived
     if end.networks[0] != replica.genesis.network_id or sealed.id != end.final_id:
         return None
-    take_what_is_open(replica)
+    seal_applied_entries(replica)
     final = End(end.final_number, SealId(end.final_id))
     terms = following.origin.changed(continues=None)
     try:
-        made, state = continued(replica, final, terms, names_sums=True)
+        made, state = continued(replica, final, terms, commits_to_totals=True)
     except UsageError:
         return None  # an author has forked since
     return state if made == following.origin else None
 
 
-def _beginning(replica: Replica, checkpoint: Checkpoint, peers: Mapping[PeerId, bytes]) -> Write:
+def _first_write(replica: Replica, checkpoint: Checkpoint, peers: Mapping[PeerId, bytes]) -> Write:
     return Write(
         clock_high_water=replica.clock.high_water,
         peers=peers,
@@ -177,41 +185,41 @@ def _check_nothing_is_lost(replica: Replica, following: Genesis) -> None:
         is_next and sealed.number == end.final_number and sealed.id != end.final_id
     ):
         raise StoreError(
-            f"seal {sealed.number} is final in this store, and {following.name!r} goes on from "
+            f"seal {sealed.number} is final in this store, and {following.name!r} continues from "
             f"seal {end.final_number}: final trades would be lost. Do not use that network file; "
-            "make another one from this store, with `gossipbook continue`"
+            "create another one from this store, with `gossipbook continue`"
         )
 
 
 def _check_witnesses_are_known(replica: Replica, following: Genesis) -> None:
     is_begun = replica.sealed.number > 0 and replica.has_begun
     if not is_begun and not replica.entry_count:
-        return  # it believes a network file as a new store does
+        return  # an empty store trusts the network file, like a new one
     owner, members = replica.past.owner, replica.sealed.members or ()
     known = {owner, *replica.sealed.membership.witnesses, *members}
     new = [witness for witness in following.witnesses if witness not in known]
     count, is_majority = len(following.witnesses), following.quorum == "majority"
     if len(new) >= quorum_of(count, majority=is_majority):
         raise StoreError(
-            f"in {following.name!r} witnesses could decide alone that this store does not know: "
-            f"{', '.join(map(short, new))}. If you trust the network file, say so with its first "
-            "checkpoint (--checkpoint NUMBER:ROOT). `gossipbook continue` and `network FILE` "
-            "print it when they write the file"
+            f"witnesses unknown to this store would form a quorum in {following.name!r}: "
+            f"{', '.join(map(short, new))}. If you trust the network file, confirm it with its "
+            "first checkpoint (--checkpoint NUMBER:ROOT). `gossipbook continue` and "
+            "`network FILE` print it when they write the file"
         )
 
 
 def listed_network(replica: Replica, peers: Mapping[PeerId, bytes]) -> NextNetwork:
-    """The network that goes on from this one, which has ended, with the markets that witnesses
-    running 0.3 have listed. Every peer makes the same, and has the state.
+    """Return the continuation of a network that witnesses on release 0.3 ended by listing markets.
+    Every peer derives the same continuation and its state.
 
-    ``peers``: the addresses to remember.
+    ``peers`` are the addresses to carry over.
     """
     terms, sealed = current_terms(replica), replica.sealed
     end = End(sealed.number, sealed.id)
     try:
-        made = continued(replica, end, with_markets(terms, sealed.listed), names_sums=False)
-    except UsageError:  # an order that rests does not fit the finer units
+        made = continued(replica, end, with_markets(terms, sealed.listed), commits_to_totals=False)
+    except UsageError:  # a resting order overflows in the finer units
         old = [market.symbol for market in terms.markets]
         new = [market for market in sealed.listed if market.symbol not in old]
-        made = continued(replica, end, with_markets(terms, new), names_sums=False)
-    return NextNetwork(made[0], _beginning(replica, made[1], peers))
+        made = continued(replica, end, with_markets(terms, new), commits_to_totals=False)
+    return NextNetwork(made[0], _first_write(replica, made[1], peers))

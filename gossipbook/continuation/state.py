@@ -1,13 +1,13 @@
-"""The last state of one network becomes the first of the next.
+"""Derives the initial state of a continuation from the final state of the previous network.
 
-If too few witnesses remember their votes, people end the network with the last words of the others
-(``end_by_words``). Another network *continues* it: its first checkpoint is the state at that end::
+If too few witnesses still have their votes, operators end the network with the last words of the
+remaining ones (``end_by_words``). The state at that point is the continuation's first checkpoint::
 
-    old network   ... 811 --- 812 --- 813          812: the latest that witnesses made final
-                                       |           813: takes in all that was still open
+    old network   ... 811 --- 812 --- 813          812: the latest seal that witnesses finalized
+                                       |           813: seals all remaining applied entries
     new network                       813 --- 814 ...
 
-Witnesses that run 0.3 also end a network when they list a market (``legacy_listing.py``).
+Witnesses on release 0.3 also end a network by listing a market (``replica/legacy_listing.py``).
 """
 
 from __future__ import annotations
@@ -42,22 +42,24 @@ if TYPE_CHECKING:
 
 
 class End(NamedTuple):
-    """The latest seal that witnesses made final in a network that has ended."""
+    """The latest seal that witnesses finalized in a network that has ended."""
 
     number: int
     seal_id: SealId
 
 
-# ---------------------------------------------------------------- the end
+# ---------------------------------------------------------------- ending a network
 
 
 def end_by_words(
     replica: Replica, stored: StoredState, words: Sequence[LastWord], *, accept_loss: bool = False
 ) -> End:
-    """End a network in this replica: take in all that may be final anywhere, then all that is open.
+    """End the network in this replica: commit any seal that may be final elsewhere, then seal all
+    remaining applied entries.
 
-    The signatures of the words are good. ``accept_loss`` does it with fewer than are needed. Raises
-    UsageError if more are needed, and if another store has to be used, which knows a later seal.
+    The signatures of ``words`` must already be verified. Raises UsageError if there are too few
+    last words, unless ``accept_loss`` is set, and if another store has a later seal and must be
+    used.
     """
     sealed, genesis = replica.sealed, replica.genesis
     latest = max(words, key=lambda word: word.rank, default=None)
@@ -68,50 +70,51 @@ def end_by_words(
     if latest is not None and latest.number == sealed.number and latest.value != NO_SEAL:
         seal = next((seal for seal in stored.seals if seal.id == latest.value), None)
         if seal is None or not replica.holds(seal) or replica.lacks_sums_for(seal):
-            # A witness that found a seal final need not hold what it covers. Of those that accepted
-            # it, which do, one has given its word.
+            # A witness that voted "final" may lack the seal's entries. But the witnesses that
+            # accepted the seal have them, and at least one of those is among the last words.
             up_to_date = [word.witness for word in words if word.number == latest.number]
             others = [witness for witness in up_to_date if witness != replica.past.owner]
             raise _use_another_store(f"seal {latest.number + 1} may be final", others)
-        take(replica, seal)
-        # The seal may have changed who decides on the next one.
+        commit_seal(replica, seal)
+        # The seal may have changed the witness set.
         _require_enough(sealed.membership, words, accept_loss=accept_loss)
     end = End(sealed.number, sealed.id)
-    take_what_is_open(replica)
+    seal_applied_entries(replica)
     return end
 
 
-def take_what_is_open(replica: Replica) -> None:
-    """Seal all that was applied. Who holds the same makes the same seals: their time comes from the
-    entries. A clock could be ahead of all others, and nothing would be sealed until they caught up.
+def seal_applied_entries(replica: Replica) -> None:
+    """Seal all applied entries. Seal times derive from the entries, so peers with the same entries
+    create the same seals. A local clock could be ahead of all others, and would then stall sealing
+    until they caught up.
     """
     sealed, applied = replica.sealed, replica.delivery.applied_length
     heads = [log.begin_at(applied(author)).hlc for author, log in replica.logs.items()]
     time_ms = hlc_milliseconds(max(heads, default=0)) + MIN_AGE_MS + 1
-    # A network that has sealed nothing ends with an empty seal: 0 stands for the beginning.
+    # A network without seals ends with an empty one, since seal 0 denotes the genesis.
     while (draft := NextSeal(replica).draft(time_ms, may_be_empty=sealed.number == 0)) is not None:
-        take(replica, draft)
+        commit_seal(replica, draft)
 
 
-def take(replica: Replica, seal: Seal) -> None:
-    """Take in a seal that people make final."""
+def commit_seal(replica: Replica, seal: Seal) -> None:
+    """Commit and apply a seal without a certificate, on the authority of the operators."""
     replica.seal(seal)
     replica.settle(now_us=0, local_ms=seal.time_ms, at_once=True)
 
 
 def last_checkpoint(replica: Replica) -> Checkpoint:
-    """The checkpoint of all history up to the latest seal."""
+    """Return the checkpoint after the latest seal, creating it if necessary."""
     if replica.checkpoints[-1].number < replica.sealed.number:
         replica.sealed.require_checkpoint()
         replica.settle(now_us=0, local_ms=replica.sealed.time_ms, at_once=True)
     return replica.checkpoints[-1]
 
 
-def _use_another_store(what: str, witnesses: Iterable[PeerId]) -> UsageError:
+def _use_another_store(finding: str, witnesses: Iterable[PeerId]) -> UsageError:
     names = " or ".join(map(short, witnesses))
     return UsageError(
-        f"{what}, and this store lacks what it covers: continue the network with the store of "
-        f"{names}, or run this peer beside that one until it has caught up"
+        f"{finding}, and this store lacks its entries: continue the network with the store of "
+        f"{names}, or link this peer to that one until it has caught up"
     )
 
 
@@ -119,23 +122,24 @@ def _require_enough(
     membership: Membership, words: Iterable[LastWord], *, accept_loss: bool
 ) -> None:
     witnesses, needed = membership.witnesses, words_needed(membership)
-    said = {word.witness for word in words} & set(witnesses)
-    if len(said) < needed and not accept_loss:
-        others = ", ".join(short(witness) for witness in witnesses if witness not in said)
+    signers = {word.witness for word in words} & set(witnesses)
+    if len(signers) < needed and not accept_loss:
+        others = ", ".join(short(witness) for witness in witnesses if witness not in signers)
         raise UsageError(
-            "more last words are needed to be sure that no final trade is lost: "
-            f"{len(said)} of {needed} are here, the own one included. Run `gossipbook last-word` "
-            f"on the store of another witness that remembers its votes, of {others}. If there is "
-            "none, accept that the latest trades may be lost (--accept-loss)"
+            "more last words are needed to guarantee that no final trade is lost: "
+            f"{len(signers)} of {needed} are present, counting this store's. Run "
+            "`gossipbook last-word` on the store of another witness that still has its votes "
+            f"({others}). If there is none, accept that the latest trades may be lost "
+            "(--accept-loss)"
         )
 
 
-# ---------------------------------------------------------------- the beginning
+# ---------------------------------------------------------------- starting the continuation
 
 
 def current_terms(replica: Replica) -> Genesis:
-    """The markets, members and witnesses with which a network has ended."""
-    last_checkpoint(replica)  # which may revise a market
+    """Return the markets, members and witnesses with which a network has ended."""
+    last_checkpoint(replica)  # may revise a market
     membership = replica.sealed.membership
     return replica.genesis.changed(
         members=membership.members, witnesses=membership.witnesses, continues=None
@@ -143,25 +147,27 @@ def current_terms(replica: Replica) -> Genesis:
 
 
 def continued(
-    replica: Replica, end: End, terms: Genesis, *, names_sums: bool
+    replica: Replica, end: End, terms: Genesis, *, commits_to_totals: bool
 ) -> tuple[Genesis, Checkpoint]:
-    """The network with these terms that goes on from the end of this one, and its first checkpoint.
+    """Return the continuation of this network with these terms, and its first checkpoint.
 
-    ``names_sums``: the genesis says who traded how much. If every peer makes it by itself, it does
-    not, as their sums may differ: the witnesses sign theirs. Raises UsageError for terms that do
-    not fit.
+    With ``commits_to_totals``, the genesis includes a digest of the trade totals. It must not if
+    every peer derives the genesis independently, since their totals may differ; the witnesses then
+    certify theirs. Raises UsageError for incompatible terms.
     """
     last = last_checkpoint(replica)
     old = replica.genesis
     for key in dict.fromkeys([*(terms.members or ()), *terms.witnesses]):
         if replica.is_closed(key):
             raise UsageError(
-                f"the key {short(key)} was removed from {old.name!r}, or forked its log, and has "
-                "ended for good; leave it out, or name a new one"
+                f"the key {short(key)} was removed from {old.name!r}, or forked its log, and is "
+                "permanently closed; omit it, or give a new key"
             )
     units, places = units_between(old, terms.markets), _places(old, terms)
     state = last.state(old)
-    approvals = [of for of in state.membership.approvals if of[0] in terms.witnesses]
+    approvals = [
+        approval for approval in state.membership.approvals if approval[0] in terms.witnesses
+    ]
     first = CarriedState(
         seal_id=state.seal_id,
         time_ms=state.time_ms,
@@ -178,14 +184,14 @@ def continued(
         for market, place in zip(terms.markets, places, strict=True)
     ]
     past, sums = replica.past, replica.past.sums_at(last.number)
-    assert sums is not None, "a checkpoint is kept without its sums"
-    if names_sums and not past.is_agreed:
+    assert sums is not None, "a retained checkpoint has no trade totals"
+    if commits_to_totals and not past.is_agreed:
         sums = TradeSums.beginning(old, last.number, state.time_ms)
     sums = sums.in_units(places, units)
     if last.extension is not None:
         parts.append(_moved_extension(last.extension, terms, places, sums).encode())
     checkpoint = Checkpoint(last.number, terms.witnesses, (first.encode(), *parts))
-    named = (sums.since, first_digest(sums.encode())) if names_sums else (0, b"")
+    named = (sums.since, first_digest(sums.encode())) if commits_to_totals else (0, b"")
     before = old.continues.networks if old.continues else ()
     ids, contents = (old.network_id, *before), checkpoint.vouched.contents_hash
     genesis = terms.changed(
@@ -193,7 +199,7 @@ def continued(
         continues=Continued(ids, last.number, *end, contents, *named),
     )
     past.late = late_entries(replica, genesis)
-    moved = past.moved(genesis, sums, at=last.number, is_agreed=names_sums or past.is_agreed)
+    moved = past.moved(genesis, sums, at=last.number, is_agreed=commits_to_totals or past.is_agreed)
     beside = moved.beside(last.number, has_sums=last.extension is not None)
     return genesis, replace(checkpoint, beside=beside)
 
@@ -201,7 +207,7 @@ def continued(
 def _moved_extension(
     extension: Extension, terms: Genesis, places: Sequence[int | None], sums: TradeSums
 ) -> Extension:
-    """Carry the ledger and the pending listings over. The new genesis has the present markets."""
+    """Carry over the ledger and the pending listings. The new genesis has all market revisions."""
     approvals = [
         approval
         for approval in extension.approvals
@@ -212,8 +218,9 @@ def _moved_extension(
 
 
 def late_entries(replica: Replica, genesis: Genesis) -> list[Late]:
-    """The owner's entries that no seal covers, as they are to be signed in the next network; also
-    those that were to be signed in this one, and are not yet."""
+    """Return the owner's unsealed entries, converted for signing in the continuation. Includes
+    entries carried over into this network that have not been signed yet.
+    """
     owner, past = replica.past.owner, replica.past
     log = None if owner is None else replica.logs.get(owner)
     if log is not None and log.is_closed:
@@ -222,19 +229,19 @@ def late_entries(replica: Replica, genesis: Genesis) -> list[Late]:
     unsealed = [] if log is None else log.between(log.sealed_length, length)
     late = [Late(entry.seq, entry.kind, entry.payload) for entry in unsealed]
     late += [waiting for waiting in past.late if waiting.seq >= length]
-    return [_moved(of, replica.genesis, genesis) for of in late]
+    return [_moved(entry, replica.genesis, genesis) for entry in late]
 
 
 def _moved(late: Late, old: Genesis, new: Genesis) -> Late:
     if late.kind != KIND_COMMANDS:
-        with suppress(EncodingError):  # otherwise it approves no market
+        with suppress(EncodingError):  # otherwise it is not a market approval
             listing = decode_listing(late.payload)
             if not listing.is_legacy:
                 return late._replace(payload=encode_listing(listing.market, new))
         return late
     try:
         commands, client_ids = decode_calls(late.payload, len(old.revisions))
-    except EncodingError:  # its market is unknown here, and must not become another one there
+    except EncodingError:  # an unknown market must not map to another one in the continuation
         return late._replace(payload=encode([]))
     moved = moved_commands(commands, old, new)
     return late._replace(payload=encode_payload(moved, client_ids or None))
@@ -243,14 +250,16 @@ def _moved(late: Late, old: Genesis, new: Genesis) -> Late:
 def moved_commands(
     commands: Iterable[Instruction], old: Genesis, new: Genesis
 ) -> tuple[Instruction, ...]:
-    """Commands of one network, as they are given in the one that goes on from it."""
+    """Convert commands to the market numbers and units of a continuation."""
     units_between(old, new.markets)
     units = [Units.between(market, new.market(market.symbol)) for market in old.revisions]
     indexes = [new.revision_of(market.symbol) for market in old.revisions]
-    return tuple([in_units(of, indexes[of.market], *units[of.market]) for of in commands])
+    return tuple(
+        [in_units(command, indexes[command.market], *units[command.market]) for command in commands]
+    )
 
 
 def _places(old: Genesis, new: Genesis) -> list[int | None]:
-    """The former place of each new market."""
+    """Return the old index of each market in ``new``; None for a new market."""
     before = {market.symbol: place for place, market in enumerate(old.markets)}
     return [before.get(market.symbol) for market in new.markets]

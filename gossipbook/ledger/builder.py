@@ -1,4 +1,4 @@
-"""Encodes an engine's trades as they become final, so that a checkpoint only has to link them."""
+"""Encodes trades for the ledger as they become final, so a checkpoint only has to link them."""
 
 from collections.abc import Sequence
 
@@ -23,7 +23,7 @@ class SegmentBuilder:
         self._scanned = 0  # the position up to which trades were collected
 
     def advance(self, final_position: int) -> None:
-        """Encode the segments that the commands before this position have filled."""
+        """Encode the full segments among the trades before ``final_position``."""
         if final_position > self._scanned:
             self._records += self._engine.trade_records(self._scanned, final_position)
             self._scanned = final_position

@@ -1,4 +1,4 @@
-"""Reads a page of one market's ledger, from the roots down.
+"""Ledger queries: reads a page of one market's trades by descending from the roots.
 
 A ``Reading`` performs no I/O. Its caller loads each block that it needs::
 
@@ -28,7 +28,7 @@ class LedgerPage(list[Trade]):
     - ``next``: the ``start`` of the next page. After the last page it is the number that the next
       final trade will have.
     - ``first``: the number of the ledger's first trade. It is above 0 in a network that traded
-      before its upgrade from 0.3: so many trades are not in the ledger.
+      before its upgrade from 0.3: the ledger lacks this many trades.
     - ``begins``: the time of the checkpoint at which the ledger begins, if ``first`` is above 0;
       otherwise None.
     """
@@ -52,7 +52,7 @@ class Origin(NamedTuple):
 
     time_ms: int = 0
     latest_ms: int = 0
-    """No trade before that checkpoint is dated later."""
+    """An upper bound on the times of the trades before that checkpoint."""
 
 
 class Snapshot(NamedTuple):
@@ -68,11 +68,11 @@ class Snapshot(NamedTuple):
     segments: Sequence[Segment]
     """The trades after the latest checkpoint."""
     anchors: Sequence[Reference] = ()
-    """See ``anchors_within``."""
+    """Roots from before a state sync, which bypass missing blocks: see ``anchors_within``."""
 
 
 class _Gap(NamedTuple):
-    """Trades that cannot be read."""
+    """A range of trades whose blocks are unavailable."""
 
     span: Span
 
@@ -103,7 +103,7 @@ class Query:
 
 
 class Reading:
-    """One query in progress. Raises HistoryForgotten if it reaches back before the ledger."""
+    """A ledger query in progress. Raises HistoryForgotten if it starts before the ledger does."""
 
     def __init__(self, snapshot: Snapshot, query: Query) -> None:
         self._snapshot = snapshot
@@ -123,8 +123,9 @@ class Reading:
         )
 
     def advance(self) -> Reference | None:
-        """Read on, and return the block to ``supply`` next; None once the page is complete. Raises
-        HistoryForgotten at a gap."""
+        """Continue reading, and return the next block to ``supply``; None once the page is
+        complete. Raises HistoryForgotten at a gap.
+        """
         while len(self.page) != self._query.limit:
             if not self._stack:
                 self.page.next = self._end
@@ -148,9 +149,9 @@ class Reading:
         return self._stack[-1].span
 
     def supply(self, data: bytes | None) -> None:
-        """Take the verified block that ``advance`` asked for; None if it is unavailable."""
+        """Supply the verified block that ``advance`` requested, or None if it is unavailable."""
         reference = self._stack.pop()
-        assert isinstance(reference, Reference), "no block was asked for"
+        assert isinstance(reference, Reference), "advance() has not requested a block"
         span = reference.span
         if data is None:
             self._stack += reversed(self._around_anchors(reference))
@@ -191,7 +192,9 @@ class Reading:
                     return
 
     def _require_covered(self) -> None:
-        """Without a lower bound, a query begins with the ledger. Any other must lie within it."""
+        """Raise HistoryForgotten if the query's bounds include trades from before the ledger. A
+        query without a lower bound starts where the ledger does.
+        """
         snapshot, query = self._snapshot, self._query
         ends_earlier = self._before_ms <= snapshot.origin.time_ms
         is_bounded = (query.start, query.after, query.position) != (None, None, None)
@@ -206,7 +209,7 @@ class Reading:
 
 
 def describe_gap(symbol: str, span: Span) -> str:
-    """Name the trades that a missing block makes unreadable."""
+    """Describe the trades that a missing block makes unreadable."""
     return (
         f"the ledger of {symbol} lacks trades {span.first} to {span.end - 1} "
         f"({_format(span.earliest_ms)} to {_format(span.latest_ms)})"

@@ -1,9 +1,9 @@
-"""The encoding of consecutive final trades of one market::
+"""The ledger's columnar encoding of consecutive final trades of one market::
 
     [market, number of the first trade, count, author keys, column, column, ...]
-    column = [least value, the differences from it]
+    column = [minimum value, the differences from it]
 
-The columns are those of ``TradeColumns``, with authors as positions in the list of keys. All
+The columns are those of ``TradeColumns``, with authors as indices into the list of keys. All
 differences of a column have the same width: 0, 1, 2, 4 or 8 bytes, big-endian.
 """
 
@@ -23,7 +23,9 @@ from gossipbook.genesis import MAX_START_MS, Market, time_at
 from gossipbook.identity import PeerId
 
 MAX_ROWS: Final = 512
-"""Trades in a block. Fewer repeat the author keys more often; more delay votes on a slow link."""
+"""The maximum number of trades per block. Smaller blocks repeat the author keys more often; larger
+ones delay votes on a slow link.
+"""
 
 MAX_ROWS_BYTES: Final = 100_000
 
@@ -31,7 +33,7 @@ _FORMATS: Final = {1: "B", 2: "H", 4: "I", 8: "Q"}
 
 
 def encode_rows(market: Market, first: int, trades: TradeColumns) -> bytes:
-    """Encode 1 to ``MAX_ROWS`` trades, of which the first has this number."""
+    """Encode 1 to ``MAX_ROWS`` trades, numbered from ``first``."""
     keys = dict.fromkeys([*trades.takers, *trades.makers])
     place_of = {key: place for place, key in enumerate(keys)}.__getitem__
     authors = [[*map(place_of, column)] for column in (trades.takers, trades.makers)]
@@ -41,7 +43,7 @@ def encode_rows(market: Market, first: int, trades: TradeColumns) -> bytes:
 
 @dataclass(frozen=True)
 class Rows:
-    """Decoded trades. The columns are unpacked only when they are needed."""
+    """The decoded trades of one ledger block. Columns are unpacked lazily."""
 
     market: Market
     first: int
@@ -51,7 +53,7 @@ class Rows:
 
     @staticmethod
     def decode(data: bytes) -> "Rows":
-        """Raises EncodingError."""
+        """Decode the trades of a block. Raises EncodingError."""
         match decode(data, max_size=MAX_ROWS_BYTES):
             case [market, int(first), int(count), bytes(keys), *columns] if (
                 1 <= count <= MAX_ROWS
@@ -60,22 +62,24 @@ class Rows:
             ):
                 authors = tuple(PeerId(keys[at : at + 32]) for at in range(0, len(keys), 32))
                 return Rows(Market.read_strictly(market), first, count, authors, columns)
-        raise EncodingError("trades are [market, first, count, keys, columns...]")
+        raise EncodingError(
+            "invalid ledger rows: expected [market, first, count, keys, columns...]"
+        )
 
     @cached_property
     def columns(self) -> TradeColumns:
-        """Raises EncodingError."""
+        """The unpacked columns. Raises EncodingError."""
         takers, makers, *others = [_unpack_column(column, self.count) for column in self._packed]
         if max(*takers, *makers) >= len(self.authors):
-            raise EncodingError("a trade names an author that its block does not list")
+            raise EncodingError("invalid ledger rows: author index out of range")
         author_at = self.authors.__getitem__
         columns = TradeColumns([*map(author_at, takers)], [*map(author_at, makers)], *others)
         if max(columns.taker_sides) >= len(SIDES) or max(columns.times_ms) > MAX_START_MS:
-            raise EncodingError("a trade has a side or a time that is out of range")
+            raise EncodingError("invalid ledger rows: side or time out of range")
         return columns
 
     def places_of(self, author: PeerId) -> list[int]:
-        """Return the places of the trades in which the author took part."""
+        """Return the row indices of the trades in which the author took part."""
         if author not in self.authors:
             return []
         pairs = zip(self.columns.takers, self.columns.makers, strict=True)
@@ -121,4 +125,4 @@ def _unpack_column(column: object, count: int) -> Sequence[int]:
         case [int(least), bytes(packed)] if len(packed) / count in _FORMATS:
             differences = unpack(f">{count}{_FORMATS[len(packed) // count]}", packed)
             return [least + difference for difference in differences]
-    raise EncodingError("a column is [least value, one difference for each trade]")
+    raise EncodingError("invalid ledger column: expected [minimum, one difference per trade]")

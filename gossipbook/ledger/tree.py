@@ -1,4 +1,4 @@
-"""The hash tree over one market's blocks, and the roots that a checkpoint holds.
+"""The Merkle forest over one market's ledger blocks, and the roots that a checkpoint holds.
 
 Blocks form binomial trees, like the digits of a binary counter. A new block takes the trailing
 roots of rank 0, 1, 2, ... as its children, and replaces them::
@@ -32,7 +32,7 @@ MAX_BLOCK_BYTES: Final = MAX_ROWS_BYTES + MAX_RANK * _REFERENCE.size + 16
 
 
 class Span(NamedTuple):
-    """The extent of consecutive trades, by which a reader skips them."""
+    """The ranges of numbers, positions and times of consecutive trades, used to skip blocks."""
 
     first: int
     end: int
@@ -59,12 +59,13 @@ class Reference(NamedTuple):
 
 
 Roots: TypeAlias = tuple[Reference, ...]
-"""The trees of one market, oldest first."""
+"""The roots of one market's trees, oldest first."""
 
 
 class LedgerBlock(NamedTuple):
-    """A block as a store keeps it. ``id`` is the hash of ``data``. ``time_ms``, in milliseconds
-    since 1970, is what retention goes by: none of its trades was signed or became final later."""
+    """A ledger block as stored. ``id`` is the hash of ``data``. ``time_ms``, in Unix milliseconds,
+    determines retention: none of the block's trades was signed or finalized later.
+    """
 
     id: bytes
     time_ms: int
@@ -72,7 +73,7 @@ class LedgerBlock(NamedTuple):
 
 
 def block_id(data: bytes) -> bytes:
-    """Return the hash that names a block."""
+    """Return the hash that identifies a block."""
     return hash_bytes(b"gossipbook/1 ledger block", data)
 
 
@@ -108,7 +109,7 @@ def anchors_within(anchors: Sequence[Reference], missing: Reference) -> list[Ref
     roots that the peer knew before a state sync, through which these stay reachable.
     """
     first, end = missing.span[:2]
-    most = end - first - (missing in anchors)  # a missing anchor gives way to smaller ones only
+    most = end - first - (missing in anchors)  # only smaller anchors replace a missing one
     found: list[Reference] = []
     for anchor in sorted(anchors, key=lambda anchor: (anchor.span.first, -anchor.span.end)):
         span = anchor.span
@@ -123,7 +124,7 @@ def decode_block(data: bytes) -> tuple[Roots, bytes]:
     match decode(data, max_size=MAX_BLOCK_BYTES):
         case [bytes(children), bytes(rows)]:
             return unpack_references(children), rows
-    raise EncodingError("a block is [children, trades]")
+    raise EncodingError("invalid ledger block: expected [children, trades]")
 
 
 def pack_references(references: Sequence[Reference]) -> bytes:
@@ -134,16 +135,16 @@ def pack_references(references: Sequence[Reference]) -> bytes:
 def unpack_references(packed: object) -> Roots:
     """Decode roots, or the children of a block. Raises EncodingError."""
     if type(packed) is not bytes or len(packed) % _REFERENCE.size:
-        raise EncodingError(f"a reference to a block takes {_REFERENCE.size} bytes")
+        raise EncodingError(f"invalid block references: expected {_REFERENCE.size} bytes each")
     references = tuple(
         Reference(id, rank, Span(*span)) for id, rank, *span in _REFERENCE.iter_unpack(packed)
     )
     for _, rank, span in references:
         if rank > MAX_RANK or span.first >= span.end or span.earliest_ms > span.latest_ms:
-            raise EncodingError("a reference to a block has an empty span, or too high a rank")
+            raise EncodingError("invalid block reference: empty span, or rank too high")
         if span.latest_ms > MAX_START_MS:
-            raise EncodingError("a reference to a block has a time that is out of range")
+            raise EncodingError("invalid block reference: time out of range")
     for older, newer in pairwise(references):
         if older.rank <= newer.rank or older.span.end != newer.span.first:
-            raise EncodingError("references to blocks have falling ranks and adjacent spans")
+            raise EncodingError("invalid block references: ranks must decrease, and spans adjoin")
     return references

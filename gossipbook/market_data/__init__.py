@@ -1,9 +1,9 @@
-"""Market data, worked out from the events of one market: candles, depth, positions.
+"""Market data derived from the events of one market: candles, depth and positions.
 
-Each kind is an ``Aggregate``: it is fed updates, corrects itself when trades are taken back, and
-returns what changed. ``peer.subscribe(market, aggregate=...)`` makes a stream of it; a simulated
-peer's ``updates``, or any peer's ``history(market)``, can be fed by hand. Nothing here waits or
-does I/O.
+Each kind is an ``Aggregate``: it consumes updates, corrects itself when trades are rolled back, and
+returns what changed. ``peer.subscribe(market, aggregate=...)`` streams those changes. You can also
+feed it a simulated peer's ``updates``, or the result of ``Peer.history``. This package never blocks
+or performs I/O.
 """
 
 from gossipbook.market_data.aggregate import Aggregate

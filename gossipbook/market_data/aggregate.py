@@ -1,4 +1,4 @@
-"""The base class of market data: events are added, and taken back."""
+"""The base class for market data that is updated incrementally and supports rollback."""
 
 from abc import ABC, abstractmethod
 from datetime import datetime
@@ -13,12 +13,15 @@ Change = TypeVar("Change")
 
 
 class Aggregate(ABC, Generic[Change]):
-    """Anything that follows from the events of one market, whatever their order.
+    """A value derived from the events of one market, independently of their order.
 
-    A subclass has three methods. An event is taken back only after it was added, but other events
-    may come between, since a late order changes the past. So keep sums, or what sums can be made
-    from. ``feed`` has Decimals added up exactly: ``add`` and ``take_back`` run with 100 digits or
-    more, whatever the decimal context says. So divide elsewhere, as in ``changes``.
+    A subclass implements ``add``, ``take_back`` and ``changes``. An event is rolled back only after
+    it was added, but not necessarily in reverse order, since a late order rewrites history. So
+    store sums, or the data needed to recompute them.
+
+    To keep sums of Decimals exact, ``feed`` runs ``add`` and ``take_back`` with a precision of at
+    least 100 digits, regardless of the decimal context. Divide elsewhere, for example in
+    ``changes``.
     """
 
     @abstractmethod
@@ -27,23 +30,24 @@ class Aggregate(ABC, Generic[Change]):
 
     @abstractmethod
     def take_back(self, event: Event) -> None:
-        """Take back an event that was added before: a late order has undone it."""
+        """Roll back a previously added event, which a late order has invalidated."""
 
     @abstractmethod
     def changes(self) -> Change | None:
-        """The changes since the last call, or None."""
+        """Return the changes since the last call, or None."""
 
     @property
     def changes_at(self) -> datetime | None:
-        """The next time at which it changes without an event, because an order expires, or None.
-        ``set_time`` and ``changes`` are called then."""
+        """The next time at which the aggregate changes without an event, because an order expires,
+        or None. A subscription calls ``set_time`` and ``changes`` at that time.
+        """
         return None
 
     def set_time(self, now: datetime) -> None:  # most aggregates ignore it
-        """Learn the time by the peer's clock."""
+        """Set the current time, according to the peer's clock."""
 
-    def add_forgotten(self, forgotten: Forgotten) -> None:  # this, too
-        """Add the sums of trades that the peer no longer keeps one by one."""
+    def add_forgotten(self, forgotten: Forgotten) -> None:  # most aggregates ignore it
+        """Add the totals of trades that the peer has pruned."""
 
     def feed(self, update: Update) -> Change | None:
         """Apply an update of the market, and return the changes, or None."""

@@ -1,4 +1,4 @@
-"""Trades, commands, candles and books as columns, which pandas and polars take as they are."""
+"""Converts trades, commands, candles and books to columns for pandas and polars."""
 
 from collections.abc import Iterable
 from dataclasses import fields, is_dataclass
@@ -11,11 +11,11 @@ from gossipbook.book.reports import CommandRecord
 
 
 def columns(rows: Iterable[object] | Book) -> dict[str, list[object]]:
-    """One list for each field: ``pandas.DataFrame(columns(peer.trades("TEA")))``.
+    """Return one list per field, as in ``pandas.DataFrame(columns(peer.trades("TEA")))``.
 
-    ``rows`` are what a peer or an aggregate lists (trades, fills, orders, commands, price levels,
-    candles), or a book, for its orders. Prices and quantities become floats, ids text, times stay
-    aware datetimes. If a row lacks a field, its value there is None.
+    ``rows`` are records from a peer or an aggregate (trades, fills, orders, commands, price levels,
+    candles), or a book, which gives its orders. Prices and quantities become floats, ids become
+    strings, and times remain aware datetimes. A field that a row lacks is None.
     """
     cells = [_cells(row) for row in (rows.orders if isinstance(rows, Book) else rows)]
     names = dict.fromkeys(name for row in cells for name in row)
@@ -31,7 +31,7 @@ def _cells(row: object) -> dict[str, object]:
     elif isinstance(row, tuple) and hasattr(row, "_fields"):
         names = list(row._fields)
     else:
-        raise TypeError(f"{row!r} has no named fields; give what a peer or an aggregate lists")
+        raise TypeError(f"{row!r} has no named fields; give records from a peer or an aggregate")
     return {name: _plain(getattr(row, name)) for name in names}
 
 

@@ -1,4 +1,4 @@
-"""The quantity bid and offered at each price: a snapshot, then numbered changes."""
+"""Market depth: the quantity bid and offered at each price, as a snapshot and numbered changes."""
 
 from collections.abc import Callable
 from datetime import datetime
@@ -15,10 +15,10 @@ from gossipbook.market_data.exact import ZERO, add, subtract
 
 
 class DepthChange(NamedTuple):
-    """New quantities by price; zero if nothing rests there any more.
+    """The new quantity at each changed price; zero if the level is now empty.
 
-    ``number`` counts up by one. To follow the book, keep two dicts, update them with each change,
-    and drop the zeros. If a number is missing, take a new ``snapshot``. Keep the prices as
+    ``number`` is a sequence number. To mirror the book, keep two dicts, update them with each
+    change, and drop the zeros. If a number is skipped, take a new ``snapshot``. Keep the prices as
     Decimals: after a change to finer units, 10.00 may arrive as 10.000.
     """
 
@@ -32,19 +32,20 @@ class DepthChange(NamedTuple):
 
 Place: TypeAlias = tuple[Side, Decimal]
 Operation: TypeAlias = Callable[[Decimal, Decimal], Decimal]
-"""Adds a quantity to a sum, or takes it away."""
+"""Addition or subtraction of a quantity."""
 
 
 class Depth(Aggregate[DepthChange]):
-    """The quantity at every price of one market, without expired orders. Its first change holds all
-    prices."""
+    """The quantity at every price of one market, excluding expired orders. The first change
+    contains all prices.
+    """
 
     def __init__(self) -> None:
         self._number = 0
         self._now: datetime | None = None
-        self._sums: dict[Place, dict[datetime | None, Decimal]] = {}  # by place and expiry
-        self._ends: list[tuple[datetime, Place]] = []  # a heap of the expiries to come
-        self._told: dict[Place, Decimal] = {}  # old quantities of changed places
+        self._sums: dict[Place, dict[datetime | None, Decimal]] = {}  # by level and expiry
+        self._ends: list[tuple[datetime, Place]] = []  # a heap of upcoming expiries
+        self._told: dict[Place, Decimal] = {}  # last reported quantities of changed levels
 
     def add(self, event: Event) -> None:
         self._count(event, add, subtract)
@@ -62,9 +63,9 @@ class Depth(Aggregate[DepthChange]):
         self._now = now
 
     def changes(self) -> DepthChange | None:
-        told, self._told = self._told, {}
-        changed = [place for place, quantity in told.items() if self._at(place) != quantity]
-        for place in told:
+        reported, self._told = self._told, {}
+        changed = [place for place, quantity in reported.items() if self._at(place) != quantity]
+        for place in reported:
             sums = {end: lots for end, lots in self._sums.pop(place, {}).items() if lots}
             if sums:
                 self._sums[place] = sums
@@ -74,7 +75,7 @@ class Depth(Aggregate[DepthChange]):
         return self._change(changed)
 
     def snapshot(self) -> DepthChange:
-        """All prices, with the number of the latest change."""
+        """Return all price levels, with the number of the latest change."""
         return self._change([place for place in self._sums if self._at(place)])
 
     def _change(self, places: list[Place]) -> DepthChange:
@@ -83,12 +84,12 @@ class Depth(Aggregate[DepthChange]):
         return DepthChange(self._number, bids, asks)
 
     def _remember(self, place: Place) -> None:
-        """Keep the last reported quantity of a place that is about to change."""
+        """Save the last reported quantity of a price level that is about to change."""
         if place not in self._told:
             self._told[place] = self._at(place)
 
     def _at(self, place: Place) -> Decimal:
-        """The quantity that rests at a place and has not expired."""
+        """Return the unexpired quantity at a price level."""
         now, sums = self._now, self._sums.get(place, {})
         rest = [lots for end, lots in sums.items() if end is None or now is None or end > now]
         return reduce(add, rest, ZERO)

@@ -1,8 +1,8 @@
-"""Sums, products and averages of prices and quantities, whatever the caller's decimal context.
+"""Exact arithmetic on prices and quantities, independent of the caller's decimal context.
 
-Python rounds each sum of Decimals to the digits of the thread's context: 28 by default, and any
-library may set fewer. A market's amounts may have more. Reading, comparing and printing a Decimal
-round nothing.
+Python rounds each sum of Decimals to the precision of the thread's context: 28 digits by default,
+and any library may lower it. A market's amounts may need more. Parsing, comparing and printing a
+Decimal never round.
 """
 
 import decimal
@@ -11,8 +11,9 @@ from decimal import Decimal
 from typing import Final
 
 DIGITS: Final = 100
-"""Enough for all sums: a price and a quantity have up to 38 digits each, 2^64 of their products
-together up to 96."""
+"""A precision that keeps all sums exact: a price and a quantity have up to 38 digits each, so a sum
+of 2^64 products has up to 96.
+"""
 
 ZERO: Final = Decimal(0)
 
@@ -27,13 +28,15 @@ multiply: Final = _EXACT.multiply
 
 
 def average(total: Decimal, count: Decimal) -> Decimal:
-    """``total`` divided by ``count``: exact if 40 digits are enough, as they are for every price;
-    otherwise rounded to 28 significant digits, half to even."""
+    """Return ``total`` divided by ``count``: exact if 40 digits suffice, as they do for every
+    price; otherwise rounded to 28 significant digits, half to even.
+    """
     quotient = _PRICES.divide(total, count)
     return quotient if multiply(quotient, count) == total else _AVERAGES.divide(total, count)
 
 
 def exact_sums() -> AbstractContextManager[decimal.Context]:
-    """A context in which sums and products of prices and quantities are exact in users' code, too.
-    Only its precision differs from the caller's decimal context."""
+    """Return a context in which sums and products of prices and quantities are exact, also in user
+    code. Only its precision differs from the caller's decimal context.
+    """
     return decimal.localcontext(prec=max(decimal.getcontext().prec, DIGITS))

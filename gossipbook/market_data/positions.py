@@ -15,7 +15,7 @@ from gossipbook.replica.trade_sums import Forgotten
 
 
 class Position(NamedTuple):
-    """The sums of one author's trades in one market.
+    """The totals of one author's trades in one market.
 
     ``spent`` and ``received`` are prices times quantities. All amounts are exact, whatever the
     caller's decimal context. An average price is exact if it has at most 40 digits, and otherwise
@@ -32,12 +32,12 @@ class Position(NamedTuple):
 
     @property
     def quantity(self) -> Decimal:
-        """The quantity held; below zero if more was sold than bought."""
+        """The net quantity held; negative for a short position."""
         return subtract(self.bought, self.sold)
 
     @property
     def cash(self) -> Decimal:
-        """``received`` less ``spent``."""
+        """The net cash flow: ``received`` minus ``spent``."""
         return subtract(self.received, self.spent)
 
     @property
@@ -49,13 +49,14 @@ class Position(NamedTuple):
         return average(self.received, self.sold) if self.sold else None
 
     def profit(self, price: Decimal) -> Decimal:
-        """Gain or loss so far, with the quantity held valued at ``price``."""
+        """Return the profit or loss so far, with the quantity held valued at ``price``."""
         return add(self.cash, multiply(self.quantity, price))
 
 
 def position_of(market: Market, sums: tuple[int, int, int, int]) -> Position:
-    """The position of an author whose trades were summed in whole units: lots bought, lots sold,
-    and ticks times lots spent and received."""
+    """Convert integer trade totals to a position. ``sums`` are lots bought, lots sold, and ticks
+    times lots spent and received.
+    """
     bought, sold, spent, received = map(Decimal, sums)
     lot_size = market.lot_size
     amount = multiply(market.tick_size, lot_size)  # one lot at a price of one tick
@@ -68,17 +69,17 @@ def position_of(market: Market, sums: tuple[int, int, int, int]) -> Position:
 
 
 class Positions(Aggregate[dict[PeerId, Position]]):
-    """The positions of all authors in one market, as ``positions[author]``. They include trades
-    from before the peer's history begins.
+    """The positions of all authors in one market, as ``positions[author]``, including trades that
+    the peer has pruned.
 
-    A change is a dict of the positions that are different now. A peer that starts from a checkpoint
-    learns the sums of earlier trades after some seconds. Until then there are no changes, and
+    A change is a dict of the positions that have changed. A peer that starts from a checkpoint may
+    need some seconds to obtain the totals of earlier trades. Until then there are no changes, and
     reading raises PositionUnknown.
     """
 
     def __init__(self) -> None:
         self._positions: dict[PeerId, Position] = {}
-        self._told: dict[PeerId, Position] = {}  # old positions of changed authors
+        self._told: dict[PeerId, Position] = {}  # last reported positions of changed authors
         self._is_whole = True
 
     def __getitem__(self, author: PeerId) -> Position:
@@ -86,15 +87,15 @@ class Positions(Aggregate[dict[PeerId, Position]]):
         return self._positions.get(author, Position())
 
     def items(self) -> list[tuple[PeerId, Position]]:
-        """(author, position) of each author that ever traded."""
+        """Return (author, position) for each author that has ever traded."""
         self._require_all()
         return list(self._positions.items())
 
     def _require_all(self) -> None:
         if not self._is_whole:
             raise PositionUnknown(
-                "the peer does not know yet what was traded before its history begins; feed its "
-                "next updates, or await its wait_until_caught_up() first"
+                "positions are unknown: the peer does not have the totals of pruned trades yet; "
+                "feed its next updates, or await its wait_until_caught_up() first"
             )
 
     def add_forgotten(self, forgotten: Forgotten) -> None:
@@ -111,8 +112,8 @@ class Positions(Aggregate[dict[PeerId, Position]]):
     def changes(self) -> dict[PeerId, Position] | None:
         if not self._is_whole:
             return None
-        told, self._told = self._told, {}
-        changed = [author for author, position in told.items() if self[author] != position]
+        reported, self._told = self._told, {}
+        changed = [author for author, position in reported.items() if self[author] != position]
         return {author: self[author] for author in changed} or None
 
     def _count(self, event: Event, count: Callable[[Decimal, Decimal], Decimal]) -> None:

@@ -1,8 +1,8 @@
-"""Trades by windows of time: candles, and any other summary that is made trade by trade.
+"""Aggregates trades by time window: candles, and any other summary built trade by trade.
 
-Inside a window trades count by their time, and within one millisecond by the ids of their commands.
-So a window does not depend on the order in which trades arrive. If a trade is taken back or comes
-late, its window is summed again, from the last copy that was made before that trade.
+Within a window, trades are ordered by time, then by command id, so the result does not depend on
+their order of arrival. If a trade is rolled back or arrives late, its window is recomputed from the
+last copy of the summary made before that trade.
 """
 
 from bisect import bisect_left
@@ -26,18 +26,18 @@ _WEEK = timedelta(days=7)
 _FIRST_MONDAY = EPOCH + timedelta(days=4)
 
 COPY_EVERY = 1_024
-"""Trades between two copies of a summary: at most so many are read again."""
+"""The number of trades between two copies of a summary. It bounds the extra work of a rollback."""
 
 
 Length: TypeAlias = timedelta | str | float
 
 _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days", "w": "weeks"}
 _MONTHS = {f"{count}M": count for count in (1, 2, 3, 4, 6, 12)}
-"""Only those that divide a year: "5M" and "15M" are more likely meant as minutes."""
+"""Only month counts that divide a year: "5M" and "15M" are more likely meant as minutes."""
 
 
 def _window_function(length: object) -> Callable[[datetime], datetime]:
-    """Return the function from a time to the beginning of its window. Raises UsageError."""
+    """Return a function that maps a time to the start of its window. Raises UsageError."""
     if isinstance(length, str) and length.endswith("M"):
         if length not in _MONTHS:
             raise UsageError(
@@ -47,14 +47,14 @@ def _window_function(length: object) -> Callable[[datetime], datetime]:
         return partial(_begin_of_months, _MONTHS[length])
     duration = _duration(length)
     if duration <= timedelta(0):
-        raise UsageError(f"a window of {duration} holds nothing; give a longer one")
+        raise UsageError(f"invalid window length {duration}: give a positive duration")
     return partial(_begin_of_window, EPOCH if duration % _WEEK else _FIRST_MONDAY, duration)
 
 
 def _duration(length: object) -> timedelta:
-    """Also of numpy's timedelta64, whose ``item()`` is a timedelta."""
+    """Parse a window length, which may be a numpy timedelta64. Raises UsageError."""
     length = getattr(length, "item", lambda: length)()
-    with suppress(ValueError, OverflowError):  # an infinite number, or none
+    with suppress(ValueError, OverflowError):  # infinite, or not a number
         if isinstance(length, int | float) and not isinstance(length, bool):
             return timedelta(seconds=length)
         if isinstance(length, str) and length[-1:].lower() in _UNITS:
@@ -70,7 +70,7 @@ class Summary(Protocol):
     """A summary of one window's trades."""
 
     def add(self, trade: Trade) -> None:
-        """Add the next trade, in the order of time."""
+        """Add the next trade, in chronological order."""
 
 
 S = TypeVar("S", bound=Summary)
@@ -87,20 +87,19 @@ class _Window(Generic[S]):
 
 
 class Windows(Aggregate[dict[datetime, S]], Generic[S]):
-    """One summary for each window in which there was a trade, by the window's beginning.
+    """One summary for each time window with trades, keyed by the start of the window.
 
     ``length`` is the duration of a window: a timedelta, seconds, or "30s", "1m", "4h", "1d", "1w".
-    Windows are counted from the beginning of 1970 in UTC; weeks, and several of them, from the
-    first Monday of 1970, so that they begin on Mondays. A capital M means calendar months in UTC:
-    "1M", "2M", "3M", "4M", "6M" or "12M". For any other windows, ``length`` is a function that
-    returns the beginning of the window that contains a time.
+    Windows are aligned to the Unix epoch in UTC; whole weeks are aligned to Mondays, from the first
+    Monday of 1970. A capital M means calendar months in UTC: "1M", "2M", "3M", "4M", "6M" or "12M".
+    For any other windows, ``length`` is a function that returns the start of the window that
+    contains a time.
 
-    ``summary`` makes an empty summary: any class with a method ``add(trade)``, which runs with 100
-    decimal digits or more, so that sums are exact. A change is a dict of the windows that are
-    different now; one without trades any more has an empty summary.
+    ``summary`` creates an empty summary: any class with a method ``add(trade)``, which runs with at
+    least 100 decimal digits, so that sums are exact. A change is a dict of the windows that have
+    changed; a window that has lost all its trades has an empty summary.
 
-    A window is left out if the peer no longer keeps all its trades, so a reported window is
-    complete.
+    A window is omitted if the peer has pruned any of its trades, so a reported window is complete.
     """
 
     def __init__(
@@ -110,27 +109,27 @@ class Windows(Aggregate[dict[datetime, S]], Generic[S]):
         self._new_summary = summary
         self._windows: dict[datetime, _Window[S]] = {}
         self._changed: set[datetime] = set()
-        self._forgotten: datetime | None = None  # this window and earlier ones are left out
+        self._forgotten: datetime | None = None  # this window and earlier ones are omitted
 
     def forget(self, latest: datetime) -> None:
-        """Leave out the window that contains this time and all earlier ones, from now on. This
-        bounds the memory of a program that runs for months, and the size of an aggregate that it
-        saves."""
+        """Permanently drop the window that contains ``latest``, and all earlier ones. This bounds
+        the memory of a long-running program, and the size of a saved aggregate.
+        """
         forgotten = self._begin(latest)
         if self._forgotten is None or self._forgotten < forgotten:
             self._forgotten = forgotten
-            self._windows = {at: one for at, one in self._windows.items() if at > forgotten}
+            self._windows = {at: window for at, window in self._windows.items() if at > forgotten}
             self._changed = {at for at in self._changed if at > forgotten}
 
     def add_forgotten(self, forgotten: Forgotten) -> None:
         self.forget(forgotten.latest)
 
     def items(self) -> list[tuple[datetime, S]]:
-        """(beginning, summary) of each window with trades, oldest first."""
+        """Return (start, summary) for each window with trades, oldest first."""
         return [(begin, self._summed(begin)) for begin in sorted(self._windows)]
 
     def __contains__(self, trade: Trade) -> bool:
-        """Whether the trade was added, and stands in a window that is not left out."""
+        """Return whether the trade was added, and its window has not been dropped."""
         window, place = self._windows.get(self._begin(trade.time)), _place(trade)
         if window is None:
             return False
@@ -157,8 +156,9 @@ class Windows(Aggregate[dict[datetime, S]], Generic[S]):
         return summaries or None
 
     def _find(self, trade: Trade) -> tuple[_Window[S], int] | None:
-        """The window of a trade and the trade's place in it, or None if the window is left out.
-        Sets the summary back to before that place."""
+        """Return a trade's window and its index there, or None if the window was dropped. Rolls the
+        summary back to before that index.
+        """
         begin = self._begin(trade.time)
         if self._forgotten is not None and begin <= self._forgotten:
             return None
@@ -197,16 +197,16 @@ def _begin_of_months(count: int, time: datetime) -> datetime:
 
 
 def _place(trade: Trade) -> tuple[object, ...]:
-    """The sort key of a trade: one command trades at its best price first."""
+    """Return the sort key of a trade. The trades of one command sort best price first."""
     worse = trade.price if trade.taker_side == "buy" else trade.price.copy_negate()
     return trade.time, trade.command_id, worse, trade.maker
 
 
 class Candle(NamedTuple):
-    """The trades of a window, as ccxt has them: ``list(candle)`` is one of its rows.
+    """An OHLCV candle in ccxt's layout: ``list(candle)`` is a ccxt row.
 
-    ``ms`` is the beginning of the window, in milliseconds since 1970. The other fields are floats,
-    for charts. If all trades were taken back, the prices are None and the volume is 0.
+    ``ms`` is the start of the window, in Unix milliseconds. The other fields are floats, for
+    charts. If all trades were rolled back, the prices are None and the volume is 0.
     """
 
     ms: int
@@ -221,7 +221,7 @@ class Candle(NamedTuple):
 
 
 class _Prices:
-    """The summary behind a candle."""
+    """The running open, high, low, close and volume of one window."""
 
     def __init__(self) -> None:
         self.trade_prices: tuple[Any, Any, Any, Any] = (None, None, None, None)
@@ -237,23 +237,22 @@ class _Prices:
 class Candles(Aggregate[list[Candle]]):
     """Candles of one market over any window (see ``Windows``); weeks begin on Mondays.
 
-    A change is a list of the candles that are different now, oldest first: usually the latest one,
-    and an earlier one again when a trade in it was taken back or came in late.
+    A change is a list of the candles that have changed, oldest first: usually only the latest, and
+    an earlier one if a trade in it was rolled back or arrived late.
     """
 
     def __init__(self, length: Length | Callable[[datetime], datetime]) -> None:
         self._windows = Windows(length, _Prices)
 
     def forget(self, latest: datetime) -> None:
-        """Leave out the candle that contains this time and all earlier ones, as
-        ``Windows.forget``."""
+        """Drop the candle that contains ``latest`` and all earlier ones, as ``Windows.forget``."""
         self._windows.forget(latest)
 
     def add_forgotten(self, forgotten: Forgotten) -> None:
         self._windows.add_forgotten(forgotten)
 
     def __contains__(self, trade: Trade) -> bool:
-        """Whether the trade is part of a candle."""
+        """Return whether the trade is part of a candle."""
         return trade in self._windows
 
     @property

@@ -1,5 +1,6 @@
-"""One peer's view: its logs, the merge order, the books and their roots.
+"""The replicated state machine: a peer's logs, their merge order, and the resulting order books.
 
-Entries go in, in any order; books, trades and net changes come out. ``replica.py`` is the whole,
-``market.py`` one of its markets, ``audit.py`` the check of a market against a fresh replay.
+Entries arrive in any order; books, trades and net changes are derived from them. ``replica.py`` is
+the entry point, ``delivery.py`` its causal hold-back queue, ``market.py`` a single market, and
+``queries.py`` its read side. ``audit.py`` checks a market against a fresh replay.
 """

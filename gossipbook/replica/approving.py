@@ -1,6 +1,6 @@
-"""Checks a witness's approval of a market before it is signed, and explains pending listings.
+"""Market listings: validates a witness's approval before it is signed, and explains pending ones.
 
-An approval takes effect, stays visibly pending, or is refused here with the reason.
+Every approval takes effect, remains visibly pending, or is refused here with a reason.
 """
 
 from collections.abc import Iterable
@@ -16,8 +16,9 @@ from gossipbook.replica.revising import why_unfit
 
 
 def approval_of(market: Market, replica: Replica) -> bytes:
-    """Return the approval to sign. Raises UsageError if it could not take effect. The replica is
-    settled."""
+    """Return the approval payload to sign. Raises UsageError if it could not take effect. The
+    replica must have no pending entries.
+    """
     if (obstacle := replica.table.obstacle(market) or _why_unfit(market, replica)) is not None:
         raise UsageError(obstacle)
     return encode_listing(market, replica.genesis)
@@ -26,8 +27,9 @@ def approval_of(market: Market, replica: Replica) -> bytes:
 def require_room(
     market: Market, replica: Replica, witness: PeerId, waiting: Iterable[bytes]
 ) -> None:
-    """Raise UsageError if one more approval would displace another of this witness. ``waiting`` are
-    those that it has submitted and that are not in its log yet."""
+    """Raise UsageError if one more approval would evict another by this witness. ``waiting`` are
+    its submitted approvals that are not yet in its log.
+    """
     markets = {approval.market for approval in replica.table.approvals_of(witness)}
     log = replica.logs.get(witness)
     unsealed = (
@@ -44,7 +46,7 @@ def require_room(
 
 
 def pending_listings(replica: Replica) -> list[Listing]:
-    """Return the markets with approvals that have not taken effect, by either version."""
+    """Return the markets with pending approvals, including those signed by release 0.3."""
     membership = replica.sealed.membership
     listings = replica.table.pending(membership.quorum)
     if replica.is_upgraded:
@@ -55,7 +57,7 @@ def pending_listings(replica: Replica) -> list[Listing]:
 
 
 def why_pending(listing: Listing, replica: Replica) -> str:
-    """Return why a listing has not taken effect. The replica is settled."""
+    """Return why a listing has not taken effect. The replica must have no pending entries."""
     table, market = replica.table, listing.market
     for approval in table.approvals:
         if approval.market == market and (obstacle := table.obstacle(market, approval.base)):

@@ -1,4 +1,4 @@
-"""A check for damaged memory: replay what a digest rests on in a fresh engine, and compare.
+"""Detects memory corruption: replays a market's entries in a fresh engine, and compares digests.
 
 An audit runs in slices, so that a long history does not block the peer.
 """
@@ -16,8 +16,11 @@ from gossipbook.replica.market_table import KeyedCommands
 
 
 class Damage(NamedTuple):
-    """The first price at which a market is not what its entries come to; side and price are None if
-    only its past is wrong, and the price alone if only a hash of that side is."""
+    """The first difference between a market's state and a replay of its entries.
+
+    ``side`` and ``price_ticks`` are None if only the history differs; ``price_ticks`` alone is None
+    if only a cached hash of that side differs. ``ours`` and ``right`` are the two roots.
+    """
 
     side: str | None
     price_ticks: int | None
@@ -26,7 +29,7 @@ class Damage(NamedTuple):
 
 
 class Audit:
-    """The replay of one market up to one cut."""
+    """An incremental replay of one market up to a cut."""
 
     def __init__(
         self, market: MarketReplica, entries: Sequence[Entry], suspect: MarketDigest
@@ -35,18 +38,18 @@ class Audit:
         self.entries: Final = entries
         self._begin, self._revision = market.begin, market.revision
         self.closings: Final[dict[EntryId, KeyedCommands]] = {}
-        """What the closings of logs cancel, found anew: damage may have cancelled other orders."""
+        """The cancellations for each closed log, recomputed since the originals may be corrupt."""
         self._suspect = suspect
         self._not_before_ms = [market.order.not_before_ms(at) for at in range(len(entries))]
         self._next = 0
 
     @cached_property
     def engine(self) -> MatchingEngine:
-        """The engine that replays."""
+        """The fresh engine that performs the replay."""
         return MatchingEngine(self._revision.market, begin=self._begin)
 
     def step(self, command_count: int) -> bool:
-        """Replay about so many commands; True once the audit is done."""
+        """Replay about ``command_count`` commands, and return whether the audit is complete."""
         target = self.engine.position + command_count
         while self._next < len(self.entries) and self.engine.position < target:
             entry = self.entries[self._next]
@@ -63,11 +66,11 @@ class Audit:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether there was a checkpoint since: the market has begun anew."""
+        """Whether a checkpoint has replaced the market's initial state since the audit began."""
         return self._begin is not self.market.begin
 
     def damage(self) -> Damage | None:
-        """The first difference to what the fresh engine came to; None if there is none."""
+        """Return the first difference from the replayed state, or None."""
         ours, right = self._suspect, self.engine.digest()
         if ours.root == right.root:
             return None
@@ -78,6 +81,6 @@ class Audit:
 
 
 def _first_difference(ours: MerkleTree, right: MerkleTree) -> int | None:
-    """The least price at which two sides of a book differ; None if only a cached hash does."""
+    """Return the lowest price at which two book sides differ; None if only a cached hash does."""
     different = {*ours.items()} ^ {*right.items()}
     return min((int.from_bytes(price, "big") for price, _ in different), default=None)

@@ -1,8 +1,8 @@
-"""Calls that bear an id of their author's own, so that repeating one places nothing twice.
+"""Idempotent calls: commands submitted under a ``client_id``, so that a retry places nothing twice.
 
-The id stands in the log with the commands that were submitted together. Nobody checks it but the
-author's own peer, before it signs. Of what came before a checkpoint, the checkpoint still names the
-calls of which an order rests, and the latest one of each author.
+The id is logged with the commands that were submitted together. Only the author's own peer checks
+it, before signing. A checkpoint retains the calls that still have a resting order, and each
+author's latest call.
 """
 
 from collections.abc import Callable, Container, Iterable, Iterator
@@ -20,7 +20,7 @@ _CALL = Struct(">32sQQBB")
 
 
 class Call(NamedTuple):
-    """``length`` commands from ``first`` on in entry ``seq`` of the author's log."""
+    """One idempotent call: ``length`` commands from index ``first`` in log entry ``seq``."""
 
     author: PeerId
     client_id: int
@@ -63,7 +63,7 @@ class SealedCalls:
 
 
 def calls_in(entry: Entry) -> Iterator[Call]:
-    """The calls with an id in an entry that was decoded."""
+    """Yield the calls with a ``client_id`` in a decoded entry."""
     first = 0
     for client_id, group in groupby(entry.client_ids):
         count = len(list(group))
@@ -73,14 +73,14 @@ def calls_in(entry: Entry) -> Iterator[Call]:
 
 
 def pack_calls(calls: Iterable[Call]) -> bytes:
-    """50 bytes each."""
+    """Encode calls for a checkpoint, in 50 bytes each."""
     return b"".join([_CALL.pack(*call[:4], call.length - 1) for call in calls])
 
 
 def unpack_calls(packed: bytes) -> tuple[Call, ...]:
-    """Raises EncodingError."""
+    """Decode the result of ``pack_calls``. Raises EncodingError."""
     if len(packed) % _CALL.size:
-        raise EncodingError(f"the calls of a checkpoint take {_CALL.size} bytes each")
+        raise EncodingError(f"invalid checkpoint: expected {_CALL.size} bytes per call")
     return tuple(
         Call(PeerId(author), client_id, seq, first, more + 1)
         for author, client_id, seq, first, more in _CALL.iter_unpack(packed)

@@ -1,14 +1,15 @@
-"""All history up to a seal, summed up by value: a peer that has it needs nothing older.
+"""Checkpoints: snapshots of the replicated state after a seal, which replace all earlier entries.
 
-Every peer makes a checkpoint after the same seals, and forgets the same things there. The witnesses
-sign its root, so a newcomer can take it from any peer. It travels and is checked in chunks::
+All peers create checkpoints after the same seals, and drop the same state there. The witnesses sign
+the root, so a new peer can fetch a checkpoint from any peer. It is transferred and verified in
+chunks::
 
     contents = sizes of the parts, hash of each chunk
     root     = BLAKE3(number, witnesses, hash of the contents)
     parts    = logs and members; each market; from the upgrade seal on, ``extension.py``
 
-The chain of those checkpoints at which the witnesses changed leads from the genesis, which is
-checkpoint 0, to the latest one: each is signed by the witnesses that the one before names.
+The checkpoints at which the witness set changed form a chain of trust from the genesis (checkpoint
+0) to the latest one: each is signed by the witnesses listed in its predecessor.
 """
 
 import re
@@ -47,10 +48,10 @@ from gossipbook.replica.rescale import Units
 from gossipbook.replica.trade_sums import TradeSums
 
 CHUNK_BYTES: Final = 32_768
-"""On a link of 16 kB/s one takes 2 s, in which nothing else is heard of it."""
+"""The size of a chunk. On a 16 kB/s link, one chunk delays all other messages by 2 s."""
 
 MAX_CHUNKS: Final = 7_000
-"""229 MB, of some 2 million resting orders: the contents then just fit a frame."""
+"""The chunk limit: 229 MB, or about 2 million resting orders. The contents just fit one frame."""
 
 MAX_CONTENTS_BYTES: Final = 250_000
 
@@ -58,7 +59,7 @@ _LOG = Struct(">32sQ32sQB")
 
 
 class CarriedLog(NamedTuple):
-    """The sealed length of a log, and whether it ended there."""
+    """A log's sealed head at a checkpoint, and whether the log is closed."""
 
     author: PeerId
     begin: LogBegin
@@ -67,9 +68,12 @@ class CarriedLog(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class CarriedState:
-    """The first part of a checkpoint: everything but the markets. ``proofs`` show why logs were
-    closed, but for those of authors that were removed. ``before`` is the root of the checkpoint
-    before, so that a root stands for all of history. ``calls`` are those that are remembered."""
+    """The first part of a checkpoint: all state except the markets.
+
+    ``proofs`` are the fork proofs of closed logs; removed authors have none. ``before`` is the root
+    of the previous checkpoint, so each root commits to all history. ``calls`` are the retained
+    idempotent calls.
+    """
 
     seal_id: SealId
     time_ms: int
@@ -106,7 +110,7 @@ class CarriedState:
 
     @staticmethod
     def decode(data: bytes, genesis: Genesis) -> "CarriedState":
-        """Raises RemoteError."""
+        """Decode the first part of a checkpoint. Raises RemoteError."""
         fields: Any = decode(data, max_size=len(data))
         match fields:
             case [
@@ -122,7 +126,7 @@ class CarriedState:
             ] if len(members) <= 1 and all(type(data) is bytes for data in (*approvals, *proofs)):
                 pass
             case _:
-                raise EncodingError("the first part of a checkpoint has eight fields or more")
+                raise EncodingError("invalid checkpoint: malformed fields in its first part")
         membership = Membership(
             split_keys(witnesses),
             split_keys(members[0]) if members else None,
@@ -139,14 +143,13 @@ class CarriedState:
 
 def _unpack_logs(packed: bytes) -> Iterator[CarriedLog]:
     if len(packed) % _LOG.size:
-        raise EncodingError(f"the logs of a checkpoint take {_LOG.size} bytes each")
+        raise EncodingError(f"invalid checkpoint: expected {_LOG.size} bytes per log")
     for author, length, head, hlc, is_closed in _LOG.iter_unpack(packed):
         yield CarriedLog(PeerId(author), LogBegin(length, EntryId(head), hlc - 1), bool(is_closed))
 
 
 class Contents(NamedTuple):
-    """The measure of a checkpoint's parts: their sizes, and the hash of each
-    chunk, part after part."""
+    """A checkpoint's manifest: the size of each part, and the hash of each chunk, in order."""
 
     sizes: tuple[int, ...]
     hashes: tuple[bytes, ...]
@@ -156,7 +159,7 @@ class Contents(NamedTuple):
 
     @staticmethod
     def decode(data: bytes) -> "Contents":
-        """Raises RemoteError."""
+        """Decode a checkpoint manifest. Raises RemoteError."""
         fields: Any = decode(data, max_size=MAX_CONTENTS_BYTES)
         match fields:
             case [[*sizes], bytes(packed)] if all(type(size) is int for size in sizes):
@@ -164,10 +167,10 @@ class Contents(NamedTuple):
                 contents = Contents(tuple(sizes), hashes)
                 if sum(map(_chunk_count, contents.sizes)) == len(hashes) <= MAX_CHUNKS:
                     return contents
-        raise ProtocolViolation("contents that no checkpoint has")
+        raise ProtocolViolation("invalid checkpoint manifest: malformed, or wrong number of chunks")
 
     def joined(self, chunks: Sequence[bytes]) -> tuple[bytes, ...]:
-        """The parts that all chunks make."""
+        """Reassemble the checkpoint's parts from all its chunks."""
         parts, at = [], 0
         for size in self.sizes:
             end = at + _chunk_count(size)
@@ -181,10 +184,10 @@ def _chunk_count(size: int) -> int:
 
 
 class Vouched(NamedTuple):
-    """The proof of a checkpoint: votes of the witnesses who decided on its seal.
+    """A checkpoint certificate: votes by the witnesses that finalized the checkpoint's seal.
 
-    ``witnesses`` decide on what comes after it. The votes may be left out if no peer needs them any
-    more.
+    ``witnesses`` is the witness set after the checkpoint. ``votes`` may be omitted once no peer
+    needs them.
     """
 
     number: int
@@ -194,7 +197,7 @@ class Vouched(NamedTuple):
 
     @staticmethod
     def first(genesis: Genesis) -> "Vouched":
-        """The checkpoint with which a network begins; the genesis itself proves it."""
+        """Return the certificate of a network's first checkpoint, which needs no votes."""
         if (before := genesis.continues) is None:
             return Checkpoint.of(genesis).vouched
         return Vouched(before.number, genesis.witnesses, before.contents_hash)
@@ -205,14 +208,14 @@ class Vouched(NamedTuple):
         return hash_bytes(_ROOT_TAG, network_id, number, witnesses, self.contents_hash)
 
     def name(self, network_id: bytes) -> str:
-        """``number:root``, as ``parse_checkpoint`` reads it."""
+        """Return ``number:root``, the format that ``parse_checkpoint`` reads."""
         return f"{self.number}:{self.root(network_id).hex()}"
 
     def is_certified(self, genesis: Genesis, witnesses: Sequence[PeerId]) -> bool:
-        """Whether a quorum of these witnesses signed it."""
-        question = self.number, STATE, self.root(genesis.network_id)
+        """Return whether a quorum of these witnesses signed the checkpoint."""
+        subject = self.number, STATE, self.root(genesis.network_id)
         quorum = votes_needed(genesis, witnesses)
-        return is_certificate(self.votes, question, witnesses, quorum, genesis.network_id)
+        return is_certificate(self.votes, subject, witnesses, quorum, genesis.network_id)
 
     def encode(self) -> bytes:
         witnesses = b"".join(self.witnesses)
@@ -220,18 +223,21 @@ class Vouched(NamedTuple):
 
     @staticmethod
     def decode(data: bytes) -> "Vouched":
-        """Raises RemoteError."""
+        """Decode a checkpoint certificate. Raises RemoteError."""
         match decode(data, max_size=MAX_VOUCHED_BYTES):
             case [int(number), bytes(witnesses), bytes(contents), bytes(votes)] if (
                 len(contents) == 32
             ):
                 return Vouched(number, split_keys(witnesses), contents, unpack_votes(votes))
-        raise EncodingError("a vouched checkpoint is [number, witnesses, hash, votes]")
+        raise EncodingError(
+            "invalid checkpoint certificate: expected [number, witnesses, hash, votes]"
+        )
 
 
 def proven(known: Iterable[Vouched], genesis: Genesis) -> list[Vouched]:
-    """The checkpoints that prove each other, of those known: each was signed by the witnesses that
-    the one before names. They begin with the genesis, or with one that was taken on trust."""
+    """Return the longest suffix of these certificates that forms a chain of trust, in which each is
+    signed by the witnesses of its predecessor. It starts at the genesis or at a trusted checkpoint.
+    """
     chain: list[Vouched] = []
     for vouched in known:
         if vouched.votes and chain and not vouched.is_certified(genesis, chain[-1].witnesses):
@@ -246,9 +252,11 @@ MAX_VOUCHED_BYTES: Final = 8_192
 
 @dataclass(frozen=True)
 class Checkpoint:
-    """The state after seal ``number``, in parts. ``signers`` decided on that seal, and sign it.
-    ``beside`` is what a peer stores with it for itself (``replica/pruned.py``); no root covers
-    it."""
+    """The replicated state after seal ``number``, in parts.
+
+    ``signers`` are the witnesses that finalized that seal; they sign the checkpoint. ``beside`` is
+    the peer's local metadata (``replica/pruned.py``), which the root does not cover.
+    """
 
     number: int
     witnesses: tuple[PeerId, ...]
@@ -258,37 +266,42 @@ class Checkpoint:
 
     @staticmethod
     def of(genesis: Genesis) -> "Checkpoint":
-        """As a network begins that continues no other: checkpoint 0."""
+        """Return checkpoint 0: the empty state of a network that is not a continuation."""
         state = CarriedState(NO_SEAL, 0, bytes(32), Membership.of(genesis), (), (), ())
         markets = [b""] * len(genesis.origin.markets)
         return Checkpoint(0, genesis.witnesses, (state.encode(), *markets))
 
     def state(self, genesis: Genesis) -> CarriedState:
-        """Raises RemoteError if the parts are none."""
+        """Decode the first part: all state except the markets. Raises RemoteError."""
         return CarriedState.decode(self.parts[0], genesis)
 
     def check(self, genesis: Genesis) -> None:
-        """Whether all parts can be read. Raises RemoteError."""
+        """Check that all parts decode and are consistent with each other. Raises RemoteError."""
         self.state(genesis)
         network = self.network(genesis)
         if len(self.market_parts) != len(network.markets):
-            raise EncodingError(f"a checkpoint of {len(self.market_parts)} markets")
+            raise EncodingError(
+                f"invalid checkpoint: wrong number of markets ({len(self.market_parts)})"
+            )
         for part in filter(None, self.market_parts):
             decode_market(part)
         if (extension := self.extension) is not None:
             TradeSums.decode(extension.sums, network)
             ends = [roots[-1].span.end if roots else first for first, _, roots in extension.ledgers]
             if ends != [totals.trades for totals in self.totals]:
-                raise EncodingError("a checkpoint whose ledger does not end with its last trade")
+                raise EncodingError(
+                    "invalid checkpoint: its ledger does not end with its last trade"
+                )
 
     @cached_property
     def extension(self) -> Extension | None:
-        """None before the upgrade seal. Raises EncodingError."""
+        """The decoded extension; None before the upgrade seal. Raises EncodingError."""
         return Extension.decode(self.parts[-1]) if self._is_extended else None
 
     def extended(self, extension: Extension) -> "Checkpoint":
-        """Return it with this last part, which need not be decoded again: that would take a tenth
-        of a second for each revision with a large table of funds."""
+        """Return a copy with the extension as its last part. The decoded form is cached, since
+        decoding takes about 0.1 s for each revision with a large table of funds.
+        """
         checkpoint = replace(self, parts=(*self.parts, extension.encode()))
         vars(checkpoint)["extension"] = extension
         return checkpoint
@@ -299,7 +312,7 @@ class Checkpoint:
 
     @property
     def market_parts(self) -> tuple[bytes, ...]:
-        """The part of each market, empty for one that has had no command."""
+        """The encoded state of each market; empty for a market without commands."""
         return self.parts[1:-1] if self._is_extended else self.parts[1:]
 
     def network(self, genesis: Genesis) -> Genesis:
@@ -312,20 +325,20 @@ class Checkpoint:
                 Units.between(latest.get(market.symbol, market), market)
                 latest[market.symbol] = market
         except UsageError as error:
-            raise EncodingError(f"a checkpoint with invalid market revisions: {error}") from None
+            raise EncodingError(f"invalid market revisions in a checkpoint: {error}") from None
         if len(network.revisions) > MAX_REVISIONS:
-            raise EncodingError(f"a checkpoint with more than {MAX_REVISIONS} market revisions")
+            raise EncodingError(f"invalid checkpoint: more than {MAX_REVISIONS} market revisions")
         return network
 
     @cached_property
     def begins(self) -> dict[PeerId, LogBegin]:
-        """The length and head from which each log goes on."""
+        """The length and head of each log at the checkpoint."""
         *_, logs = decode(self.parts[0], max_size=len(self.parts[0]))[:7]  # type: ignore[index]
         return {author: begin for author, begin, _ in _unpack_logs(logs)}  # type: ignore[arg-type]
 
     @cached_property
     def calls(self) -> tuple[Call, ...]:
-        """The calls that are remembered."""
+        """The idempotent calls that the checkpoint retains."""
         fields: Any = decode(self.parts[0], max_size=len(self.parts[0]))
         return unpack_calls(fields[7])
 
@@ -340,12 +353,12 @@ class Checkpoint:
 
     @property
     def traded(self) -> list[tuple[int, int]]:
-        """(lots, price x lots) that were traded in each market since it began."""
+        """The total volume of each market, as (lots, price x lots)."""
         return [(totals.lots, totals.notional) for totals in self.totals]
 
     @cached_property
     def latest_entry_ms(self) -> int:
-        """The time of the newest entry that it covers."""
+        """The time of the newest entry that the checkpoint covers."""
         return hlc_milliseconds(max([begin.hlc for begin in self.begins.values()] + [0]))
 
     @cached_property
@@ -355,11 +368,11 @@ class Checkpoint:
 
     @cached_property
     def vouched(self) -> Vouched:
-        """The content that its signers sign, without their votes."""
+        """The checkpoint's certificate without votes: the value that ``signers`` sign."""
         return Vouched(self.number, self.witnesses, contents_hash(self.contents.encode()))
 
     def chunk(self, index: int) -> bytes | None:
-        """The chunk with this number, if there is one."""
+        """Return the chunk with this index, or None."""
         for part in self.parts:
             count = _chunk_count(len(part))
             if index < count:
@@ -373,34 +386,36 @@ class Checkpoint:
                 yield part[at : at + CHUNK_BYTES]
 
     def encode(self) -> bytes:
-        """For a store."""
+        """Encode the checkpoint and its local metadata for a store."""
         keys = [b"".join(keys) for keys in (self.witnesses, self.signers)]
         beside: list[Encodable] = [[self.beside]] if self.beside else []
         return encode([self.number, *keys, *self.parts, *beside])
 
     @staticmethod
     def decode(data: bytes) -> "Checkpoint":
-        """Raises RemoteError."""
+        """Decode a stored checkpoint. Raises RemoteError."""
         fields: Any = decode(data, max_size=len(data))
         match fields:
             case [int(number), bytes(witnesses), bytes(signers), bytes(first), *parts]:
                 keys = split_keys(witnesses), split_keys(signers)
                 beside = b""
-                match parts:  # stores of format 4 have nothing beside it
+                match parts:  # stores of format 4 have no local metadata
                     case [*parts, [bytes(beside)]]:
                         pass
                 if all(type(part) is bytes for part in parts):
                     return Checkpoint(number, keys[0], (first, *parts), keys[1], beside)
-        raise EncodingError("a checkpoint is [number, witnesses, signers, part, ..., [beside]]")
+        raise EncodingError(
+            "invalid checkpoint: expected [number, witnesses, signers, part, ..., [metadata]]"
+        )
 
 
 def parse_checkpoint(text: str) -> tuple[int, bytes]:
-    """Number and root in ``number:root``. Raises UsageError."""
+    """Parse ``number:root``. Raises UsageError."""
     number, _, root = text.strip().partition(":") if isinstance(text, str) else ("", "", "")
     if not (number.isascii() and number.isdigit() and _ROOT.fullmatch(root)):
         raise UsageError(
-            f"checkpoint={text!r:.100}; give what another peer's `checkpoint` says: a number, a "
-            "colon and 64 hex digits"
+            f"invalid checkpoint={text!r:.100}: give the `checkpoint` of another peer, which is "
+            "a number, a colon and 64 hex digits"
         )
     return int(number), bytes.fromhex(root)
 
@@ -417,7 +432,7 @@ def contents_hash(encoded: bytes) -> bytes:
 
 
 def split_keys(packed: Any) -> tuple[PeerId, ...]:
-    """Keys that stand one after the other. Raises EncodingError."""
+    """Split concatenated public keys. Raises EncodingError."""
     if type(packed) is not bytes or len(packed) % 32:
-        raise EncodingError("keys take 32 bytes each")
+        raise EncodingError("invalid key list: expected 32 bytes per key")
     return tuple(PeerId(packed[at : at + 32]) for at in range(0, len(packed), 32))

@@ -1,8 +1,8 @@
-"""Digests of the books at recent cuts: peers compare them to find out whether their books differ.
+"""Divergence detection: digests of the books at recent cuts, which peers compare.
 
-A cut is a beginning of the history, and has a number. Two peers that hold the same entries up to a
-cut must have the same books there. In a network with witnesses a cut is a seal: all that is sealed
-by then. In one without it is a whole second since 1970: all entries dated below it.
+A cut is a numbered prefix of history. Two peers with the same entries up to a cut must have the
+same books there. With witnesses, a cut is everything up to a seal. Without witnesses, it is all
+entries dated before a whole second of Unix time.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -25,48 +25,50 @@ from gossipbook.util.limits import drop_oldest
 
 SCRUBBED_MARKETS_PER_S = 4
 SCRUBBED_LEVELS = 16
-"""Memory may be corrupted, so each second a few markets, in turn, hash this many price levels again
-although nothing touched them. The cost does not grow with the number of markets."""
+"""To detect memory corruption, each second a few markets, in rotation, rehash this many unchanged
+price levels. The cost does not grow with the number of markets.
+"""
 
 
 class Cut(NamedTuple):
-    """The two roots that peers compare at a cut. A seal's id names the entries that are sealed by
-    then, so it stands for their root."""
+    """The two roots that peers compare at a cut. With witnesses, ``frontier_root`` is the seal's
+    id, which identifies the sealed entries.
+    """
 
     number: int
     frontier_root: bytes
     book_root: bytes
 
 
-class _Noted(NamedTuple):
-    """All markets at a cut."""
+class _Recorded(NamedTuple):
+    """The digests of all markets at a cut."""
 
     cut: Cut
     digests: list[MarketDigest]
-    counts: list[int]  # of the entries that each digest rests on
+    counts: list[int]  # the number of entries that each digest covers
 
 
 @dataclass(eq=False, kw_only=True)
 class Cuts:
-    """The cuts that are kept. Each kind of network has its own way to note them."""
+    """The retained cuts. Subclasses record them for networks with and without witnesses."""
 
     _markets: Sequence[MarketReplica]
     _settings: ReplicaSettings
-    _noted: dict[int, _Noted] = field(default_factory=dict)  # by number, ascending
+    _noted: dict[int, _Recorded] = field(default_factory=dict)  # by number, ascending
     _scrubbed_second: int | None = None
-    _next_scrubbed: int = 0  # the index of the market whose turn it is
+    _next_scrubbed: int = 0  # the index of the next market to scrub
 
     def recent(self, *, local_ms: int, count: int) -> list[Cut]:
-        """Up to ``count`` latest cuts that are old enough to compare, ascending."""
+        """Return up to ``count`` latest cuts that are old enough to compare, ascending."""
         newest = local_ms // 1000 - self._settings.cut_delay_s
-        if newest != self._scrubbed_second:  # not "above": clocks go back
+        if newest != self._scrubbed_second:  # not ">": the clock may step back
             self._scrubbed_second = newest
             self._scrub()
-        self._note(newest, count)
+        self._record(newest, count)
         return self.kept(count)
 
     def _scrub(self) -> None:
-        """Scrub the markets whose turn it is. One without orders or commands needs no turn."""
+        """Scrub the next markets in the rotation, skipping those without orders or commands."""
         first = self._next_scrubbed
         in_turn = chain(self._markets[first:], self._markets[:first])
         used = (market for market in in_turn if market.engine.position)
@@ -76,19 +78,19 @@ class Cuts:
             self._on_scrubbed(market)
 
     def _on_scrubbed(self, market: MarketReplica) -> None:
-        """The market's next digest may differ, although no command has come."""
+        """Handle a scrub, which may have changed a market's digest without a command."""
 
     def kept(self, count: int = 0) -> list[Cut]:
-        """The latest ``count`` cuts, or all that are kept, ascending."""
+        """Return the latest ``count`` retained cuts (all if 0), ascending."""
         return [cut for number in list(self._noted)[-count:] if (cut := self.at(number))]
 
     def at(self, number: int) -> Cut | None:
-        """The roots at a cut; None if it is not kept."""
-        noted = self._noted.get(number)
-        return None if noted is None else noted.cut
+        """Return the roots at a cut; None if it is not retained."""
+        recorded = self._noted.get(number)
+        return None if recorded is None else recorded.cut
 
     def audits(self, number: int) -> list[Audit]:
-        """A check of each market that there was at a cut that is kept."""
+        """Return an audit of each market that existed at a retained cut."""
         _, digests, counts = self._noted[number]
         return [
             Audit(market, market.order.applied_first(count), digest)
@@ -96,86 +98,86 @@ class Cuts:
         ]
 
     def forget(self, *, above: int = -1) -> None:
-        """Drop the cuts with higher numbers."""
+        """Drop the cuts numbered higher than ``above``."""
         while self._noted and (newest := next(reversed(self._noted))) > above:
             del self._noted[newest]
 
     @property
     def is_due(self) -> bool:
-        """Whether the markets have to be settled before the next seal comes."""
+        """Whether pending entries must be applied before the next seal, to record a cut."""
         return False
 
-    def when_settled(self) -> None:
-        """Every market is settled."""
+    def on_all_applied(self) -> None:
+        """Record a due cut, once no market has pending entries."""
 
     def are_settled(self, local_ms: int) -> bool:
-        """Whether all is matched that the next `recent` needs."""
+        """Return whether all entries that the next call of `recent` needs have been applied."""
         return not any(market.order.has_changed for market in self._markets)
 
-    def noted_from(self, local_ms: int) -> int:
-        """The second from which on markets have to note their digests while they match."""
+    def record_from(self, local_ms: int) -> int:
+        """Return the first second for which markets must record digests during matching."""
         return NEVER
 
-    def took(self, log: AuthorLog, entries: Iterable[Entry], *, has_forked: bool) -> None:
-        """These entries, or a proof that it forked, have come into a log."""
+    def on_log_change(self, log: AuthorLog, entries: Iterable[Entry], *, has_forked: bool) -> None:
+        """Handle new entries in a log, or a new proof that the log has forked."""
 
-    def _note(self, newest_second: int, count: int) -> None:
+    def _record(self, newest_second: int, count: int) -> None:
         raise NotImplementedError
 
-    def _keep(
+    def _retain(
         self, number: int, entries: bytes, digests: list[MarketDigest], counts: list[int]
     ) -> None:
-        """Keep a cut. ``entries`` is the root or the id that names its entries."""
+        """Retain a cut. ``entries`` is the frontier root or seal id that identifies its entries."""
         self._noted.pop(number, None)
-        self._noted[number] = _Noted(Cut(number, entries, book_root(digests)), digests, counts)
+        self._noted[number] = _Recorded(Cut(number, entries, book_root(digests)), digests, counts)
         drop_oldest(self._noted, self._settings.cuts_kept)
 
 
 @dataclass(eq=False, kw_only=True)
 class SealCuts(Cuts):
-    """Cuts at the first seal of each second, and at the latest while the markets are at rest."""
+    """Cuts at the first seal of each second, and at the latest seal while all markets are idle."""
 
     _sealed: SealedHistory
 
     def __post_init__(self) -> None:
-        self._noted_ms = self._sealed.time_ms
+        self._recorded_ms = self._sealed.time_ms
 
     @property
     def is_due(self) -> bool:
-        return self._sealed.time_ms // 1000 > self._noted_ms // 1000
+        return self._sealed.time_ms // 1000 > self._recorded_ms // 1000
 
-    def when_settled(self) -> None:
+    def on_all_applied(self) -> None:
         if self.is_due:
-            self._keep_seal([market.as_sealed(MatchingEngine.digest) for market in self._markets])
+            self._retain_seal([market.as_sealed(MatchingEngine.digest) for market in self._markets])
 
-    def _note(self, newest_second: int, count: int) -> None:
+    def _record(self, newest_second: int, count: int) -> None:
         if (
             self._sealed.number
             and self._sealed.number not in self._noted
             and not self._sealed.checkpoint_is_due
             and all(market.is_all_final for market in self._markets)
         ):
-            self._keep_seal([market.engine.digest() for market in self._markets])
+            self._retain_seal([market.engine.digest() for market in self._markets])
 
     def _on_scrubbed(self, market: MarketReplica) -> None:
-        """Without new seals there are no new cuts, so the latest has to show any damage."""
-        noted = self._noted.get(self._sealed.number)
-        if noted is None or self._sealed.checkpoint_is_due or not market.is_all_final:
+        """Refresh the latest cut, which must reveal corruption while there are no new seals."""
+        recorded = self._noted.get(self._sealed.number)
+        if recorded is None or self._sealed.checkpoint_is_due or not market.is_all_final:
             return
-        if (digest := market.engine.digest()).root != noted.digests[market.index].root:
-            digests = list(noted.digests)
+        if (digest := market.engine.digest()).root != recorded.digests[market.index].root:
+            digests = list(recorded.digests)
             digests[market.index] = digest
-            self._keep(self._sealed.number, self._sealed.id, digests, noted.counts)
+            self._retain(self._sealed.number, self._sealed.id, digests, recorded.counts)
 
-    def _keep_seal(self, digests: list[MarketDigest]) -> None:
-        self._noted_ms = self._sealed.time_ms
+    def _retain_seal(self, digests: list[MarketDigest]) -> None:
+        self._recorded_ms = self._sealed.time_ms
         counts = [market.order.sealed_count for market in self._markets]
-        self._keep(self._sealed.number, self._sealed.id, digests, counts)
+        self._retain(self._sealed.number, self._sealed.id, digests, counts)
 
 
 @dataclass(eq=False, kw_only=True)
 class SecondCuts(Cuts):
-    """Cuts at whole seconds, in a network without seals."""
+    """Cuts at whole seconds, for a network without witnesses."""
 
     _logs: Mapping[PeerId, AuthorLog]
     _frontier: Frontier
@@ -186,29 +188,29 @@ class SecondCuts(Cuts):
         marks = [market.order.mark for market in self._markets]
         return all(mark is None or hlc_second(mark[0]) >= newest for mark in marks)
 
-    def noted_from(self, local_ms: int) -> int:
+    def record_from(self, local_ms: int) -> int:
         return local_ms // 1000 - self._settings.cut_delay_s - self._settings.cuts_kept
 
-    def took(self, log: AuthorLog, entries: Iterable[Entry], *, has_forked: bool) -> None:
+    def on_log_change(self, log: AuthorLog, entries: Iterable[Entry], *, has_forked: bool) -> None:
         seconds = [hlc_second(merge_key(entry)[0]) for entry in entries]
         for second in seconds:
             self._writers.setdefault(second, {})[log.author] = None
         self.forget(above=-1 if has_forked else min(seconds, default=NEVER))
 
-    def _note(self, newest_second: int, count: int) -> None:
-        self.forget(above=newest_second)  # our clock may have gone back
+    def _record(self, newest_second: int, count: int) -> None:
+        self.forget(above=newest_second)  # the clock may have stepped back
         known = next(reversed(self._noted), 0)
         for second in range(max(known, newest_second - count) + 1, newest_second + 1):
-            digests = [digest for one in self._markets if (digest := one.digest_at(second))]
+            digests = [digest for market in self._markets if (digest := market.digest_at(second))]
             if len(digests) == len(self._markets):
                 end = hlc_at(second * 1000)
                 counts = [market.order.count_below(end) for market in self._markets]
-                self._keep(second, self._root_below(second), digests, counts)
+                self._retain(second, self._root_below(second), digests, counts)
         oldest = newest_second - self._settings.cuts_kept
-        self._writers = {at: who for at, who in self._writers.items() if at >= oldest}
+        self._writers = {at: authors for at, authors in self._writers.items() if at >= oldest}
 
     def _root_below(self, second: int) -> bytes:
-        """The root over the entries dated below a second."""
+        """Return the frontier root of the entries dated before ``second``."""
         heads = self._frontier.tree().snapshot()
         later = [self._writers[at] for at in self._writers if at >= second]
         for author in {author: None for authors in later for author in authors}:

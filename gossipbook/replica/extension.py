@@ -1,9 +1,9 @@
-"""The last part of a checkpoint from the upgrade seal on: market table, positions and ledger.
+"""The checkpoint extension: market table, trade totals and ledger, from the upgrade seal on.
 
     0x00 [level, revisions, approvals, positions, [origin], ledger of each market]
 
-The first byte distinguishes it from a market's part, which begins with an array. 0.3 refuses a
-checkpoint that has it.
+It is the last part of a checkpoint. Its first byte distinguishes it from a market's part, which
+begins with an array. Release 0.3 rejects a checkpoint with an extension.
 """
 
 from typing import Any, NamedTuple
@@ -20,29 +20,29 @@ MARKER = b"\0"
 
 
 class Approval(NamedTuple):
-    """A witness's approval of a market that has not taken effect."""
+    """A witness's pending approval of a market listing."""
 
     witness: PeerId
     market: Market
     base: Market | None
-    """The market as the witness knew it; None if it knew no such symbol."""
+    """The revision that the witness meant to replace; None for a new symbol."""
 
 
 class MarketLedger(NamedTuple):
     """One market's ledger at a checkpoint."""
 
     first: int = 0
-    """The number of trades before the ledger."""
+    """The number of trades before the ledger begins."""
     first_position: int = 0
-    """The number of commands before the ledger."""
+    """The number of commands before the ledger begins."""
     roots: Roots = ()
 
 
 class Extension(NamedTuple):
-    """The replicated state that checkpoints of 0.3 lack."""
+    """The replicated state that checkpoints of release 0.3 lack."""
 
     revisions: tuple[Market, ...]
-    """Those after the markets of the genesis."""
+    """The market revisions made since the genesis."""
     approvals: tuple[Approval, ...]
     sums: bytes
     """Encoded ``TradeSums``."""
@@ -62,12 +62,14 @@ class Extension(NamedTuple):
 
     @staticmethod
     def decode(data: bytes) -> "Extension":
-        """Raises EncodingError."""
+        """Decode a checkpoint's extension. Raises EncodingError."""
         fields: Any = decode(data[1:], max_size=len(data)) if data.startswith(MARKER) else None
         match fields:
             case [level, [*revisions], [*approvals], bytes(sums), [int(), int()] as at, [*ledgers]]:
                 if level != LEVEL or max(at) > MAX_START_MS:
-                    raise EncodingError(f"a checkpoint of level {level}, or with an invalid time")
+                    raise EncodingError(
+                        f"invalid extension: unknown level {level}, or invalid time"
+                    )
                 return Extension(
                     tuple(map(Market.read_strictly, revisions)),
                     tuple(map(_read_approval, approvals)),
@@ -75,7 +77,9 @@ class Extension(NamedTuple):
                     Origin(*at),
                     tuple(map(_read_ledger, ledgers)),
                 )
-        raise EncodingError("an extension is [level, revisions, approvals, sums, origin, ledgers]")
+        raise EncodingError(
+            "invalid extension: expected [level, revisions, approvals, sums, origin, ledgers]"
+        )
 
 
 def _read_approval(fields: object) -> Approval:
@@ -85,7 +89,7 @@ def _read_approval(fields: object) -> Approval:
             base = Market.read_strictly(replaced) if replaced else None
             if base is None or base.symbol == market.symbol:
                 return Approval(PeerId(witness), market, base)
-    raise EncodingError("a pending approval is [witness, market, the market that it replaces]")
+    raise EncodingError("invalid pending approval: expected [witness, market, replaced market]")
 
 
 def _read_ledger(fields: object) -> MarketLedger:
@@ -94,4 +98,4 @@ def _read_ledger(fields: object) -> MarketLedger:
             roots = unpack_references(packed)
             if not roots or roots[0].span.first == first:
                 return MarketLedger(first, position, roots)
-    raise EncodingError("a market's ledger is [first trade, first position, roots from there]")
+    raise EncodingError("invalid market ledger: expected [first trade, first position, roots]")

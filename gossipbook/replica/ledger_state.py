@@ -1,4 +1,4 @@
-"""The ledger as a checkpoint commits to it, and how later trades extend it."""
+"""The ledger roots that a checkpoint commits to, and their extension by later trades."""
 
 from collections.abc import Sequence
 
@@ -11,7 +11,7 @@ from gossipbook.replica.market import MarketReplica
 
 
 class LedgerState:
-    """The ledger at the latest checkpoint. If that has no extension, the ledger begins there."""
+    """The ledger at the latest checkpoint. It begins there if the checkpoint has no extension."""
 
     def __init__(self, checkpoint: Checkpoint, genesis: Genesis) -> None:
         if (extension := checkpoint.extension) is not None:
@@ -32,7 +32,7 @@ class LedgerState:
     def appended(
         self, segments: Sequence[Sequence[Segment]], *, sealed_ms: int
     ) -> tuple[tuple[MarketLedger, ...], list[LedgerBlock]]:
-        """Return the ledgers with these further trades, by market index, and their new blocks."""
+        """Append ``segments``, by market index, and return the new ledgers and blocks."""
         ledgers, blocks = list(self._ledgers), []
         for index, later in enumerate(segments):
             roots, made = append(ledgers[index].roots, later, sealed_ms=sealed_ms)

@@ -1,7 +1,8 @@
-"""Listings as 0.3 counts them, for networks and stores that are not yet upgraded.
+"""Market listings under the rules of release 0.3, for networks and stores not yet upgraded.
 
-Once a quorum's approvals are sealed, the network ends with that seal, and continues as another
-(``going_on.py``). Approvals count until the next checkpoint. This version never signs one.
+The seal that completes a quorum of approvals ends the network, and a continuation takes its place
+(``continuation/migration.py``). Approvals expire at the next checkpoint. This release never signs
+such an approval.
 """
 
 from collections.abc import Collection, Iterable
@@ -15,19 +16,20 @@ from gossipbook.replica.listing import Listing, listings_in
 from gossipbook.replica.rescale import units_between
 
 MAX_APPROVALS = 16
-"""Markets that one witness may approve between two checkpoints."""
+"""The maximum number of markets that one witness may approve between two checkpoints."""
 
 
 def with_markets(genesis: Genesis, new: Iterable[Market]) -> Genesis:
-    """Return another network that also has these markets. Raises UsageError for too many, and for
-    sizes that do not divide the present ones."""
+    """Return a genesis with these markets added or replaced. Raises UsageError if there are too
+    many, or if a tick or lot size does not divide the current one.
+    """
     markets = {market.symbol: market for market in (*genesis.markets, *new)}
     units_between(genesis, markets.values())
     return genesis.changed(markets=markets.values())
 
 
 class LegacyListings:
-    """The approvals since the latest checkpoint."""
+    """The listing approvals in the format of release 0.3 since the latest checkpoint."""
 
     def __init__(self, genesis: Genesis) -> None:
         self._genesis = genesis
@@ -51,7 +53,7 @@ class LegacyListings:
         ]
 
     def approved(self, witnesses: Collection[PeerId], quorum: int) -> tuple[Market, ...]:
-        """Return the markets that a quorum has approved, as far as they fit the network."""
+        """Return the markets that a quorum has approved and that are valid for the network."""
         enough: list[Market] = []
         for market, _, missing in self.pending(witnesses, quorum):
             if not missing and market not in self._genesis.markets:

@@ -1,10 +1,10 @@
-"""Approvals of market changes and of the upgrade from 0.3, as witnesses sign them.
+"""The payloads with which witnesses approve market changes and the upgrade from release 0.3.
 
     [3, market]          a listing by 0.3, which ends the network (``legacy_listing.py``)
     [4, market, base]    a listing; ``base`` is 1 + the revision that it replaces, or 0
     [5, level]           a request to activate a level without waiting for peers that run 0.3
 
-0.3 ignores the last two. ``market_table.py`` counts listings.
+Release 0.3 ignores the last two. ``market_table.py`` counts the approvals of listings.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -31,12 +31,12 @@ UPGRADE_APPROVAL = encode([5, LEVEL])
 @with_defaults_for_old_pickles(clear=())
 @dataclass(frozen=True, slots=True, repr=False)
 class ListMarket:
-    """List a new market, or revise one: a finer tick or lot size, another self-trade policy, other
-    funds or hours.
+    """List a new market, or revise one: a finer tick or lot size, or a different self-trade policy,
+    funds or trading hours.
 
-    Amounts are totals. Funds and hours that ``market`` omits are kept, and so are the funds of
-    members that it does not name. ``clear`` names those to drop instead: "funds", "opens",
-    "closes".
+    Amounts are totals, not increments. Funds and hours that ``market`` omits are kept, as are the
+    funds of members that it does not mention. ``clear`` lists the terms to remove instead: "funds",
+    "opens", "closes".
     """
 
     market: Market
@@ -45,14 +45,14 @@ class ListMarket:
     def __post_init__(self) -> None:
         names = [self.clear] if isinstance(self.clear, str) else list(self.clear)
         if unknown := [name for name in names if name not in TERMS]:
-            raise UsageError(f"clear={unknown[0]!r:.40} is unknown; name any of {', '.join(TERMS)}")
+            raise UsageError(f"clear={unknown[0]!r:.40} is unknown; use any of {', '.join(TERMS)}")
         object.__setattr__(self, "clear", tuple(name for name in TERMS if name in names))
 
     def applied_to(self, genesis: Genesis) -> Market:
         """Return the market as this listing would leave it in a network. Raises UsageError."""
         market = self.market
         if not isinstance(market, Market):
-            raise UsageError(f"{market!r:.80} is no market; write ListMarket(Market(symbol))")
+            raise UsageError(f"{market!r:.80} is not a Market; write ListMarket(Market(symbol))")
         if not genesis.lists(market.symbol):
             return market
         return market.amending(genesis.market(market.symbol), clear=self.clear)
@@ -61,7 +61,7 @@ class ListMarket:
         return f"ListMarket({self._arguments()})"
 
     def _arguments(self) -> str:
-        """Return its arguments as Python. Sizes that a change of terms omits stay omitted."""
+        """Format the arguments as Python source, without sizes that a change of terms omits."""
         market = self.market
         if not isinstance(market, Market) or not (market.has_terms or self.clear):
             return f"market={market!r}"
@@ -75,15 +75,17 @@ class ListMarket:
 
 @dataclass(frozen=True, slots=True)
 class Upgrade:
-    """Activate the ledger and in-band market changes in a network that began with 0.3, without
-    waiting for peers that still run it. These receive no more seals until they are upgraded."""
+    """Activate the ledger and in-band market changes in a network that began with release 0.3,
+    without waiting for peers that still run it. Those peers receive no more seals until they are
+    upgraded.
+    """
 
     def __str__(self) -> str:
         return "upgrade"
 
 
 class Listing(NamedTuple):
-    """A market that some witnesses want to list, and ``missing`` more have to."""
+    """A pending market listing: the witnesses that approved it, and how many are ``missing``."""
 
     market: Market
     approved_by: tuple[PeerId, ...]
@@ -100,14 +102,14 @@ class SignedListing(NamedTuple):
 
 
 def given_arguments(market: Market) -> dict[str, Any]:
-    """Return the arguments that make this market again, without those that were omitted."""
+    """Return the constructor arguments that recreate a market, except those that were omitted."""
     names = "symbol", "tick_size", "lot_size", "self_trade", *TERMS
     values = {name: getattr(market, name) for name in names if name not in market._omitted}
     return {name: value for name, value in values.items() if value is not None}
 
 
 def encode_listing(market: Market, genesis: Genesis) -> bytes:
-    """Return the approval of a market, by a witness who knows these revisions."""
+    """Encode an approval of ``market``, based on its current revision in ``genesis``."""
     base = genesis.revision_of(market.symbol) + 1 if genesis.lists(market.symbol) else 0
     return encode([4, market.fields(), base])
 
@@ -120,14 +122,15 @@ def decode_listing(data: bytes) -> SignedListing:
             return SignedListing(Market.read_strictly(fields), None, is_legacy=True)
         case [4, fields, int(base)]:
             return SignedListing(Market.read_strictly(fields), base - 1 if base else None)
-    raise EncodingError("the approval of a market is [4, market, base]")
+    raise EncodingError("invalid market approval: expected [4, market, base]")
 
 
 def listings_in(
     entries: Iterable[Entry], authors: Collection[PeerId] | None = None
 ) -> Iterator[tuple[Entry, SignedListing]]:
-    """Yield the entries that approve a market, each with its approval. With ``authors``, those of
-    others are not even decoded: a table of funds takes a tenth of a second."""
+    """Yield each entry that approves a market, with its decoded approval. If ``authors`` is given,
+    skip other authors without decoding: a table of funds takes about 0.1 s.
+    """
     for entry in entries:
         if entry.kind == KIND_APPROVAL and (authors is None or entry.author in authors):
             with suppress(EncodingError):

@@ -1,14 +1,14 @@
 """The markets as replicated state: an append-only list of revisions, and the pending approvals.
 
-The list begins with the markets of the genesis. A command names a revision by its number, and is
+The list begins with the markets of the genesis. A command refers to a revision by number, and is
 converted to the units of the symbol's latest revision when it is read::
 
     revision   0 TEA 0.01     1 JAM 1     2 RICE 1     3 TEA 0.001
     index      0              1           2            0               in ``genesis.markets``
 
-A new symbol holds from the seal after the one that completes its quorum. A revision of an existing
-symbol converts the resting orders, and so takes effect at a checkpoint, which it forces. So does
-the replacement of a key, if a market has funds.
+A new symbol takes effect from the seal after the one that completes its quorum. A revision of an
+existing symbol converts the resting orders, so it forces a checkpoint and takes effect there. The
+same applies to the replacement of a key, if a market has funds.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -29,13 +29,13 @@ from gossipbook.replica.rescale import Units
 from gossipbook.replica.revising import revised, why_unfit
 
 MAX_PENDING = 64
-"""The approvals of one witness that may be pending; the oldest of more is dropped."""
+"""The maximum number of pending approvals per witness. Beyond it, the oldest is dropped."""
 
 KeyedCommands: TypeAlias = tuple[tuple[Key, Instruction], ...]
 """Commands in order, each with its key."""
 
 CommandsByMarket: TypeAlias = tuple[tuple[int, KeyedCommands], ...]
-"""An entry's commands, grouped by revision as it was signed, or by market index as it is read."""
+"""An entry's commands, grouped by revision number as signed, or by market index once resolved."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,11 +68,12 @@ class Revision:
 
 
 class MarketTable:
-    """The markets after some seal, beginning with those of a checkpoint."""
+    """The markets and pending approvals after a seal, initialized from a checkpoint."""
 
     def __init__(self, genesis: Genesis, extension: Extension | None) -> None:
         self.is_active = extension is not None
-        """Whether an upgrade seal is final. Before that, approvals count but change nothing."""
+        """Whether an upgrade seal is final. Until then, approvals are counted but have no effect.
+        """
         self.approvals = list(extension.approvals if extension else ())
         self._sealed_ms = 0
         self._replaced: Sequence[Replace] = ()  # by the latest seal
@@ -80,7 +81,7 @@ class MarketTable:
 
     def _set(self, genesis: Genesis) -> None:
         self.genesis = genesis
-        """The network with its present markets."""
+        """The network with its current markets."""
         self._indexes = [genesis.market_index(market.symbol) for market in genesis.revisions]
         earlier: list[dict[int, Units]] = [{} for _ in genesis.markets]
         self._unrevised_count = len(genesis.revisions)
@@ -94,13 +95,14 @@ class MarketTable:
             Revision(market, genesis.revision_of(market.symbol), factors)
             for market, factors in zip(genesis.markets, earlier, strict=True)
         ]
-        """By market index."""
+        """The latest revision of each market, by market index."""
 
     # ---------------------------------------------------------------- reading commands
 
     def commands_in(self, entry: Entry) -> CommandsByMarket:
-        """Return the entry's commands by market index, in present units; none at all if one names
-        an unknown revision."""
+        """Return the entry's commands by market index, in current units; none at all if any refers
+        to an unknown revision.
+        """
         decoded: CommandsByMarket | None = entry.decoded
         if decoded is None:
             decoded = entry.decoded = decode_commands(entry)  # shared by the peers of a process
@@ -116,7 +118,7 @@ class MarketTable:
         return tuple([(index, self.latest[index].commands_in(decoded)) for index in indexes])
 
     def convert(self, command: Instruction) -> Instruction:
-        """Return a command in the present units of its market."""
+        """Return a command in the current units of its market."""
         return self.latest[self._indexes[command.market]].convert(command)
 
     # ---------------------------------------------------------------- seals and checkpoints
@@ -130,8 +132,8 @@ class MarketTable:
     ) -> bool:
         """Count the approvals in a seal, and list the new symbols that have a quorum.
 
-        ``membership`` is that after the seal, which has ``replaced`` some keys. Returns whether
-        ``revise`` is due.
+        ``membership`` is the one after the seal, and ``replaced`` are the seal's key replacements.
+        Returns whether ``revise`` is due.
         """
         witnesses, is_upgrade = membership.witnesses, isinstance(seal, UpgradeSeal)
         self.is_active |= is_upgrade
@@ -143,7 +145,7 @@ class MarketTable:
         ]
         self.approvals = [approval for approval in self.approvals if approval.witness in witnesses]
         if not (signed or is_upgrade):
-            return self._passes_funds_on
+            return self._transfers_funds
         for witness, listing in signed:
             self._count(witness, listing)
         self._list_new_symbols(membership.quorum)
@@ -151,15 +153,17 @@ class MarketTable:
             for approval in self.approvals_of(witness)[:-MAX_PENDING]:
                 self.approvals.remove(approval)
         is_ready = any(self._is_ready(market, membership.quorum) for market in self._candidates())
-        return is_ready or self._passes_funds_on
+        return is_ready or self._transfers_funds
 
     @property
-    def _passes_funds_on(self) -> bool:
+    def _transfers_funds(self) -> bool:
         return bool(self._replaced) and any(market.funds for market in self.genesis.markets)
 
     def revise(self, quorum: int, carried: Callable[[int], bytes]) -> bool:
-        """Make the approved revisions that orders and holdings fit. Returns whether a checkpoint
-        must follow. ``carried(index)`` is a market as the latest seal left it."""
+        """Apply the approved revisions that are compatible with the resting orders and holdings,
+        and return whether a checkpoint must follow. ``carried(index)`` encodes a market as of the
+        latest seal.
+        """
         before = self.genesis
         for market in self._candidates():
             if not self._is_ready(market, quorum):
@@ -171,15 +175,16 @@ class MarketTable:
                 ):
                     continue
             self._append(market)
-        return self.genesis is not before or self._passes_funds_on
+        return self.genesis is not before or self._transfers_funds
 
     def changes(self, market: Market) -> bool:
         """Return whether the checkpoint after the latest seal must ``carry_over`` this market."""
         return market != self.genesis.market(market.symbol) or bool(market.funds and self._replaced)
 
     def carry_over(self, carried: bytes, market: Market) -> bytes:
-        """Return the state of a market that had these terms, for the checkpoint after the latest
-        seal."""
+        """Convert a market's encoded state from the terms ``market`` to the latest terms, for the
+        checkpoint after the latest seal.
+        """
         latest = self.genesis.market(market.symbol)
         return revised(carried, market, latest, sealed_ms=self._sealed_ms, replaced=self._replaced)
 
@@ -215,8 +220,9 @@ class MarketTable:
     # ---------------------------------------------------------------- pending approvals
 
     def has_taken_effect(self, listing: SignedListing) -> bool:
-        """Return whether the market was listed like this since the approval's base. A late approval
-        must not undo the changes after that."""
+        """Return whether these terms have been listed since the approval's base revision. A late
+        approval must not revert later changes.
+        """
         if listing.market in self.genesis.markets:
             return True
         first = 0 if listing.base is None else listing.base + 1
@@ -227,7 +233,7 @@ class MarketTable:
         return [approval for approval in self.approvals if approval.witness == witness]
 
     def pending(self, quorum: int) -> list[Listing]:
-        """Return the markets with pending approvals, in the order of their oldest."""
+        """Return the markets with pending approvals, ordered by their oldest approval."""
         listings = []
         for market in self._candidates():
             approvals = self._approvals_for(market)
@@ -236,7 +242,7 @@ class MarketTable:
         return listings
 
     def obstacle(self, market: Market, base: Market | None = None) -> str | None:
-        """Return why an approval of this market cannot count, whatever the book holds."""
+        """Return why an approval of this market is invalid regardless of the book, or None."""
         genesis, symbol = self.genesis, market.symbol
         if len(genesis.revisions) >= MAX_REVISIONS:
             return f"cannot list {symbol}: a network has at most {MAX_REVISIONS:,} market revisions"
@@ -255,13 +261,13 @@ class MarketTable:
             return str(error)
         if base is not None and base.self_trade == market.self_trade != present.self_trade:
             return (
-                f"{symbol} has had self_trade={present.self_trade!r} since this was approved; "
-                "approve it again, with the policy that it shall have"
+                f"{symbol} has changed to self_trade={present.self_trade!r} since this listing was "
+                "approved; approve it again, with the intended policy"
             )
-        if base is not None and (term := _overtaken_term(base, market, present)):
+        if base is not None and (term := _stale_term(base, market, present)):
             return (
-                f"{symbol} has had other {term} since this was approved, and the approval would "
-                "undo that; approve it again"
+                f"the {term} of {symbol} have changed since this listing was approved, and it "
+                "would revert them; approve it again"
             )
         return None
 
@@ -270,7 +276,11 @@ class MarketTable:
 
     def _approvals_for(self, market: Market) -> list[Approval]:
         symbol = market.symbol  # far cheaper to compare
-        return [of for of in self.approvals if of.market.symbol == symbol and of.market == market]
+        return [
+            approval
+            for approval in self.approvals
+            if approval.market.symbol == symbol and approval.market == market
+        ]
 
     def _valid(self, approvals: Sequence[Approval]) -> int:
         return sum(self.obstacle(market, base) is None for _, market, base in approvals)
@@ -280,8 +290,8 @@ class MarketTable:
         return self.is_active and len(approvals) >= quorum and self._valid(approvals) >= quorum
 
 
-def _overtaken_term(base: Market, approved: Market, present: Market) -> str | None:
-    """Return a term that an approval has merely kept from its base, and that has changed since."""
+def _stale_term(base: Market, approved: Market, present: Market) -> str | None:
+    """Return a term that an approval copied unchanged from its base, and that has changed since."""
     if (
         base.opens == approved.opens != present.opens
         or base.closes == approved.closes != present.closes

@@ -1,9 +1,9 @@
-"""Members, who may write, witnesses, who decide what is final, and how both change.
+"""Membership: the members, who may write, the witnesses, who finalize seals, and changes to both.
 
-The genesis names the first members and witnesses. A witness approves a change in an entry of its
-own log. Once so many witnesses as decide on a seal have approved the same change, and their
-approvals are sealed, it holds from the next seal on. So everybody makes it at the same place. The
-log of a key that is removed ends there, and its orders are cancelled.
+The genesis lists the initial members and witnesses. A witness approves a change with an entry in
+its own log. Once a quorum of approvals for the same change is sealed, the change applies from the
+next seal on, so all peers apply it at the same point. A removed key's log is closed there, and its
+orders are cancelled.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -20,13 +20,16 @@ from gossipbook.log.seal import quorum_of
 
 MAX_CHANGE_BYTES = 128
 MAX_APPROVALS = 64
-"""Changes that one witness may approve and that are not made yet; the oldest of more is dropped."""
+"""The maximum number of pending approvals per witness. Beyond it, the oldest is dropped."""
 
 
 @dataclass(frozen=True, slots=True)
 class Admit:
-    """Let this key write, if members are listed. ``witness``: whether it decides what is final,
-    too; if it is None, it does if the genesis has all members do so, or lists none."""
+    """Admit a key as a member, and optionally as a witness.
+
+    If ``witness`` is None, the key becomes a witness if the genesis lists no members, or makes
+    every member a witness.
+    """
 
     key: PeerId
     witness: bool | None = None
@@ -37,7 +40,7 @@ class Admit:
 
 @dataclass(frozen=True, slots=True)
 class Remove:
-    """End this key for good: it writes no more, is no witness, and its orders are cancelled."""
+    """Remove a key permanently: it stops being a member and witness; its orders are cancelled."""
 
     key: PeerId
 
@@ -47,10 +50,10 @@ class Remove:
 
 @dataclass(frozen=True, slots=True)
 class Replace:
-    """Put the key ``new`` in the place of ``old``, which ends: the way back after a lost store.
+    """Replace the key ``old`` with ``new``, and remove ``old``. This recovers from a lost store.
 
-    The new key inherits the old one's funds, also if that has forked its log. A witness that has
-    forked is none any more: ``Admit`` its new key as a witness afterwards.
+    The new key inherits the old key's funds, even if the old key has forked its log. A witness that
+    has forked is no longer a witness: ``Admit`` its new key as a witness afterwards.
     """
 
     old: PeerId
@@ -64,7 +67,7 @@ MemberChange: TypeAlias = Admit | Remove | Replace
 
 
 def encode_change(change: MemberChange, genesis: Genesis) -> bytes:
-    """The change as it stands in an entry. Raises UsageError for keys that are none."""
+    """Encode a change as the payload of an approval. Raises UsageError for an invalid key."""
     match change:
         case Admit(key, witness):
             all_decide = genesis.members is None or genesis.witnesses == genesis.members
@@ -72,21 +75,22 @@ def encode_change(change: MemberChange, genesis: Genesis) -> bytes:
         case Remove(key):
             fields = [1, key]
         case Replace(old, new) if old == new:
-            raise UsageError("a key cannot take its own place; give another key than the old one")
+            raise UsageError("a key cannot replace itself; give a different new key")
         case Replace(old, new):
             fields = [2, old, new]
         case _:
             raise UsageError(
-                f"{change!r:.200} is no change; approve an Admit, a Remove or a Replace"
+                f"{change!r:.200} is not a membership change; "
+                "approve an Admit, a Remove or a Replace"
             )
     for field in fields[1:]:
         if type(field) is not int and not is_valid_peer_id(cast(bytes, field)):
-            raise UsageError(f"{field!r:.80} is no public key; give the peer_id of a peer")
+            raise UsageError(f"{field!r:.80} is not a public key; give the peer_id of a peer")
     return encode(fields)
 
 
 def decode_change(data: bytes) -> MemberChange:
-    """The change that was encoded. Raises EncodingError."""
+    """Decode the payload of an approval. Raises EncodingError."""
     match decode(data, max_size=MAX_CHANGE_BYTES):
         case [0, bytes(key), 0 | 1 as witness] if is_valid_peer_id(key):
             return Admit(PeerId(key), bool(witness))
@@ -96,11 +100,13 @@ def decode_change(data: bytes) -> MemberChange:
             old != new and is_valid_peer_id(old) and is_valid_peer_id(new)
         ):
             return Replace(PeerId(old), PeerId(new))
-    raise EncodingError("a change is [0, key, witness], [1, key] or [2, old key, new key]")
+    raise EncodingError(
+        "invalid membership change: expected [0, key, witness], [1, key] or [2, old key, new key]"
+    )
 
 
 def new_key(change: MemberChange) -> PeerId | None:
-    """The key that a change brings in."""
+    """Return the key that a change admits, or None."""
     match change:
         case Admit(key) | Replace(_, key):
             return key
@@ -110,8 +116,7 @@ def new_key(change: MemberChange) -> PeerId | None:
 def approvals_in(
     entries: Iterable[Entry], read: Callable[[bytes], object] = decode_change
 ) -> Iterator[tuple[PeerId, bytes]]:
-    """The changes that entries approve, encoded, with their authors. What cannot be ``read``
-    approves none."""
+    """Yield (author, payload) for each approval among the entries that ``read`` can decode."""
     for entry in entries:
         if entry.kind == KIND_APPROVAL:
             with suppress(EncodingError):
@@ -120,7 +125,7 @@ def approvals_in(
 
 
 class Proposal(NamedTuple):
-    """A change that some witnesses have approved, and ``missing`` more have to."""
+    """A pending membership change: the witnesses that approved it, and how many are ``missing``."""
 
     change: MemberChange
     approved_by: tuple[PeerId, ...]
@@ -128,11 +133,11 @@ class Proposal(NamedTuple):
 
 
 class Transition(NamedTuple):
-    """The effect of one seal on the members."""
+    """The effect of one seal on the membership."""
 
     membership: "Membership"
     removed: list[PeerId]
-    """The authors whose logs it closes, unless a fork has closed them."""
+    """The authors whose logs the seal closes, unless a fork has already closed them."""
     replaced: list[Replace]
 
 
@@ -142,10 +147,10 @@ def _nobody(_: PeerId) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """The members and witnesses after some seal. ``members`` is None if every peer may write.
+    """The members and witnesses after a seal. ``members`` is None if any peer may write.
 
-    ``approvals`` are those of changes that have not been made yet: (witness, encoded change), in
-    the order in which they were sealed.
+    ``approvals`` are those of pending changes, as (witness, encoded change), in the order in which
+    they were sealed.
     """
 
     witnesses: tuple[PeerId, ...]
@@ -155,17 +160,17 @@ class Membership:
 
     @staticmethod
     def of(genesis: Genesis) -> "Membership":
-        """As a network begins."""
+        """Return a network's initial membership."""
         return Membership(genesis.witnesses, genesis.members, genesis.quorum == "majority")
 
     @property
     def quorum(self) -> int:
-        """The number of witnesses that decide."""
+        """The number of witnesses that form a quorum."""
         return quorum_of(len(self.witnesses), majority=self.is_majority)
 
     @property
     def proposals(self) -> list[Proposal]:
-        """The changes that wait for approvals, in the order in which they were first approved."""
+        """The pending changes, in the order of their first approvals."""
         approved_by: dict[bytes, tuple[PeerId, ...]] = {}
         for witness, data in self.approvals:
             approved_by[data] = (*approved_by.get(data, ()), witness)
@@ -181,8 +186,9 @@ class Membership:
         is_closed: Callable[[PeerId], bool],
         has_estate: Callable[[PeerId], bool] = _nobody,
     ) -> Transition:
-        """The effect of a seal that covers these approvals, and has closed the logs of those who
-        forked."""
+        """Return the effect of a seal that covers these approvals. ``is_closed`` must include the
+        forked logs that the seal closes.
+        """
         kept = dict.fromkeys(self.approvals)
         for witness, data in approvals:
             change = decode_change(data)
@@ -206,16 +212,16 @@ class Membership:
         def is_ended(key: PeerId) -> bool:
             return key in removed or is_closed(key)
 
-        def keeps_estate(key: PeerId) -> bool:
+        def keeps_funds(key: PeerId) -> bool:
             return all(key != change.old for change in replaced) and has_estate(key)
 
-        standing = [
+        pending = [
             (witness, data)
             for witness, data in kept
             if witness in after.witnesses
-            and not after.is_made(decode_change(data), is_ended, keeps_estate)
+            and not after.is_made(decode_change(data), is_ended, keeps_funds)
         ]
-        return Transition(replace(after, approvals=tuple(standing)), removed, replaced)
+        return Transition(replace(after, approvals=tuple(pending)), removed, replaced)
 
     def is_made(
         self,
@@ -223,8 +229,9 @@ class Membership:
         is_closed: Callable[[PeerId], bool],
         has_estate: Callable[[PeerId], bool] = _nobody,
     ) -> bool:
-        """Whether a change would change nothing: an approval of it came late, or aims at nobody.
-        A key that has ended can still be replaced while it ``has_estate``: funds to pass on."""
+        """Return whether a change would have no effect: it is already applied, or its target is not
+        a member. A removed key can still be replaced while ``has_estate`` reports funds to pass on.
+        """
         if isinstance(change, Replace) and has_estate(change.old):
             return False
         return self.changed(change) == self and all(
@@ -233,14 +240,15 @@ class Membership:
         )
 
     def _needed(self, change: MemberChange) -> int:
-        """The number of witnesses that have to approve. One that is replaced may have lost its log:
-        if all others want to, that is enough."""
+        """Return the number of approvals that a change needs. A witness that is being replaced may
+        have lost its log, so the approvals of all other witnesses suffice.
+        """
         if isinstance(change, Replace) and change.old in self.witnesses:
             return max(1, min(self.quorum, len(self.witnesses) - 1))
         return self.quorum
 
     def changed(self, change: MemberChange) -> "Membership":
-        """As it is with this change."""
+        """Return the membership with this change applied."""
         members, witnesses = self.members, self.witnesses
         match change:
             case Admit(key, witness):
@@ -259,8 +267,9 @@ class Membership:
         return replace(self, members=members, witnesses=witnesses)
 
     def _ended_by(self, change: MemberChange) -> tuple[PeerId, ...]:
-        """Whose log a change ends. The only witness can be replaced, but not removed: nobody would
-        be left to decide anything."""
+        """Return the keys whose logs a change closes. A sole witness can be replaced but not
+        removed, since no seal could be finalized afterwards.
+        """
         match change:
             case Remove(key) if self.witnesses != (key,):
                 return (key,)
@@ -269,7 +278,7 @@ class Membership:
         return ()
 
     def _without(self, ended: Iterable[PeerId]) -> "Membership":
-        """Without these witnesses; but if none were left, all of them stay."""
+        """Return the membership without these witnesses, or unchanged if none would remain."""
         gone = set(ended)
         left = tuple(witness for witness in self.witnesses if witness not in gone)
         return replace(self, witnesses=left or self.witnesses)

@@ -1,12 +1,12 @@
-"""The outcome of own orders that closed in history which state sync has skipped.
+"""Infers the outcome of own orders that closed in history that state sync has skipped (a gap).
 
-The peer knows its orders as they rested, the commands that it had signed since, and that the
-orders are gone at the checkpoint. The ledger adds their trades. So the traded quantity is exact,
-and the rest follows by elimination: an order that is gone without being filled was cancelled, for
-one of the reasons that are possible for it. If several are, the reason stays None.
+The inputs are the orders that rested before the gap, the commands signed since, and the absence of
+the orders at the checkpoint. The ledger supplies their trades, so the filled quantity is exact. The
+rest follows by elimination: an order that is gone without being filled was cancelled, for one of
+the reasons that are possible for it. If several are possible, the reason is None.
 
-The ledger does not show whether funds or hours made the market reject a replacement. If that leaves
-open whether an order was filled, the order gets no status.
+The ledger does not show whether a replacement was rejected because of funds or trading hours. If
+that makes it uncertain whether an order was filled, the order gets no status.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -38,21 +38,21 @@ _LAST: Position = MAX_INTEGER, 0
 
 
 class Gap(NamedTuple):
-    """The history of one market that the peer has skipped."""
+    """The part of one market's history that state sync has skipped."""
 
     first: int
     end: int
-    """The numbers of its trades."""
+    """The range of ledger trade numbers in the gap."""
     own_lots: int
-    """The lots that the owner bought and sold in it; -1 if that is unknown."""
+    """The lots that the owner bought and sold in the gap; -1 if unknown."""
     until_ms: int
-    """No order that expires later has expired in it."""
+    """An upper bound on the expiry times of orders that expired in the gap."""
     has_unknown_cancels: int
-    """1 if the owner's log was closed in it."""
+    """1 if the owner's log was closed during the gap."""
     has_funds: int = 0
-    """1 if the market had funds in it."""
+    """1 if the market had funds during the gap."""
     has_hours: int = 0
-    """1 if the market may have been closed at some time in it."""
+    """1 if the market may have been outside its trading hours during the gap."""
 
 
 class _Order(NamedTuple):
@@ -112,8 +112,9 @@ class MissedOrders:
         entries: Iterable[Entry],
         gap: Gap,
     ) -> "MissedOrders":
-        """Compare a settled market before state sync with the one that begins at the checkpoint.
-        ``entries`` are the owner's that were sealed in between."""
+        """Compare a market before state sync, without pending entries, with the market at the
+        checkpoint. ``entries`` are the owner's entries that were sealed in between.
+        """
         market = after.revision.market
         units = Units.between(before.revision.market, market)
         orders, changes = list(_resting(before, owner, units)), []
@@ -129,7 +130,7 @@ class MissedOrders:
         return MissedOrders(owner, market, gap, closed, changes)
 
     def includes(self, order_id: CommandId) -> bool:
-        """Return whether this is one of the orders."""
+        """Return whether an order closed in this gap."""
         is_ours = (order_id.market, order_id.author) == (self.market.symbol, self.owner)
         return is_ours and any(order[:2] == order_id[2:] for order in self.orders)
 
@@ -205,7 +206,9 @@ class MissedOrders:
             possible.clear()  # it never rested, so no later command has reached it
         possible.update(self._other_outcomes(order, may_self_trade=may_self_trade))
         if order.order_type not in (IOC, FOK) and any(map(self._may_be_rejected, changes)):
-            possible.update(_ends_by_any(original, changes, until_ms=self.gap.until_ms))
+            possible.update(
+                _outcomes_of_partial_changes(original, changes, until_ms=self.gap.until_ms)
+            )
             if possible and _least_quantity(original, changes) <= order.filled < greatest:
                 return None
         state, reason = next(iter(possible)) if len(possible) == 1 else _UNEXPLAINED
@@ -227,12 +230,12 @@ class MissedOrders:
         )
 
     def _may_be_rejected(self, change: _Change) -> bool:
-        """Return whether the market's terms may have kept a change from taking effect."""
+        """Return whether the market's funds or hours may have caused a change to be rejected."""
         may_need_funds = self.gap.has_funds and (change.price or change.quantity)
         return bool(may_need_funds or (self.gap.has_hours and any(change[5:])))
 
     def _other_outcomes(self, order: _Order, *, may_self_trade: bool) -> Iterator[Outcome]:
-        """Yield the ways in which the order may have closed unfilled, besides by a known change."""
+        """Yield the possible outcomes of an unfilled order, other than through a known change."""
         may_be_rejected = order.is_placed_in_gap and not order.filled
         if may_be_rejected and 0 < order.expires_ms <= self.gap.until_ms:
             yield "rejected", "expired"
@@ -258,13 +261,13 @@ class MissedOrders:
             yield "rejected", "out-of-range"
 
     def encode(self) -> bytes:
-        """Encode it for the store, without the fills: the ledger is read again after a restart."""
+        """Encode the orders for the store. Fills are omitted, and re-read from the ledger later."""
         orders, changes = [*map(_digits, self.orders)], [*map(_digits, self.changes)]
         return encode([self.market.fields(), _digits(self.gap), [*orders], [*changes]])
 
     @staticmethod
     def decode(data: bytes, owner: PeerId) -> "MissedOrders":
-        """Raises EncodingError."""
+        """Decode stored missed orders. Raises EncodingError."""
         fields: Any = decode(data, max_size=len(data))
         try:
             market, gap, orders, changes = fields
@@ -276,15 +279,19 @@ class MissedOrders:
                 [_Change._make(map(int, change.split())) for change in changes],
             )
         except (TypeError, ValueError, AttributeError):
-            raise EncodingError("missed orders are [market, gap, orders, changes]") from None
+            raise EncodingError(
+                "invalid missed orders: expected [market, gap, orders, changes]"
+            ) from None
         if any(min(row) < 0 for row in (*missed.orders, *missed.changes)) or any(
             order.side >= len(SIDES) or order.time_ms > MAX_START_MS for order in missed.orders
         ):
-            raise EncodingError("a missed order has a side, a time or an amount out of range")
+            raise EncodingError("invalid missed order: side, time or amount out of range")
         return missed
 
 
-def _ends_by_any(order: _Order, changes: Sequence[_Change], *, until_ms: int) -> Iterator[Outcome]:
+def _outcomes_of_partial_changes(
+    order: _Order, changes: Sequence[_Change], *, until_ms: int
+) -> Iterator[Outcome]:
     """Yield the ways in which an order may have closed if only some replacements took effect."""
     if any(change.reduce_by for change in changes):
         yield "cancelled", "reduced-to-zero"

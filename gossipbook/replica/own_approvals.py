@@ -1,8 +1,8 @@
-"""A witness's own approvals, until the upgrade from 0.3 makes them durable.
+"""Tracks a witness's own approvals until the upgrade from release 0.3 makes them durable.
 
 Checkpoints before the upgrade seal drop pending approvals, and approvals signed by 0.3 do not count
-after it. So a witness signs them again. It remembers them apart from its log, because that may be
-pruned first: by state sync, if the witness was offline.
+after it, so the witness signs them again. They are tracked separately from its log, which state
+sync may prune first if the witness was offline.
 """
 
 from gossipbook.identity import PeerId
@@ -33,17 +33,17 @@ class OwnApprovals:
         return self._request_seq is not None
 
     def read_log(self) -> None:
-        """Note the approvals among the witness's new entries."""
+        """Record the approvals among the witness's new entries."""
         log = self._replica.logs.get(self._witness)
         if log is None or log.length == self._read_length:
             return
         for entry in log.between(self._read_length, log.length):
             if entry.kind == KIND_APPROVAL:
-                self._note(entry)
+                self._record(entry)
         self._read_length = log.length
 
     def dropped(self) -> list[bytes]:
-        """Return the approvals to sign again, and forget those that are durable."""
+        """Return the approvals to sign again, and stop tracking those that are durable."""
         replica, table = self._replica, self._replica.table
         dropped_length = self._length_at(replica.checkpoints[-1])
         counted = {approval.market for approval in table.approvals_of(self._witness)}
@@ -62,7 +62,7 @@ class OwnApprovals:
             payloads.append(UPGRADE_APPROVAL)
         return payloads
 
-    def _note(self, entry: Entry) -> None:
+    def _record(self, entry: Entry) -> None:
         replica = self._replica
         if entry.payload == UPGRADE_APPROVAL:
             self._request_seq = entry.seq

@@ -1,4 +1,4 @@
-"""The orders of one author that may rest in the end, whatever happens to tentative history."""
+"""Finds the orders of an author that may still be resting after any rollback."""
 
 from gossipbook.book.commands import CommandId, OrderId
 from gossipbook.book.order_types import RESTING_TYPES
@@ -8,10 +8,10 @@ from gossipbook.replica.replica import Replica
 
 
 def orders_that_may_rest(replica: Replica, author: PeerId, symbol: str) -> list[OrderId]:
-    """Return the author's orders in a market that are neither closed finally nor targeted by a
+    """Return the author's orders in a market that are neither closed by a seal nor targeted by a
     cancel. A tentative fill can be rolled back, so the book alone does not show them all.
 
-    The replica has witnesses, and is settled.
+    The replica must have witnesses, and no pending entries.
     """
     market = replica.market(symbol)
     keys = dict.fromkeys(market.as_sealed(lambda engine: engine.resting(author)))

@@ -1,8 +1,9 @@
-"""The memory of forgotten history: the sums that each author traded, and how own orders ended.
+"""The summary of pruned history: each author's trade totals, and the outcomes of own orders.
 
-Both are kept for each of its checkpoints, and stored with it (``Checkpoint.beside``). From one
-checkpoint to the next they follow from what happened in between. After state sync to a checkpoint
-of 0.3, which lacks the sums, they are unknown until they are adopted (``sync/trade_totals.py``).
+Both are kept for each retained checkpoint, and stored as its local metadata
+(``Checkpoint.beside``). Each summary is derived from the previous one and the commands in between.
+Checkpoints of release 0.3 lack the totals, so after state sync to one, they are unknown until
+certified totals are adopted (``sync/trade_totals.py``).
 """
 
 from collections.abc import Iterable, Sequence
@@ -28,32 +29,33 @@ from gossipbook.replica.missed_orders import MissedOrders
 from gossipbook.replica.trade_sums import NOTHING, SumsByAuthor, TradeSums, digest_of
 
 MAX_CLOSED: Final = 1_000
-"""Own orders that are remembered after they ended: about 100 kB in the store."""
+"""The number of own closed orders that survive pruning: about 100 kB in the store."""
 
 MAX_RECOVERED: Final = 10_000
-"""Older own orders that are remembered besides, because they closed during an absence."""
+"""The number of older own orders that are also kept, because they closed in a state sync gap."""
 
 MAX_GAPS: Final = 4_096
-"""Gaps, one for each market and state sync, whose closed orders may wait for the ledger."""
+"""The maximum number of gaps, one per market and state sync, that may wait for ledger blocks."""
 
 MAX_ANCHORS: Final = 256
-"""Of one market. A state sync adds one for each binary digit of its number of blocks."""
+"""The maximum number of anchors per market. A state sync adds one per root of the ledger."""
 
 _STATES: Final[tuple[OrderState, ...]] = get_args(OrderState)
 
 
-class _Remembered(NamedTuple):
-    """The past as it is known at a checkpoint."""
+class _Summary(NamedTuple):
+    """The summary of history up to one checkpoint."""
 
     sums: TradeSums
     closed: tuple[OrderStatus, ...]
     markets: Sequence[Market]
-    """The markets at the checkpoint, in whose units the sums are."""
+    """The markets at the checkpoint, which define the units of ``sums``."""
 
 
 class Late(NamedTuple):
-    """An own entry that the network before this one did not seal: it is signed again here, in the
-    same place, so that its orders keep their ids."""
+    """An own entry that the previous network did not seal. It is signed again in the continuation
+    with the same seq, so that its orders keep their ids.
+    """
 
     seq: int
     kind: int
@@ -61,28 +63,30 @@ class Late(NamedTuple):
 
 
 class Past:
-    """The sums of all authors and the newest closed orders of ``owner``, by checkpoint."""
+    """All authors' trade totals and the newest closed orders of ``owner``, by checkpoint."""
 
     def __init__(self, genesis: Genesis, owner: PeerId | None) -> None:
         self._genesis = genesis
         self.owner = owner
-        self._at: dict[int, _Remembered] = {}
+        self._at: dict[int, _Summary] = {}
         self.is_agreed = True
-        """Whether the sums are those that all peers have. If not, only their growth is right."""
+        """Whether the totals match those of other peers. If not, only their differences are valid.
+        """
         self.late: Sequence[Late] = ()
-        """In the order of our log."""
+        """The own entries to sign again after a continuation, in log order."""
         self.missed: list[MissedOrders] = []
-        """Own orders that closed during an absence, until the ledger has shown how."""
+        """Own orders that closed in a state sync gap, until the ledger reveals their outcome."""
         self.anchors: dict[str, list[Reference]] = {}
         """By symbol: the roots of the ledger before state syncs, until backfill is complete."""
         self._digest: tuple[TradeSums, bytes] | None = None
         self._first: TradeSums | None = None
-        """Counting begins with a checkpoint that is still to be made again."""
-        self._untold: Sequence[SumsByAuthor] | None = None
+        """The totals at a later checkpoint from which counting starts, until replay reaches it."""
+        self._correction: Sequence[SumsByAuthor] | None = None
 
     def begin(self, checkpoint: Checkpoint, time_ms: int) -> None:
-        """History begins with this checkpoint, made at ``time_ms``. What it says beside its state
-        counts; after a jump, the orders that had ended before are still known."""
+        """Restart from a checkpoint created at ``time_ms``, using its local metadata if it has any.
+        Otherwise, own orders that closed before a state sync are carried over.
+        """
         self._first = None
         self._genesis = genesis = checkpoint.network(self._genesis)
         number, known, before = checkpoint.number, self._read(checkpoint), self._at
@@ -93,25 +97,24 @@ class Past:
         if known is None and checkpoint.extension is not None:
             closed = before.get(number, before[max(before)]).closed if before else ()
             sums, self.is_agreed = TradeSums.decode(checkpoint.extension.sums, genesis), True
-            known = _Remembered(sums, self._that_stay_closed(closed, checkpoint), genesis.markets)
+            known = _Summary(sums, self._still_closed(closed, checkpoint), genesis.markets)
         if known is None:
             sums = TradeSums.beginning(genesis, number, time_ms)
             closed = before[max(before)].closed if before else ()
-            known = _Remembered(sums, self._that_stay_closed(closed, checkpoint), genesis.markets)
-            counted = before.get(number)  # which may still be right
+            known = _Summary(sums, self._still_closed(closed, checkpoint), genesis.markets)
+            counted = before.get(number)  # earlier totals, which may still be valid
             self.is_agreed &= counted is not None and counted.sums.adds_up_to(checkpoint.traded)
             if counted is not None and self.is_agreed:
                 known = counted
             self.is_agreed |= number == 0 and genesis.continues is None
         self._at = {number: known}
         if number in before:
-            self._untold = known.sums.growth_since(before[number].sums)
+            self._correction = known.sums.growth_since(before[number].sums)
 
-    def _that_stay_closed(
+    def _still_closed(
         self, closed: tuple[OrderStatus, ...], checkpoint: Checkpoint
     ) -> tuple[OrderStatus, ...]:
-        """Without those that only seemed to have ended: they rest at this checkpoint, or come after
-        it."""
+        """Drop the tentatively closed orders that rest at this checkpoint, or were placed later."""
         if all(order.final for order in closed) or self.owner is None:
             return closed
         length = checkpoint.begins.get(self.owner, LogBegin()).length
@@ -136,16 +139,19 @@ class Past:
         *,
         keeps_tentative: bool = False,
     ) -> TradeSums:
-        """Prepare for state sync to this checkpoint, which has these markets. Of what came before
-        it, only what is final in these engines stays known; with ``keeps_tentative`` also which
-        orders seemed to have ended. Returns the sums of that."""
+        """Prepare for state sync to checkpoint ``number``, which has these markets.
+
+        Summarizes the final results of these engines, and with ``keeps_tentative`` also the
+        tentatively closed orders. Returns the trade totals.
+        """
         closed = [order for order in self._closed_in(engines) if order.final or keeps_tentative]
         self._at[number] = self._next(engines, closed, markets)
         return self._at[number].sums
 
-    def go_on(self, number: int, engines: Sequence[MatchingEngine], genesis: Genesis) -> None:
-        """The next checkpoint is made, with the markets of ``genesis``. These engines have matched
-        what came since the last."""
+    def advance(self, number: int, engines: Sequence[MatchingEngine], genesis: Genesis) -> None:
+        """Add the summary for the new checkpoint ``number``, which has the markets of ``genesis``.
+        ``engines`` have applied the commands since the previous checkpoint.
+        """
         self._genesis = genesis
         self._at[number] = self._next(engines, self._newest_closed(engines), genesis.markets)
         if self._first is not None and self._first.since == number:
@@ -156,11 +162,11 @@ class Past:
         engines: Sequence[MatchingEngine],
         closed: Iterable[OrderStatus],
         markets: Sequence[Market],
-    ) -> _Remembered:
+    ) -> _Summary:
         latest = self._at[max(self._at)]
         sums = latest.sums.plus([engine.final_sums() for engine in engines])
         sums = sums.revised([engine.market for engine in engines], markets)
-        return _Remembered(sums, _retained(latest.closed, closed), markets)
+        return _Summary(sums, _retained(latest.closed, closed), markets)
 
     def _closed_in(self, engines: Iterable[MatchingEngine]) -> Iterable[OrderStatus]:
         if self.owner is not None:
@@ -179,27 +185,27 @@ class Past:
         return [status for key, index in chosen if (status := engines[index].order(key))]
 
     def forget_before(self, number: int) -> None:
-        """History begins with this checkpoint now."""
+        """Drop the summaries before checkpoint ``number``."""
         self._at = {at: known for at, known in self._at.items() if at >= number}
 
-    # ---------------------------------------------------------------- what is known
+    # ---------------------------------------------------------------- totals and closed orders
 
     def sums_at(self, number: int) -> TradeSums | None:
-        """The sums at a checkpoint that is kept."""
+        """Return the trade totals at a checkpoint; None if it is not retained."""
         known = self._at.get(number)
         return None if known is None else known.sums
 
     def traded(self, market: int, author: PeerId) -> Sums:
-        """The sum of an author's trades up to the latest checkpoint."""
+        """Return an author's trade totals in a market, up to the latest checkpoint."""
         tables = self._at[max(self._at)].sums.markets
         return tables[market].get(author, NOTHING) if market < len(tables) else NOTHING
 
     def markets_at(self, number: int) -> Sequence[Market]:
-        """The markets at a checkpoint that is kept."""
+        """Return the markets at a retained checkpoint."""
         return self._at[number].markets
 
     def digest_at(self, number: int) -> tuple[int, bytes]:
-        """Return since when the sums at a kept checkpoint count, and their digest."""
+        """Return the starting checkpoint and the digest of the totals at a retained checkpoint."""
         sums = self._at[number].sums
         if self._digest is None or self._digest[0] is not sums:
             self._digest = sums, digest_of(self._genesis, number, sums.encode())
@@ -207,17 +213,17 @@ class Past:
 
     @property
     def since_ms(self) -> int:
-        """The time at which counting began, in milliseconds since 1970."""
+        """The time from which the trade totals are counted, in Unix milliseconds."""
         return self._at[max(self._at)].sums.since_ms
 
     def closed(self, before: int) -> tuple[OrderStatus, ...]:
-        """The owner's newest orders that had ended at a checkpoint, oldest first."""
+        """Return the owner's newest closed orders as of checkpoint ``before``, oldest first."""
         return self._at[before].closed
 
     def take_over(self, number: int, agreed: TradeSums) -> None:
-        """These are the sums at a checkpoint that is kept; the others follow."""
+        """Adopt the certified totals at a retained checkpoint, and adjust all others to match."""
         ours = self._at[number].sums
-        self._untold = agreed.growth_since(ours)
+        self._correction = agreed.growth_since(ours)
         self._at = {
             at: known._replace(sums=agreed.plus(known.sums.growth_since(ours)))
             for at, known in self._at.items()
@@ -225,26 +231,27 @@ class Past:
         self.is_agreed = True
         self._first = None
 
-    def take_untold(self) -> Sequence[SumsByAuthor] | None:
-        """By how much the sums at the checkpoints have changed since this was asked last, other
-        than by going on; None if they have not."""
-        untold, self._untold = self._untold, None
-        return untold
+    def take_correction(self) -> Sequence[SumsByAuthor] | None:
+        """Return and clear the change in totals caused by adopting totals or installing a
+        checkpoint; None if there was none.
+        """
+        correction, self._correction = self._correction, None
+        return correction
 
     # ---------------------------------------------------------------- orders closed in a gap
 
     def add_missed(self, missed: Iterable[MissedOrders]) -> None:
-        """Remember the own orders that closed in the history which state sync has skipped."""
+        """Record the own orders that closed in history that state sync has skipped."""
         self.missed = [*self.missed, *[gap for gap in missed if gap.orders]][-MAX_GAPS:]
         self._close_missed()
 
     def add_anchors(self, symbol: str, roots: Iterable[Reference]) -> None:
-        """Remember a market's roots before state sync replaces them."""
+        """Record a market's ledger roots before state sync replaces them."""
         if anchors := [*dict.fromkeys([*self.anchors.get(symbol, ()), *roots])]:
             self.anchors[symbol] = anchors[-MAX_ANCHORS:]
 
     def note_trades(self, rows: Rows) -> bool:
-        """Take a block of the ledger. Returns whether that completed the outcome of any order."""
+        """Scan a ledger block for own fills, and return whether that resolved any missed orders."""
         for missed in self.missed:
             missed.note(rows)
         return self._close_missed()
@@ -260,32 +267,33 @@ class Past:
             }
         return bool(complete)
 
-    # ---------------------------------------------------------------- in the next network
+    # ---------------------------------------------------------------- continuation
 
     def moved(self, genesis: Genesis, sums: TradeSums, *, at: int, is_agreed: bool) -> "Past":
-        """The memory at checkpoint ``at`` of a network that goes on from this one: these
-        sums, and the orders that ended here."""
+        """Return the summary at checkpoint ``at`` of the continuation ``genesis``: these totals,
+        and the own orders that closed in this network.
+        """
         past = Past(genesis, self.owner)
-        past._at[at] = _Remembered(sums, self._at[max(self._at)].closed, genesis.markets)
+        past._at[at] = _Summary(sums, self._at[max(self._at)].closed, genesis.markets)
         past.is_agreed = is_agreed
         past.late, past.missed, past.anchors = self.late, self.missed, self.anchors
         return past
 
     def next_late(self, own_length: int) -> "Late | None":
-        """The late orders that our next entry has to name again, if our log is so long."""
+        """Return the carried-over entry to sign next, given the length of the own log, or None."""
         if self.late:
             self.late = [late for late in self.late if late.seq >= own_length]
         return self.late[0] if self.late and self.late[0].seq == own_length else None
 
-    # ---------------------------------------------------------------- in the store
+    # ---------------------------------------------------------------- persistence
 
     def beside(self, number: int, *, has_sums: bool = False) -> bytes:
-        """The bytes to store with a checkpoint, without the sums if it ``has_sums`` itself."""
+        """Encode a checkpoint's local metadata. Omit the totals if the checkpoint ``has_sums``."""
         sums, closed, _ = self._at[number]
         is_agreed = self.is_agreed or self._first is not None
         if self._first is not None or sums.since > number:
             sums = (self._first or sums).not_begun()
-        late: list[Encodable] = [list(of) for of in self.late]
+        late: list[Encodable] = [list(entry) for entry in self.late]
         encoded = b"" if has_sums else sums.encode()
         return encode(
             [int(is_agreed), encoded, *map(self._packed, closed), *late, *self._packed_gaps()]
@@ -308,8 +316,8 @@ class Past:
         for symbol, packed in anchors:
             self.add_anchors(symbol.decode(), unpack_references(packed))
 
-    def _read(self, checkpoint: Checkpoint) -> _Remembered | None:
-        """The memory stored with it; None if nothing was, or nothing that can be read."""
+    def _read(self, checkpoint: Checkpoint) -> _Summary | None:
+        """Decode a checkpoint's local metadata; None if it is absent or invalid."""
         data = checkpoint.beside
         try:
             fields: Any = decode(data, max_size=len(data)) if data else None
@@ -325,7 +333,7 @@ class Past:
                     self.is_agreed = bool(is_agreed)
                     for gaps in items[len(own) :]:
                         self._read_gaps(gaps)
-                    return _Remembered(known, orders, self._genesis.markets)
+                    return _Summary(known, orders, self._genesis.markets)
         except (RemoteError, TypeError, ValueError, IndexError, ArithmeticError, AttributeError):
             pass
         return None
@@ -349,7 +357,7 @@ class Past:
         market, seq, index, state, side, *texts, time_ms = fields
         price, quantity, filled, reason = (text.decode() for text in texts)
         if self.owner is None:
-            raise EncodingError("closed orders have an owner")
+            raise EncodingError("cannot decode closed orders without an owner")
         return OrderStatus(
             order_id=CommandId(self._genesis.markets[market].symbol, self.owner, seq, index),
             state=_STATES[state % len(_STATES)],
@@ -367,8 +375,9 @@ class Past:
 def _retained(
     known: Sequence[OrderStatus], closed: Iterable[OrderStatus], *, is_recovered: bool = False
 ) -> tuple[OrderStatus, ...]:
-    """Return the newest closed orders, after the older ones that were recovered from a gap. Their
-    owner never saw those close, so newer orders must not evict them."""
+    """Return the newest closed orders, preceded by older ones recovered from a gap. The owner never
+    saw those close, so newer orders must not evict them.
+    """
     closed = list(closed)
     recovered, recent = known[:-MAX_CLOSED], newest([*known[-MAX_CLOSED:], *closed], MAX_CLOSED)
     if is_recovered:
@@ -377,6 +386,6 @@ def _retained(
 
 
 def newest(orders: Iterable[OrderStatus], last: int | None) -> tuple[OrderStatus, ...]:
-    """The newest of one author's orders, in the order in which they were placed; all if None."""
+    """Return the newest ``last`` of one author's orders (all if None), in order of placement."""
     placed = sorted(orders, key=lambda order: (order.order_id.seq, order.order_id.index))
     return tuple(placed[0 if last is None else max(0, len(placed) - last) :])

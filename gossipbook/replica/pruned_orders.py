@@ -1,9 +1,9 @@
-"""Idempotency after pruning: checks a repeated call against the orders that its first attempt left.
+"""Idempotency after pruning: checks a retried call against the orders that its first attempt left.
 
-Of a pruned call, a checkpoint keeps only the id and the position in the log. The remaining evidence
-is the author's orders at that checkpoint: those that rest, and the remembered closed ones. An order
-keeps its market, side and type. A replacement may have changed its price, quantity and expiry, so
-these count only if none can have come between the call and the checkpoint.
+A checkpoint keeps only the id and log position of a pruned call. The remaining evidence is the
+author's orders at that checkpoint: the resting ones and the retained closed ones. An order's
+market, side and type never change. A replacement may change its price, quantity and expiry, so
+these are compared only if no replacement can lie between the call and the checkpoint.
 """
 
 from collections.abc import Mapping, Sequence
@@ -44,7 +44,7 @@ class _Resting(NamedTuple):
 
 
 class PrunedOrders:
-    """One author's orders at the oldest checkpoint that a replica keeps."""
+    """One author's orders at a replica's oldest retained checkpoint."""
 
     def __init__(self, replica: Replica, author: PeerId) -> None:
         checkpoint = replica.checkpoints[0]
@@ -93,7 +93,7 @@ class PrunedOrders:
         return self._terms(order).market == cancellation.market
 
     def _terms(self, order: _Resting) -> Placement:
-        """Return the order in the present units of its market, which the commands have."""
+        """Return the order's terms in the market's current units, for comparison with commands."""
         return cast(Placement, self._replica.table.convert(order.terms))
 
     def _matches_resting(
@@ -110,7 +110,7 @@ class PrunedOrders:
         if (command.price, command.quantity) != (terms.price, terms.quantity):
             return False
         if terms.expires_ms and self._has_had_a_close(command):
-            return True  # which may have lowered any expiry
+            return True  # a market close may have shortened any expiry
         # An entry dated before its predecessor counts as one logical tick after it, so only a
         # timestamp without logical ticks is certain to be the time of the signature.
         continues = self._replica.genesis.continues is not None

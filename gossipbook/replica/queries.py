@@ -155,6 +155,6 @@ class Queries:
     def _require_sums(self) -> None:
         if not self._past.is_agreed:
             raise PositionUnknown(
-                "this peer has gone on from a checkpoint, and does not know yet who traded how "
-                "much before it; wait_until_caught_up() waits for the sums that witnesses signed"
+                "positions are unknown: this peer started from a checkpoint and lacks the earlier "
+                "trade totals; wait_until_caught_up() waits until it has the certified totals"
             )

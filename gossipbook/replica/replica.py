@@ -1,16 +1,16 @@
-"""Everything one peer believes: all logs, and the books that follow from them.
+"""A peer's replicated state: all logs, and the order books derived from them.
 
-Entries go in with their signatures checked, in any order; books, trades, digests and net changes
-come out. Two replicas that were given the same entries answer every question alike.
+The input is verified entries, in any order; the output is books, trades, digests and net changes.
+Two replicas that have received the same entries have the same state.
 
-The way of an entry::
+The path of an entry::
 
-    add ---> AuthorLog --connected--> held until its time --due--> each market that it concerns
-                 |                                                      |
-             Frontier, cuts                                 settle: undo some, apply more
+    add ---> AuthorLog --connected--> DeliveryQueue --due--> each market that it affects
+                 |                                                   |
+             Frontier, cuts                             settle: roll back, then replay
 
-A replica begins with a checkpoint: that of the genesis, or a later one, which stands for all that
-came before it.
+A replica starts from a checkpoint, which replaces all earlier history: that of the genesis, or a
+later one.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -72,27 +72,30 @@ from gossipbook.replica.unwritten_blocks import UnwrittenBlocks
 T = TypeVar("T")
 
 UNDO_DEPTHS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 10_000, 100_000, 1_000_000)
-"""Bounds of the histogram of undos, in commands."""
+"""The bucket bounds of the rollback depth histogram, in commands."""
 
-MAX_STRETCHES = 16
-"""History covers ``checkpoint_every`` commands before the latest checkpoint, so that a change of
-markets or witnesses does not shorten it, but no more checkpoint intervals than this."""
+MAX_HISTORY_INTERVALS = 16
+"""The maximum number of checkpoint intervals in retained history. Within this limit, history covers
+``checkpoint_every`` commands before the latest checkpoint, so that checkpoints forced by market or
+witness changes do not shorten it.
+"""
 
 ENCODED_AHEAD_PER_COMMAND = 8
-"""A quarter of the commands between two checkpoints then covers twice as many orders as there are
-such commands, which is the most that can rest."""
+"""Resting orders to encode for each command in the last quarter of a checkpoint interval. This
+covers twice as many orders as the interval has commands, which is the most that can rest.
+"""
 
 
 class Added(NamedTuple):
     """The result of adding entries or proofs."""
 
-    entries: list[Entry]  # connected now
-    proofs: list[ForkProof]  # new evidence
-    invalid: InvalidEntry | None = None  # why an entry can never belong to the set
+    entries: list[Entry]  # newly connected to their logs
+    proofs: list[ForkProof]  # new fork proofs
+    invalid: InvalidEntry | None = None  # why an entry was permanently rejected
 
 
 class Replica:
-    """Logs, merge order, engines and roots of one peer."""
+    """One peer's logs, merge order, matching engines and state roots."""
 
     def __init__(
         self,
@@ -101,8 +104,9 @@ class Replica:
         checkpoint: Checkpoint | None = None,
         owner: PeerId | None = None,
     ) -> None:
-        """``owner``: whose orders are remembered after they ended. The market revisions in
-        ``genesis`` decide nothing: see ``expected_genesis``."""
+        """Start from ``checkpoint``, or from the genesis. The closed orders of ``owner`` survive
+        pruning. Market revisions in ``genesis`` are only announcements: see ``expected_genesis``.
+        """
         self.genesis = genesis.origin
         """The network, with the markets after the latest seal."""
         self._announced = genesis
@@ -110,41 +114,41 @@ class Replica:
         self.has_witnesses = len(genesis.witnesses) > 0
         self.clock = LogicalClock()
         self.watched = False
-        """Whether settling reports net changes (and counts busted trades): a program reads them."""
+        """Whether there is a subscriber. Net changes and busted trades are computed only then."""
         self.undos = Histogram(UNDO_DEPTHS)
-        """How many commands each settling took back, of those that took back any."""
+        """The depth of each rollback, in commands."""
         self.latest_undo = 0
-        """How many commands the latest settling of a market took back."""
+        """The number of commands that the latest ``settle`` of a market rolled back."""
         self.delivery = DeliveryQueue(
             tolerance_ms=self.settings.tolerance_ms, is_causal=self.has_witnesses
         )
         self.rebuilt_count = 0
         self.change_count = 0
-        """Grows whenever entries or proofs come in, or the time of an entry has come."""
+        """A counter that increases whenever entries or proofs arrive, or a held entry is due."""
         self._faults: list[tuple[str, str]] = []
         self.unwritten = UnwrittenBlocks()
         self.past = Past(genesis.origin, owner)
-        self._begin(checkpoint or Checkpoint.of(genesis))
+        self._reset_to(checkpoint or Checkpoint.of(genesis))
 
-    def _begin(self, checkpoint: Checkpoint) -> None:
-        """Believe what a checkpoint says, and nothing else yet."""
+    def _reset_to(self, checkpoint: Checkpoint) -> None:
+        """Replace all state with that of a checkpoint."""
         state = checkpoint.state(self.genesis)
         self.checkpoints = [checkpoint]
-        """Those that are kept, oldest first: history begins here with the first of them."""
+        """The retained checkpoints, oldest first. Retained history starts at the first."""
         self.seals: list[FinalSeal] = []
-        """Every seal behind the first of them, with its certificate."""
+        """Every seal after the oldest retained checkpoint, with its certificate."""
         self.past.begin(checkpoint, state.time_ms)
         self.sealed = SealedHistory(self.genesis, checkpoint.number, state, checkpoint.extension)
         self.table: MarketTable = self.sealed.table
         self.genesis = self.table.genesis
-        self._stretch_lengths: dict[int, int] = {}  # by the checkpoint that ends each
+        self._interval_lengths: dict[int, int] = {}  # by the checkpoint that ends each
         self._calls = SealedCalls(state.calls)
         self.logs: dict[PeerId, AuthorLog] = {}
         self.delivery.reset(self.logs)
         self.frontier = Frontier()
         self.entry_count = 0
         self.wanted: dict[PeerId, int] = {}
-        """How much of forked logs a final seal covers that is not here yet."""
+        """The lengths of forked logs that a final seal covers and this replica still lacks."""
         self._markets = [
             MarketReplica(revision, index, self.settings, begin=begin)
             for index, (revision, begin) in enumerate(
@@ -166,25 +170,25 @@ class Replica:
             else SecondCuts(**common, _logs=self.logs, _frontier=self.frontier)
         )
         self.unsettled_commands = 0
-        """How many commands have come in since the last settling."""
-        self._dirty: dict[int, None] = {}  # market indices with something to settle
+        """The number of commands delivered since the last ``settle``."""
+        self._dirty: dict[int, None] = {}  # indices of markets with pending changes
         self._unsealed: dict[PeerId, None] = {}
-        self._forked: dict[PeerId, None] = {}  # and not closed
+        self._forked: dict[PeerId, None] = {}  # forked authors whose logs are not closed yet
         proofs = {proof.author: proof for proof in state.proofs}
         for author, begin, is_closed in state.logs:
             log = self.logs[author] = self._new_log(author, begin)
             self.delivery.set_applied_length(author, begin.length)
             if is_closed:
                 log.close(proofs.get(author))
-            self._note_head(author, begin.length)
-        self._begin_stretch()
+            self._update_head(author, begin.length)
+        self._begin_interval()
 
-    # ---------------------------------------------------------------- what goes in
+    # ---------------------------------------------------------------- input
 
     def add(self, entries: Iterable[Entry], *, local_ms: int) -> Added:
-        """Take verified entries of any authors, in any order. Nothing is matched yet.
+        """Add verified entries of any authors, in any order. Matching is deferred to ``settle``.
 
-        An entry that can never belong to the set is left out, and the result says why.
+        A permanently invalid entry is skipped, and the result gives the reason.
         """
         result = Added([], [])
         self.delivery.set_time(local_ms)
@@ -200,20 +204,20 @@ class Replica:
         return result if invalid is None else result._replace(invalid=invalid)
 
     def add_proof(self, proof: ForkProof, *, local_ms: int) -> Added:
-        """Take a checked fork proof. Raises InvalidEntry if its author may not write."""
+        """Add a verified fork proof. Raises InvalidEntry if its author is not a member."""
         result = Added([], [])
         self.delivery.set_time(local_ms)
         self._take(proof.author, self._log(proof.author).convict(proof), result)
         return result
 
     def may_write(self, author: PeerId) -> bool:
-        """Whether a key is a member after the latest seal."""
+        """Return whether a key is a member after the latest seal."""
         members = self.sealed.members
         return members is None or author in members
 
     @property
     def has_begun(self) -> bool:
-        """Whether the state is here with which the network begins."""
+        """Whether the replica has the network's initial state, which a continuation must fetch."""
         return self.sealed.number >= self.genesis.first_seal
 
     @property
@@ -223,33 +227,32 @@ class Replica:
 
     @property
     def expected_genesis(self) -> Genesis:
-        """See ``Queries.expected_genesis``."""
+        """The current network, including market revisions that are announced but not yet sealed."""
         return self.queries.expected_genesis
 
     @property
     def members_may_change(self) -> bool:
-        """Whether others may know members that we do not know yet."""
+        """Whether seals that this replica lacks may have admitted further members."""
         return self.has_witnesses and self.genesis.members is not None
 
     def release(self, local_ms: int) -> None:
-        """Hand the entries whose time has come to the merge."""
+        """Deliver the future-dated entries that are due at ``local_ms``."""
         self.delivery.set_time(local_ms)
         for author in self.delivery.take_due_authors():
             self._advance(author)
 
-    # ---------------------------------------------------------------- settling
+    # ---------------------------------------------------------------- applying pending entries
 
     @property
     def needs_settling(self) -> bool:
         return bool(self._dirty) or self.sealed.checkpoint_is_due
 
     def settle(self, *, now_us: int, local_ms: int, at_once: bool = False) -> list[Update]:
-        """Undo to the mark and replay, once per market that changed; make the checkpoint that is
-        due.
+        """Apply the pending entries, with one rollback and replay for each changed market. Then
+        create a checkpoint if one is due.
 
-        ``now_us`` is monotonic. A market whose replay would be expensive waits, with what else
-        comes in for it, until its pause is over; ``next_settle_us`` tells when. With ``at_once`` it
-        does not wait.
+        ``now_us`` is monotonic. Expensive replays are rate-limited: such a market defers all its
+        pending entries until ``next_settle_us``, unless ``at_once`` is set.
         """
         updates: list[Update] = []
         self.unsettled_commands = 0
@@ -258,23 +261,23 @@ class Replica:
             if now_us < market.earliest_settle_us() and not at_once:
                 continue
             del self._dirty[index]
-            updates += self._settle(market, now_us, local_ms)
+            updates += self._apply_pending(market, now_us, local_ms)
         is_due = self.sealed.checkpoint_is_due and not self._dirty
         if is_due and self.sealed.decide_on_checkpoint(self.carried):
             updates += self._make_checkpoint()
             if self._dirty:  # a revision has made more entries readable
                 updates += self.settle(now_us=now_us, local_ms=local_ms, at_once=True)
         if not self._dirty:
-            self.cuts.when_settled()
+            self.cuts.on_all_applied()
         self._encode_ahead()
         return updates
 
-    def _settle(self, market: MarketReplica, now_us: int, local_ms: int) -> list[Update]:
+    def _apply_pending(self, market: MarketReplica, now_us: int, local_ms: int) -> list[Update]:
         try:
-            noted_from = self.cuts.noted_from(local_ms)
-            update = market.settle(now_us=now_us, watched=self.watched, noted_from=noted_from)
+            record_from = self.cuts.record_from(local_ms)
+            update = market.settle(now_us=now_us, watched=self.watched, record_from=record_from)
         except Exception as error:
-            update = self._mend(market, error, watched=self.watched)
+            update = self._recover_engine(market, error, watched=self.watched)
         if self.is_upgraded:
             self._guarded(market, market.encode_final_trades)
         self._guarded(market, lambda: market.update_indexes(self.past.owner))
@@ -283,56 +286,61 @@ class Replica:
             self.undos.add(self.latest_undo)
         return [] if update is None else [update]
 
-    def _mend(self, market: MarketReplica, error: Exception, *, watched: bool) -> Update | None:
-        """Go on with a fresh engine in the place of one that failed. If that one fails, too, memory
-        was not damaged: there is a bug, and its error is raised."""
+    def _recover_engine(
+        self, market: MarketReplica, error: Exception, *, watched: bool
+    ) -> Update | None:
+        """Replace a failed matching engine with a fresh one. If that fails too, the cause is a bug
+        rather than corrupt memory, and its error propagates.
+        """
         update = market.rebuild(watched=watched)
         self._faults.append((market.symbol, f"{type(error).__name__}: {error}"))
         self.rebuilt_count += 1
         return update
 
     def end_orders(self, *, local_ms: int) -> list[Update]:
-        """Notice which orders have ended by themselves, although nobody gave a command since."""
-        for_good_ms = self.sealed.not_before_ms
+        """Report the orders that have expired by ``local_ms`` without an intervening command."""
+        final_ms = self.sealed.not_before_ms
         updates = [
-            market.end_orders(local_ms=local_ms, for_good_ms=for_good_ms, watched=self.watched)
+            market.end_orders(local_ms=local_ms, final_ms=final_ms, watched=self.watched)
             for market in self._markets
-            if market.awaits_ends
+            if market.awaits_expiries
         ]
         return [update for update in updates if update is not None]
 
     def next_end_ms(self, after_ms: int) -> int | None:
-        """The time at which the next order ends by itself, of those that end later than that."""
-        timed = [market.engine for market in self._markets if market.awaits_ends]
+        """Return the earliest order expiry after ``after_ms``, or None."""
+        timed = [market.engine for market in self._markets if market.awaits_expiries]
         ends = [engine.next_end(after_ms) for engine in timed]
         return min([end_ms for end_ms in ends if end_ms is not None], default=None)
 
     def take_faults(self) -> list[tuple[str, str]]:
-        """(market, error) of each engine that failed and was rebuilt since the last call."""
+        """Return (market, error) for each engine rebuilt after a failure since the last call."""
         faults, self._faults = self._faults, []
         return faults
 
     def next_settle_us(self) -> int | None:
-        """The monotonic time at which a waiting market may settle; None if nothing waits."""
+        """Return the monotonic time at which pending work may be applied; None if there is none."""
         waiting = [self._markets[index].earliest_settle_us() for index in self._dirty]
         return min(waiting, default=0 if self.sealed.checkpoint_is_due else None)
 
     def late_sums(self) -> list[Update]:
-        """The news for readers if the sums of forgotten trades are known only now."""
-        untold, first = self.past.take_untold(), self.checkpoints[0]
-        if untold is None or not self.watched:
+        """Return updates with the totals of pruned trades, if these have changed since the last
+        call.
+        """
+        correction, first = self.past.take_correction(), self.checkpoints[0]
+        if correction is None or not self.watched:
             return []
         return [
             replace(
-                market.nothing_new(),
-                forgotten=self.queries.pruned_trades(market.index, first.number, untold),
+                market.empty_update(),
+                forgotten=self.queries.pruned_trades(market.index, first.number, correction),
             )
             for market in self._markets[: len(first.market_parts)]
         ]
 
-    # ---------------------------------------------------------------- reading history
+    # ---------------------------------------------------------------- replaying history
 
-    def read_history(
+    def replay_history(
         self,
         entries: Iterable[Entry],
         finals: Iterable[FinalSeal],
@@ -341,10 +349,11 @@ class Replica:
         *,
         local_ms: int,
     ) -> None:
-        """Go on with known history: seal by seal what each covers, then what no seal covers.
+        """Replay known history: each seal with the entries that it covers, then the unsealed rest.
 
-        ``entries`` are logs without gaps, ``uncounted`` may stand anywhere. Seals count as far as
-        all that they cover is there. No signature is checked.
+        ``entries`` are logs without gaps; ``uncounted`` are entries outside the effective logs, in
+        any order. Replay of seals stops at the first with missing entries. Signatures are not
+        verified.
         """
         logs: dict[PeerId, list[Entry]] = {}
         for entry in entries:
@@ -377,24 +386,24 @@ class Replica:
                 self.add_proof(proof, local_ms=local_ms)
         self.add(uncounted, local_ms=local_ms)
 
-    # ---------------------------------------------------------------- what comes out
+    # ---------------------------------------------------------------- state and counters
 
     def market(self, symbol: str) -> MarketReplica:
-        """See ``Queries.market``."""
+        """Return a market; an empty one if it is only announced. Raises UnknownMarket."""
         return self.queries.market(symbol)
 
     def book_root(self) -> bytes:
-        """One hash over all markets as they stand."""
+        """Return one hash over the current state of all markets."""
         return book_root([market.engine.digest() for market in self._markets])
 
     @property
     def applied_count(self) -> int:
-        """Commands applied over this replica's life, replays included."""
+        """The number of commands applied since the replica was created, including replays."""
         return sum(market.applied_count for market in self._markets)
 
     @property
     def busted_count(self) -> int:
-        """Trades taken back while the replica was watched."""
+        """The number of trades rolled back while the replica had a subscriber."""
         return sum(market.busted_count for market in self._markets)
 
     @property
@@ -405,17 +414,18 @@ class Replica:
         return sum(market.engine.totals.trades for market in self._markets)
 
     def final_trade_count(self) -> int:
-        """Trades that nobody can take back."""
+        """Return the number of final trades in all markets."""
         return sum(market.final_trade_count for market in self._markets)
 
     def proofs(self) -> list[ForkProof]:
-        """The evidence held, sorted by author."""
+        """Return the fork proofs, sorted by author."""
         logs = sorted(self.logs.values(), key=lambda log: log.author)
         return [log.proof for log in logs if log.proof is not None]
 
     def merged_entries(self) -> list[Entry]:
-        """Every entry that is here and counts, those still held back included: what is sealed, seal
-        by seal, and the rest in merge order."""
+        """Return every retained, non-voided entry, including held-back ones: the sealed entries
+        seal by seal, then the rest in merge order.
+        """
         lengths = {author: log.first for author, log in self.logs.items()}
         merged: list[Entry] = []
         for seal, _ in self.seals:
@@ -434,12 +444,13 @@ class Replica:
     # ---------------------------------------------------------------- seals
 
     def unsealed_authors(self) -> list[PeerId]:
-        """Those of whom something that is here is not sealed."""
+        """Return the authors that have unsealed entries."""
         return list(self._unsealed)
 
     def oldest_unsealed_ms(self) -> int | None:
-        """The time of the oldest entry that a seal could cover; None if there is none. A log
-        that waits to be closed is as old as can be."""
+        """Return the time of the oldest entry that a seal could cover, or None. Returns 0 if a
+        forked log is waiting to be closed.
+        """
         if self.forked_authors():
             return 0
         logs = [self.logs[author] for author in self._unsealed]
@@ -454,16 +465,16 @@ class Replica:
         )
 
     def is_closed(self, author: PeerId) -> bool:
-        """Whether a seal has ended the author's log."""
+        """Return whether a seal has closed the author's log."""
         log = self.logs.get(author)
         return log is not None and log.is_closed
 
     def has_estate(self, author: PeerId) -> bool:
-        """Whether a key has funds by name that a replacement key would inherit."""
+        """Return whether a key has individually assigned funds that a replacement would inherit."""
         return any(market.engine.has_own_endowment(author) for market in self._markets)
 
     def forked_authors(self) -> list[PeerId]:
-        """Those who are proven to have forked, and whose logs no seal has closed yet."""
+        """Return the authors with a proven fork whose logs no seal has closed yet."""
         return list(self._forked) if self.has_witnesses else []
 
     def next_dependencies(self, own_id: PeerId) -> tuple[Name, ...]:
@@ -471,22 +482,24 @@ class Replica:
         return self.delivery.tips(own_id, forked=self._forked)
 
     def holds(self, seal: Seal) -> bool:
-        """Whether all that a seal covers is here."""
+        """Return whether the replica has every entry that a seal covers."""
         return all(
             author in self.logs and self.logs[author].run_to(length, head_id) is not None
             for author, length, head_id in seal.logs
         )
 
     def lacks_sums_for(self, seal: Seal) -> bool:
-        """Return whether this is an upgrade seal whose positions have to be fetched first."""
+        """Return whether this is an upgrade seal whose trade totals must be fetched first."""
         return isinstance(seal, UpgradeSeal) and self.sums_named_by(seal) is None
 
     def sums_named_by(self, seal: UpgradeSeal) -> TradeSums | None:
-        """Return the positions at the latest checkpoint that the next seal names, if they follow
-        from what is here. The witnesses may count from a later checkpoint than we do."""
+        """Return the trade totals at the latest checkpoint that an upgrade seal commits to; None if
+        they cannot be derived locally. The seal may count from a later checkpoint than this
+        replica.
+        """
         number = self.checkpoints[-1].number
         sums = self.past.sums_at(number)
-        assert sums is not None, "a checkpoint is kept without its sums"
+        assert sums is not None, "a retained checkpoint has no trade totals"
         for checkpoint in self.checkpoints:
             if checkpoint.number == seal.sums_since != sums.since:
                 time_ms, earlier = (
@@ -501,29 +514,32 @@ class Replica:
         return sums if digest_of(self.genesis, number, sums.encode()) == seal.sums_digest else None
 
     def seal(self, seal: Seal, certificate: tuple[Vote, ...] = ()) -> None:
-        """Take in the next seal. It is final, and all that it covers is here. The checkpoint after
-        the seal before is made."""
-        assert not self.sealed.checkpoint_is_due, "settle first"
+        """Commit the next final seal. The replica must have all entries that it covers, and no
+        checkpoint may be due.
+        """
+        assert not self.sealed.checkpoint_is_due, (
+            "a checkpoint is due; call settle() before the next seal"
+        )
         if isinstance(seal, UpgradeSeal):
             sums = self.sums_named_by(seal)
-            assert sums is not None, f"the positions that seal {seal.number} names are not here"
+            assert sums is not None, f"the trade totals of upgrade seal {seal.number} are missing"
             self.adopt_sums(self.checkpoints[-1].number, sums)
         self.seals.append(FinalSeal(seal, certificate))
         covered: list[Entry] = []
         for author, length, head_id in seal.logs:
             log = self._log(author)
             run = log.run_to(length, head_id)
-            assert run is not None, f"seal {seal.number} covers entries that are not here"
+            assert run is not None, f"seal {seal.number} covers entries that are missing"
             added, voided = log.seal(run)
             self._void(author, voided)
             self._merge(self.delivery.deliver_sealed(author, run))
-            self._note_head(author, len(added) - len(voided))
+            self._update_head(author, len(added) - len(voided))
             self.wanted.pop(author, None)
             covered += run
         covered.sort(key=merge_key)
         self._seal_in_markets(covered, seal)
         proofs = {proof.author: proof for proof in map(self.sealed.proof_in, seal.proofs) if proof}
-        assert len(proofs) == len(seal.proofs), "witnesses accepted a proof that proves nothing"
+        assert len(proofs) == len(seal.proofs), "a final seal contains an invalid fork proof"
         counts = [sum(len(of) for _, of in self.commands_in(entry)) for entry in covered]
         for entry, count in zip(covered, counts, strict=True):
             if count and entry.client_ids:
@@ -540,20 +556,21 @@ class Replica:
             for author in [*proofs, *removed]
             if not self.is_closed(author)
         }
-        self._follow_table()  # first: closing a log removes its entries as the new table reads them
+        # Must precede ``_close``, which removes entries according to the new market table.
+        self._follow_table()
         if ended:
             self._close(seal, ended)
         for author, _, _ in seal.logs:
             self._advance(author)
 
     def adopt_sums(self, number: int, sums: TradeSums) -> None:
-        """Take the positions at a kept checkpoint that the witnesses have agreed on."""
+        """Adopt the certified trade totals at a retained checkpoint."""
         if not self.past.is_agreed or sums != self.past.sums_at(number):
             self.past.take_over(number, sums)
             self.change_count += 1  # an upgrade seal may have waited for them
 
     def _follow_table(self) -> None:
-        """Open the new markets, and merge the unsealed entries that can be read only now."""
+        """Open newly listed markets, and merge the unsealed entries that refer to new revisions."""
         if self.table.genesis is self.genesis:
             return
         known_count, self.genesis = len(self.genesis.revisions), self.table.genesis
@@ -575,8 +592,7 @@ class Replica:
             self._dirty[index] = None
 
     def _close(self, seal: Seal, ended: Mapping[PeerId, ForkProof | None]) -> None:
-        """End the logs of those who forked or were removed, and cancel what rests of their
-        orders."""
+        """Close the logs of forked or removed authors, and cancel their resting orders."""
         for author, proof in ended.items():
             if author not in self.logs:
                 self.logs[author] = self._new_log(author)
@@ -584,7 +600,7 @@ class Replica:
             self._void(author, voided)
             self.delivery.set_applied_length(author, self.logs[author].length)
             self._forked.pop(author, None)
-            self._note_head(author, -len(voided))
+            self._update_head(author, -len(voided))
         closing = [_closing_entry(author, seal) for author in sorted(ended)]
         for market in self._markets:
             for entry in closing:
@@ -597,15 +613,17 @@ class Replica:
     # ---------------------------------------------------------------- checkpoints
 
     def _make_checkpoint(self) -> list[Update]:
-        """Sum up what is sealed, and forget how it came about. Everything is settled."""
+        """Create a checkpoint after the latest seal, and prune market history. No entries may be
+        pending.
+        """
         number, witnesses = self.sealed.number, self.sealed.membership.witnesses
         segments = [
             self._guarded(market, market.segments) for market in self._markets if self.is_upgraded
         ]
-        updates = [self._turn_over(market, number) for market in self._markets]
+        updates = [self._roll_over(market, number) for market in self._markets]
         retired = [market.past for market in self._markets if market.past]
         self._follow_table()
-        self.past.go_on(number, retired, self.genesis)
+        self.past.advance(number, retired, self.genesis)
         logs = [
             CarriedLog(author, log.begin_at(log.sealed_length), log.is_closed)
             for author, log in sorted(self.logs.items())
@@ -622,16 +640,16 @@ class Replica:
         if self.is_upgraded:
             checkpoint = checkpoint.extended(self._extension(segments))
         self.checkpoints.append(checkpoint)
-        self._stretch_lengths[number] = self.sealed.stretch.length
+        self._interval_lengths[number] = self.sealed.interval.length
         self.queries.history_start = self.history_begin(self.checkpoints)
         for market in self._markets:
             market.prune(self.queries.history_start.number)
-        self._begin_stretch()
+        self._begin_interval()
         self.cuts.forget()
         return [update for update in updates if update is not None] + self.late_sums()
 
     def _extension(self, segments: Sequence[Sequence[Segment]]) -> Extension:
-        """Return the extension of the checkpoint that is being made, and keep its new blocks."""
+        """Return the extension for the new checkpoint, and queue its ledger blocks for writing."""
         number, ledger = self.sealed.number, LedgerState(self.checkpoints[-1], self.genesis)
         ledgers, blocks = ledger.appended(segments, sealed_ms=self.sealed.time_ms)
         self.unwritten.add(number, blocks)
@@ -641,23 +659,23 @@ class Replica:
         return Extension(revisions, approvals, sums.encode(), ledger.origin, ledgers)
 
     def history_begin(self, checkpoints: Sequence[Checkpoint]) -> Checkpoint:
-        """Return the latest of these consecutive checkpoints that enough history follows."""
+        """Return the latest of these consecutive checkpoints that leaves enough history."""
         length = 0
         for count, (later, earlier) in enumerate(pairwise(reversed(checkpoints)), 1):
-            length += self._stretch_lengths[later.number]
-            if length >= self.genesis.checkpoint_every or count == MAX_STRETCHES:
+            length += self._interval_lengths[later.number]
+            if length >= self.genesis.checkpoint_every or count == MAX_HISTORY_INTERVALS:
                 return earlier
         return checkpoints[0]
 
-    def _begin_stretch(self) -> None:
-        """Count the commands until the next checkpoint."""
+    def _begin_interval(self) -> None:
+        """Start counting the commands until the next checkpoint."""
         resting = sum(market.engine.first_position for market in self._markets)
-        self.sealed.begin_stretch(resting)
+        self.sealed.begin_interval(resting)
         self._encoded_until = max(self.genesis.checkpoint_every, resting) * 3 // 4
 
     def _encode_ahead(self) -> None:
-        """In the last quarter before a checkpoint, encode some orders for each sealed command."""
-        length = self.sealed.stretch.length
+        """In the last quarter of a checkpoint interval, encode some orders per sealed command."""
+        length = self.sealed.interval.length
         budget = ENCODED_AHEAD_PER_COMMAND * (length - self._encoded_until)
         self._encoded_until = max(length, self._encoded_until)
         for market in self._markets:
@@ -666,13 +684,13 @@ class Replica:
             budget -= self._guarded(market, partial(market.encode_ahead, budget))
 
     def carried(self, index: int) -> bytes:
-        """Return a settled market as the latest seal left it, encoded as in a checkpoint."""
+        """Return a market's encoded state as of the latest seal. No entries may be pending."""
         market = self._markets[index]
         return self._guarded(market, lambda: market.as_sealed(MatchingEngine.carried))
 
-    def _turn_over(self, market: MarketReplica, number: int) -> Update | None:
+    def _roll_over(self, market: MarketReplica, number: int) -> Update | None:
         return self._guarded(
-            market, lambda: market.turn_over(number, self.table, watched=self.watched)
+            market, lambda: market.roll_over(number, self.table, watched=self.watched)
         )
 
     def _guarded(self, market: MarketReplica, action: Callable[[], T]) -> T:
@@ -680,28 +698,29 @@ class Replica:
         try:
             return action()
         except Exception as error:
-            self._mend(market, error, watched=False)
+            self._recover_engine(market, error, watched=False)
             return action()
 
     def forget_before(self, checkpoint: Checkpoint) -> None:
-        """History begins with this checkpoint from now on, which is one of those kept."""
+        """Prune the logs, seals and checkpoints before a retained checkpoint."""
         del self.checkpoints[: self.checkpoints.index(checkpoint)]
         self.past.forget_before(checkpoint.number)
-        self._stretch_lengths = {
-            kept.number: self._stretch_lengths[kept.number] for kept in self.checkpoints[1:]
+        self._interval_lengths = {
+            kept.number: self._interval_lengths[kept.number] for kept in self.checkpoints[1:]
         }
         self.seals = [final for final in self.seals if final.seal.number > checkpoint.number]
         for author, begin in checkpoint.begins.items():
             self.logs[author].forget_before(begin.length)
 
     def to_store(self, checkpoint: Checkpoint) -> Checkpoint:
-        """One of the checkpoints, with what we remember beside it."""
+        """Return a retained checkpoint with this peer's local metadata attached."""
         has_sums = checkpoint.extension is not None
         return replace(checkpoint, beside=self.past.beside(checkpoint.number, has_sums=has_sums))
 
-    def remembered_for(self, genesis: Genesis, late: Sequence[Late]) -> bytes:
-        """The bytes to store beside the beginning of a network that goes on from this one, until
-        its state is here."""
+    def metadata_for_continuation(self, genesis: Genesis, late: Sequence[Late]) -> bytes:
+        """Return the local metadata to store in the continuation ``genesis`` until its initial
+        state has been fetched.
+        """
         self.past.late = late
         self._anchor_ledger()
         engines = [market.engine for market in self._markets]
@@ -710,31 +729,31 @@ class Replica:
         return self.past.moved(genesis, nothing, at=0, is_agreed=False).beside(0)
 
     def made_again(self, checkpoint: Checkpoint) -> Checkpoint:
-        """One of the checkpoints, worked out anew from the one before it: if they differ, memory
-        was damaged in between."""
+        """Recompute a retained checkpoint from its predecessor. A different result indicates memory
+        corruption.
+        """
         place = self.checkpoints.index(checkpoint)
         if place == 0:
-            return checkpoint  # there is nothing to make it from
+            return checkpoint  # its predecessor is pruned
         before = self.to_store(self.checkpoints[place - 1])
-        again = Replica(self.genesis, self.settings, before, self.past.owner)
+        recomputed = Replica(self.genesis, self.settings, before, self.past.owner)
         sealed = [
             entry
             for author, begin in checkpoint.begins.items()
             for entry in self.logs[author].between(0, begin.length)
         ]
         finals = [final for final in self.seals if final.seal.number <= checkpoint.number]
-        again.read_history(sealed, finals, local_ms=0)
-        self.unwritten.add(checkpoint.number, again.unwritten)
-        return again.to_store(again.checkpoints[-1])
+        recomputed.replay_history(sealed, finals, local_ms=0)
+        self.unwritten.add(checkpoint.number, recomputed.unwritten)
+        return recomputed.to_store(recomputed.checkpoints[-1])
 
     def go_on_from(self, checkpoint: Checkpoint, *, local_ms: int) -> list[Update]:
-        """Take over what a checkpoint says instead of what we hold, and then add again what we hold
-        of what came after it."""
+        """Replace the local state with a checkpoint, then replay the local history after it."""
         is_watched, self.watched = self.watched, False
         is_ahead = checkpoint.number > self.sealed.number
         counts = [market.final_trade_count for market in self._markets]
-        told = [
-            self._guarded(market, market.standing)
+        emitted = [
+            self._guarded(market, market.subscriber_state)
             if is_ahead
             else market.events_since(checkpoint.number)
             for market in (self._markets if is_watched else ())
@@ -746,20 +765,23 @@ class Replica:
         if is_ahead:
             self._skip_to(checkpoint)
         else:
-            self._begin(checkpoint)
-        self.read_history(entries, later, proofs, uncounted, local_ms=local_ms)
+            self._reset_to(checkpoint)
+        self.replay_history(entries, later, proofs, uncounted, local_ms=local_ms)
         self.change_count += 1
         self.settle(now_us=0, local_ms=local_ms, at_once=True)
         self.watched = is_watched
         if not is_watched:
             self.late_sums()
             return []
-        # One update both moves the cursor and signals the gap: a reader may stop between two.
+        # One update both moves the cursor and signals the gap, since a subscriber may stop between
+        # two.
         gaps = {update.market: update.forgotten for update in self.late_sums()}
         updates = []
         for market in self._markets:
-            is_known, gap = market.index < len(told), gaps.get(market.symbol)
-            update = market.changed_since(*(told[market.index] if is_known else ([], [], (0, 0))))
+            is_known, gap = market.index < len(emitted), gaps.get(market.symbol)
+            update = market.changed_since(
+                *(emitted[market.index] if is_known else ([], [], (0, 0)))
+            )
             if gap is not None and is_ahead:
                 first = counts[market.index] if is_known else 0
                 gap = replace(gap, trades=range(first, checkpoint.totals[market.index].trades))
@@ -767,7 +789,7 @@ class Replica:
         return updates
 
     def _anchor_ledger(self) -> None:
-        """Keep all trades that are final here readable, even if no peer has those that follow."""
+        """Keep the locally final trades readable, even if no peer has the later blocks."""
         if not self.is_upgraded:
             return
         segments = [self._guarded(market, market.segments) for market in self._markets]
@@ -778,14 +800,14 @@ class Replica:
             self.past.add_anchors(market.symbol, roots)
 
     def _skip_to(self, checkpoint: Checkpoint) -> None:
-        """Begin with a later checkpoint, and remember the own orders that closed in between."""
+        """Skip ahead to a later checkpoint, and record the own orders that closed in the gap."""
         owner, markets, logs = self.past.owner, self._markets, self.logs
         for market in markets:
-            self.carried(market.index)  # replaces an engine that is too damaged to be read
+            self.carried(market.index)  # rebuilds an engine that is too corrupt to read
         engines, had_sums = [market.engine for market in markets], self.past.is_agreed
         self._anchor_ledger()
         known = self.past.end(checkpoint.number, engines, checkpoint.network(self.genesis).markets)
-        self._begin(checkpoint)
+        self._reset_to(checkpoint)
         sums = self.past.sums_at(checkpoint.number)
         if owner is None or owner not in logs or sums is None or checkpoint.extension is None:
             return
@@ -809,18 +831,19 @@ class Replica:
             missed.append(MissedOrders.of(owner, before, after, entries, gap))
         self.past.add_missed(missed)
 
-    # ---------------------------------------------------------------- audits and healing
+    # ---------------------------------------------------------------- audits and repair
 
     def heal(self, audit: Audit) -> Update | None:
-        """Go on with the audit's engine if it found ours damaged, and replay what came since."""
+        """Replace a corrupt engine with the audit's engine, and replay the later entries."""
         if self._markets[audit.market.index] is not audit.market:
-            return None  # we went on from another peer's checkpoint
+            return None  # a checkpoint was installed during the audit
         self._dirty.pop(audit.market.index, None)
         self.rebuilt_count += 1
         self.cuts.forget()
         if not audit.is_outdated and audit.closings.items() <= audit.market.closings.items():
             return audit.market.heal(audit.engine, audit.entries, watched=self.watched)
-        return audit.market.rebuild(watched=self.watched)  # our damage had cancelled other orders
+        # The corruption had cancelled other orders.
+        return audit.market.rebuild(watched=self.watched)
 
     # ---------------------------------------------------------------- moved entry points
 
@@ -905,7 +928,9 @@ class Replica:
         )
 
     def _take(self, author: PeerId, offered: Offered, result: Added) -> None:
-        self.cuts.took(self.logs[author], offered.added, has_forked=offered.proof is not None)
+        self.cuts.on_log_change(
+            self.logs[author], offered.added, has_forked=offered.proof is not None
+        )
         if offered.voided:
             self._void(author, offered.voided)
         if offered.proof is not None:
@@ -913,11 +938,11 @@ class Replica:
             result.proofs.append(offered.proof)
         if offered.added or offered.voided or offered.proof is not None:
             result.entries.extend(offered.added)
-            self._note_head(author, len(offered.added) - len(offered.voided))
+            self._update_head(author, len(offered.added) - len(offered.voided))
             self._advance(author, offered.added)
 
-    def _note_head(self, author: PeerId, grown_by: int) -> None:
-        """An author's log has changed."""
+    def _update_head(self, author: PeerId, grown_by: int) -> None:
+        """Update the frontier and the counts after a change to an author's log."""
         log = self.logs[author]
         length = log.length
         self.entry_count += grown_by
@@ -933,7 +958,7 @@ class Replica:
         self._merge(self.delivery.advance(author, arrived))
 
     def head(self, author: PeerId) -> Head:
-        """The length up to which this replica holds an author's log."""
+        """Return the head of the local copy of an author's log."""
         return self.frontier.get(author)
 
     def _merge(self, delivered: Iterable[Entry]) -> None:
@@ -955,12 +980,12 @@ class Replica:
                 self._dirty[market_index] = None
 
     def commands_in(self, entry: Entry) -> CommandsByMarket:
-        """The entry's commands by market index, in present units."""
+        """Return the entry's commands by market index, in current units."""
         return self.table.commands_in(entry)
 
 
 def _closing_entry(author: PeerId, seal: Seal) -> Entry:
-    """Stands behind a seal in each market, where what rests of an author's orders is cancelled."""
+    """Return the synthetic entry that follows a seal and cancels an author's resting orders."""
     entry = Entry(
         author=author,
         seq=MAX_SEQ,

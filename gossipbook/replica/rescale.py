@@ -1,4 +1,4 @@
-"""Conversion of a market to finer units, at a revision or in a continued network."""
+"""Converts a market to finer tick and lot sizes, at a revision or in a continuation."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -11,39 +11,40 @@ from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis, Market
 
 MAX_TOTAL_LOTS = 1 << 112
-"""Totals have 128 bits for lots and 256 for their value. The rest is room for later trades."""
+"""Totals have 128 bits for lots and 256 for notional value; the rest is headroom for trades."""
 MAX_NOTIONAL = 1 << 240
 
 
 class Units(NamedTuple):
-    """The ticks and lots of a new market that make one of the old."""
+    """Conversion factors: the number of new ticks in an old tick, and of new lots in an old lot."""
 
     ticks: int
     lots: int
 
     @staticmethod
     def between(old: Market, new: Market) -> "Units":
-        """Raises UsageError if the new sizes do not divide the old ones."""
+        """Return the factors. Raises UsageError if the new sizes do not divide the old ones."""
         counts = []
-        for what in ("tick_size", "lot_size"):
-            (a, b), (c, d) = (getattr(of, what).as_integer_ratio() for of in (old, new))
+        for name in ("tick_size", "lot_size"):
+            (a, b), (c, d) = (getattr(market, name).as_integer_ratio() for market in (old, new))
             count, rest = divmod(a * d, b * c)
             if rest:
                 raise UsageError(
-                    f"{what}={getattr(new, what):f} for {new.symbol}: orders rest at multiples of "
-                    f"{getattr(old, what):f}; give a size that divides this"
+                    f"{name}={getattr(new, name):f} for {new.symbol}: orders rest at multiples of "
+                    f"{getattr(old, name):f}; give a size that divides this"
                 )
             counts.append(count)
         return Units(*counts)
 
 
 def units_between(old: Genesis, new: Iterable[Market]) -> tuple[Units, ...]:
-    """For each market of a network, how its units count in the new ones. Raises UsageError if there
-    is none for it any more."""
+    """Return the conversion factors for each market of ``old``. Raises UsageError if ``new`` lacks
+    one of them.
+    """
     markets = {market.symbol: market for market in new}
     if missing := [market.symbol for market in old.markets if market.symbol not in markets]:
         raise UsageError(
-            f"{', '.join(missing)} is missing: orders rest there; list every market of {old.name!r}"
+            f"{', '.join(missing)} is missing: the terms must list every market of {old.name!r}"
         )
     return tuple(Units.between(market, markets[market.symbol]) for market in old.markets)
 
@@ -68,7 +69,9 @@ def converted(state: CarriedMarket, units: Units, market: Market) -> CarriedMark
         or max([totals.notional, *amounts]) > MAX_NOTIONAL
     ):
         raise UsageError(f"the totals of {market.symbol} would overflow; give larger sizes")
-    bids, asks = (tuple([_in_units(of, units, market) for of in orders]) for orders in state.dump)
+    bids, asks = (
+        tuple([_in_units(order, units, market) for order in orders]) for orders in state.dump
+    )
     return state._replace(totals=totals, dump=(bids, asks), holdings=holdings)
 
 

@@ -1,4 +1,4 @@
-"""A market's state at a checkpoint, carried over to new terms and to replacement keys."""
+"""Converts a market's state at a checkpoint to new terms and to replacement keys."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -18,15 +18,16 @@ from gossipbook.replica.rescale import Units, converted
 def revised(
     carried: bytes, old: Market, new: Market, *, sealed_ms: int, replaced: Iterable[Replace] = ()
 ) -> bytes:
-    """Return a market's part of a checkpoint under new terms, after a seal of this time that has
-    replaced these keys. Raises UsageError if an order or a member does not fit the terms."""
+    """Return a market's part of a checkpoint under new terms, after a seal at ``sealed_ms`` with
+    these key replacements. Raises UsageError if an order or a balance does not fit the terms.
+    """
     replaced = [*replaced] if new.funds else []
     if (old == new or not carried) and not replaced:
         return carried
     state = decode_market(carried) if carried else NOTHING_CARRIED
     state = converted(state, Units.between(old, new), new)
     if new.closes_ms and new.closes_ms != old.closes_ms:
-        state = _ending_by(state, max(new.closes_ms, sealed_ms))
+        state = _cap_expiries(state, max(new.closes_ms, sealed_ms))
     if not new.funds:
         state = state._replace(holdings={})
     elif new.funds != old.funds:
@@ -47,8 +48,8 @@ def why_unfit(carried: bytes, old: Market, new: Market, *, sealed_ms: int) -> st
     return None
 
 
-def _ending_by(state: CarriedMarket, end_ms: int) -> CarriedMarket:
-    """A close in the past ends orders at the seal, not earlier: expiries that are final stay."""
+def _cap_expiries(state: CarriedMarket, end_ms: int) -> CarriedMarket:
+    """Cap all expiries at ``end_ms``, which is never before the seal: final expiries must stay."""
 
     def shortened(order: DumpedOrder) -> DumpedOrder:
         *terms, expires_ms = order
@@ -74,7 +75,7 @@ def _require_covered(state: CarriedMarket, market: Market, *, ended_ms: int) -> 
 
 
 def _commitments(state: CarriedMarket, ended_ms: int) -> Iterator[tuple[PeerId, int, int]]:
-    """Yield what authors have given away, and what their orders reserve that can still trade."""
+    """Yield (author, side, amount) for net outflows, and for the reserves of unexpired orders."""
     for author, holding in state.holdings.items():
         yield author, BUY, -holding.cash
         yield author, SELL, -holding.lots

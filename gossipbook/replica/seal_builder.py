@@ -1,7 +1,7 @@
-"""The entries that the next seal may cover.
+"""Builds and validates seal proposals.
 
-A witness proposes a ``draft``; the others accept it unless they have an ``objection``. An answer is
-never sealed before its question: an entry goes into a seal only together with what it names.
+The leader proposes a ``draft``; the other witnesses accept it unless they have an ``objection``.
+Seals respect causality: an entry is sealed only together with or after its dependencies.
 """
 
 from gossipbook.identity import PeerId
@@ -11,35 +11,38 @@ from gossipbook.log.seal import MAX_BACKDATING_MS, MAX_LOGS, MAX_PROOFS, Seal, S
 from gossipbook.replica.replica import Replica
 
 MIN_AGE_MS = 50
-"""A leader leaves out younger entries, since an earlier one may still be on its way. Where all
-authors are near, it waits less (``gossip/seal_pace.py``)."""
+"""The leader omits younger entries, since an earlier one may still be in transit. It waits less if
+all authors have low latency (``consensus/pace.py``).
+"""
 
 MAX_CLOCK_ERROR_MS = 1_000
-"""How far the time of a new seal may be from our own clock; on slow links it may be older."""
+"""The maximum distance of a proposal's time from the local clock. Slow links allow older ones."""
 
 
 class NextSeal:
-    """The rules, applied to what one replica holds."""
+    """The rules for the next seal, applied to the state of one replica."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
 
     def ends_order_by(self, time_ms: int) -> bool:
-        """Whether a seal of this time would make the end of an order final, though it covers
-        nothing: what is sealed later cannot trade with the order any more."""
+        """Return whether even an empty seal at ``time_ms`` would finalize an order's expiry, so
+        that entries sealed later cannot trade with the order.
+        """
         due_ms = self.next_end_due_ms()
         return due_ms is not None and due_ms <= time_ms
 
     def next_end_due_ms(self) -> int | None:
-        """From when on a seal would do so; None while no order ends by itself."""
+        """Return the earliest seal time that finalizes an expiry; None if no order expires."""
         end_ms = self._replica.next_end_ms(self._replica.sealed.not_before_ms)
         return None if end_ms is None else end_ms + MAX_BACKDATING_MS
 
     def draft(
         self, local_ms: int, *, may_be_empty: bool = False, min_age_ms: int = MIN_AGE_MS
     ) -> Seal | None:
-        """The seal that covers all that is old enough; None if there is nothing to seal, or the
-        network has ended."""
+        """Return a proposal that covers all entries older than ``min_age_ms``; None if there is
+        nothing to seal, or the network has ended.
+        """
         sealed = self._replica.sealed
         if sealed.listed:
             return None
@@ -50,7 +53,7 @@ class NextSeal:
             for author in self._replica.unsealed_authors()
             if (length := self._ready_length(author, newest)) > logs[author].sealed_length
         }
-        self._leave_out_answers(lengths, forked)
+        self._trim_to_causal_prefix(lengths, forked)
         if not lengths and not forked and not may_be_empty:
             return None
         heads = [
@@ -65,14 +68,14 @@ class NextSeal:
         )
 
     def _ready_length(self, author: PeerId, newest_hlc: int) -> int:
-        """The length up to which a log is applied and dated before then."""
+        """Return the length of the log prefix that is delivered and dated before ``newest_hlc``."""
         log = self._replica.logs[author]
         if log.proof is not None:
             return 0
         return min(self._replica.delivery.applied_length(author), log.length_below(newest_hlc))
 
-    def _leave_out_answers(self, lengths: dict[PeerId, int], forked: list[PeerId]) -> None:
-        """Shorten the logs until nothing in them names what would stay outside."""
+    def _trim_to_causal_prefix(self, lengths: dict[PeerId, int], forked: list[PeerId]) -> None:
+        """Shorten ``lengths`` until the dependencies of every included entry are included too."""
         logs = self._replica.logs
         del forked[MAX_PROOFS:]
         for author in sorted(lengths)[MAX_LOGS:]:
@@ -83,17 +86,17 @@ class NextSeal:
             for author, length in list(lengths.items()):
                 entries = logs[author].between(logs[author].sealed_length, length)
                 for entry in entries:
-                    if not self._names_are_in(entry, lengths, forked):
+                    if not self._has_dependencies_in(entry, lengths, forked):
                         lengths[author] = entry.seq
                         has_changed = True
                         break
                 if lengths[author] == logs[author].sealed_length:
                     del lengths[author]
 
-    def _names_are_in(
+    def _has_dependencies_in(
         self, entry: Entry, lengths: dict[PeerId, int], closing: list[PeerId]
     ) -> bool:
-        """Whether all that an entry names is sealed already, or with these logs."""
+        """Return whether an entry's dependencies are sealed, in ``lengths``, or in closed logs."""
         for author, length in entry.names:
             log = self._replica.logs.get(author)
             if log is None:
@@ -111,39 +114,39 @@ class NextSeal:
         may_be_empty: bool = False,
         max_age_ms: int = MAX_CLOCK_ERROR_MS,
     ) -> str | None:
-        """Why we would not propose such a seal; None if we might."""
+        """Return why a proposed seal is unacceptable; None if it is acceptable."""
         sealed = self._replica.sealed
         if seal.parent != sealed.id or seal.number != sealed.number + 1:
-            return "it does not follow our last seal"
+            return "the proposal does not extend the latest seal"
         if sealed.listed:
             return "the network has ended"
         earliest_ms = max(local_ms - max_age_ms, sealed.time_ms)
         if not earliest_ms <= seal.time_ms <= local_ms + MAX_CLOCK_ERROR_MS:
-            return "its time is not now"
+            return "the proposal's time is too far from the local clock, or before its parent"
         if not seal.logs and not seal.proofs and not may_be_empty:
-            return "it covers nothing"
+            return "the proposal is empty"
         logs, closing = self._replica.logs, []
         for data in seal.proofs:
             proof = sealed.proof_in(data)
             if proof is None or proof.author in closing or self._replica.is_closed(proof.author):
-                return "a proof in it closes nobody"
+                return "the proposal has an invalid or redundant fork proof"
             closing.append(proof.author)
         latest = hlc_at(local_ms + self._replica.settings.tolerance_ms)
         lengths = {author: length for author, length, _ in seal.logs}
         for author, length, head_id in seal.logs:
             log = logs.get(author)
             if log is None or log.id_at(length - 1) != head_id:
-                return "it covers what is not here"
+                return "the proposal covers entries that this peer lacks"
             if length <= log.sealed_length or log.proof is not None or log.is_closed:
-                return "it covers a log that has not grown, or has forked"
+                return "the proposal covers a log that has not grown, has forked or is closed"
             if (
                 self._replica.delivery.applied_length(author) < length
                 or log.length_below(latest) < length
             ):
-                return "it covers what is not due"
+                return "the proposal covers entries that are held back"
             if not all(
-                self._names_are_in(entry, lengths, closing)
+                self._has_dependencies_in(entry, lengths, closing)
                 for entry in log.between(log.sealed_length, length)
             ):
-                return "it covers an answer without its question"
+                return "the proposal covers an entry without its causal dependencies"
         return None

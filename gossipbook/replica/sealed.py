@@ -1,8 +1,8 @@
-"""The sealed part of history, and what follows from it.
+"""The state derived from sealed history: the latest seal, membership, markets, checkpoint timing.
 
-After so many commands there is a checkpoint, and also after each seal that changes the witnesses,
-revises a market, or passes funds on to a replacement key. All this follows from what is sealed, so
-all peers make it after the same seal.
+A checkpoint follows a set number of commands, and also each seal that changes the witnesses,
+revises a market, or transfers funds to a replacement key. This depends only on sealed history, so
+all peers create a checkpoint after the same seal.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -22,25 +22,25 @@ from gossipbook.replica.membership import Membership, approvals_in
 
 
 class Stretch:
-    """The seals since the latest checkpoint, until it is time for the next.
+    """The checkpoint interval: counts the sealed commands until the next checkpoint is due.
 
-    To make one costs as much as there are orders in the books, so the next one comes after as many
-    commands at least.
+    The cost of a checkpoint is proportional to the number of resting orders, so an interval has at
+    least that many commands.
     """
 
     def __init__(self, every: int, resting: int = 0) -> None:
         self._limit = max(every, resting)
         self.length = 0
-        """Its commands so far. A seal, and an entry without commands, each count as one."""
+        """The number of commands so far. A seal and an entry without commands each count as one."""
 
     def add(self, command_counts: Iterable[int]) -> bool:
-        """Another seal covers entries with so many commands. Whether the stretch is over."""
+        """Count a seal with these commands per entry; return whether the interval is complete."""
         self.length += 1 + sum(max(1, count) for count in command_counts)
         return self.length >= self._limit
 
 
 class SealedHistory:
-    """The latest seal, and who decides on the next. It goes on from a checkpoint."""
+    """The latest seal and the membership after it, initialized from a checkpoint."""
 
     def __init__(
         self, genesis: Genesis, number: int, state: CarriedState, extension: Extension | None = None
@@ -49,22 +49,22 @@ class SealedHistory:
         self.id = state.seal_id
         self.time_ms = state.time_ms
         self.deciders: tuple[PeerId, ...] = ()
-        """Who decided on the latest seal."""
+        """The witnesses that finalized the latest seal."""
         self.checkpoint_is_due = False
         """Whether ``decide_on_checkpoint`` has to be called before the next seal."""
         self._is_checkpoint_certain = False
         self.table = MarketTable(genesis, extension)
         self.listed: tuple[Market, ...] = ()
-        """The markets with which witnesses that run 0.3 have ended the network, if they have."""
+        """The listed markets with which witnesses on release 0.3 have ended the network, if any."""
         self._genesis = genesis.origin
-        self._take_membership(state.membership)
+        self._set_membership(state.membership)
 
     @property
     def not_before_ms(self) -> int:
-        """The earliest time at which an entry that is sealed from now on counts as given."""
+        """The earliest effective time of an entry that is sealed from now on."""
         return max(0, self.time_ms - MAX_BACKDATING_MS) if self._genesis.witnesses else 0
 
-    def _take_membership(self, membership: Membership) -> None:
+    def _set_membership(self, membership: Membership) -> None:
         members = membership.members
         self.membership = membership
         self.members = None if members is None else frozenset(members)
@@ -78,17 +78,20 @@ class SealedHistory:
         has_estate: Callable[[PeerId], bool],
         command_counts: Iterable[int],
     ) -> list[PeerId]:
-        """This seal is the latest. It covers these entries, with so many commands. ``closed`` tells
-        whose logs have ended by now. Returns the authors that it removes."""
+        """Advance to the next seal, and return the authors that it removes.
+
+        ``command_counts`` has the number of commands in each entry of ``covered``. ``closed``
+        returns whether an author's log is closed, including by this seal.
+        """
         self.number, self.id, self.time_ms = seal.number, seal.id, seal.time_ms
         self.deciders = self.membership.witnesses
         membership, removed, replaced = self.membership.after(
             approvals_in(covered), is_closed=closed, has_estate=has_estate
         )
         if membership != self.membership:
-            self._take_membership(membership)
+            self._set_membership(membership)
         self.checkpoint_is_due = self.table.advance(seal, covered, membership, replaced)
-        if self.stretch.add(command_counts) or membership.witnesses != self.deciders:
+        if self.interval.add(command_counts) or membership.witnesses != self.deciders:
             self.require_checkpoint()
         if not self.table.is_active:
             self.legacy_listings.add(covered, membership.witnesses)
@@ -96,23 +99,23 @@ class SealedHistory:
         return removed
 
     def require_checkpoint(self) -> None:
-        """Have a checkpoint made after the latest seal."""
+        """Force a checkpoint after the latest seal."""
         self.checkpoint_is_due = self._is_checkpoint_certain = True
 
     def decide_on_checkpoint(self, carried: Callable[[int], bytes]) -> bool:
         """Revise the approved markets, and return whether a checkpoint follows the latest seal.
 
-        A revision that a resting order blocks forces none. ``carried(index)`` is a market as that
-        seal left it.
+        A revision that a resting order blocks does not force a checkpoint. ``carried(index)``
+        encodes a market as of that seal.
         """
         is_revised = self.table.revise(self.membership.quorum, carried)
         self.checkpoint_is_due = is_revised or self._is_checkpoint_certain
         return self.checkpoint_is_due
 
-    def begin_stretch(self, resting: int) -> None:
-        """A checkpoint was made in which so many orders rest."""
+    def begin_interval(self, resting: int) -> None:
+        """Start the interval after a checkpoint that has ``resting`` orders."""
         self.checkpoint_is_due = self._is_checkpoint_certain = False
-        self.stretch = Stretch(self._genesis.checkpoint_every, resting)
+        self.interval = Stretch(self._genesis.checkpoint_every, resting)
         self.legacy_listings = LegacyListings(self._genesis)
         self.table.on_checkpoint()
 
@@ -123,7 +126,7 @@ class SealedHistory:
         calls: Iterable[Call],
         proofs: Iterable[ForkProof],
     ) -> CarriedState:
-        """The state in a checkpoint after the latest seal, but for the markets."""
+        """Return the first part of a checkpoint after the latest seal: all but the markets."""
         return CarriedState(
             self.id,
             self.time_ms,
@@ -135,7 +138,7 @@ class SealedHistory:
         )
 
     def proof_in(self, data: bytes) -> ForkProof | None:
-        """The fork proof in a seal; None if it proves nothing about a member."""
+        """Decode and verify a seal's fork proof; None if it is invalid or about a non-member."""
         network_id = self._genesis.network_id
         try:
             proof = ForkProof.decode(data, network_id)

@@ -1,4 +1,4 @@
-"""Test networks: peers with keys of their own stand in for members, and receive their funds."""
+"""Test networks: substitutes the keys of test peers for a genesis's members and funded keys."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -16,8 +16,8 @@ def peer_key(index: int) -> PeerId:
 
         gb.Market("X", funds={peer_key(0): gb.Funds(quantity=5), peer_key(1): gb.Funds(cash=500)})
 
-    ``open_peers`` and the clusters put the peer's key in its place: in the genesis the key that it
-    starts with, and in a proposed listing the one that it has then. Raises UsageError.
+    ``open_peers`` and the clusters substitute the peer's key: its initial key in the genesis, and
+    its current key in a proposed listing. Raises UsageError.
     """
     if type(index) is not int or index < 0:
         raise UsageError(f"peer_key({index!r}): give the index of a peer, 0 or more")
@@ -32,7 +32,9 @@ def _placeholder(index: int) -> PeerId:
 def joined_by(
     genesis: Genesis, keys: Sequence[Keypair], witnesses: int, *, stand_in: bool
 ) -> Genesis:
-    """The network with these peers as its witnesses and, if they stand in for them, its members."""
+    """Return the genesis with the first ``witnesses`` of these peers as its witnesses. With
+    ``stand_in``, the peers also replace its members and witnesses, and receive their funds.
+    """
     ids = tuple([keypair.peer_id for keypair in keys])
     members, chosen, markets = genesis.members, genesis.witnesses, genesis.markets
     if stand_in:
@@ -40,10 +42,10 @@ def joined_by(
     if witnesses:
         chosen = ids[:witnesses]
     if any(market.funds for market in markets):
-        heirs = (_stand_ins(genesis, ids) if stand_in else {}) | _placeholders(ids)
-        markets = tuple([_with_keys(market, heirs) for market in markets])
+        substitutes = (_stand_ins(genesis, ids) if stand_in else {}) | _placeholders(ids)
+        markets = tuple([_with_keys(market, substitutes) for market in markets])
     if (members, chosen, markets) == (genesis.members, genesis.witnesses, genesis.markets):
-        return genesis  # keep the object, for it has the members' names
+        return genesis  # the original object carries the members' names
     joined = replace(genesis, markets=markets, members=members, witnesses=chosen)
     return joined.named_like(genesis)
 
@@ -63,14 +65,14 @@ def _stand_ins(genesis: Genesis, ids: Sequence[PeerId]) -> dict[PeerId, PeerId]:
     """Pair the peers with the witnesses, then the other members, then the other funded keys."""
     funded = {key for market in genesis.markets for key in market.funds or () if key is not None}
     placeholders = _placeholders(ids)
-    if funded & {*placeholders, *ids}:  # the funds are meant for these very peers
+    if funded & {*placeholders, *ids}:  # the funds already belong to these peers
         return {}
     keys = dict.fromkeys([*genesis.witnesses, *(genesis.members or ()), *sorted(funded)])
     return dict(zip(keys, ids, strict=False))
 
 
-def _with_keys(market: Market, heirs: Mapping[PeerId, PeerId]) -> Market:
+def _with_keys(market: Market, substitutes: Mapping[PeerId, PeerId]) -> Market:
     if not market.funds:
         return market
-    funds = {key and heirs.get(key, key): row for key, row in market.funds.items()}
+    funds = {key and substitutes.get(key, key): row for key, row in market.funds.items()}
     return Market(**given_arguments(market) | {"funds": funds})

@@ -1,4 +1,4 @@
-"""A peer's data on disk: what one write adds, what the start finds, and what follows."""
+"""A peer's persistent state: store transactions, the state loaded at startup, and recovery."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -15,44 +15,45 @@ from gossipbook.replica.market import ReplicaSettings
 from gossipbook.replica.replica import Replica
 
 NEVER = 1 << 62
-"""No seal has this number, and no clock shows it."""
+"""A value beyond every seal number and clock reading."""
 
 
 class Write(NamedTuple):
-    """One transaction of a store, which keeps all of it or nothing.
+    """One atomic transaction of a store.
 
-    The entries of each author come in the order of their seq, without a gap.
+    Each author's entries are in seq order, without gaps.
     """
 
     entries: Sequence[Entry] = ()
     proofs: Sequence[ForkProof] = ()
     clock_high_water: int = 0
-    """The latest timestamp seen; what is kept only ever rises."""
+    """The highest hybrid logical clock timestamp seen. The stored value never decreases."""
     peers: Mapping[PeerId, bytes] = {}
-    """Peers we had links to, and where they say they can be dialled."""
+    """The advertised addresses of peers that this peer has been linked to."""
     signed: bool = False
-    """Whether it holds an entry that we have just signed: then our head was confirmed."""
+    """Whether the write has a newly signed own entry, so the own log head was confirmed."""
     asides: Sequence[Entry] = ()
-    """Entries on other branches of forked logs, which a seal covers."""
+    """Entries that a seal covers on other branches of forked logs."""
     seals: Sequence[Seal] = ()
-    """Seals that are final, or that a vote names."""
+    """Seals that are final, or that a vote refers to."""
     votes: Sequence[Vote] = ()
-    """Our own votes, and the certificates that they and the seals rest on."""
+    """This peer's votes, and the certificates that justify those votes and the seals."""
     vouched: Sequence[Vouched] = ()
-    """Checkpoints that the witnesses have signed."""
+    """Checkpoint certificates."""
     checkpoint: Checkpoint | None = None
-    """History begins here from now on: once all else is written, what came before is dropped."""
+    """The new start of history. After writing everything else, the store prunes what precedes it.
+    """
     is_anew: bool = False
-    """The checkpoint came from others: it and these entries take the place of all logs."""
+    """Whether the checkpoint came from other peers: it and ``entries`` replace all logs."""
     votes_from: int = 0
-    """From this seal on we know how we voted; 0 if that has not changed."""
+    """The seal number from which the record of own votes is complete; 0 if unchanged."""
 
     @staticmethod
     def merged(writes: Iterable["Write"]) -> "Write":
-        """One write for several, in their order."""
+        """Combine several writes, in order, into one."""
         writes = list(writes)
         anew = [place for place, write in enumerate(writes) if write.is_anew]
-        logs = writes[anew[-1] :] if anew else writes  # what came before is in none of them
+        logs = writes[anew[-1] :] if anew else writes  # earlier entries are superseded
         checkpoints = [write.checkpoint for write in writes if write.checkpoint is not None]
         return Write(
             [entry for write in logs for entry in write.entries],
@@ -72,36 +73,40 @@ class Write(NamedTuple):
 
 @dataclass(slots=True)
 class StoredState:
-    """The content of a store at the start: logs without gaps, checksums verified."""
+    """The content of a store at startup: logs without gaps, with verified checksums."""
 
     entries: list[Entry] = field(default_factory=list)
     proofs: list[ForkProof] = field(default_factory=list)
     clock_high_water: int = 0
     peers: dict[PeerId, bytes] = field(default_factory=dict)
     own_length: int = 0
-    """How long our own log was when it was last written, as far as the store can tell: longer than
-    what it holds, if that is damaged."""
+    """The recorded length of the own log at the last write. It exceeds the number of own entries if
+    the store is corrupt.
+    """
     own_suspect: bool = False
-    """Our own log may have been longer still, for the row that says so is gone or may be an old
-    one: only peers can tell."""
+    """Whether the own log may have been longer than ``own_length``, because that record is missing
+    or may be stale. Only other peers can confirm the head.
+    """
     asides: list[Entry] = field(default_factory=list)
     seals: list[Seal] = field(default_factory=list)
     votes: list[Vote] = field(default_factory=list)
     vouched: list[Vouched] = field(default_factory=list)
     checkpoint: Checkpoint | None = None
-    """Where the logs begin; None if they begin with the network."""
+    """The checkpoint at which the logs begin; None if they begin at the genesis."""
     votes_from: int = NEVER
-    """From this seal on we know how we voted. A new store cannot know it, nor a damaged one."""
+    """The seal number from which the record of own votes is complete; ``NEVER`` in a new or corrupt
+    store.
+    """
     damage: list[str] = field(default_factory=list)
-    """What was found damaged, in words."""
+    """Human-readable descriptions of the corruption that was found."""
 
     @property
     def begins(self) -> Mapping[PeerId, LogBegin]:
-        """The length and head from which each log goes on."""
+        """The length and head of each log at the checkpoint."""
         return {} if self.checkpoint is None else self.checkpoint.begins
 
     def as_write(self) -> Write:
-        """The write that gives an empty store the same content."""
+        """Return the write that gives an empty store the same content."""
         return Write(
             entries=self.entries,
             proofs=self.proofs,
@@ -117,7 +122,7 @@ class StoredState:
         )
 
     def add(self, write: Write) -> None:
-        """Take over the changes of a write that is done."""
+        """Apply the changes of a completed write."""
         if write.is_anew:
             self.entries.clear()
         self.entries += write.entries
@@ -127,13 +132,13 @@ class StoredState:
         self.votes += write.votes
         self.vouched += write.vouched
         if write.checkpoint is not None:
-            self._begin_with(write.checkpoint)
+            self._prune_to(write.checkpoint)
         self.clock_high_water = max(self.clock_high_water, write.clock_high_water)
         self.votes_from = write.votes_from or self.votes_from
         self.peers.update(write.peers)
 
-    def _begin_with(self, checkpoint: Checkpoint) -> None:
-        """Drop what came before."""
+    def _prune_to(self, checkpoint: Checkpoint) -> None:
+        """Set the checkpoint, and drop the entries, seals and votes that it covers."""
         self.checkpoint, number, begins = checkpoint, checkpoint.number, checkpoint.begins
         for entries in (self.entries, self.asides):
             entries[:] = [
@@ -145,7 +150,7 @@ class StoredState:
         self.votes[:] = [vote for vote in self.votes if vote.number > number]
 
     def copy(self) -> "StoredState":
-        """As it is now."""
+        """Return a copy that later writes do not affect."""
         return replace(
             self,
             entries=list(self.entries),
@@ -169,10 +174,10 @@ def restored(
 ) -> Replica:
     """Rebuild the replica from the store of ``owner``.
 
-    Seals count as far as all that they cover is there. No signature is checked.
+    Replay of seals stops at the first with missing entries. Signatures are not verified.
     """
     replica = Replica(genesis, settings, stored.checkpoint, owner)
     replica.clock.observe(stored.clock_high_water)
     finals = with_final_votes(stored.seals, stored.votes)
-    replica.read_history(stored.entries, finals, stored.proofs, stored.asides, local_ms=local_ms)
+    replica.replay_history(stored.entries, finals, stored.proofs, stored.asides, local_ms=local_ms)
     return replica

@@ -1,10 +1,10 @@
-"""Sums of what each author bought and sold, for when the trades themselves are forgotten.
+"""Trade totals: what each author has bought and sold, preserved when the trades are pruned.
 
-From the upgrade seal on, every checkpoint holds them. Those of 0.3 do not: until then a peer keeps
-the sums beside each checkpoint, and one that lacks them adopts those that enough witnesses have
-signed (``sync/trade_totals.py``).
+From the upgrade seal on, every checkpoint contains them. Checkpoints of release 0.3 do not: until
+the upgrade, a peer stores the totals as local metadata, and a peer that lacks them adopts totals
+that enough witnesses have signed (``sync/trade_totals.py``).
 
-    since, since_ms, one table a market     128 bytes an author, sorted
+    since, since_ms, one table per market     128 bytes per author, sorted
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -29,7 +29,7 @@ NOTHING: Final[Sums] = (0, 0, 0, 0)
 
 NO_SUMS: Final[SumsByAuthor] = {}
 
-_SIZES = (16, 16, 32, 32)  # as the totals of a market have them
+_SIZES = (16, 16, 32, 32)  # the same widths as a market's totals
 ROW_BYTES: Final = 32 + sum(_SIZES)
 _ROW = Struct(">32s16s16s32s32s")
 _TAG = b"gossipbook/1 trade sums"
@@ -39,13 +39,14 @@ _FIRST_TAG = b"gossipbook/1 first trade sums"
 @with_defaults_for_old_pickles(trades=range(0))
 @dataclass(frozen=True, slots=True)
 class Forgotten:
-    """The trades that a market's readers do not receive as events.
+    """A summary of the trades that a market's subscribers do not receive as events.
 
-    ``sums`` are to be added to what the events that are told come to; while ``is_whole`` is False
-    more is to come, in an update without events. ``latest`` is when the newest of it was signed.
+    Add ``sums`` to the totals computed from the delivered events. While ``is_whole`` is False, the
+    rest follows in an update without events. ``latest`` is an upper bound on the times of these
+    trades.
 
-    ``trades`` are their numbers in the ledger. To read them, call
-    ``peer.ledger(market, trades.start, limit=len(trades))``.
+    ``trades`` are their numbers in the ledger. To read them, call ``peer.ledger(market,
+    trades.start, limit=len(trades))``.
     """
 
     market: Market
@@ -57,10 +58,10 @@ class Forgotten:
 
 @dataclass(frozen=True, slots=True)
 class TradeSums:
-    """The sums of all authors at a checkpoint, by market.
+    """The trade totals of all authors at a checkpoint, by market.
 
-    Counting began with checkpoint ``since``, at ``since_ms``: with the network if it is 0. It
-    begins later if an earlier version of the library has forgotten the first trades.
+    They count from checkpoint ``since``, at time ``since_ms``. That is 0, the start of the network,
+    unless an earlier release has pruned the first trades.
     """
 
     since: int
@@ -69,19 +70,20 @@ class TradeSums:
 
     @staticmethod
     def beginning(genesis: Genesis, number: int, time_ms: int) -> "TradeSums":
-        """Nothing is counted yet at this checkpoint."""
+        """Return empty totals that count from checkpoint ``number``."""
         began_ms = time_ms if number else genesis.start_ms
         return TradeSums(number, began_ms, ({},) * len(genesis.markets))
 
     def not_begun(self) -> "TradeSums":
-        """These sums at the checkpoint with which counting began."""
+        """Return the totals as they were at checkpoint ``since``: empty."""
         return replace(self, markets=({},) * len(self.markets))
 
     def in_units(
         self, places: Iterable[int | None], factors: Sequence[tuple[int, int]]
     ) -> "TradeSums":
-        """The sums in another network. ``places``: where each market there stood here, if it did;
-        ``factors``: how many ticks and lots there make one of each market here."""
+        """Convert the totals to another market table. ``places`` has the old index of each new
+        market, or None; ``factors`` has the (tick, lot) conversion factors of each old market.
+        """
         tables: list[SumsByAuthor] = []
         for place in places:
             table: SumsByAuthor = {} if place is None else self.markets[place]
@@ -103,17 +105,17 @@ class TradeSums:
         return self.in_units(places, [*map(Units.between, old, new)])
 
     def plus(self, later: Sequence[SumsByAuthor]) -> "TradeSums":
-        """With what was traded since."""
+        """Return the totals with later trades added."""
         markets = zip_longest(self.markets, later, fillvalue=NO_SUMS)
         return replace(self, markets=tuple(_added(table, more, 1) for table, more in markets))
 
     def growth_since(self, earlier: "TradeSums") -> tuple[SumsByAuthor, ...]:
-        """The sums traded between two checkpoints; below zero if ``earlier`` is the later."""
+        """Return the difference from ``earlier``, which is negative if that is in fact later."""
         markets = zip_longest(self.markets, earlier.markets, fillvalue=NO_SUMS)
         return tuple(_added(table, less, -1) for table, less in markets)
 
     def adds_up_to(self, totals: Iterable[tuple[int, int]]) -> bool:
-        """Whether both sides of each market come to these (lots, price x lots)."""
+        """Return whether each market's buys and sells both sum to its (lots, price x lots)."""
         return all(
             [sum(column) for column in zip(NOTHING, *table.values(), strict=True)]
             == [lots, lots, notional, notional]
@@ -122,42 +124,42 @@ class TradeSums:
 
     @property
     def is_encodable(self) -> bool:
-        """False if a sum is negative, as it can be before the checkpoint since which they count."""
+        """Whether no total is negative, as one can be at a checkpoint before ``since``."""
         return all(min(sums) >= 0 for table in self.markets for sums in table.values())
 
     def encode(self) -> bytes:
-        """Equal for equal sums."""
+        """Return the canonical encoding of the totals."""
         return encode([self.since, self.since_ms, *map(_packed, self.markets)])
 
     @staticmethod
     def decode(data: bytes, genesis: Genesis) -> "TradeSums":
-        """Raises EncodingError."""
+        """Decode trade totals. Raises EncodingError."""
         fields: Any = decode(data, max_size=len(data))
         match fields:
             case [int(since), int(since_ms), *tables] if len(tables) == len(genesis.markets):
                 return TradeSums(since, since_ms, tuple(map(_unpacked, tables)))
-        raise EncodingError("the sums of trades are [since, time, a table a market]")
+        raise EncodingError("invalid trade totals: expected [since, time, one table per market]")
 
 
 def first_digest(encoded: bytes) -> bytes:
-    """The digest of the first sums that a genesis names if it continues another network."""
+    """Return the digest of the initial trade totals, which a continuation's genesis commits to."""
     return hash_bytes(_FIRST_TAG, encoded)
 
 
 def digest_of(genesis: Genesis, number: int, encoded: bytes) -> bytes:
-    """The digest of the sums that witnesses sign at a checkpoint."""
+    """Return the digest of the trade totals that witnesses sign at a checkpoint."""
     if (end := genesis.continues) is not None and number == end.number and end.sums_digest:
         return first_digest(encoded)
     return hash_bytes(_TAG, genesis.network_id, number.to_bytes(8, "big"), encoded)
 
 
 def most_bytes(genesis: Genesis, author_count: int) -> int:
-    """The greatest length of encoded sums if so many authors have written."""
+    """Return the maximum size of the encoded totals for this many authors."""
     return 32 + len(genesis.markets) * (16 + ROW_BYTES * author_count)
 
 
 def add_sums(sums: Sums, more: Sums, sign: int = 1) -> Sums:
-    """Both together; with ``sign=-1`` what is left of the first."""
+    """Return ``sums`` plus ``more``, or minus ``more`` with ``sign=-1``."""
     (bought, sold, spent, received), (b, s, p, r) = sums, more
     return bought + sign * b, sold + sign * s, spent + sign * p, received + sign * r
 
@@ -180,13 +182,13 @@ def _packed(table: SumsByAuthor) -> bytes:
 
 def _unpacked(packed: Any) -> dict[PeerId, Sums]:
     if type(packed) is not bytes or len(packed) % ROW_BYTES:
-        raise EncodingError(f"the sums of an author take {ROW_BYTES} bytes")
+        raise EncodingError(f"invalid trade totals: expected {ROW_BYTES} bytes per author")
     table: dict[PeerId, Sums] = {}
     for author, *values in _ROW.iter_unpack(packed):
         bought, sold, spent, received = (int.from_bytes(value, "big") for value in values)
         table[PeerId(author)] = bought, sold, spent, received
     if list(table) != sorted(table) or len(table) * ROW_BYTES != len(packed):
-        raise EncodingError("the authors of sums are sorted, each once")
+        raise EncodingError("invalid trade totals: authors must be sorted and unique")
     if NOTHING in table.values():
-        raise EncodingError("an author without trades has no sums")
+        raise EncodingError("invalid trade totals: an author's row is all zero")
     return table

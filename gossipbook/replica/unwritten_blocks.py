@@ -1,4 +1,4 @@
-"""The ledger blocks that a replica has made, until they are on disk."""
+"""Buffers the ledger blocks that a replica has created until they are persisted."""
 
 from collections.abc import Iterable, Iterator
 
@@ -6,7 +6,7 @@ from gossipbook.ledger.tree import LedgerBlock
 
 
 class UnwrittenBlocks:
-    """Blocks by id, each with the checkpoint at which it was made."""
+    """Unpersisted ledger blocks by id, each with the checkpoint that created it."""
 
     def __init__(self) -> None:
         self._blocks: dict[bytes, tuple[int, LedgerBlock]] = {}
@@ -30,5 +30,5 @@ class UnwrittenBlocks:
         return [block for made_at, block in self._blocks.values() if made_at <= number]
 
     def remove(self, block_id: bytes) -> None:
-        """Drop a block that is on disk."""
+        """Drop a block that has been persisted."""
         self._blocks.pop(block_id, None)

@@ -1,4 +1,4 @@
-"""The last state of a network in the units, and with the markets, of the next."""
+"""Continuation: last words, and carrying a network's final state into new markets and units."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ WITNESSES = 4
 
 @pytest.fixture(scope="module")
 def ended() -> Iterator[Cluster]:
-    """Four witnesses that are stopped: orders rest, some were traded, one of them is tentative."""
+    """Four stopped witnesses, with resting orders, trades, and one tentative order."""
     cluster = Cluster(gb.Genesis("club", [TEA]), peers=WITNESSES, witnesses=WITNESSES, seed=1)
     cluster.run_for(1)
     for index in range(WITNESSES):
@@ -30,7 +30,7 @@ def ended() -> Iterator[Cluster]:
         cluster.run_for(1)
     cluster.peers[0].place(order("buy", "20.50", quantity=2))
     cluster.submit(3, order("sell", "30.00"))
-    cluster.run_for(0.2)  # the others have it on their disks
+    cluster.run_for(0.2)  # long enough for the others to persist it
     for index in range(WITNESSES):
         cluster.crash(index)
     yield cluster
@@ -58,77 +58,77 @@ def book_of(genesis: gb.Genesis, peer: SimulatedPeer, write) -> list[object]:  #
     stored = type(peer.store)()
     stored.add(write)
     book = replica_of(genesis, stored, peer.peer_id).queries.book("TEA")
-    return [(of.order_id, of.side, of.price, of.quantity) for of in book.orders]
+    return [(order.order_id, order.side, order.price, order.quantity) for order in book.orders]
 
 
-# ------------------------------------------------------------------ what goes on
+# ------------------------------------------------------------------ carried-over state
 
 
 @given(ticks=st.sampled_from([1, 2, 10, 25]), lots=st.sampled_from([1, 4, 100]))
-def test_orders_rest_at_the_same_price_whatever_finer_units_there_are(
+def test_resting_orders_keep_their_prices_in_finer_units(
     ended: Cluster, ticks: int, lots: int
 ) -> None:
     peer = ended.peers[0]
     finer = gb.Market("TEA", TEA.tick_size / ticks, TEA.lot_size / lots)
     same, new = continued(ended), continued(ended, terms(ended, gb.Market("SOL"), finer))
     assert book_of(new.genesis, peer, new.write) == book_of(same.genesis, peer, same.write)
-    assert len(book_of(same.genesis, peer, same.write)) == 5  # the tentative one, too
+    assert len(book_of(same.genesis, peer, same.write)) == 5  # including the tentative order
 
 
-def test_without_terms_only_the_past_differs(ended: Cluster) -> None:
+def test_continuation_keeps_the_current_terms_by_default(ended: Cluster) -> None:
     new = continued(ended).genesis
     assert new.changed(continues=None) == ended.genesis
     assert new.follows(ended.genesis.network_id)
 
 
-def test_two_makers_with_the_same_knowledge_make_the_same_network(ended: Cluster) -> None:
+def test_stores_with_the_same_history_create_the_same_continuation(ended: Cluster) -> None:
     assert continued(ended).genesis == continued(ended, maker=1).genesis
 
 
 @pytest.mark.parametrize(
     ("markets", "message"),
     [
-        ([gb.Market("SOL")], "TEA is missing: orders rest there"),
+        ([gb.Market("SOL")], "TEA is missing: the terms must list every market"),
         ([gb.Market("TEA", "0.03")], "give a size that divides this"),
         ([gb.Market("TEA", "0.10", "3")], "give a size that divides this"),
         ([gb.Market("TEA", "1E-18")], "more than 2.63 ticks or lots"),
     ],
 )
-def test_terms_that_do_not_fit_what_rests_are_refused(
+def test_terms_incompatible_with_resting_orders_are_refused(
     ended: Cluster, markets: list[gb.Market], message: str
 ) -> None:
     with pytest.raises(UsageError, match=message):
         continued(ended, terms(ended, *markets))
 
 
-def test_a_network_needs_witnesses_to_go_on(ended: Cluster) -> None:
+def test_continuation_requires_witnesses(ended: Cluster) -> None:
     with pytest.raises(UsageError, match="needs witnesses; name some"):
         continued(ended, gb.Genesis("open", [TEA]))
 
 
-# ------------------------------------------------------------------ words
+# ------------------------------------------------------------------ last words
 
 
-def test_with_too_few_words_the_error_names_the_other_witnesses(ended: Cluster) -> None:
+def test_error_for_too_few_last_words_lists_the_other_witnesses(ended: Cluster) -> None:
     peer = ended.peers[0]
-    with pytest.raises(UsageError, match="1 of 2 are here") as refusal:
+    with pytest.raises(UsageError, match="1 of 2 are present") as refusal:
         continue_store(peer.network, peer.store, peer.peer_id)
     for other in ended.peers[1:]:
         assert other.peer_id.hex()[:8] in str(refusal.value)
     assert continue_store(peer.network, peer.store, peer.peer_id, accept_loss=True)
 
 
-def test_a_word_about_another_network_is_refused(ended: Cluster) -> None:
+def test_last_word_for_another_network_is_refused(ended: Cluster) -> None:
     peer, other = ended.peers[:2]
     word = last_word_in(peer.network, other.store, other.peer_id)
-    with pytest.raises(UsageError, match="is not about 'club', or was changed on the way"):
+    with pytest.raises(UsageError, match="is not valid for 'club': it is for another network"):
         continue_store(
             peer.network, peer.store, peer.peer_id, None, [word.signed_by(other.keypair, bytes(32))]
         )
 
 
 @pytest.mark.parametrize("change", [str.strip, "  {}\n".format, '"{}"'.format, "`{}`".format])
-def test_a_word_is_read_as_people_paste_it(ended: Cluster, change) -> None:  # type: ignore[no-untyped-def]
+def test_parse_accepts_a_last_word_with_quotes_and_white_space(ended: Cluster, change) -> None:  # type: ignore[no-untyped-def]
     word = word_of(ended.peers[1])
     text = str(word)
     assert len(text) == 232
@@ -137,55 +137,55 @@ def test_a_word_is_read_as_people_paste_it(ended: Cluster, change) -> None:  # t
 
 
 @pytest.mark.parametrize("text", ["", "word", "A" * 231, "A" * 236, "\N{SNOWMAN}"])
-def test_what_is_no_word_is_refused_with_the_way_to_get_one(text: str) -> None:
+def test_parse_rejects_malformed_last_word(text: str) -> None:
     with pytest.raises(UsageError, match="copy the whole line of 232 characters"):
         LastWord.parse(text)
 
 
-def test_who_is_no_witness_or_has_lost_its_votes_has_no_word(ended: Cluster) -> None:
+def test_non_witness_and_witness_without_its_votes_have_no_last_word(ended: Cluster) -> None:
     peer = ended.peers[0]
-    stranger = gb.Keypair.from_seed(bytes(32)).peer_id
-    with pytest.raises(UsageError, match="is no witness of 'club'"):
-        last_word_in(peer.network, peer.store, stranger)
-    forgetful = peer.store.copy()
-    forgetful.votes_from = 1_000
+    non_member = gb.Keypair.from_seed(bytes(32)).peer_id
+    with pytest.raises(UsageError, match="is not a witness of 'club'"):
+        last_word_in(peer.network, peer.store, non_member)
+    store = peer.store.copy()
+    store.votes_from = 1_000
     with pytest.raises(UsageError, match="has lost its votes with an earlier store"):
-        last_word_in(peer.network, forgetful, peer.peer_id)
-    forgetful.votes_from = SAID
-    assert last_word_in(peer.network, forgetful, peer.peer_id)  # it can be said again
+        last_word_in(peer.network, store, peer.peer_id)
+    store.votes_from = SAID
+    assert last_word_in(peer.network, store, peer.peer_id)  # a last word can be repeated
 
 
-def test_a_store_that_lost_own_orders_is_not_gone_on_from(ended: Cluster) -> None:
-    """The first call finds the damage and cuts the log. The next finds a log that is too short."""
+def test_store_that_lost_own_entries_cannot_create_a_continuation(ended: Cluster) -> None:
+    """The first open finds the corruption and truncates the log; later ones find it too short."""
     peer, store = ended.peers[0], ended.peers[0].store.copy()
     store.own_length = 3
     with pytest.raises(UsageError, match=r"2 of 3 own entries are left\); start its peer once"):
         continue_store(peer.network, store, peer.peer_id, None, [word_of(ended.peers[1])])
 
 
-# ------------------------------------------------------------------ the others
+# ------------------------------------------------------------------ following peers
 
 
-def test_a_store_that_knows_more_is_final_refuses_the_next_network(ended: Cluster) -> None:
-    """Made from a store that was cut off, and with too few words, it lacks final trades."""
+def test_store_with_a_later_final_seal_refuses_the_continuation(ended: Cluster) -> None:
+    """A continuation from a stale store, with too few last words, lacks final trades."""
     old = Cluster(ended.genesis, peers=4, witnesses=4, seed=1)
     old.run_for(1)
     old.peers[0].place(limit("sell", 5, market="TEA"))
     old.crash(1)
     old.peers[0].place(limit("buy", 5, market="TEA"))
     old.run_for(1)
-    lacking, knowing = old.peers[1], old.peers[0]
-    new = continue_store(old.genesis, lacking.store, lacking.peer_id, accept_loss=True)
+    stale, current = old.peers[1], old.peers[0]
+    new = continue_store(old.genesis, stale.store, stale.peer_id, accept_loss=True)
     with pytest.raises(StoreError, match="final trades would be lost"):
-        follow(old.genesis, knowing.store, knowing.peer_id, new.genesis)
+        follow(old.genesis, current.store, current.peer_id, new.genesis)
 
 
-def test_witnesses_that_a_store_does_not_know_need_a_word_of_trust(ended: Cluster) -> None:
+def test_continuation_with_unknown_witnesses_needs_a_trusted_checkpoint(ended: Cluster) -> None:
     peer = ended.peers[2]
-    strangers = [gb.Keypair.from_seed(bytes([index]) * 32).peer_id for index in range(3)]
-    new = continued(ended, gb.Genesis("club", [TEA], witnesses=strangers)).genesis
-    with pytest.raises(StoreError, match="witnesses could decide alone"):
+    unknown_keys = [gb.Keypair.from_seed(bytes([index]) * 32).peer_id for index in range(3)]
+    new = continued(ended, gb.Genesis("club", [TEA], witnesses=unknown_keys)).genesis
+    with pytest.raises(StoreError, match="unknown to this store would form a quorum"):
         follow(peer.network, peer.store, peer.peer_id, new)
     assert follow(peer.network, peer.store, peer.peer_id, new, is_vouched=True)
     empty = gb.sim.Cluster(ended.genesis, peers=4, witnesses=4).peers[2].store
-    assert follow(peer.network, empty, peer.peer_id, new), "it knows no witness better"
+    assert follow(peer.network, empty, peer.peer_id, new), "an empty store trusts the network file"

@@ -1,4 +1,4 @@
-"""A query over the hash tree returns what filtering a plain list of all trades returns."""
+"""Ledger queries over the hash tree match a filter over a plain list of all trades."""
 
 import pickle
 from datetime import UTC, datetime, timedelta
@@ -22,8 +22,9 @@ AUTHORS = [bytes([number]) * 32 for number in range(4)]
 
 @cache
 def ledger(block_count, first=0):
-    """Return a snapshot, its blocks by id, and all trades. Each block has three trades, the tail
-    too. Trade n is made by command 2n + 1, at about 10 n ms; every seventh is backdated."""
+    """Return a snapshot, its blocks by id, and all trades. Each block, and the tail, has three
+    trades. Command 2n + 1 makes trade n at about 10 n ms; every seventh trade is backdated.
+    """
     random, roots, blocks, trades, segments = Random(block_count), (), {}, [], []
     for _ in range(block_count + 1):
         number = first + len(trades)
@@ -85,7 +86,7 @@ def test_query_equals_a_filter_over_all_trades(
 
 
 @pytest.mark.parametrize("count", [1, 7, 8, 100])
-def test_any_trade_is_a_logarithmic_number_of_blocks_away(count):
+def test_reading_any_trade_loads_a_logarithmic_number_of_blocks(count):
     snapshot, blocks, trades = ledger(count)
     assert len(snapshot.roots) == count.bit_count()
     for start, trade in enumerate(trades):
@@ -105,7 +106,7 @@ def test_every_block_is_reachable_by_hash_and_not_older_than_its_children():
     assert sorted(reference.id for reference in references) == sorted(blocks)
 
 
-def test_missing_block_raises_and_names_the_gap_unless_the_query_avoids_it():
+def test_missing_block_raises_with_the_gap_unless_the_query_avoids_it():
     snapshot, blocks, trades = ledger(7)
     holed = {id: data for id, data in blocks.items() if id != snapshot.roots[1].id}
     with pytest.raises(gb.HistoryForgotten, match=r"TEA lacks trades 12 to 17 .* start=18"):
@@ -115,7 +116,7 @@ def test_missing_block_raises_and_names_the_gap_unless_the_query_avoids_it():
     assert read(snapshot, holed, after=time_at(181)) == [trades[n] for n in (19, 20, 22, 23)]
 
 
-def test_ledger_of_an_upgraded_network_says_where_it_begins():
+def test_ledger_of_an_upgraded_network_reports_where_it_begins():
     snapshot, blocks, trades = ledger(2, first=50)
     page = pickle.loads(pickle.dumps(read(snapshot, blocks)))
     assert (page, page.first, page.begins, page.next) == (trades, 50, time_at(500), 59)
@@ -144,6 +145,6 @@ def test_ledger_of_an_upgraded_network_says_where_it_begins():
         {"before": "2026-01-01"},
     ],
 )
-def test_invalid_argument_is_named(arguments):
+def test_error_names_the_invalid_query_argument(arguments):
     with pytest.raises(gb.UsageError, match=f"invalid {next(iter(arguments))}="):
         Query(**arguments)

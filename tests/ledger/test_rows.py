@@ -1,4 +1,4 @@
-"""Encoded rows give back the trades that the reference matcher made."""
+"""Ledger rows decode to the trades that the matching engine made."""
 
 import pytest
 from hypothesis import given
@@ -41,7 +41,7 @@ def test_rows_decode_to_the_trades_that_the_engine_reports(commands):
 
 
 def sweep(count):
-    """Return an engine in which one order has traded with so many, each of another author."""
+    """Return an engine in which one order has traded with ``count`` orders of distinct authors."""
     engine = MatchingEngine(TEA)
     for number in range(count):
         key = number.to_bytes(32), number << 50, number % 256
@@ -51,7 +51,7 @@ def sweep(count):
     return engine
 
 
-def test_segments_are_the_same_however_the_seals_fall():
+def test_segments_do_not_depend_on_seal_boundaries():
     engine = MatchingEngine(TEA)
     stepwise = SegmentBuilder(engine, first=100, offset=1_000)
     for seq in range(2 * MAX_ROWS + 1):
@@ -67,7 +67,7 @@ def test_segments_are_the_same_however_the_seals_fall():
     ]
 
 
-def test_tentative_trades_are_left_out():
+def test_segments_exclude_tentative_trades():
     engine = sweep(3)
     assert SegmentBuilder(engine, first=0, offset=0).segments(engine.position - 1) == []
 

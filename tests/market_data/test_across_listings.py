@@ -18,7 +18,7 @@ from gossipbook.market_data import Candles, Depth, Position, Positions
 pytestmark = virtual_time
 
 CENTURY = "5200w"
-"""One candle holds all trades."""
+"""A window long enough for one candle to hold all trades."""
 
 # The member's result of both rounds: it buys 2 at 10.00, then 1.5 at 10.005 and 0.5 at 10.00.
 POSITION = Position(bought=Decimal(4), spent=Decimal("40.0075"))
@@ -30,7 +30,7 @@ CANDLE = 10, 10.005, 10, 10, 4
 async def after_first_round(
     network: gb.MemoryNetwork | None = None,
 ) -> AsyncIterator[list[gb.Peer]]:
-    """A witness and a member that have traded in the original units."""
+    """Yield a witness and a member that have traded in the original units."""
     async with gb.open_peers(CO_OP, 2, witnesses=1, network=network) as (witness, member):
         await member.place(tea("buy", "10.00", 5))
         await witness.place([tea("sell", "10.00", 2), tea("sell", "11.00", 3)])
@@ -51,7 +51,7 @@ async def second_round(witness: gb.Peer, member: gb.Peer) -> None:
 async def following(
     peer: gb.Peer, aggregates: list[Any], **options: Any
 ) -> AsyncIterator[list[Any]]:
-    """Subscribe each aggregate to TEA, and feed them all that has come when the block ends."""
+    """Subscribe each aggregate to TEA, and drain the subscriptions when the block ends."""
     async with AsyncExitStack() as stack:
         subscriptions = [
             await stack.enter_async_context(peer.subscribe("TEA", aggregate=aggregate, **options))
@@ -100,7 +100,7 @@ async def test_aggregates_that_begin_after_pruning_count_both_units() -> None:
     assert positions[member.peer_id] == POSITION
 
 
-async def test_ledger_completes_aggregates_that_were_saved_too_long_ago() -> None:
+async def test_ledger_completes_aggregates_whose_cursor_was_pruned() -> None:
     candles, positions = aggregates = [Candles(CENTURY), Positions()]
     async with after_first_round() as (witness, member):
         async with following(member, aggregates, final=True) as subscriptions:

@@ -1,4 +1,4 @@
-"""Market data that followed every change equals what the final history gives."""
+"""Incrementally updated market data equals market data computed from the final history."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -25,7 +25,7 @@ SECOND, DAY = timedelta(seconds=1), timedelta(days=1)
 
 
 def naive_candles(trades: list[gb.Trade]) -> list[Candle]:
-    """By windows of time, sorted from scratch."""
+    """Compute candles from scratch, as a reference model."""
     windows: dict[int, list[gb.Trade]] = {}
     for trade in trades:
         ms = round(trade.time.timestamp() * 1000)
@@ -40,26 +40,26 @@ def naive_candles(trades: list[gb.Trade]) -> list[Candle]:
 
 
 def naive_holdings(trades: list[gb.Trade]) -> dict[gb.PeerId, tuple[Decimal, Decimal]]:
-    """(quantity, cash) of each author."""
+    """Return (quantity, cash) of each author, as a reference model."""
     held: dict[gb.PeerId, list[Decimal]] = {}
     for trade in trades:
         buyer, seller = trade.taker.author, trade.maker.author
         if trade.taker_side == "sell":
             buyer, seller = seller, buyer
         for author, sign in ((buyer, 1), (seller, -1)):
-            one = held.setdefault(author, [Decimal(0), Decimal(0)])
-            one[0] += sign * trade.quantity
-            one[1] -= sign * trade.quantity * trade.price
+            holding = held.setdefault(author, [Decimal(0), Decimal(0)])
+            holding[0] += sign * trade.quantity
+            holding[1] -= sign * trade.quantity * trade.price
     return {author: (quantity, cash) for author, (quantity, cash) in held.items()}
 
 
 def check_followed(peer: gb.sim.SimulatedPeer) -> int:
-    """Feed a peer's updates one by one; how many trades were busted on the way."""
+    """Check aggregates fed with a peer's updates; return how many trades were busted."""
     candles, depth, positions = Candles(LENGTH), Depth(), Positions()
     shown: dict[int, Candle] = {}
     ladder: tuple[dict[Decimal, Decimal], dict[Decimal, Decimal]] = {}, {}
     number = 0
-    trades, alive = peer.trades(MARKET), peer.depth(MARKET, 10_000)  # tells what is due, too
+    trades, alive = peer.trades(MARKET), peer.depth(MARKET, 10_000)  # also emits due expiries
     for update in peer.updates:
         shown |= {candle.ms: candle for candle in candles.feed(update) or []}
         change = depth.feed(update)
@@ -80,9 +80,9 @@ def check_followed(peer: gb.sim.SimulatedPeer) -> int:
         assert whole == {level.price: level.quantity for level in levels}
     holdings = naive_holdings(trades)
     held = {
-        author: (one.quantity, one.cash)
-        for author, one in positions.items()
-        if one.bought or one.sold
+        author: (position.quantity, position.cash)
+        for author, position in positions.items()
+        if position.bought or position.sold
     }
     assert held == holdings
     return sum(isinstance(event, gb.Trade) for update in peer.updates for event in update.undone)
@@ -90,7 +90,7 @@ def check_followed(peer: gb.sim.SimulatedPeer) -> int:
 
 @pytest.mark.long
 @pytest.mark.parametrize("shard", repeated(range(7)))
-def test_an_aggregate_of_updates_equals_one_of_the_final_history(shard: int) -> None:
+def test_incremental_aggregates_equal_those_of_the_final_history(shard: int) -> None:
     busted = 0
 
     @settings(max_examples=40)
@@ -102,7 +102,7 @@ def test_an_aggregate_of_updates_equals_one_of_the_final_history(shard: int) -> 
         for peer in run.cluster.peers:
             peer.replica.watched = True
         run.play()
-        # A restarted peer reports all events again, and damaged memory reports false ones.
+        # A restarted peer reports all events again, and corrupt memory reports false ones.
         steady = [peer for peer in run.cluster.correct_peers if not peer.incarnation]
         busted += sum(check_followed(peer) for peer in steady if not peer.corrupted)
 
@@ -110,14 +110,14 @@ def test_an_aggregate_of_updates_equals_one_of_the_final_history(shard: int) -> 
     assert busted > 40
 
 
-# ---------------------------------------------------------------- by hand
+# ---------------------------------------------------------------- worked examples
 
 ALICE, BOB = (gb.Keypair.from_seed(bytes([number]) * 32).peer_id for number in (1, 2))
 START = datetime(2026, 3, 1, tzinfo=UTC)
 
 
 def trade(seq: int, price: int, *, after_s: float = 0, quantity: int = 1) -> gb.Trade:
-    """Bob buys of Alice."""
+    """Return a trade in which Bob buys from Alice."""
     bid, ask = gb.OrderId("TEA", BOB, seq, 0), gb.OrderId("TEA", ALICE, seq, 0)
     amount, time = Decimal(quantity), START + timedelta(seconds=after_s)
     return gb.Trade(bid, bid, ask, Decimal(price), amount, "buy", "TEA", None, time)
@@ -127,7 +127,7 @@ def update(*events: gb.Event, undone: tuple[gb.Event, ...] = ()) -> gb.Update:
     return gb.Update("TEA", 0, undone, events)
 
 
-def test_a_candle_is_corrected_when_its_trade_is_taken_back() -> None:
+def test_candle_is_corrected_when_its_trade_is_rolled_back() -> None:
     candles, ms = Candles(SECOND), int(START.timestamp() * 1000)
     first, high = trade(1, 10, after_s=0.1), trade(2, 13, after_s=0.5, quantity=2)
     late = trade(3, 9, after_s=0.05)
@@ -138,7 +138,7 @@ def test_a_candle_is_corrected_when_its_trade_is_taken_back() -> None:
     assert candles.feed(update()) is None
 
 
-def test_a_window_of_many_trades_is_worked_out_again_from_the_last_copy() -> None:
+def test_large_window_is_recomputed_from_the_last_copy() -> None:
     read = 0
 
     class Count:
@@ -159,17 +159,17 @@ def test_a_window_of_many_trades_is_worked_out_again_from_the_last_copy() -> Non
     assert read < 6_000
 
 
-def test_windows_may_begin_where_a_function_says() -> None:
+def test_function_can_define_window_starts() -> None:
     months = Candles(lambda time: time.replace(day=1, hour=0, minute=0, second=0, microsecond=0))
     months.feed(
         update(trade(1, 10), trade(2, 11, after_s=20 * 86_400), trade(3, 9, after_s=31 * 86_400))
     )
     assert [candle[1:] for candle in months.rows] == [(10, 11, 10, 11, 2), (9, 9, 9, 9, 1)]
-    with pytest.raises(gb.UsageError, match="longer"):
+    with pytest.raises(gb.UsageError, match="give a positive duration"):
         Candles(timedelta(0))
 
 
-def test_weeks_begin_on_mondays_and_other_windows_as_long_after_1970() -> None:
+def test_weeks_align_to_mondays_and_other_windows_to_the_epoch() -> None:
     sunday = datetime(2026, 3, 1, 23, 59, 59, tzinfo=UTC)
     monday = sunday + SECOND
     assert (sunday.weekday(), monday.weekday()) == (6, 0)
@@ -186,7 +186,7 @@ def test_weeks_begin_on_mondays_and_other_windows_as_long_after_1970() -> None:
 
 
 class Volume:
-    """A summary and, with ``take_back``, an aggregate of a user who knows no decimal context."""
+    """A user-written window summary that ignores the decimal context."""
 
     def __init__(self) -> None:
         self.quantity = self.money = Decimal(0)
@@ -199,7 +199,7 @@ class Volume:
 
 @pytest.mark.parametrize("digits", [8, 28])
 def test_no_sum_depends_on_the_decimal_context(digits: int) -> None:
-    """A token with 18 decimals, in a program of which some part has set the precision."""
+    """A token with 18 decimals, in a program that has set its own decimal precision."""
     tick, lots = Decimal("1E-18"), [1_234_567_890_123_456_789, 7, 10**18 + 1]
     market = gb.Market("TOKEN", tick, tick)
     price = market.ticks_to_price(3_456_123_456_789_012_345)
@@ -214,19 +214,19 @@ def test_no_sum_depends_on_the_decimal_context(digits: int) -> None:
             if side == "buy":
                 resting = cluster.peers[0].book("TOKEN").bids[0].quantity
         depth, candles, windows = Depth(), Candles(DAY), Windows(DAY, Volume)
-        told = []
-        for one in cluster.peers[0].updates:
-            told += [change.bids[price] for change in [depth.feed(one)] if change]
-            candles.feed(one)
-            windows.feed(one)
+        reported = []
+        for received in cluster.peers[0].updates:
+            reported += [change.bids[price] for change in [depth.feed(received)] if change]
+            candles.feed(received)
+            windows.feed(received)
         ((_, volume),) = windows.items()
-    assert resting == max(told) and told[-1] == 0
+    assert resting == max(reported) and reported[-1] == 0
     assert Fraction(volume.quantity) == Fraction(sum(lots), 10**18)
     assert Fraction(volume.money) == Fraction(sum(lots) * 3_456_123_456_789_012_345, 10**36)
     assert candles.rows[0].volume == float(volume.quantity) == sum(lots) / 10**18
 
 
-def test_a_sale_at_several_prices_opens_at_the_best_of_them_in_any_decimal_context() -> None:
+def test_sweep_opens_its_candle_at_the_best_price_in_any_decimal_context() -> None:
     best, worse = Decimal("64000.00000002"), Decimal("64000.00000001")
     sale = replace(trade(1, 1), taker_side="sell", price=best)
     second = replace(sale, price=worse, maker=gb.OrderId("TEA", ALICE, 0, 0))
@@ -236,7 +236,7 @@ def test_a_sale_at_several_prices_opens_at_the_best_of_them_in_any_decimal_conte
     assert candles.rows[0][1:5] == (float(best), float(best), float(worse), float(worse))
 
 
-def test_a_position_has_average_prices_and_a_profit() -> None:
+def test_position_has_average_prices_and_profit() -> None:
     positions = Positions()
     changed = positions.feed(update(trade(1, 10, quantity=3), trade(2, 14)))
     assert changed is not None and changed.keys() == {ALICE, BOB}
@@ -247,7 +247,7 @@ def test_a_position_has_average_prices_and_a_profit() -> None:
     assert positions[gb.Keypair.from_seed(bytes(32)).peer_id].quantity == 0
 
 
-def test_an_aggregate_of_ones_own_needs_three_methods() -> None:
+def test_custom_aggregate_needs_only_three_methods() -> None:
     class Volume(Aggregate[Decimal]):
         total = Decimal(0)
 
@@ -275,7 +275,7 @@ def orders() -> Iterator[gb.LimitOrder]:
 
 
 @virtual_time
-async def test_a_subscription_may_be_to_an_aggregate() -> None:
+async def test_subscription_streams_the_changes_of_an_aggregate() -> None:
     genesis = gb.Genesis("tea", [gb.Market("TEA")])
     async with gb.open_peer(genesis, gb.Keypair.generate()) as peer:
         await peer.submit(list(orders()))
@@ -292,15 +292,15 @@ async def test_a_subscription_may_be_to_an_aggregate() -> None:
 
 
 @virtual_time
-async def test_an_expired_order_leaves_the_depth_at_once_and_the_book_later() -> None:
+async def test_expired_order_leaves_the_depth_at_once_and_the_book_at_the_next_command() -> None:
     genesis = gb.Genesis("tea", [gb.Market("TEA")])
     async with (
         gb.open_peer(genesis, gb.Keypair.generate()) as peer,
         peer.subscribe("TEA", aggregate=Depth()) as changes,
     ):
         started_s = trio.current_time()
-        for quantity, life_s in ((1, 10), (2, 20), (4, None)):
-            expires = None if life_s is None else timedelta(seconds=life_s)
+        for quantity, lifetime_s in ((1, 10), (2, 20), (4, None)):
+            expires = None if lifetime_s is None else timedelta(seconds=lifetime_s)
             order = gb.LimitOrder("TEA", "buy", price=9, quantity=quantity, expires=expires)
             await peer.submit(order)
         quantity = Decimal(0)

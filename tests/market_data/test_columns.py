@@ -1,4 +1,4 @@
-"""Lists of a peer become plain lists of plain values, which pandas and polars accept."""
+"""``columns`` converts a peer's records to lists of plain values that pandas and polars accept."""
 
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -36,7 +36,7 @@ def test_trades_become_one_list_for_each_field() -> None:
 
 
 def test_commands_carry_their_outcome_and_share_their_columns() -> None:
-    table = columns(everything()["commands"])
+    table = columns(sample_records()["commands"])
     assert table["command"][:5] == [
         "LimitOrder", "LimitOrder", "ReplaceOrder", "CancelOrder", "MarketOrder"
     ]  # fmt: skip
@@ -46,8 +46,8 @@ def test_commands_carry_their_outcome_and_share_their_columns() -> None:
     assert table["quantity"][:5] == [3.0, 2.0, 4.0, None, 1.0]
 
 
-def test_a_book_gives_its_orders() -> None:
-    table = columns(everything()["book"])
+def test_book_converts_to_columns_of_its_orders() -> None:
+    table = columns(sample_records()["book"])
     assert (table["side"], table["price"], table["quantity"]) == (["sell"], [9.5], [2.0])
 
 
@@ -57,9 +57,9 @@ def test_rows_without_fields_are_refused() -> None:
 
 
 @pytest.mark.long
-def test_pandas_takes_every_table_as_it_is() -> None:
-    pandas = pytest.importorskip("pandas", reason="the extra dataframes brings it")
-    tables = {name: columns(rows) for name, rows in everything().items()}
+def test_pandas_accepts_every_table_unchanged() -> None:
+    pandas = pytest.importorskip("pandas", reason="requires the dataframes extra")
+    tables = {name: columns(rows) for name, rows in sample_records().items()}
     frames = {name: pandas.DataFrame(table) for name, table in tables.items()}
     for name, table in tables.items():
         assert list(frames[name].columns) == list(table)
@@ -72,9 +72,9 @@ def test_pandas_takes_every_table_as_it_is() -> None:
 
 
 @pytest.mark.long
-def test_polars_takes_every_table_as_it_is() -> None:
-    polars = pytest.importorskip("polars", reason="the extra dataframes brings it")
-    tables = {name: columns(rows) for name, rows in everything().items()}
+def test_polars_accepts_every_table_unchanged() -> None:
+    polars = pytest.importorskip("polars", reason="requires the dataframes extra")
+    tables = {name: columns(rows) for name, rows in sample_records().items()}
     frames = {name: polars.DataFrame(table) for name, table in tables.items()}
     for name, table in tables.items():
         assert frames[name].to_dict(as_series=False) == table
@@ -84,11 +84,11 @@ def test_polars_takes_every_table_as_it_is() -> None:
     assert trades.group_by("taker_side").agg(polars.sum("quantity")).rows() == [("buy", 3.0)]
 
 
-def everything() -> dict[str, Any]:
-    """All that can be made a table, of one small market; the same at every call.
+def sample_records() -> dict[str, Any]:
+    """Return every kind of record that ``columns`` accepts, for one small, deterministic market.
 
     Among the commands, ``reduce_by`` is None 200 times before it has a value: a data frame must not
-    decide on the type of a column by its first rows.
+    infer a column's type from its first rows.
     """
 
     async def main() -> dict[str, Any]:

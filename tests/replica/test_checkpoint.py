@@ -1,4 +1,4 @@
-"""What a checkpoint says, and who can prove it."""
+"""Checkpoints: encoding, validation of untrusted input, and certificate chains."""
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -69,19 +69,17 @@ STATE_PART = state_of(GENESIS.members, 2).encode()
 CHECKPOINT = Checkpoint(9, GENESIS.witnesses, (STATE_PART, b"", b""), GENESIS.witnesses)
 
 
-# ------------------------------------------------------------------ what is written can be read
+# ------------------------------------------------------------------ round trips
 
 
 @pytest.mark.parametrize("members", [None, (), GENESIS.members], ids=["all", "none", "some"])
 @pytest.mark.parametrize("approvals", [0, 2])
-def test_logs_and_members_are_read_as_they_were_written(
-    members: tuple[PeerId, ...] | None, approvals: int
-) -> None:
+def test_carried_state_round_trips(members: tuple[PeerId, ...] | None, approvals: int) -> None:
     state = state_of(members, approvals)
     assert CarriedState.decode(state.encode(), GENESIS) == state
 
 
-def test_the_genesis_is_a_checkpoint_of_nothing() -> None:
+def test_genesis_checkpoint_is_empty() -> None:
     checkpoint = Checkpoint.of(GENESIS)
     checkpoint.check(GENESIS)
     state = checkpoint.state(GENESIS)
@@ -89,14 +87,14 @@ def test_the_genesis_is_a_checkpoint_of_nothing() -> None:
     assert (checkpoint.number, checkpoint.begins) == (0, {})
 
 
-def test_a_checkpoint_is_read_as_it_was_written_and_says_where_logs_go_on() -> None:
+def test_checkpoint_round_trips_and_exposes_log_heads_and_calls() -> None:
     assert Checkpoint.decode(CHECKPOINT.encode()) == CHECKPOINT
     assert CHECKPOINT.begins == {log.author: log.begin for log in LOGS}
     assert CHECKPOINT.calls == CALLS
 
 
 @pytest.mark.parametrize("parts", [(b"one",), (b"", b""), (b"x" * CHUNK_BYTES, b"", b"y" * 70_000)])
-def test_chunks_make_the_parts_that_they_were_cut_from(parts: tuple[bytes, ...]) -> None:
+def test_chunks_reassemble_into_the_original_parts(parts: tuple[bytes, ...]) -> None:
     checkpoint = Checkpoint(1, (), parts)
     contents = checkpoint.contents
     assert Contents.decode(contents.encode()) == contents
@@ -107,7 +105,7 @@ def test_chunks_make_the_parts_that_they_were_cut_from(parts: tuple[bytes, ...])
     assert contents.joined(chunks) == parts
 
 
-def test_a_root_stands_for_the_number_the_witnesses_and_every_byte() -> None:
+def test_root_commits_to_number_witnesses_contents_and_network() -> None:
     parts, keys = (b"state", b"market"), GENESIS.witnesses
     others = [
         Checkpoint(2, keys, parts),
@@ -121,7 +119,7 @@ def test_a_root_stands_for_the_number_the_witnesses_and_every_byte() -> None:
     assert others[-1].vouched.root(ANOTHER.network_id) not in roots
 
 
-# ------------------------------------------------------------------ what others may send
+# ------------------------------------------------------------------ untrusted input
 
 READERS: dict[str, tuple[Callable[[bytes], Any], bytes]] = {
     "state": (lambda data: CarriedState.decode(data, GENESIS), STATE_PART),
@@ -132,14 +130,14 @@ READERS: dict[str, tuple[Callable[[bytes], Any], bytes]] = {
 
 
 @pytest.mark.parametrize("reader", READERS)
-def test_no_flipped_bit_raises_anything_but_a_remote_error(reader: str) -> None:
+def test_flipped_bits_raise_only_remote_error(reader: str) -> None:
     read, good = READERS[reader]
     read(good)
     assert count_refused(read, good, RemoteError, step=13)
 
 
 @pytest.mark.parametrize("reader", READERS)
-def test_fields_of_another_kind_are_refused_if_they_make_no_sense(reader: str) -> None:
+def test_fields_of_the_wrong_type_raise_only_remote_error(reader: str) -> None:
     read, good = READERS[reader]
     fields: Any = decode(good, max_size=len(good))
     for place in range(len(fields)):
@@ -156,7 +154,7 @@ FIELDS = st.lists(VALUES | st.lists(VALUES, max_size=3), max_size=8)
 
 @pytest.mark.parametrize("reader", READERS)
 @given(st.binary(max_size=200) | FIELDS.map(encode))
-def test_other_bytes_raise_nothing_but_a_remote_error(reader: str, data: bytes) -> None:
+def test_arbitrary_bytes_raise_only_remote_error(reader: str, data: bytes) -> None:
     with suppress(RemoteError):
         READERS[reader][0](data)
 
@@ -164,12 +162,12 @@ def test_other_bytes_raise_nothing_but_a_remote_error(reader: str, data: bytes) 
 @pytest.mark.parametrize(
     ("sizes", "count"), [([1], 0), ([], 1), ([CHUNK_BYTES + 1], 1), ([1 << 62], 3)]
 )
-def test_contents_name_a_hash_for_each_chunk(sizes: list[int], count: int) -> None:
-    with pytest.raises(RemoteError, match="no checkpoint has"):
+def test_manifest_needs_one_hash_per_chunk(sizes: list[int], count: int) -> None:
+    with pytest.raises(RemoteError, match="invalid checkpoint manifest"):
         Contents.decode(encode([sizes, bytes(32 * count)]))
 
 
-def test_contents_of_more_than_a_frame_holds_are_refused() -> None:
+def test_manifest_above_the_chunk_limit_is_refused() -> None:
     for chunks, is_read in ((MAX_CHUNKS, True), (MAX_CHUNKS + 1, False)):
         data = encode([[chunks * CHUNK_BYTES], bytes(32 * chunks)])
         if is_read:
@@ -179,21 +177,21 @@ def test_contents_of_more_than_a_frame_holds_are_refused() -> None:
                 Contents.decode(data)
 
 
-def test_a_checkpoint_of_other_markets_is_refused() -> None:
-    with pytest.raises(RemoteError, match="a checkpoint of 1 markets"):
+def test_checkpoint_with_the_wrong_number_of_markets_is_refused() -> None:
+    with pytest.raises(RemoteError, match=r"wrong number of markets \(1\)"):
         Checkpoint(9, (), (STATE_PART, b"")).check(GENESIS)
 
 
-# ------------------------------------------------------------------ who can prove it
+# ------------------------------------------------------------------ certificates
 
 
 def signed(number: int, *witnesses: TestAuthor, by: Sequence[TestAuthor] = ()) -> Vouched:
-    """A checkpoint after which these witnesses decide."""
-    vouched = Vouched(number, tuple(one.author for one in witnesses), bytes([number]) * 32)
+    """Return a certificate, signed by ``by``, for a checkpoint that lists these witnesses."""
+    vouched = Vouched(number, tuple(author.author for author in witnesses), bytes([number]) * 32)
     root = SealId(vouched.root(GENESIS.network_id))
     votes = [
-        Vote(number, 0, STATE, root, one.author).signed_by(one.keypair, GENESIS.network_id)
-        for one in by
+        Vote(number, 0, STATE, root, author.author).signed_by(author.keypair, GENESIS.network_id)
+        for author in by
     ]
     return vouched._replace(votes=tuple(votes))
 
@@ -201,20 +199,20 @@ def signed(number: int, *witnesses: TestAuthor, by: Sequence[TestAuthor] = ()) -
 FIRST = [ALICE, BOB, CAROL]
 
 
-def test_a_quorum_of_the_witnesses_before_it_certifies_a_checkpoint() -> None:
-    keys = [one.author for one in FIRST]
+def test_quorum_of_the_previous_witnesses_certifies_a_checkpoint() -> None:
+    keys = [author.author for author in FIRST]
     step = signed(5, DAVE, by=FIRST)
     assert step.is_certified(GENESIS, keys)
     assert Vouched.decode(step.encode()) == step
-    assert not signed(5, DAVE, by=FIRST[1:]).is_certified(GENESIS, keys), "one is missing"
-    assert not signed(5, DAVE, by=[*FIRST[1:], DAVE]).is_certified(GENESIS, keys), "no witness yet"
+    assert not signed(5, DAVE, by=FIRST[1:]).is_certified(GENESIS, keys), "a vote is missing"
+    assert not signed(5, DAVE, by=[*FIRST[1:], DAVE]).is_certified(GENESIS, keys), "not a witness"
     assert not step._replace(contents_hash=bytes(32)).is_certified(GENESIS, keys)
     assert not step._replace(number=6).is_certified(GENESIS, keys)
     assert not step._replace(witnesses=(BOB.author,)).is_certified(GENESIS, keys)
 
 
-def test_checkpoints_prove_each_other_from_the_genesis_on() -> None:
-    """Those at which the witnesses stayed need no votes of their own."""
+def test_certificates_form_a_chain_of_trust_from_the_genesis() -> None:
+    """Checkpoints that leave the witness set unchanged need no votes."""
     genesis = Checkpoint.of(GENESIS).vouched
     known = [
         genesis,
@@ -226,18 +224,18 @@ def test_checkpoints_prove_each_other_from_the_genesis_on() -> None:
     assert proven(known, GENESIS) == known
 
 
-def test_what_came_before_a_checkpoint_taken_on_trust_proves_nothing() -> None:
-    """Others signed it than those whom we know to decide: the witnesses changed in between."""
+def test_chain_of_trust_restarts_at_a_trusted_checkpoint() -> None:
+    """The witness set changed in skipped history, so its signers are not the known witnesses."""
     genesis = Checkpoint.of(GENESIS).vouched
     trusted, latest = signed(9, DAVE, ALICE, by=[DAVE]), signed(12, ALICE, by=[DAVE, ALICE])
     assert proven([genesis, trusted], GENESIS) == [trusted]
     assert proven([genesis, signed(3, *FIRST), trusted, latest], GENESIS) == [trusted, latest]
 
 
-# ------------------------------------------------------------------ what users give
+# ------------------------------------------------------------------ user input
 
 
-def test_a_checkpoint_s_name_is_read_again() -> None:
+def test_checkpoint_name_round_trips() -> None:
     vouched = CHECKPOINT.vouched
     name = vouched.name(GENESIS.network_id)
     assert name.startswith("9:")
@@ -249,6 +247,6 @@ def test_a_checkpoint_s_name_is_read_again() -> None:
     ["", "9", "9:", f":{'0' * 64}", f"9:{'0' * 63}", f"9:{'0' * 65}", f"-9:{'0' * 64}",
      f"9:{'G' * 64}", f"\u0669:{'0' * 64}", f"\u00b2:{'0' * 64}", b"9", None, (9, bytes(32))],
 )  # fmt: skip
-def test_what_names_no_checkpoint_says_what_to_give(text: Any) -> None:
-    with pytest.raises(UsageError, match="give what another peer's `checkpoint` says"):
+def test_parse_checkpoint_rejects_malformed_input(text: Any) -> None:
+    with pytest.raises(UsageError, match="give the `checkpoint` of another peer"):
         parse_checkpoint(text)

@@ -1,4 +1,4 @@
-"""Scrubbing has a constant budget, which the markets share in turn."""
+"""Memory scrubbing has a constant budget, which the markets share in rotation."""
 
 from collections import Counter
 
@@ -10,7 +10,7 @@ from gossipbook.book.matching import MatchingEngine
 
 
 def idle_cluster(*, markets: int, used: range, witnesses: int) -> gb.sim.Cluster:
-    """Two peers; an order rests in each used market."""
+    """Return a cluster of two peers, with a resting order in each used market."""
     genesis = gb.Genesis("idle", [gb.Market(f"M{index}") for index in range(markets)])
     cluster = gb.sim.Cluster(genesis, peers=2, witnesses=witnesses, seed=1)
     cluster.run_for(0.5)
@@ -55,7 +55,7 @@ def test_idle_peer_with_witnesses_digests_only_the_scrubbed_markets(
 
 @pytest.mark.parametrize("witnesses", [0, 2])
 @pytest.mark.parametrize("market", ["M0", "M11"])
-def test_idle_network_heals_any_of_many_markets(market: str, witnesses: int) -> None:
+def test_idle_network_repairs_corruption_in_any_market(market: str, witnesses: int) -> None:
     cluster = idle_cluster(markets=12, used=range(12), witnesses=witnesses)
     assert cluster.corrupt(1, market)
     cluster.run_for(8)  # three rounds of scrubbing, and the comparison

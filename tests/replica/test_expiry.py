@@ -1,4 +1,4 @@
-"""Orders that end, where entries come late and authors and leaders date as it suits them."""
+"""Order expiry with late entries, and with arbitrary entry and seal timestamps."""
 
 import pytest
 from reference.authors import TestAuthor
@@ -28,8 +28,8 @@ def network(*, sealed: bool, checkpoint_every: int = 16_384) -> Genesis:
     )
 
 
-class Story:
-    """Three authors write and one replica reads; now and then somebody seals what is there."""
+class Scenario:
+    """Three authors write to one replica, whose logs are sealed at random points."""
 
     def __init__(self, seed: int, *, sealed: bool) -> None:
         self.random = SeededRandom(seed)
@@ -41,7 +41,7 @@ class Story:
         self.seals: list[Seal] = []
 
     def write(self) -> None:
-        """An entry that is dated up to nine seconds back, or a little ahead."""
+        """Add an entry that is backdated by up to nine seconds, or slightly future-dated."""
         random = self.random
         author = random.choice(self.authors)
         back_ms = random.choice((0, 0, 0, random.below(300), random.below(LONG_AGO_MS), -200))
@@ -51,17 +51,17 @@ class Story:
 
     def _command(self, seq: int) -> Instruction:
         random = self.random
-        ends = 0, self.now_ms + random.between(-LONG_AGO_MS, 4_000)
+        expiries_ms = 0, self.now_ms + random.between(-LONG_AGO_MS, 4_000)
         if seq and random.chance(14_000):
             target = random.below(seq), 0
             if random.chance(20_000):
                 return Cancellation(0, *target)
-            return Replacement(0, *target, 0, random.between(1, 9), 0, random.choice(ends))
+            return Replacement(0, *target, 0, random.between(1, 9), 0, random.choice(expiries_ms))
         side, price, lots = random.below(2), random.between(1, 5), random.between(1, 9)
-        return Placement(0, side, price, lots, 0, random.choice(ends))
+        return Placement(0, side, price, lots, 0, random.choice(expiries_ms))
 
     def seal(self) -> None:
-        """Up to anywhere in each log; the time may be up to a second off."""
+        """Seal a random prefix of each log, with a time that may be up to a second early."""
         random, replica = self.random, self.replica
         heads = []
         for author, log in replica.logs.items():
@@ -82,7 +82,7 @@ class Story:
         self.replica.settle(now_us=0, local_ms=self.now_ms, at_once=True)
 
     def check(self) -> None:
-        """The twin, which sorts everything and reads it once, finds the same."""
+        """Compare the replica with the reference model, which replays all entries in order."""
         entries = [entry for author in self.authors for entry in author.entries]
         tolerance_ms = self.replica.settings.tolerance_ms
         naive = naive_replay(
@@ -100,31 +100,29 @@ class Story:
 @pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(100), first=6))
 @pytest.mark.parametrize("sealed", [True, False], ids=["sealed", "open"])
-def test_whatever_comes_late_orders_end_as_if_all_had_come_in_order(
-    seed: int, sealed: bool
-) -> None:
-    story = Story(seed, sealed=sealed)
+def test_expiry_with_late_entries_matches_the_reference_model(seed: int, sealed: bool) -> None:
+    scenario = Scenario(seed, sealed=sealed)
     trades: dict[object, int] = {}
     for _ in range(150):
-        story.now_ms += story.random.choice((1, 20, 300, 300, 2_500))
-        story.write()
-        if story.random.chance(20_000):
-            story.settle()
-        if sealed and story.random.chance(16_000):
-            story.settle()
-            story.seal()
-            story.settle()
-            sealed_ms = story.seals[-1].time_ms if story.seals else 0
-            for trade in story.replica.queries.trades("TEA", final=True):
+        scenario.now_ms += scenario.random.choice((1, 20, 300, 300, 2_500))
+        scenario.write()
+        if scenario.random.chance(20_000):
+            scenario.settle()
+        if sealed and scenario.random.chance(16_000):
+            scenario.settle()
+            scenario.seal()
+            scenario.settle()
+            sealed_ms = scenario.seals[-1].time_ms if scenario.seals else 0
+            for trade in scenario.replica.queries.trades("TEA", final=True):
                 trades.setdefault(trade.identity, sealed_ms)
                 for fill in trade.fills:
                     at_ms = trades[trade.identity]
-                    ended = fill.expires and fill.expires.timestamp() * 1000 <= at_ms - 2_000
-                    assert not ended, "it traded with an order that had ended long before its seal"
-        if story.random.chance(3_000):
-            story.settle()
-            story.check()
-    story.now_ms += 60_000
-    story.settle()
-    story.check()
-    assert story.replica.trade_count() > 5
+                    is_expired = fill.expires and fill.expires.timestamp() * 1000 <= at_ms - 2_000
+                    assert not is_expired, "an order traded long after its expiry"
+        if scenario.random.chance(3_000):
+            scenario.settle()
+            scenario.check()
+    scenario.now_ms += 60_000
+    scenario.settle()
+    scenario.check()
+    assert scenario.replica.trade_count() > 5

@@ -11,7 +11,7 @@ from gossipbook.encoding import encode
 from gossipbook.gossip.interface import Submit
 from gossipbook.replica.market_table import MAX_PENDING
 from gossipbook.replica.membership import approvals_in
-from gossipbook.replica.replica import MAX_STRETCHES
+from gossipbook.replica.replica import MAX_HISTORY_INTERVALS
 from gossipbook.sim import Cluster
 from gossipbook.sim.checkers import check_equal, check_replay
 
@@ -42,7 +42,7 @@ def approve(cluster, market, witnesses=(0,)):
 
 
 def sign_raw(cluster, index, commands=(), approval=b""):
-    """Sign what the public API refuses."""
+    """Sign commands or an approval that the public API would refuse."""
     cluster._give(cluster.peers[index], Submit(-1, commands, approval))
 
 
@@ -106,7 +106,7 @@ def test_command_that_overflows_in_finer_units_is_rejected():
     check_replay(cluster)
 
 
-def test_entry_sealed_before_its_revision_has_no_commands_for_ever():
+def test_entry_sealed_before_its_revision_is_permanently_ignored():
     cluster = cluster_of(2, witnesses=1)
     sign_raw(cluster, 1, (Placement(0, 0, 5, 1, 0), Placement(1, 0, 5, 1, 0)))
     cluster.run_for(1)
@@ -164,10 +164,10 @@ def test_approvals_in_one_seal_take_effect_in_order():
     ("first", "second", "reason"),
     [
         (gb.Market("ONE", "0.1"), gb.Market("ONE", "0.5"), "a size that divides this"),
-        (gb.Market("ONE", self_trade="cancel-both"), FINER, "has had self_trade='cancel-both'"),
+        (gb.Market("ONE", self_trade="cancel-both"), FINER, "changed to self_trade='cancel-both'"),
     ],
 )
-def test_approval_overtaken_by_another_stays_pending_until_it_is_replaced(first, second, reason):
+def test_stale_approval_stays_pending_until_it_is_replaced(first, second, reason):
     cluster = cluster_of(1, witnesses=1)
     cluster.approve(0, gb.ListMarket(first))
     approve(cluster, second)
@@ -213,7 +213,7 @@ def test_blocked_revision_is_retried_at_the_next_checkpoint():
     assert cluster.genesis.markets == (FINER,)
 
 
-def test_one_approval_too_many_is_refused_unless_forced():
+def test_approval_above_the_pending_limit_is_refused_unless_forced():
     cluster, markets = cluster_of(), [gb.Market(f"H{hour}") for hour in range(MAX_PENDING + 1)]
     for market in markets[:-1]:
         cluster.approve(0, gb.ListMarket(market))
@@ -246,15 +246,15 @@ def test_revisions_do_not_shorten_history_up_to_a_bound():
     (peer,) = cluster.peers
     _, taker = peer.place([limit("sell", 5), limit("buy", 5)])
     trades = peer.trades("ONE")
-    for count in range(MAX_STRETCHES + 1):
+    for count in range(MAX_HISTORY_INTERVALS + 1):
         assert peer.trades("ONE") == trades and len(peer.fills("ONE", since=0)) == 2
         assert peer.outcome(taker.receipt.command_id) is not None
         approve(cluster, gb.Market("ONE", Decimal(1) / 2 ** (count + 1)))
     assert (peer.trades("ONE"), peer.ledger("ONE")) == ([], trades)
-    assert len(peer.replica.checkpoints) == MAX_STRETCHES + 1
+    assert len(peer.replica.checkpoints) == MAX_HISTORY_INTERVALS + 1
 
 
-def test_listing_is_no_change_of_members():
+def test_listing_approval_is_not_a_membership_change():
     cluster = cluster_of()
     cluster.approve(0, gb.ListMarket(SOL))
     (entry,) = cluster.peers[0].replica.logs[cluster.peers[0].peer_id].entries

@@ -1,4 +1,4 @@
-"""Who writes and who decides: what approvals in a seal come to."""
+"""Membership changes: the effect of sealed approvals on members and witnesses."""
 
 from collections.abc import Collection, Iterable
 from itertools import permutations
@@ -37,12 +37,12 @@ MALLORY, NEW, NEWER = key(7), key(8), key(9)
 
 
 def club(*witnesses: PeerId, quorum: str = "two-thirds") -> Membership:
-    """Members who are all witnesses."""
+    """Return a membership in which every member is a witness."""
     return Membership.of(Genesis("club", MARKETS, witnesses, quorum=quorum))  # type: ignore[arg-type]
 
 
 def approved(change: MemberChange, *by: PeerId) -> list[tuple[PeerId, bytes]]:
-    """Approvals as they stand in a seal; whom to admit is a witness unless it says otherwise."""
+    """Return approvals of a change by these witnesses. ``Admit`` defaults to a witness."""
     data = encode_change(change, Genesis("club", MARKETS, FOUR))
     return [(witness, data) for witness in by]
 
@@ -52,7 +52,7 @@ def sealed(
     *approvals: Iterable[tuple[PeerId, bytes]],
     closed: Collection[PeerId] = (),
 ) -> tuple[Membership, list[PeerId]]:
-    """What one seal makes of it, and whom that removes."""
+    """Return the membership after one seal, and the keys that the seal removes."""
     flat = [approval for several in approvals for approval in several]
     return membership.after(flat, is_closed=closed.__contains__)[:2]
 
@@ -71,7 +71,7 @@ def sealed(
         (FOUR[:1], "two-thirds", Replace(A, NEW), 1),
     ],
 )
-def test_a_change_is_made_with_the_last_approval_that_it_needs(
+def test_change_applies_with_the_last_required_approval(
     witnesses: list[PeerId], quorum: str, change: MemberChange, needed: int
 ) -> None:
     before = club(*witnesses, quorum=quorum)
@@ -83,7 +83,7 @@ def test_a_change_is_made_with_the_last_approval_that_it_needs(
     assert not made.approvals
 
 
-def test_admitted_removed_and_replaced_keys_take_and_lose_their_places() -> None:
+def test_admit_remove_and_replace_update_members_and_witnesses() -> None:
     admitted, removed = sealed(club(*FOUR), approved(Admit(NEW, witness=False), A, B, C))
     assert admitted.members == tuple(sorted([*FOUR, NEW]))
     assert (admitted.witnesses, removed) == (tuple(sorted(FOUR)), [])
@@ -95,13 +95,13 @@ def test_admitted_removed_and_replaced_keys_take_and_lose_their_places() -> None
     assert (replaced.witnesses, removed) == (tuple(sorted([A, B, NEWER])), [C])
 
 
-def test_proposals_tell_who_approved_what_and_how_many_are_missing() -> None:
+def test_proposals_list_approvers_and_missing_approvals() -> None:
     waiting, _ = sealed(club(*FOUR), approved(Remove(D), B), approved(Admit(NEW), C, B))
     assert waiting.proposals == [(Remove(D), (B,), 2), (Admit(NEW, True), (C, B), 1)]
 
 
-def test_approvals_that_decide_nothing_are_not_counted() -> None:
-    """Of one witness twice, of somebody who is none, and of what would change nothing."""
+def test_ineffective_approvals_are_not_counted() -> None:
+    """Duplicates, approvals by non-witnesses, and approvals of changes without effect."""
     before = club(*FOUR)
     after, _ = sealed(
         before,
@@ -113,7 +113,7 @@ def test_approvals_that_decide_nothing_are_not_counted() -> None:
     assert after.proposals == [(Admit(NEW, True), (A, B), 1)]
 
 
-def test_an_approval_that_comes_late_does_not_wait_for_ever() -> None:
+def test_late_approval_of_an_applied_change_is_dropped() -> None:
     made, _ = sealed(club(*FOUR), approved(Admit(NEW), A, B, C))
     assert sealed(made, approved(Admit(NEW), D)) == (made, [])
     together, _ = sealed(club(*FOUR), approved(Admit(NEW), *FOUR))
@@ -122,17 +122,17 @@ def test_an_approval_that_comes_late_does_not_wait_for_ever() -> None:
     assert sealed(gone, approved(Remove(D), A), closed=[D]) == (gone, [])
 
 
-def test_a_witness_that_forked_loses_its_place_and_what_it_approved() -> None:
+def test_forked_witness_loses_its_seat_and_its_approvals() -> None:
     waiting, _ = sealed(club(*FOUR), approved(Admit(NEW), A, D))
     after, removed = sealed(waiting, closed=[D])
     assert after.witnesses == tuple(sorted([A, B, C])) and removed == []
-    assert after.members == tuple(sorted(FOUR)), "its log says that it ended"
+    assert after.members == tuple(sorted(FOUR)), "a closed log does not end membership"
     assert after.proposals == [(Admit(NEW, True), (A,), 2)]
     replaced, _ = sealed(after, approved(Replace(D, NEW), A, B, C), closed=[D])
     assert NEW in (replaced.members or ()) and NEW not in replaced.witnesses
 
 
-def test_a_key_that_has_ended_never_comes_back() -> None:
+def test_closed_key_cannot_be_readmitted() -> None:
     before = club(A, B, C)
     for change in (Admit(D), Replace(C, D)):
         assert sealed(before, approved(change, A, B, C), closed=[D]) == (before, [])
@@ -140,7 +140,7 @@ def test_a_key_that_has_ended_never_comes_back() -> None:
     assert (D in after.witnesses, removed) == (False, [D])
 
 
-def test_the_last_witness_stays_and_can_only_be_replaced() -> None:
+def test_sole_witness_can_be_replaced_but_not_removed() -> None:
     alone = club(A)
     assert sealed(alone, approved(Remove(A), A)) == (alone, [])
     assert sealed(alone, closed=[A]) == (alone, [])
@@ -149,15 +149,15 @@ def test_the_last_witness_stays_and_can_only_be_replaced() -> None:
 
 
 @pytest.mark.parametrize("order", list(permutations([A, B])))
-def test_if_all_witnesses_are_removed_at_once_the_last_one_can_go_on(order: list[PeerId]) -> None:
-    """As if they had been removed by one seal after the other."""
+def test_removing_all_witnesses_in_one_seal_keeps_the_last(order: list[PeerId]) -> None:
+    """The result equals that of removing them in consecutive seals."""
     first, last = order
     both = [approved(Remove(witness), A, B) for witness in order]
     after, removed = sealed(club(A, B), *both)
     assert (after.witnesses, after.members, removed) == ((last,), (last,), [first])
 
 
-def test_of_each_witness_the_latest_approvals_wait() -> None:
+def test_only_the_latest_approvals_of_each_witness_stay_pending() -> None:
     members = [key(100 + number) for number in range(MAX_APPROVALS + 1)]
     flood = [approved(Admit(member, witness=False), A) for member in members]
     waiting, _ = sealed(club(*FOUR), approved(Admit(members[0], witness=False), B), *flood)
@@ -176,44 +176,44 @@ def test_changes_of_different_keys_may_be_approved_in_any_order(
 ) -> None:
     shuffled = list(approvals)
     random.shuffle(shuffled)  # type: ignore[attr-defined]
-    (one, removed), (other, also_removed) = (
+    (first, removed), (other, also_removed) = (
         sealed(club(*FOUR), order) for order in (approvals, shuffled)
     )
-    assert (one.members, one.witnesses) == (other.members, other.witnesses)
-    assert sorted(one.approvals) == sorted(other.approvals)
+    assert (first.members, first.witnesses) == (other.members, other.witnesses)
+    assert sorted(first.approvals) == sorted(other.approvals)
     assert sorted(removed) == sorted(also_removed)
 
 
-def test_whom_to_admit_is_a_witness_where_all_members_are() -> None:
-    some_decide = Genesis("some", MARKETS, FOUR, witnesses=[A])
+def test_admit_defaults_to_witness_unless_only_some_members_are_witnesses() -> None:
+    some_witnesses = Genesis("some", MARKETS, FOUR, witnesses=[A])
     everybody_writes = Genesis("open", MARKETS, witnesses=[A])
-    for genesis, decides in (
+    for genesis, is_witness in (
         (Genesis("all", MARKETS, FOUR), True),
-        (some_decide, False),
+        (some_witnesses, False),
         (everybody_writes, True),
     ):
-        assert decode_change(encode_change(Admit(NEW), genesis)) == Admit(NEW, decides)
+        assert decode_change(encode_change(Admit(NEW), genesis)) == Admit(NEW, is_witness)
 
 
 @pytest.mark.parametrize(
     "change", [Admit(NEW, True), Admit(NEW, False), Remove(NEW), Replace(A, NEW)]
 )
-def test_a_change_is_read_as_it_was_written(change: MemberChange) -> None:
+def test_change_round_trips(change: MemberChange) -> None:
     assert decode_change(encode_change(change, Genesis("club", MARKETS, FOUR))) == change
 
 
 @pytest.mark.parametrize(
-    ("change", "words"),
+    ("change", "message"),
     [
-        (Replace(A, A), "cannot take its own place"),
-        (Admit(b"short"), "is no public key"),
-        (Remove(bytes(32)), "is no public key"),
-        (Replace(A, "text"), "is no public key"),
+        (Replace(A, A), "cannot replace itself"),
+        (Admit(b"short"), "is not a public key"),
+        (Remove(bytes(32)), "is not a public key"),
+        (Replace(A, "text"), "is not a public key"),
         ("admit everybody", "approve an Admit, a Remove or a Replace"),
     ],
 )
-def test_what_cannot_be_approved_says_why(change: MemberChange, words: str) -> None:
-    with pytest.raises(UsageError, match=words):
+def test_invalid_change_is_refused_with_the_reason(change: MemberChange, message: str) -> None:
+    with pytest.raises(UsageError, match=message):
         encode_change(change, Genesis("club", MARKETS, FOUR))
 
 
@@ -232,8 +232,8 @@ def test_what_cannot_be_approved_says_why(change: MemberChange, words: str) -> N
         7,
     ],
 )
-def test_entries_that_approve_no_change_count_for_none(fields: list[object]) -> None:
-    with pytest.raises(EncodingError, match="a change is"):
+def test_malformed_approvals_are_ignored(fields: list[object]) -> None:
+    with pytest.raises(EncodingError, match="invalid membership change"):
         decode_change(encode(fields))  # type: ignore[arg-type]
     author = TestAuthor(1)
     author.write(hlc=at(1), payload=encode(fields), kind=KIND_APPROVAL)  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""A returning member sees its orders as a peer does that was online all along."""
+"""After state sync, a member reports the same order outcomes as a peer that stayed online."""
 
 from dataclasses import replace
 from datetime import timedelta
@@ -38,11 +38,11 @@ def prune(cluster):
         cluster.peers[WITNESS].place(FILLER)
 
 
-def come_back(cluster):
+def restart_member(cluster):
     cluster.restart(MEMBER)
     cluster.run_for(3)
     member = cluster.peers[MEMBER]
-    assert member.commands("ONE") == [], "it has skipped that history"
+    assert member.commands("ONE") == [], "state sync should have skipped the history"
     return member
 
 
@@ -87,10 +87,10 @@ def test_outcomes_equal_those_at_a_peer_that_stayed_online(self_trade, rounds, c
         cluster.run_for(0.3)
     witness.place(rounds[3])
     cluster.run_for(4)
-    witness.place(limit("buy", 1))  # which takes the expired orders off the book
+    witness.place(limit("buy", 1))  # removes the expired orders from the book
     truth = [witness.order(id) for id in [*sealed, *[receipt.order_id for receipt in unsealed]]]
     prune(cluster)
-    member = come_back(cluster)
+    member = restart_member(cluster)
     for true in truth:
         seen = member.order(true.order_id)
         assert seen.final and (seen.filled, seen.side, seen.time) == (
@@ -123,7 +123,7 @@ def test_each_unambiguous_outcome_has_its_reason():
     cluster.run_for(3)
     witness.place(limit("sell", 8, 6))
     prune(cluster)
-    member = come_back(cluster)
+    member = restart_member(cluster)
     assert [(o.state, o.reason, o.price, o.filled) for o in map(member.order, ids)] == [
         ("filled", None, 9, 2),
         ("filled", None, 8, 4),
@@ -137,7 +137,7 @@ def test_each_unambiguous_outcome_has_its_reason():
 
 
 @pytest.fixture
-def filled_while_away():
+def filled_while_offline():
     cluster = cluster_of()
     order_id = cluster.peers[MEMBER].place(limit("buy", 5, 3)).order.order_id
     cluster.crash(MEMBER)
@@ -146,27 +146,29 @@ def filled_while_away():
     return cluster, order_id
 
 
-def test_outcome_survives_a_restart(filled_while_away):
-    cluster, order_id = filled_while_away
-    member = come_back(cluster)
+def test_outcome_survives_a_restart(filled_while_offline):
+    cluster, order_id = filled_while_offline
+    member = restart_member(cluster)
     cluster.partition({MEMBER})
     cluster.crash(MEMBER)
     cluster.restart(MEMBER)
     assert member.order(order_id).state == "filled"
 
 
-def test_order_in_a_gap_stays_unknown_until_the_gap_closes_even_after_a_restart(filled_while_away):
-    cluster, order_id = filled_while_away
+def test_outcome_is_unknown_until_missing_ledger_blocks_arrive_even_across_a_restart(
+    filled_while_offline,
+):
+    cluster, order_id = filled_while_offline
     disk = cluster.peers[WITNESS].store
     blocks, disk.blocks = disk.blocks, {}
-    member = come_back(cluster)
+    member = restart_member(cluster)
     assert member.order(order_id) is None
     cluster.crash(MEMBER)
     disk.blocks = blocks
-    assert come_back(cluster).order(order_id).filled == 3
+    assert restart_member(cluster).order(order_id).filled == 3
 
 
-def test_gap_without_own_trades_hides_no_outcome():
+def test_outcome_needs_no_ledger_blocks_if_the_gap_has_no_own_trades():
     cluster = cluster_of()
     witness = cluster.peers[WITNESS]
     order_id = cluster.peers[MEMBER].place(limit("buy", 1)).order.order_id
@@ -174,7 +176,7 @@ def test_gap_without_own_trades_hides_no_outcome():
     witness.place([limit("buy", 5), limit("sell", 5)])
     prune(cluster)
     witness.store.blocks.clear()
-    assert come_back(cluster).order(order_id).reason == "requested"
+    assert restart_member(cluster).order(order_id).reason == "requested"
 
 
 def test_newer_closed_orders_do_not_evict_a_recovered_one(monkeypatch):
@@ -186,7 +188,7 @@ def test_newer_closed_orders_do_not_evict_a_recovered_one(monkeypatch):
     cluster.crash(MEMBER)
     cluster.peers[WITNESS].place(limit("sell", 5, 3))
     prune(cluster)
-    member = come_back(cluster)
+    member = restart_member(cluster)
     for _ in range(4):
         member.place(FILLER)
     assert member.order(order_id).filled == 3
@@ -204,13 +206,13 @@ def funded_cluster():
     return cluster
 
 
-def test_order_that_funds_rejected_in_the_gap_gets_no_wrong_reason():
+def test_order_rejected_for_funds_in_a_gap_gets_no_wrong_reason():
     cluster = funded_cluster()
     ioc = gb.LimitOrder("ONE", "sell", price=100, quantity=6, time_in_force="ioc")
     (receipt,) = leave_after_signing(cluster, [ioc])
     assert cluster.peers[WITNESS].order(receipt.order_id).reason == "insufficient-funds"
     prune(cluster)
-    seen = come_back(cluster).order(receipt.order_id)
+    seen = restart_member(cluster).order(receipt.order_id)
     assert (seen.state, seen.reason, seen.filled) == ("cancelled", None, 0)
 
 
@@ -223,7 +225,7 @@ def test_order_that_funds_rejected_in_the_gap_gets_no_wrong_reason():
         ({"quantity": 1, "price": 900}, 1, True, "cancelled", None),
     ],
 )
-def test_order_whose_replacement_funds_rejected_in_the_gap_gets_no_wrong_state(
+def test_replacement_rejected_for_funds_in_a_gap_causes_no_wrong_state(
     change, sold, is_halted, true_state, seen_state
 ):
     cluster = funded_cluster()
@@ -235,10 +237,10 @@ def test_order_whose_replacement_funds_rejected_in_the_gap_gets_no_wrong_state(
     if is_halted:
         cluster.approve(WITNESS, gb.ListMarket(gb.Market("ONE", closes=gb.HALTED)))
         cluster.run_for(3)
-        witness.place(limit("buy", 1))  # which takes the expired order off the book
+        witness.place(limit("buy", 1))  # removes the expired order from the book
     assert witness.order(order_id).state == true_state
     prune(cluster)
-    member = come_back(cluster)
+    member = restart_member(cluster)
     seen = member.order(order_id)
     assert (seen and seen.state) == seen_state
     assert not member.replica.past.missed

@@ -68,7 +68,7 @@ def continue_in_finer_units(cluster: Cluster) -> None:
 
 
 def is_refused(cluster: Cluster, commands: gb.Command | list[gb.Command]) -> bool:
-    """Submit with the id 7, which is taken, and return whether that is refused."""
+    """Submit with the already used client id 7, and return whether the call is refused."""
     bot = cluster.peers[BOT]
     length = bot.replica.head(bot.peer_id).length
     try:
@@ -76,20 +76,21 @@ def is_refused(cluster: Cluster, commands: gb.Command | list[gb.Command]) -> boo
     except gb.UsageError as error:
         assert "stands for other commands" in str(error)
         return True
-    assert bot.replica.head(bot.peer_id).length == length, "a repeated id has placed something"
+    assert bot.replica.head(bot.peer_id).length == length, "a retry was signed again"
     return False
 
 
 @pytest.mark.parametrize(
-    "forget", [prune, list_finer_units, prune_then_list, list_then_prune, continue_in_finer_units]
+    "drop_history",
+    [prune, list_finer_units, prune_then_list, list_then_prune, continue_in_finer_units],
 )
 def test_partly_filled_order_of_the_last_entry_is_compared_in_full(
-    cluster: Cluster, forget: Any
+    cluster: Cluster, drop_history: Any
 ) -> None:
     receipt = cluster.submit(BOT, order(expires=HOUR), 7)
     cluster.submit(WITNESS, order(side="sell", quantity=2))
     cluster.run_for(1)
-    forget(cluster)
+    drop_history(cluster)
     assert not is_refused(cluster, order(expires=HOUR))
     for other in (
         order(expires=HOUR, market="TWO"),
@@ -104,10 +105,12 @@ def test_partly_filled_order_of_the_last_entry_is_compared_in_full(
         gb.ReplaceOrder(receipt.order_id, price=10),
     ):
         assert is_refused(cluster, other), other
-    assert is_refused(cluster, order(expires=2 * HOUR)) == (forget is not continue_in_finer_units)
+    assert is_refused(cluster, order(expires=2 * HOUR)) == (
+        drop_history is not continue_in_finer_units
+    )
 
 
-def test_replaced_order_is_compared_by_what_a_replacement_keeps(cluster: Cluster) -> None:
+def test_replaced_order_is_compared_only_by_its_immutable_fields(cluster: Cluster) -> None:
     receipt = cluster.submit(BOT, order(), 7)
     cluster.submit(BOT, gb.ReplaceOrder(receipt.order_id, price=9, quantity=8))
     prune(cluster)
@@ -166,7 +169,7 @@ def test_relative_expiry_can_be_repeated_after_its_entry_was_signed_again(
 
 @pytest.mark.parametrize("expires", [None, 2 * HOUR])
 @pytest.mark.parametrize("is_halted", [False, True])
-def test_order_whose_expiry_a_close_has_lowered_can_be_repeated(
+def test_order_whose_expiry_a_market_close_shortened_can_be_retried(
     cluster: Cluster, expires: timedelta | None, is_halted: bool
 ) -> None:
     cluster.submit(BOT, order(expires=expires), 7)
@@ -175,16 +178,16 @@ def test_order_whose_expiry_a_close_has_lowered_can_be_repeated(
     cluster.propose(gb.ListMarket(gb.Market("ONE", closes=closes)))
     cluster.propose(gb.ListMarket(gb.Market("ONE"), clear="closes"))
     cluster.run_for(4)
-    cluster.submit(WITNESS, order(price=1))  # which takes an expired order off the book
+    cluster.submit(WITNESS, order(price=1))  # removes an expired order from the book
     prune(cluster)
     assert not is_refused(cluster, order(expires=expires))
     assert is_refused(cluster, order(expires=expires, price=11))
 
 
-def test_retry_is_accepted_while_its_recovered_entry_names_an_unknown_revision(
+def test_retry_is_accepted_while_its_recovered_entry_refers_to_an_unknown_revision(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After a lost store, own entries may come back before the seal of a listing."""
+    """After a lost store, own entries may be recovered before the seal of a listing."""
     list_finer_units(cluster)
     cluster.submit(BOT, order(), 7)
     bot = cluster.peers[BOT]

@@ -1,4 +1,4 @@
-"""The replica: the same entries give the same answers, whatever order, batches and timing."""
+"""The replica: the same entries give the same state, in any order, batching and timing."""
 
 from collections.abc import Iterable, Sequence
 from itertools import count
@@ -36,9 +36,9 @@ from gossipbook.replica.replica import Replica
 from gossipbook.sim.corruption import corrupt
 
 LATER_MS = START_MS + 60_000
-"""A local time at which all that these tests write is due."""
+"""A local time at which every entry in these tests is due."""
 
-LATER_AND_LATER_US = count(1 << 40, 1 << 30)
+INCREASING_TIMES_US = count(1 << 40, 1 << 30)
 
 
 def second(seconds: int) -> int:
@@ -46,9 +46,9 @@ def second(seconds: int) -> int:
 
 
 def settled(replica: Replica, *, local_ms: int = LATER_MS) -> list[Update]:
-    """Settle whatever there is, at a time when every pause is over."""
+    """Apply all due entries, at a time when no replay is rate-limited."""
     replica.release(local_ms)
-    return replica.settle(now_us=next(LATER_AND_LATER_US), local_ms=local_ms)
+    return replica.settle(now_us=next(INCREASING_TIMES_US), local_ms=local_ms)
 
 
 def filled(entries: Iterable[Entry]) -> Replica:
@@ -58,8 +58,8 @@ def filled(entries: Iterable[Entry]) -> Replica:
     return replica
 
 
-def answers(replica: Replica) -> list[object]:
-    """Everything that two converged replicas must agree on."""
+def observable_state(replica: Replica) -> list[object]:
+    """Return everything that two converged replicas must agree on."""
     found: list[object] = [replica.frontier.root(), replica.book_root(), replica.entry_count]
     for market in ("AAA", "BBB"):
         book = replica.queries.book(market)
@@ -85,7 +85,7 @@ def random_instruction(random: SeededRandom, seq: int) -> Instruction:
 
 
 def random_history(seed: int, *, authors: int = 4, entries: int = 14) -> list[Entry]:
-    """Four authors over eight seconds; the last one forks, one entry makes no sense."""
+    """Return eight seconds of entries. The last author forks, and one payload is invalid."""
     random = SeededRandom(seed)
     everything: list[Entry] = []
     for number in range(1, authors + 1):
@@ -97,7 +97,9 @@ def random_history(seed: int, *, authors: int = 4, entries: int = 14) -> list[En
                 instruction = random_instruction(random, seq)
                 if instruction[2:] != (seq, 0, 0, 0, 0):
                     commands.append(instruction)
-            commands = [one for one in commands if not _is_empty_replacement(one)] or [buy(9)]
+            commands = [command for command in commands if not _is_empty_replacement(command)] or [
+                buy(9)
+            ]
             payload = b"\xff" if number == 2 and seq == 5 else None
             author.write(*commands, hlc=at(milliseconds), payload=payload)
             milliseconds += random.below(1_200) - 100
@@ -116,14 +118,16 @@ def _is_empty_replacement(instruction: Instruction) -> bool:
 
 
 def merged(entries: Sequence[Entry]) -> list[tuple[int, bytes, int, Entry]]:
-    """The counting entries in merge order, worked out from the whole set."""
+    """Return the non-voided entries in merge order, computed from the whole set."""
     found = []
     for author in sorted({entry.author for entry in entries}):
         own = [entry for entry in entries if entry.author == author]
-        counting = [next(one for one in own if one.id == name) for name in naive_log(own)]
-        for one, effective in zip(counting, naive_effective(counting), strict=True):
-            found.append((effective, author, one.seq, one))
-    return sorted(found, key=lambda one: one[:3])
+        counting = [
+            next(entry for entry in own if entry.id == entry_id) for entry_id in naive_log(own)
+        ]
+        for entry, effective in zip(counting, naive_effective(counting), strict=True):
+            found.append((effective, author, entry.seq, entry))
+    return sorted(found, key=lambda row: row[:3])
 
 
 def naive_markets(
@@ -145,7 +149,7 @@ def naive_markets(
 
 @settings(max_examples=60)
 @given(st.integers(0, 7), st.randoms(use_true_random=False), st.data())
-def test_any_order_and_batching_equals_a_naive_replay_of_the_set(
+def test_any_arrival_order_and_batching_matches_the_reference_model(
     seed: int, shuffler: Any, data: st.DataObject
 ) -> None:
     entries = random_history(seed)
@@ -169,13 +173,13 @@ def test_any_order_and_batching_equals_a_naive_replay_of_the_set(
         assert [
             e for u in replica.queries.snapshot() if u.market == market.symbol for e in u.events
         ] == history
-    assert answers(replica) == answers(filled(reversed(entries)))
+    assert observable_state(replica) == observable_state(filled(reversed(entries)))
 
 
 @pytest.mark.long
 @settings(max_examples=40)
 @given(st.integers(0, 7), st.randoms(use_true_random=False), st.data())
-def test_digests_at_every_cut_equal_a_naive_replay_of_the_entries_below(
+def test_digests_at_every_cut_match_the_reference_model(
     seed: int, shuffler: Any, data: st.DataObject
 ) -> None:
     entries = random_history(seed)
@@ -188,13 +192,13 @@ def test_digests_at_every_cut_equal_a_naive_replay_of_the_entries_below(
             settled(replica, local_ms=LATER_MS - 30_000)
             for cut in replica.cuts.recent(local_ms=LATER_MS - 30_000, count=64):
                 naive = naive_markets(shuffled[: number + 1], below_second=cut.number)
-                expected = [one.root() for one in naive]
+                expected = [market.root() for market in naive]
                 digests = replica.cuts._noted[cut.number].digests
                 assert [digest.root for digest in digests] == expected
                 assert cut.book_root == book_root(digests)
 
 
-def test_all_replicas_answer_alike_at_cuts_whatever_came_first() -> None:
+def test_cuts_do_not_depend_on_arrival_order() -> None:
     entries = random_history(3)
     one, two = Replica(GENESIS), Replica(GENESIS)
     for replica, order in ((one, entries), (two, entries[::-1])):
@@ -207,8 +211,8 @@ def test_all_replicas_answer_alike_at_cuts_whatever_came_first() -> None:
     assert len(numbers) > 5 and len({*cuts[0]} & {*cuts[1]}) == len(numbers)
 
 
-def test_updates_truncate_take_back_and_append_to_what_a_snapshot_says() -> None:
-    """A consumer that only reads updates holds what a new reader is given."""
+def test_applying_all_updates_yields_the_snapshot() -> None:
+    """A subscriber that applies every update has the same events as a new subscriber."""
     for seed in range(6):
         entries = random_history(seed)
         SeededRandom(seed).shuffle(entries)
@@ -230,7 +234,7 @@ def test_updates_truncate_take_back_and_append_to_what_a_snapshot_says() -> None
             assert held[snapshot.market] == {event.identity: event for event in snapshot.events}
 
 
-def test_an_update_begins_at_the_first_position_undone_or_applied() -> None:
+def test_update_position_is_the_first_command_rolled_back_or_applied() -> None:
     author = TestAuthor(1)
     early, late = author.write(buy(10), hlc=at(10)), author.write(sell(12), hlc=at(30))
     between = TestAuthor(2).write(sell(10), hlc=at(20))
@@ -241,14 +245,14 @@ def test_an_update_begins_at_the_first_position_undone_or_applied() -> None:
     assert first.position == 0 and len(first.events) == 2
     replica.add([between], local_ms=LATER_MS)
     (second_update,) = settled(replica)
-    assert second_update.position == 1  # only the command dated later was undone ...
-    assert second_update.undone == ()  # ... and it came to the same
+    assert second_update.position == 1  # only the command dated later was rolled back ...
+    assert second_update.undone == ()  # ... and its outcome is unchanged
     assert [type(event).__name__ for event in second_update.events] == ["Accepted", "Trade"]
     assert settled(replica) == []
 
 
-def test_a_trade_that_no_longer_happens_is_undone_and_counted_as_busted() -> None:
-    maker, taker, thief = (TestAuthor(number) for number in (1, 2, 3))
+def test_displaced_trade_is_rolled_back_and_counted_as_busted() -> None:
+    maker, taker, late_taker = (TestAuthor(number) for number in (1, 2, 3))
     replica = Replica(GENESIS)
     replica.watched = True
     replica.add(
@@ -257,12 +261,12 @@ def test_a_trade_that_no_longer_happens_is_undone_and_counted_as_busted() -> Non
     settled(replica)
     (before,) = replica.queries.trades("AAA")
     assert before.taker == CommandId("AAA", taker.author, 0, 0)
-    replica.add([thief.write(sell(10), hlc=at(20))], local_ms=LATER_MS)
+    replica.add([late_taker.write(sell(10), hlc=at(20))], local_ms=LATER_MS)
     (update,) = settled(replica)
     assert update.undone == (before,)
     assert replica.busted_count == 1
     (after,) = replica.queries.trades("AAA")
-    assert after.taker == CommandId("AAA", thief.author, 0, 0)
+    assert after.taker == CommandId("AAA", late_taker.author, 0, 0)
 
 
 def test_late_entry_rewinds_only_its_market() -> None:
@@ -278,7 +282,7 @@ def test_late_entry_rewinds_only_its_market() -> None:
     assert replica.undone_count == 29 if other.author > author.author else 30
 
 
-def test_batches_of_late_entries_undo_once() -> None:
+def test_batch_of_late_entries_causes_one_rollback() -> None:
     author = TestAuthor(1)
     replica = Replica(GENESIS)
     replica.add([author.write(buy(5), hlc=at(100 + n)) for n in range(50)], local_ms=LATER_MS)
@@ -289,12 +293,12 @@ def test_batches_of_late_entries_undo_once() -> None:
     assert replica.undone_count == 50
 
 
-def test_an_entry_is_held_back_until_its_time_less_the_tolerance() -> None:
+def test_future_dated_entry_is_held_back_until_within_clock_tolerance() -> None:
     entry = TestAuthor(1).write(buy(10), hlc=at(5_000))
     replica = Replica(GENESIS)
     assert replica.add([entry], local_ms=START_MS).entries == [entry]
     assert replica.delivery.held_count == 1 and replica.frontier.get(entry.author).length == 1
-    assert replica.clock.high_water == 0  # it poisons nothing
+    assert replica.clock.high_water == 0  # the entry does not advance the clock
     due_ms = replica.delivery.next_release_ms
     assert due_ms is not None
     settled(replica, local_ms=START_MS + 4_749)
@@ -305,14 +309,14 @@ def test_an_entry_is_held_back_until_its_time_less_the_tolerance() -> None:
     assert replica.clock.high_water == at(5_000)
 
 
-def test_an_entry_of_the_farthest_future_is_in_the_frontier_and_in_no_book() -> None:
+def test_entry_with_the_maximum_timestamp_is_in_the_frontier_but_not_applied() -> None:
     entry = TestAuthor(1).write(buy(10), hlc=(1 << 63) - 1)
     replica = filled([entry])
     assert replica.entry_count == 1 and not replica.queries.commands("AAA")
     assert replica.delivery.held_count == 1 and replica.delivery.held_back_count == 1
 
 
-def test_a_held_back_entry_that_a_fork_voids_is_never_applied() -> None:
+def test_held_back_entry_voided_by_a_fork_is_never_applied() -> None:
     author = TestAuthor(1)
     first = author.write(buy(10), hlc=at(5_000))
     second_branch = author.branch(0).write(buy(11), hlc=at(1))
@@ -323,16 +327,16 @@ def test_a_held_back_entry_that_a_fork_voids_is_never_applied() -> None:
     assert replica.entry_count == 0 and not replica.queries.commands("AAA")
 
 
-def test_a_fork_takes_back_orders_and_trades_from_the_fork_on() -> None:
-    cheat, victim = TestAuthor(1), TestAuthor(2)
-    kept = cheat.write(buy(9, 7), hlc=at(0))
-    trade = cheat.write(buy(10), hlc=at(10))
+def test_fork_rolls_back_orders_and_trades_from_the_fork_point() -> None:
+    forker, victim = TestAuthor(1), TestAuthor(2)
+    kept = forker.write(buy(9, 7), hlc=at(0))
+    trade = forker.write(buy(10), hlc=at(10))
     replica = Replica(GENESIS)
     replica.watched = True
     replica.add([kept, trade, victim.write(sell(10), hlc=at(20))], local_ms=LATER_MS)
     settled(replica)
     assert len(replica.queries.trades("AAA")) == 1
-    other = cheat.branch(1).write(buy(3), hlc=at(15))
+    other = forker.branch(1).write(buy(3), hlc=at(15))
     proof = prove_fork(GENESIS.network_id, signed_header(trade), signed_header(other))
     assert proof is not None
     added = replica.add_proof(proof, local_ms=LATER_MS)
@@ -343,11 +347,11 @@ def test_a_fork_takes_back_orders_and_trades_from_the_fork_on() -> None:
     assert [
         order.quantity for order in replica.queries.book("AAA").orders if order.side == "buy"
     ] == [7]
-    assert replica.frontier.get(cheat.author).forked_at == 1
+    assert replica.frontier.get(forker.author).forked_at == 1
     assert replica.add_proof(proof, local_ms=LATER_MS).proofs == []
 
 
-def test_a_payload_that_does_not_decode_counts_and_touches_no_market() -> None:
+def test_undecodable_payload_stays_in_the_log_and_affects_no_market() -> None:
     author = TestAuthor(1)
     entries = [author.write(payload=b"\xff"), author.write(buy(10), hlc=at(1))]
     replica = filled(entries)
@@ -358,26 +362,26 @@ def test_a_payload_that_does_not_decode_counts_and_touches_no_market() -> None:
     assert replica.entry_count == 3 and len(replica.queries.commands("AAA")) == 1
 
 
-def test_an_entry_of_a_stranger_is_refused_where_members_are_fixed() -> None:
-    member, stranger = TestAuthor(1), TestAuthor(2)
+def test_entry_of_a_non_member_is_refused() -> None:
+    member, non_member = TestAuthor(1), TestAuthor(2)
     genesis = Genesis("closed", [Market("AAA")], members=[member.author])
     replica = Replica(genesis)
-    assert replica.may_write(member.author) and not replica.may_write(stranger.author)
+    assert replica.may_write(member.author) and not replica.may_write(non_member.author)
     added = replica.add([TestAuthor(2, genesis).write()], local_ms=LATER_MS)
     assert isinstance(added.invalid, InvalidEntry) and added.entries == []
-    assert stranger.author not in replica.logs
+    assert non_member.author not in replica.logs
     inside = TestAuthor(1, genesis).write()
     assert replica.add([inside], local_ms=LATER_MS).entries == [inside]
 
 
-def test_an_invalid_entry_does_not_keep_the_others_out() -> None:
+def test_invalid_entry_does_not_block_the_rest_of_its_batch() -> None:
     good = [TestAuthor(1).write(hlc=at(1)), TestAuthor(2).write(hlc=at(2))]
     early = TestAuthor(3).write(hlc=at(0) - 1)
     added = Replica(GENESIS).add([good[0], early, good[1]], local_ms=LATER_MS)
     assert added.entries == good and isinstance(added.invalid, InvalidEntry)
 
 
-def test_unknown_markets_and_orders_are_told_apart() -> None:
+def test_unknown_market_raises_and_unknown_order_returns_none() -> None:
     replica = filled([TestAuthor(1).write(buy(10))])
     with pytest.raises(UnknownMarket):
         replica.queries.book("CCC")
@@ -400,7 +404,7 @@ def long_log(length: int) -> tuple[Replica, TestAuthor]:
     return replica, author
 
 
-def test_an_expensive_replay_makes_the_next_one_wait_three_times_its_cost() -> None:
+def test_expensive_replay_delays_the_next_by_three_times_its_cost() -> None:
     replica, _ = long_log(20)
     now_us = 5_000_000
     replica.add([TestAuthor(2).write(buy(5), hlc=at(50))], local_ms=LATER_MS)
@@ -416,8 +420,8 @@ def test_an_expensive_replay_makes_the_next_one_wait_three_times_its_cost() -> N
     assert len(replica.queries.commands("AAA")) == 202 and not replica.needs_settling
 
 
-def test_backdated_entries_at_full_rate_buy_a_bounded_share_of_work() -> None:
-    """A thousand backdated entries in a second, a settling asked for after each."""
+def test_flood_of_backdated_entries_causes_bounded_replay_work() -> None:
+    """A thousand backdated entries in a second, with a call of ``settle`` after each."""
     replica, _ = long_log(100)
     attacker = TestAuthor(2)
     for index in range(1_000):
@@ -429,7 +433,7 @@ def test_backdated_entries_at_full_rate_buy_a_bounded_share_of_work() -> None:
     assert len(replica.queries.commands("AAA")) == 2_000
 
 
-def test_a_cheap_undo_never_waits() -> None:
+def test_cheap_rollback_is_not_rate_limited() -> None:
     replica, author = long_log(20)
     replica.add([TestAuthor(2).write(buy(5), hlc=at(50))], local_ms=LATER_MS)
     replica.settle(now_us=5_000_000, local_ms=LATER_MS)
@@ -439,21 +443,21 @@ def test_a_cheap_undo_never_waits() -> None:
     assert not replica.needs_settling
 
 
-# ---------------------------------------------------------------- clocks that misbehave
+# ---------------------------------------------------------------- faulty clocks
 
 
-def test_a_machine_clock_in_1970_costs_nothing_and_changes_no_answer() -> None:
+def test_clock_reset_to_1970_does_not_change_the_state() -> None:
     entries = random_history(1)
     replica = Replica(GENESIS)
     replica.add(map(fresh, entries), local_ms=LATER_MS)  # applied before the clock was lost
     replica.settle(now_us=0, local_ms=100_000)
-    assert answers(replica) == answers(filled(entries))
+    assert observable_state(replica) == observable_state(filled(entries))
     cuts = replica.cuts.recent(local_ms=100_000, count=16)
-    assert {cut.book_root for cut in cuts} == {Replica(GENESIS).book_root()}, "all came later"
+    assert {cut.book_root for cut in cuts} == {Replica(GENESIS).book_root()}, "every entry is later"
 
 
-def test_a_cut_that_a_held_back_entry_lies_below_is_not_told() -> None:
-    """After the clock went back, a late entry may wait although older cuts are known already."""
+def test_cut_above_a_held_back_entry_is_withheld() -> None:
+    """After a backward clock step, an entry may be held back below cuts that were recorded."""
     early, late = TestAuthor(1).write(buy(10), hlc=at(100)), TestAuthor(2).write(hlc=at(30_000))
     replica = Replica(GENESIS)
     replica.add([early], local_ms=LATER_MS)
@@ -472,7 +476,7 @@ def test_a_cut_that_a_held_back_entry_lies_below_is_not_told() -> None:
     assert replica.cuts.at(second(38)) == honest.cuts.at(second(38)) is not None
 
 
-# ---------------------------------------------------------------- audits and healing
+# ---------------------------------------------------------------- audits and repair
 
 
 def corrupted(what: str) -> tuple[Replica, list[Entry]]:
@@ -484,12 +488,12 @@ def corrupted(what: str) -> tuple[Replica, list[Entry]]:
 
 
 def audit_of(replica: Replica, market: int, *, local_ms: int = START_MS + 40_000) -> Audit:
-    """The check of a market at the newest cut."""
+    """Return the audit of a market at the newest cut."""
     return replica.cuts.audits(replica.cuts.recent(local_ms=local_ms, count=1)[-1].number)[market]
 
 
 @pytest.mark.parametrize("what", ["book", "trades"])
-def test_an_audit_finds_and_heals_a_damaged_market(what: str) -> None:
+def test_audit_finds_and_repairs_a_corrupt_market(what: str) -> None:
     replica, entries = corrupted(what)
     audit = audit_of(replica, 0)
     steps = 0
@@ -497,10 +501,10 @@ def test_an_audit_finds_and_heals_a_damaged_market(what: str) -> None:
         steps += 1
     assert steps > 3 and audit.damage() is not None
     replica.heal(audit)
-    assert answers(replica) == answers(filled(entries))
+    assert observable_state(replica) == observable_state(filled(entries))
 
 
-def test_healing_keeps_what_came_during_the_audit() -> None:
+def test_repair_keeps_entries_that_arrived_during_the_audit() -> None:
     replica, entries = corrupted("book")
     audit = audit_of(replica, 0)
     audit.step(3)
@@ -511,10 +515,10 @@ def test_healing_keeps_what_came_during_the_audit() -> None:
     while not audit.step(3):
         pass
     replica.heal(audit)
-    assert answers(replica) == answers(filled([*entries, *more]))
+    assert observable_state(replica) == observable_state(filled([*entries, *more]))
 
 
-def test_cuts_after_healing_say_what_a_sound_replica_says() -> None:
+def test_cuts_after_a_repair_match_the_reference_model() -> None:
     author = TestAuthor(1)
     entries = [author.write(buy(5), hlc=at(1_000 * n)) for n in range(10)]
     replica = filled(entries)
@@ -531,10 +535,12 @@ def test_cuts_after_healing_say_what_a_sound_replica_says() -> None:
     assert second(12) in [cut.number for cut in cuts]
     for cut in cuts:
         expected = [market.root() for market in naive_markets(entries, below_second=cut.number)]
-        assert [one.root for one in replica.cuts._noted[cut.number].digests] == expected
+        assert [digest.root for digest in replica.cuts._noted[cut.number].digests] == expected
 
 
-def test_damage_that_breaks_the_engine_rebuilds_the_market(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_corruption_that_crashes_the_engine_rebuilds_the_market(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     entries = random_history(4)
     replica = filled(entries)
     engine = replica.market("AAA").engine
@@ -544,36 +550,36 @@ def test_damage_that_breaks_the_engine_rebuilds_the_market(monkeypatch: pytest.M
     replica.add([fresh(late)], local_ms=LATER_MS)
     settled(replica)
     assert replica.rebuilt_count == 1
-    assert answers(replica) == answers(filled([*entries, late]))
+    assert observable_state(replica) == observable_state(filled([*entries, late]))
 
 
-def test_scrubbing_notices_memory_that_changed_without_a_command() -> None:
+def test_scrubbing_detects_corruption_in_an_idle_market() -> None:
     replica = filled([TestAuthor(1).write(buy(10, 5), hlc=at(0))])
-    sound = filled([TestAuthor(1).write(buy(10, 5), hlc=at(0))])
+    intact = filled([TestAuthor(1).write(buy(10, 5), hlc=at(0))])
     replica.book_root()
     corrupt(replica.market("AAA").engine, "book", SeededRandom(3))
     cut = replica.cuts.recent(local_ms=START_MS + 10_000, count=1)[-1]
-    assert cut.frontier_root == sound.cuts.recent(local_ms=START_MS + 10_000, count=1)[-1][1]
-    assert cut.book_root != sound.cuts.recent(local_ms=START_MS + 10_000, count=1)[-1][2]
+    assert cut.frontier_root == intact.cuts.recent(local_ms=START_MS + 10_000, count=1)[-1][1]
+    assert cut.book_root != intact.cuts.recent(local_ms=START_MS + 10_000, count=1)[-1][2]
 
 
 @pytest.mark.parametrize("has_witnesses", [False, True])
-def test_an_answer_waits_for_its_question_only_where_there_are_witnesses(
+def test_entry_waits_for_its_dependencies_only_in_a_network_with_witnesses(
     has_witnesses: bool,
 ) -> None:
     keys = [TestAuthor(number).author for number in (1, 2)]
     witnesses = keys if has_witnesses else []
     genesis = Genesis("n", GENESIS.markets, keys, START_MS, witnesses=witnesses)
-    asking, answering = TestAuthor(1, genesis), TestAuthor(2, genesis)
-    question = asking.write(sell(10), hlc=at(5))
-    answer = answering.write(buy(10), hlc=at(6), names=((asking.author, 1),))
+    maker, taker = TestAuthor(1, genesis), TestAuthor(2, genesis)
+    dependency = maker.write(sell(10), hlc=at(5))
+    dependent = taker.write(buy(10), hlc=at(6), names=((maker.author, 1),))
     replica = Replica(genesis)
-    replica.add([answer], local_ms=LATER_MS)
+    replica.add([dependent], local_ms=LATER_MS)
     settled(replica)
     assert len(replica.queries.commands("AAA")) == (0 if has_witnesses else 1)
-    assert replica.delivery.missing_dependencies([answer]) == (
-        {asking.author: 1} if has_witnesses else {}
+    assert replica.delivery.missing_dependencies([dependent]) == (
+        {maker.author: 1} if has_witnesses else {}
     )
-    replica.add([question], local_ms=LATER_MS)
+    replica.add([dependency], local_ms=LATER_MS)
     settled(replica)
     assert len(replica.queries.trades("AAA")) == 1 and replica.delivery.held_ids() == frozenset()

@@ -47,7 +47,7 @@ def test_peer_key_refuses_anything_but_an_index():
         peer_key(-1)
 
 
-def test_printed_schedule_names_a_peer_by_its_key_of_that_time_and_keeps_omitted_sizes():
+def test_printed_schedule_resolves_current_peer_keys_and_keeps_omitted_sizes():
     steps = Begin(KeyLoss(2)), End(0), RunFor(2000)
     steps += (
         Begin(MarketListing(gb.Market("X", funds={peer_key(2): THREE}, closes=gb.HALTED))),
@@ -59,12 +59,12 @@ def test_printed_schedule_names_a_peer_by_its_key_of_that_time_and_keeps_omitted
 
     def check(peers):
         assert [peer.available("X") for peer in peers] == [ONE, ONE, THREE]
-        assert [of.closes for of in peers[0].genesis.revisions] == [None, gb.HALTED, None]
+        assert [market.closes for market in peers[0].genesis.revisions] == [None, gb.HALTED, None]
 
     testing.run_programs(names["schedule"], genesis_with(ONE), {}, check=check, grace=0)
 
 
-def test_transcript_with_changes_of_terms_runs_again():
+def test_transcript_with_market_revisions_replays():
     cluster = Cluster(genesis_with({peer_key(1): TWO}), peers=2)
     cluster.run_for(1)
     cluster.propose(gb.ListMarket(gb.Market("X", funds={peer_key(0): ONE}, closes=gb.HALTED)))
@@ -76,17 +76,17 @@ def test_transcript_with_changes_of_terms_runs_again():
     assert [peer.available("X") for peer in again.peers] == [ONE, TWO]
 
 
-def test_proposed_reopening_waits_for_the_halt_although_a_peer_has_missed_that():
+def test_proposed_reopening_follows_the_halt_even_if_a_peer_missed_the_halt():
     cluster = Cluster(genesis_with(ONE), peers=3)
     cluster.run_for(1)
     cluster.partition({2})
     cluster.propose(gb.ListMarket(gb.Market("X", closes=gb.HALTED)))
     cluster.propose(gb.ListMarket(gb.Market("X"), clear="closes"))
     cluster.run_for(2)
-    assert [of.closes for of in cluster.genesis.revisions] == [None, gb.HALTED, None]
+    assert [market.closes for market in cluster.genesis.revisions] == [None, gb.HALTED, None]
 
 
-def test_proposal_that_would_overdraw_a_member_is_named_by_not_converged():
+def test_not_converged_reports_a_proposal_that_would_overdraw_a_member():
     cluster = Cluster(genesis_with(TWO), peers=1)
     cluster.peers[0].place(gb.LimitOrder("X", "sell", price=1, quantity=2))
     cluster.propose(gb.ListMarket(gb.Market("X", funds=ONE)))
