@@ -1,7 +1,7 @@
 """Derives the initial state of a continuation from the final state of the previous network.
 
 If too few witnesses still have their votes, operators end the network with the last words of the
-remaining ones (``end_by_words``). The state at that point is the continuation's first checkpoint::
+remaining ones (``end_by_words``). That state is the continuation's first checkpoint::
 
     old network   ... 811 --- 812 --- 813          812: the latest seal that witnesses finalized
                                        |           813: seals all remaining applied entries

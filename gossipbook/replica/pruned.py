@@ -6,6 +6,8 @@ Checkpoints of release 0.3 lack the totals, so after state sync to one, they are
 certified totals are adopted (``sync/trade_totals.py``).
 """
 
+from __future__ import annotations
+
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
 from heapq import merge
@@ -269,7 +271,7 @@ class Past:
 
     # ---------------------------------------------------------------- continuation
 
-    def moved(self, genesis: Genesis, sums: TradeSums, *, at: int, is_agreed: bool) -> "Past":
+    def moved(self, genesis: Genesis, sums: TradeSums, *, at: int, is_agreed: bool) -> Past:
         """Return the summary at checkpoint ``at`` of the continuation ``genesis``: these totals,
         and the own orders that closed in this network.
         """
@@ -279,7 +281,7 @@ class Past:
         past.late, past.missed, past.anchors = self.late, self.missed, self.anchors
         return past
 
-    def next_late(self, own_length: int) -> "Late | None":
+    def next_late(self, own_length: int) -> Late | None:
         """Return the carried-over entry to sign next, given the length of the own log, or None."""
         if self.late:
             self.late = [late for late in self.late if late.seq >= own_length]
