@@ -76,6 +76,17 @@ def test_invalid_head_is_a_protocol_violation(record: bytes) -> None:
         list(unpack_heads(record))
 
 
+def test_highest_fork_seq_is_accepted() -> None:
+    forked = head(AUTHORS[0], 1, (1 << 63) - 1)
+    assert list(unpack_heads(forked.pack())) == [forked]
+
+
+@pytest.mark.parametrize("seq", [1 << 63, NO_FORK - 1])
+def test_fork_seq_above_63_bits_is_a_protocol_violation(seq: int) -> None:
+    with pytest.raises(ProtocolViolation, match=f"fork seq {seq} exceeds"):
+        list(unpack_heads(head(AUTHORS[0], 1, seq).pack()))
+
+
 def test_head_may_extend_beyond_its_fork() -> None:
     (head,) = unpack_heads(pack(">32sQ32sQ", b"a" * 32, 4, b"h" * 32, 3))
     assert (head.length, head.forked_at) == (4, 3)

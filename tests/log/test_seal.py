@@ -9,19 +9,23 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from reference.authors import GENESIS, START_MS, TestAuthor
 
-from gossipbook.errors import ProtocolViolation, RemoteError
+from gossipbook.errors import EncodingError, ProtocolViolation, RemoteError
+from gossipbook.identity import PeerId
 from gossipbook.log.entry import EntryId
+from gossipbook.log.fork import MAX_PROOF_BYTES
 from gossipbook.log.seal import (
     ACCEPT,
     FINAL,
     MAX_LOGS,
     MAX_PROOFS,
+    MAX_SEAL_BYTES,
     NO_SEAL,
     SKIP,
     FinalSeal,
     Seal,
     SealedLog,
     SealId,
+    UpgradeSeal,
     Vote,
     pack_votes,
     quorum_of,
@@ -95,6 +99,28 @@ def test_seal_limits_number_of_logs_and_proofs() -> None:
     for data in (seal(MAX_LOGS + 1, 0), seal(0, MAX_PROOFS + 1)):
         with pytest.raises(ProtocolViolation, match="up to 1024 logs and 64 proofs"):
             Seal.decode(data, NETWORK)
+
+
+def test_seal_of_maximum_size_is_accepted_and_one_more_byte_is_rejected() -> None:
+    def padded(proof_size: int) -> Seal:
+        return Seal.make(NETWORK, 1, NO_SEAL, 0, LOGS, [bytes(proof_size)])
+
+    overhead = len(padded(100_000).encode()) - 100_000
+    largest, too_large = padded(131_072 - overhead), padded(131_073 - overhead)
+    assert len(largest.encode()) == MAX_SEAL_BYTES == len(too_large.encode()) - 1
+    assert Seal.decode(largest.encode(), NETWORK) == largest
+    with pytest.raises(EncodingError, match="131073 bytes where at most 131072"):
+        Seal.decode(too_large.encode(), NETWORK)
+
+
+def test_upgrade_seal_with_maximum_logs_and_proofs_fits_size_limit() -> None:
+    """Otherwise an honest leader could propose a seal that no peer decodes."""
+    largest = (1 << 63) - 1
+    logs = [SealedLog(PeerId(number.to_bytes(32)), largest, HEAD) for number in range(MAX_LOGS)]
+    proofs = [number.to_bytes(MAX_PROOF_BYTES) for number in range(MAX_PROOFS)]
+    seal = Seal.make(NETWORK, largest, NO_SEAL, largest, logs, proofs)
+    upgrade = UpgradeSeal.of(seal, NETWORK, largest, bytes(32))
+    assert Seal.decode(upgrade.encode(), NETWORK) == upgrade
 
 
 @settings(max_examples=300)
