@@ -8,8 +8,10 @@ T = TypeVar("T", bound=type)
 
 
 def with_defaults_for_old_pickles(**defaults: object) -> Callable[[T], T]:
-    """Give the last fields these values when a pickle lacks them. Apply it after ``dataclass``,
-    which pickles the values by position."""
+    """Return a class decorator that fills in trailing fields which an old pickle lacks.
+
+    Apply it after the dataclass decorator, which pickles the values by position.
+    """
 
     def restore(self: Any, state: Sequence[object]) -> None:
         names = [field.name for field in fields(self)]
