@@ -1,1 +1,1 @@
-"""The `gossipbook` command, with a file for each subcommand or two; `app` puts them together."""
+"""The `gossipbook` command line: `app` assembles the subcommands in `commands`."""

@@ -1,7 +1,7 @@
 """The `gossipbook` command.
 
-Exit status 0: as demanded. 1: something came out otherwise, and stderr says what. 2: the call or a
-file is wrong, and the message says how. 130: Ctrl-C.
+Exit status: 0 for success; 1 if a check or command failed, with details on stderr; 2 for invalid
+arguments or files; 130 after Ctrl-C.
 """
 
 import gc
@@ -13,7 +13,7 @@ import click
 
 from gossipbook import __version__
 from gossipbook.cli.commands.ask import ask
-from gossipbook.cli.commands.continuation import continue_with, say_last_word
+from gossipbook.cli.commands.continuation import continue_with, print_last_word
 from gossipbook.cli.commands.demo import demo, simulate
 from gossipbook.cli.commands.genesis import genesis
 from gossipbook.cli.commands.peer import peer
@@ -24,7 +24,7 @@ from gossipbook.errors import StoreError, UsageError
 
 
 class Commands(click.Group):
-    """Reports a caller's mistake, or a file that cannot be used, in the form of click's errors."""
+    """A command group that reports UsageError and StoreError as click's usage errors."""
 
     def invoke(self, context: click.Context) -> Any:
         try:
@@ -38,14 +38,14 @@ class Commands(click.Group):
 @click.group(cls=Commands, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__)
 def gossipbook() -> None:
-    """An order book without a server: signed logs, gossip, price-time matching.
+    """A peer-to-peer order book: signed logs, gossip, price-time matching.
 
-    A market of several machines: `genesis` once, `keygen` and `peer` on each. Besides `peer`,
-    nothing is sent to other machines.
+    To run a market on several machines, use `genesis` once, then `keygen` and `peer` on each. Only
+    `peer` connects to other machines.
     """
-    gc.set_threshold(50_000, 20, 100)  # many objects live long: look at them seldom
+    gc.set_threshold(50_000, 20, 100)  # most objects are long-lived, so collect rarely
     if isinstance(sys.stdout, TextIOWrapper):
-        sys.stdout.reconfigure(errors="backslashreplace")  # a terminal or pipe may lack letters
+        sys.stdout.reconfigure(errors="backslashreplace")  # stdout may not support Unicode
 
 
 for command in (
@@ -59,7 +59,7 @@ for command in (
     peer,
     record,
     replay,
-    say_last_word,
+    print_last_word,
     simulate,
     trades,
 ):

@@ -32,12 +32,12 @@ def audit_store(peer: StoredPeer, *, progress: Progress = iter) -> StoreAudit:
 
 
 def is_complete(peer: StoredPeer) -> bool:
-    """Return whether the history that was read begins with the network."""
+    """Return whether the loaded history starts at the genesis."""
     return peer.replica.checkpoints[0].number == peer.genesis.first_seal
 
 
 def _bad_signatures(peer: StoredPeer, progress: Progress) -> list[str]:
-    bad = [
+    problems = [
         f"log of {short(entry.author)}: entry {entry.seq}: bad signature"
         for entry in progress(peer.loaded.entries)
         if not signature_is_good(entry.author, entry.id, entry.signature)
@@ -46,36 +46,38 @@ def _bad_signatures(peer: StoredPeer, progress: Progress) -> list[str]:
         try:
             proof.check(peer.genesis.network_id)
         except BadSignature as error:
-            bad.append(f"fork proof of {short(proof.author)}: {error}")
-    bad += [
+            problems.append(f"fork proof of {short(proof.author)}: {error}")
+    problems += [
         f"a vote of {short(vote.witness)} on seal {vote.number}: bad signature"
         for vote in peer.loaded.votes
         if not vote.is_good(peer.genesis.network_id)
     ]
-    return bad
+    return problems
 
 
 def _check_checkpoints(peer: StoredPeer) -> tuple[list[str], bool]:
-    """The checkpoints with wrong signatures; and whether the first one was taken on trust
-    (``open_peer(checkpoint=...)``): nothing in the store proves who its witnesses are."""
+    """Return the problems with the checkpoints, and whether the first was accepted on trust.
+
+    That happens with ``open_peer(checkpoint=...)``: nothing in the store proves its witness set.
+    """
     genesis, known = peer.genesis, sorted(peer.loaded.vouched)
     chain = proven([Vouched.first(genesis), *known], genesis)
-    bad = [
-        f"checkpoint {signed.number}: a witness did not sign it"
+    problems = [
+        f"checkpoint {signed.number}: a witness's signature is invalid"
         for signed in known
         if not all(
             vote.is_good(genesis.network_id) and vote.value == signed.root(genesis.network_id)
             for vote in signed.votes
         )
     ]
-    made = {checkpoint.number: checkpoint.vouched for checkpoint in peer.replica.checkpoints}
-    here = [signed for signed in known if signed.number in made]
-    bad += [
-        f"checkpoint {signed.number}: the witnesses signed another state"
-        for signed in here
-        if signed._replace(votes=()) != made[signed.number]
+    computed = {checkpoint.number: checkpoint.vouched for checkpoint in peer.replica.checkpoints}
+    retained = [signed for signed in known if signed.number in computed]
+    problems += [
+        f"checkpoint {signed.number}: the witnesses signed a different state"
+        for signed in retained
+        if signed._replace(votes=()) != computed[signed.number]
     ]
-    # The signatures of a checkpoint prove all before it, too.
-    if genesis.first_seal not in made and not any(signed.votes for signed in here):
-        bad.append(f"checkpoint {min(made)}: no signature of a witness is here")
-    return bad, chain[0].number > genesis.first_seal
+    # A checkpoint certificate also covers all earlier checkpoints.
+    if genesis.first_seal not in computed and not any(signed.votes for signed in retained):
+        problems.append(f"checkpoint {min(computed)}: the store has no certificate for it")
+    return problems, chain[0].number > genesis.first_seal

@@ -1,4 +1,4 @@
-"""Users at their prompts, for tests: each has a peer, and hears its news."""
+"""Test fixtures for the prompt: a peer, its session, and the notices that it has published."""
 
 from __future__ import annotations
 
@@ -22,39 +22,39 @@ MARKETS = [
 ]
 MEMBERS = {"alice": ALICE.peer_id, "bob": BOB.peer_id, "carol": CAROL.peer_id}
 GENESIS = gb.Genesis("prompt", MARKETS, members=MEMBERS)
-SHORT_WAY = gb.Link(latency=(0.001, 0.001))
+FAST_LINK = gb.Link(latency=(0.001, 0.001))
 
 
 @dataclass
 class Desk:
-    """One user at one peer."""
+    """One user's peer and prompt session."""
 
     peer: gb.Peer
     session: Session
-    told: list[Notice] = field(default_factory=list)
+    notices: list[Notice] = field(default_factory=list)
 
     async def do(self, line: str) -> Answer:
         return await self.session.answer(line)
 
-    async def says(self, line: str) -> list[str]:
-        return [one.text for one in (await self.do(line)).lines]
+    async def output(self, line: str) -> list[str]:
+        return [shown.text for shown in (await self.do(line)).lines]
 
-    def heard(self, *kinds: str) -> list[str]:
-        return [one.line.text for one in self.told if not kinds or one.kind in kinds]
+    def notice_texts(self, *kinds: str) -> list[str]:
+        return [notice.line.text for notice in self.notices if not kinds or notice.kind in kinds]
 
 
 @asynccontextmanager
 async def desk(
     key: gb.Keypair, genesis: gb.Genesis = GENESIS, **options: Any
 ) -> AsyncIterator[Desk]:
-    told: list[Notice] = []
+    notices: list[Notice] = []
     async with (
         gb.open_peer(genesis, key, **options) as peer,
         trio.open_nursery() as nursery,
     ):
-        session = Session(peer, tell=told.append)
+        session = Session(peer, notify=notices.append)
         nursery.start_soon(session.news.watch)
-        yield Desk(peer, session, told)
+        yield Desk(peer, session, notices)
         nursery.cancel_scope.cancel()
 
 
@@ -62,8 +62,8 @@ async def desk(
 async def linked(
     *keys: gb.Keypair, genesis: gb.Genesis = GENESIS, network: gb.MemoryNetwork | None = None
 ) -> AsyncIterator[Any]:
-    """Members of the genesis, at the addresses that are their names."""
-    network = network or gb.MemoryNetwork(link=SHORT_WAY)
+    """Open linked desks for these members, each with its name as its address."""
+    network = network or gb.MemoryNetwork(link=FAST_LINK)
     async with AsyncExitStack() as stack:
         desks: list[Desk] = []
         for key in keys:
@@ -72,10 +72,10 @@ async def linked(
                 key,
                 genesis,
                 transport=network.transport(name),
-                bootstrap=[GENESIS.names[one.peer.peer_id] for one in desks],
+                bootstrap=[GENESIS.names[other.peer.peer_id] for other in desks],
                 alone=True,
                 seed=len(desks),
             )
             desks.append(await stack.enter_async_context(opened))
-        await until(lambda: all_linked([one.peer for one in desks]), "all linked")
+        await until(lambda: all_linked([other.peer for other in desks]), "all linked")
         yield desks

@@ -56,11 +56,11 @@ def in_virtual_time(main: Callable[[], Awaitable[T]]) -> T:
 
 @asynccontextmanager
 async def alice_and_bob(
-    network: gb.MemoryNetwork, **alices: Any
+    network: gb.MemoryNetwork, **alice_options: Any
 ) -> AsyncIterator[tuple[gb.Peer, gb.Peer]]:
-    """The witness, with these options, and a member."""
+    """Open alice, the witness, with these options, and bob, an ordinary member."""
     async with (
-        at_address(network, 1, "alice", genesis=CO_OP, alone=True, **alices) as alice,
+        at_address(network, 1, "alice", genesis=CO_OP, alone=True, **alice_options) as alice,
         at_address(network, 2, "bob", "alice", genesis=CO_OP, alone=True) as bob,
     ):
         yield alice, bob
@@ -76,7 +76,7 @@ async def deal(
 
 
 async def pass_checkpoints(witness: gb.Peer, count: int = 4) -> None:
-    """With the default, all that came before is pruned."""
+    """Cause ``count`` checkpoints. The default is enough to prune all earlier history."""
     for _ in range(count):
         await witness.place(FILLER)
     await trio.sleep(1)
@@ -113,7 +113,7 @@ def write_store(store: Path, **options: Any) -> list[gb.Trade]:
 
 
 def copy_store(store: Path, folder: Path) -> Path:
-    """Copy a store with the files beside it."""
+    """Copy a store with its companion files."""
     shutil.copytree(store.parent, folder, dirs_exist_ok=True)
     return folder / store.name
 

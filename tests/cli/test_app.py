@@ -1,4 +1,4 @@
-"""The command line itself: help, and what is said when its libraries are missing."""
+"""The top-level command: help, version, and the error for a missing dependency."""
 
 import sys
 
@@ -11,24 +11,24 @@ from gossipbook.cli.app import gossipbook
 
 
 @pytest.mark.parametrize("command", [[], *([name] for name in gossipbook.commands)], ids=str)
-def test_help_is_there_for_each_command(command):
+def test_every_subcommand_has_help(command):
     result = CliRunner().invoke(gossipbook, [*command, "--help"])
     assert result.exit_code == 0 and result.stdout.startswith("Usage: ")
 
 
 @pytest.mark.parametrize("arguments", [["replay"], ["nonsense"], ["simulate", "--peers", "2"]])
-def test_a_wrong_call_exits_with_2(arguments):
+def test_invalid_arguments_exit_with_2(arguments):
     assert CliRunner().invoke(gossipbook, arguments).exit_code == 2
 
 
-def test_the_version_is_that_of_the_package():
+def test_version_option_prints_package_version():
     shown = CliRunner().invoke(gossipbook, ["--version"], prog_name="gossipbook")
     assert shown.output == f"gossipbook, version {gb.__version__}\n"
 
 
 @pytest.mark.parametrize("missing", ["click", "msgspec", "rich"])
-def test_a_missing_library_is_named_with_the_remedy(monkeypatch, capsys, missing):
-    monkeypatch.setattr(gb, "cli", gb.cli)  # importing it again would leave half a package here
+def test_missing_dependency_is_reported_with_install_command(monkeypatch, capsys, missing):
+    monkeypatch.setattr(gb, "cli", gb.cli)  # a failed import would leave a partial package
     for name in [name for name in sys.modules if name.startswith("gossipbook.cli")]:
         monkeypatch.delitem(sys.modules, name)
     for name in [name for name in sys.modules if name.partition(".")[0] == missing]:
@@ -43,6 +43,6 @@ def test_a_missing_library_is_named_with_the_remedy(monkeypatch, capsys, missing
     with pytest.raises(SystemExit) as caught:
         main()
     assert caught.value.code == 2
-    said = capsys.readouterr().err
-    assert f"needs {missing}" in said
-    assert "pip install '.[cli]'" in said
+    stderr = capsys.readouterr().err
+    assert f"needs {missing}" in stderr
+    assert "pip install '.[cli]'" in stderr

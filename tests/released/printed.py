@@ -1,7 +1,7 @@
-"""What programs read from the command line: the keys of the JSON that it prints, and their types.
+"""The schema of the command line's JSON output: the keys of each answer, and their types.
 
-``printed`` has two peers trade, gives their prompts every command, runs every command that prints
-JSON, and describes each kind of answer: ``{"> buy": {"order.price": "string", ...}, ...}``.
+``printed`` makes two peers trade, runs every prompt command and every subcommand that prints JSON,
+and describes each kind of answer: ``{"> buy": {"order.price": "string", ...}, ...}``.
 """
 
 from __future__ import annotations
@@ -119,21 +119,21 @@ alice  health
 
 
 def printed() -> dict[str, Keys]:
-    """The keys of each answer of the prompt, each piece of news, and each command's report."""
+    """Return the keys of each prompt answer, each notification, and each subcommand's report."""
     found = dict[str, list[Any]]()
     with TemporaryDirectory() as folder, chdir(folder):
         store = Path("alice.db")
-        answers = run(_talk, GENESIS, CONVERSATION, store)
+        answers = run(_converse, GENESIS, CONVERSATION, store)
         found |= _reports(store)
         continued = gb.continue_network(store, "next.network")
-        answers += run(_talk, continued, AFTER_CONTINUATION, store)
-        answers += run(_talk, TWO_WITNESSES, APPROVALS, Path("approvals.db"))
-        answers += run(_talk, GENESIS, TERMS, Path("terms.db"))
-        answers += run(_talk_alone)
+        answers += run(_converse, continued, AFTER_CONTINUATION, store)
+        answers += run(_converse, TWO_WITNESSES, APPROVALS, Path("approvals.db"))
+        answers += run(_converse, GENESIS, TERMS, Path("terms.db"))
+        answers += run(_converse_alone)
         found |= trio.run(_ask)
-    news = [piece for answer in answers for piece in answer.pop("news", ())] + run(_rare_news)
-    for piece in news:
-        found.setdefault(f"news: {piece['kind']}", []).append(piece)
+    news = [notice for answer in answers for notice in answer.pop("news", ())] + run(_rare_news)
+    for notice in news:
+        found.setdefault(f"news: {notice['kind']}", []).append(notice)
     for answer in answers:
         found.setdefault(f"> {answer.get('command', 'what is wrong')}", []).append(answer)
     return {name: keys(answers) for name, answers in found.items()}
@@ -143,9 +143,9 @@ def _reports(store: Path) -> dict[str, list[Any]]:
     """Run the commands that need no running peer, in the current folder."""
     Path("case").write_text(CASE)
     _run("record", store, "--output", "tape")
-    story = ("--peers", "4", "--orders", "20")
+    scenario = ("--peers", "4", "--orders", "20")
     # In a subprocess, because it installs signal handlers.
-    demo = command("demo", "--json", "--page", "story.html", *story)
+    demo = command("demo", "--json", "--page", "story.html", *scenario)
     return {
         "$ gossipbook audit": [_run("audit", store, "--json")],
         "$ gossipbook trades": [_run("trades", store, "--json")],
@@ -153,20 +153,20 @@ def _reports(store: Path) -> dict[str, list[Any]]:
         "$ gossipbook members": [_run("members", store, "--json")],
         "$ gossipbook replay TAPE": [_run("replay", "tape", "--json")],
         "$ gossipbook replay CASES": [_run("replay", "case", "--json", "--peers", 3)],
-        "$ gossipbook simulate": [_run("simulate", "--json", *story)],
+        "$ gossipbook simulate": [_run("simulate", "--json", *scenario)],
         "$ gossipbook demo": [json.loads(demo)],
     }
 
 
 def _run(*arguments: object, exit_code: int = 0) -> Any:
-    """What a command prints, read as JSON where it is asked for."""
-    result = CliRunner().invoke(gossipbook, [str(one) for one in arguments])
+    """Run a subcommand, and return its parsed output if it has --json."""
+    result = CliRunner().invoke(gossipbook, [str(argument) for argument in arguments])
     assert result.exit_code == exit_code, result.output
     return json.loads(result.stdout) if "--json" in arguments else None
 
 
-async def _talk(genesis: gb.Genesis, conversation: str, store: Path) -> list[dict[str, Any]]:
-    """Every answer of two peers that trade."""
+async def _converse(genesis: gb.Genesis, conversation: str, store: Path) -> list[dict[str, Any]]:
+    """Run a conversation at the prompts of two linked peers, and return every answer."""
     network = gb.MemoryNetwork()
     to_alice, to_bob = network.transport("alice"), network.transport("bob")
     async with (
@@ -177,7 +177,7 @@ async def _talk(genesis: gb.Genesis, conversation: str, store: Path) -> list[dic
         return await _answers(prompts, conversation)
 
 
-async def _talk_alone() -> list[dict[str, Any]]:
+async def _converse_alone() -> list[dict[str, Any]]:
     """Return the answers of a peer whose fellow witness is offline."""
     async with gb.open_peer(TWO_WITNESSES, ALICE) as alice:
         return await _answers({"alice": Session(alice)}, WITNESS_OFFLINE)
@@ -191,9 +191,9 @@ async def _answers(prompts: Mapping[str, Session], conversation: str) -> list[di
             nursery.start_soon(prompt.news.watch)
         for line in conversation.splitlines():
             speaker, _, words = line.partition(" ")
-            with redirect_stdout(io.StringIO()) as said:
-                await Pipe(None, as_json=True).answer(prompts[speaker], _one(words.strip()))
-            answers.append(json.loads(said.getvalue()))
+            with redirect_stdout(io.StringIO()) as stdout:
+                await Pipe(None, as_json=True).answer(prompts[speaker], _single_line(words.strip()))
+            answers.append(json.loads(stdout.getvalue()))
         nursery.cancel_scope.cancel()
     return answers
 
@@ -232,12 +232,12 @@ async def _rare_news() -> list[dict[str, Any]]:
     return [{"kind": notice.kind, **notice.fields} for notice in notices]
 
 
-async def _one(line: str) -> AsyncIterator[str]:
+async def _single_line(line: str) -> AsyncIterator[str]:
     yield line
 
 
 def keys(answers: Iterable[Any]) -> Keys:
-    """The type at every path of these answers; numbers in paths are left out."""
+    """Return the type at every path of these answers. List indexes are omitted from paths."""
     found = Keys()
     for answer in answers:
         for path, kind in _paths(answer, ""):
@@ -266,7 +266,7 @@ def _paths(value: Any, path: str) -> Iterator[tuple[str, str]]:
 
 
 def lost(old: Mapping[str, Keys], new: Mapping[str, Keys]) -> Iterator[str]:
-    """What a program that reads the old answers does not find, or not as it was."""
+    """Yield each key of the old answers that is missing, or has another type, in the new ones."""
     for name, known in old.items():
         for path, kind in known.items():
             now = new.get(name, {}).get(path)

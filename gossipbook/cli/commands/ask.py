@@ -1,4 +1,4 @@
-"""`gossipbook ask`: one command for a peer that runs already, such as a service."""
+"""`gossipbook ask`: sends one prompt command to a running peer, such as a service."""
 
 import json
 
@@ -12,9 +12,9 @@ from gossipbook.cli.prompt.control_socket import exchange
 @click.command(context_settings={"ignore_unknown_options": True})
 @click.argument("store", type=click.Path())
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
-@click.option("--json", "as_json", is_flag=True, help="One JSON object on stdout.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 def ask(store: str, command: tuple[str, ...], as_json: bool) -> None:
-    """Let the peer that has STORE open carry out a COMMAND of its prompt.
+    """Run a prompt COMMAND on the running peer that has STORE open.
 
     \b
     gossipbook ask me.db help

@@ -1,4 +1,4 @@
-"""`gossipbook last-word` and `gossipbook continue`: a network goes on under other terms."""
+"""`gossipbook last-word` and `gossipbook continue`: restart a network from a new genesis."""
 
 from pathlib import Path
 
@@ -16,16 +16,16 @@ STORE = click.Path(exists=True, dir_okay=False, readable=True)
 
 @click.command("last-word")
 @click.argument("store", type=STORE)
-@click.option("--key", required=True, metavar="FILE", help="The key that the witness runs with.")
-def say_last_word(store: str, key: str) -> None:
-    """End a witness's part in its network, for `gossipbook continue`.
+@click.option("--key", required=True, metavar="FILE", help="The witness's key file.")
+def print_last_word(store: str, key: str) -> None:
+    """Sign a witness's last word (its final vote state) for `gossipbook continue`.
 
-    Stop its peer first. It never votes in this network again. The line that is printed says what
-    may be final: send it to the operator who makes the next network file.
+    Stop the peer first. The witness never votes in this network again. The printed line states
+    which seals may be final: send it to the operator who creates the next network file.
     """
     click.echo(last_word(store, gb.Keypair.load(key)))
     click.echo(
-        "It never votes in this network again. The next network file is made with this line:\n"
+        "This witness never votes in this network again. To create the next network file, run:\n"
         "  gossipbook continue STORE [TERMS] --word LINE",
         err=True,
     )
@@ -34,19 +34,21 @@ def say_last_word(store: str, key: str) -> None:
 @click.command("continue")
 @click.argument("store", type=STORE)
 @click.argument("terms", required=False, type=click.Path(dir_okay=False), metavar="[TERMS]")
-@click.option("--word", "words", multiple=True, metavar="LINE", help="What last-word printed.")
+@click.option("--word", "words", multiple=True, metavar="LINE", help="A line from last-word.")
 @click.option("--output", type=click.Path(dir_okay=False), help="The network file to write.")
 @click.option(
-    "--accept-loss", is_flag=True, help="Continue with too few words: final trades may be lost."
+    "--accept-loss",
+    is_flag=True,
+    help="Continue with too few last words; final trades may be lost.",
 )
 def continue_with(
     store: str, terms: str | None, words: tuple[str, ...], output: str | None, accept_loss: bool
 ) -> None:
-    """Make the network that goes on from the last state of the one in STORE.
+    """Create a network that continues from the final state of the one in STORE.
 
-    Stop the peer of STORE first. TERMS is a TOML as for `gossipbook genesis`, with the markets,
-    members and witnesses from now on, or a network file; without it they stay as they are. Orders,
-    their ids and positions go on. Funds and hours that TERMS omits are kept.
+    Stop the peer of STORE first. TERMS defines the new markets, members and witnesses: a TOML file
+    as for `gossipbook genesis`, or a network file. Without it they are unchanged. Orders, their ids
+    and positions carry over, as do funds and hours that TERMS omits.
     """
     new, path = None, Path("next.network")
     if terms is not None and Path(terms).suffix == ".toml":
@@ -59,22 +61,25 @@ def continue_with(
         new, changes = keep_omitted_terms(new, store)
     network = continue_network(store, path, new, words, accept_loss=accept_loss)
     end = network.continues
-    assert end is not None, "what goes on from another network says so"
-    click.echo(f"{network.name!r} goes on from seal {end.number}", err=True)
+    assert end is not None, "a continued network must refer to its predecessor"
+    click.echo(f"{network.name!r} continues from seal {end.number}", err=True)
     click.echo(network.network_id.hex())
     for text in (*changes, *[line.text for line in describe_markets(network)]):
         click.echo(text, err=True)
     click.echo(
         f"Start the peer of {store} first, with --network {path}. Then give {path} to everybody: "
-        "they start with it and the --store that they have.\n"
+        "they restart with it and their existing --store.\n"
         f"Its first checkpoint is {Vouched.first(network).name(network.network_id)}",
         err=True,
     )
 
 
 def keep_omitted_terms(new: gb.Genesis, store: str) -> tuple[gb.Genesis, list[str]]:
-    """Return the network with the funds and hours in a store that it omits, as a listing keeps
-    them, and the changes that remain. Raises UsageError and StoreError."""
+    """Fill in the funds and hours that ``new`` omits from the store's network, as a listing does.
+
+    Returns the completed network and a description of each change. Raises UsageError and
+    StoreError.
+    """
     with open_ledger(store) as stored:
         present = stored.peer.genesis
     markets = [gb.ListMarket(market).applied_to(present) for market in new.markets]

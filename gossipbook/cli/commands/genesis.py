@@ -1,4 +1,4 @@
-"""`gossipbook genesis`: makes the network file of all peers from a TOML that people write."""
+"""`gossipbook genesis`: compiles a TOML description into the network file that all peers share."""
 
 from pathlib import Path
 
@@ -15,22 +15,25 @@ EXAMPLE = Path(__file__).with_name("example.toml")
 
 @click.command()
 @click.argument("markets", required=False, type=click.Path(dir_okay=False), metavar="MARKETS.toml")
-@click.option("--output", type=click.Path(dir_okay=False), help="MARKETS.network if none is named.")
+@click.option("--output", type=click.Path(dir_okay=False), help="Default: MARKETS.network.")
 @click.option("--replace", is_flag=True, help="Overwrite the output file if it exists.")
-@click.option("--example", is_flag=True, help="Print a TOML to start from, and do nothing else.")
-@click.option("--show", type=click.Path(dir_okay=False), help="Print what is in a network file.")
+@click.option("--example", is_flag=True, help="Print an example TOML file and exit.")
+@click.option(
+    "--show", type=click.Path(dir_okay=False), help="Print the contents of a network file."
+)
 def genesis(
     markets: str | None, output: str | None, replace: bool, example: bool, show: str | None
 ) -> None:
-    """Make a network file from a TOML of markets and members.
+    """Create a network file from a TOML file of markets and members.
 
-    All peers of a network are given the same file. It holds no secret. Any change of the TOML,
-    except of members' names, makes another network. Peers of two networks do not talk.
+    All peers of a network use the same file, which contains no secrets. Any change to the TOML,
+    except to members' names, creates a different network. Peers of different networks do not
+    connect.
     """
     if (markets is not None) + example + (show is not None) != 1:
         raise click.UsageError("give one of MARKETS.toml, --example and --show FILE")
     if markets is None and (output is not None or replace):
-        raise click.UsageError("--output and --replace go with MARKETS.toml")
+        raise click.UsageError("--output and --replace require MARKETS.toml")
     if example:
         click.echo(EXAMPLE.read_text("utf-8"), nl=False)
     elif show is not None:
@@ -43,34 +46,34 @@ def genesis(
         for line in describe_markets(network):
             click.echo(line.text, err=True)
         click.echo(
-            f"Give {path} to everybody who takes part; then each of them runs\n"
+            f"Give {path} to every participant; each of them then runs\n"
             f"  gossipbook keygen me.key          (once, unless there is a key already)\n"
             f"  gossipbook peer --network {path} --key me.key --store me.db "
             "--listen 0.0.0.0:7000 --join HOST:7000\n"
-            "The very first peer has nobody to join: start it with --alone instead, this once.",
+            "The first peer has nobody to join: use --alone instead, on its first start only.",
             err=True,
         )
 
 
 def save(network: gb.Genesis, path: Path, *, replace: bool) -> str:
-    """Write the file, and say what was done. Changes an old one only with ``replace``."""
+    """Write the network file, and return a status message. Overwrites only with ``replace``."""
     if not path.exists():
         network.save(path)
         return f"wrote {path}"
     if path.suffix == ".toml":
-        raise gb.UsageError(f"{path} looks like a TOML that you wrote; name another --output")
+        raise gb.UsageError(f"{path} looks like a TOML source file; choose another --output")
     try:
-        old = gb.Genesis.load(path).origin  # listings do not make it another network
+        old = gb.Genesis.load(path).origin  # later listings do not change the network id
     except gb.UsageError as error:
         raise gb.UsageError(f"{path} exists and is not overwritten: {error}") from None
     if old == network and old.names == network.names:
         return f"{path} holds this network already; nothing was changed"
-    what = f"which is another network, {old.network_id.hex()}"
+    what = f"which is a different network, {old.network_id.hex()}"
     if old == network:
-        what = "with other names of members"
+        what = "with different member names"
     if not replace:
         raise gb.UsageError(
-            f"{path} exists, {what}; name another --output, or overwrite it with --replace"
+            f"{path} exists, {what}; choose another --output, or overwrite it with --replace"
         )
     network.save(path, replace=True)
     return f"replaced {path}, {what}"
@@ -86,8 +89,8 @@ def show_network(network: gb.Genesis) -> None:
         f"{len(network.witnesses)} witnesses, by {network.quorum}" if network.witnesses else "never"
     )
     click.echo(f"final    {final}")
-    summed = f"summed up about every {network.checkpoint_every:,} commands, and then forgotten"
-    click.echo(f"history  {summed if network.witnesses else 'kept whole'}\n")
+    pruning = f"checkpointed about every {network.checkpoint_every:,} commands, then pruned"
+    click.echo(f"history  {pruning if network.witnesses else 'never pruned'}\n")
     rows = [
         (market.symbol, f"{market.tick_size:f}", f"{market.lot_size:f}", market.self_trade)
         for market in network.markets

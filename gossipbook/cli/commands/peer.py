@@ -1,9 +1,9 @@
-"""`gossipbook peer`: runs a peer for its user, who talks to it at a terminal or through a pipe.
+"""`gossipbook peer`: runs a peer, with a prompt at a terminal or on a pipe.
 
-Exit status: 0 as demanded, also when a signal ends a peer that was to serve; 1 if a command from
-a pipe failed; 2 for wrong options, addresses and files; 75 if the store cannot be opened at
-present; 129, 130 and 143 if SIGHUP, SIGINT or SIGTERM came before the user had left or the pipe was
-read. To a peer that is to serve, SIGHUP only says that the log file was moved away.
+Exit status: 0 for success, including a signal that stops a peer with --serve or --bot; 1 if a piped
+command failed; 2 for invalid options, addresses or files; 75 if the store is temporarily
+unavailable; 129, 130 or 143 if SIGHUP, SIGINT or SIGTERM arrived before the end of input. For a
+service, SIGHUP only reopens the log file.
 """
 
 import gc
@@ -36,11 +36,11 @@ from gossipbook.services import systemd
 from gossipbook.transport.address import parse
 
 NOT_ADMITTED = (
-    "this peer is not a member yet, as far as it knows; witnesses have to type `admit {0}`, or "
-    "`replace-key OLD {0}` if its key takes the place of a lost one"
+    "this peer is not a member in its latest state; witnesses must type `admit {0}`, or "
+    "`replace-key OLD {0}` if its key replaces a lost one"
 )
-UNCONFIRMED = "orders wait until another peer has confirmed how long this key's log is"
-LOOK_S = 0.25
+UNCONFIRMED = "orders wait until another peer has confirmed the length of this key's log"
+POLL_S = 0.25
 LEVEL = click.Choice(["debug", "info", "warning", "error"], case_sensitive=False)
 
 log = logging.getLogger("gossipbook.peer")
@@ -49,12 +49,12 @@ log = logging.getLogger("gossipbook.peer")
 @click.command()
 @click.option("--network", "network_file", required=True, metavar="FILE", help="The network file.")
 @click.option("--key", required=True, metavar="FILE", help="This peer's key (gossipbook keygen).")
-@click.option("--store", required=True, metavar="FILE", help="Its logs; made if there are none.")
-@click.option("--listen", metavar="HOST:PORT", help="Where others can dial it; else it only dials.")
-@click.option("--advertise", metavar="HOST:PORT", help="The address to tell others, if it differs.")
-@click.option("--join", multiple=True, metavar="HOST:PORT...", help="Peers to dial at first.")
+@click.option("--store", required=True, metavar="FILE", help="Its database; created if missing.")
+@click.option("--listen", metavar="HOST:PORT", help="Accept connections at this address.")
+@click.option("--advertise", metavar="HOST:PORT", help="The public address, if not --listen's.")
+@click.option("--join", multiple=True, metavar="HOST:PORT...", help="Bootstrap peers to dial.")
 @click.argument("more_to_join", nargs=-1, metavar="")
-@click.option("--lan", is_flag=True, help="Find peers on the local network, and be found.")
+@click.option("--lan", is_flag=True, help="Discover and announce peers on the local network.")
 @click.option(
     "--max-links",
     type=click.IntRange(1, 1_000_000),
@@ -63,31 +63,31 @@ log = logging.getLogger("gossipbook.peer")
     metavar="N",
     help="With this many links, refuse all but witnesses.",
 )
-@click.option("--no-relay", is_flag=True, help="Relay no tunnels between other witnesses.")
-@click.option("--alone", is_flag=True, help="For the very first start of a network: sign unasked.")
+@click.option("--no-relay", is_flag=True, help="Do not relay tunnels between other witnesses.")
+@click.option("--alone", is_flag=True, help="Skip the double-sign check; for a new network only.")
 @click.option(
     "--keep",
     type=click.Choice(["recent", "all"]),
     default="recent",
     show_default=True,
-    help="How much history stays in the store.",
+    help="How much history the store retains.",
 )
 @click.option(
     "--keep-trades",
     metavar="DURATION",
     callback=lambda context, param, text: None if text is None else read_duration(None, text),
-    help="How long final trades stay in its ledger, such as 90d; by default for ever.",
+    help="How long the ledger retains final trades, such as 90d. Default: forever.",
 )
 @click.option(
-    "--checkpoint", metavar="NUMBER:ROOT", help="Believe only history with this; see `status`."
+    "--checkpoint", metavar="NUMBER:ROOT", help="A trusted checkpoint, as `status` shows it."
 )
-@click.option("--serve", is_flag=True, help="No prompt: stay until SIGTERM or Ctrl-C.")
+@click.option("--serve", is_flag=True, help="No prompt: run until SIGTERM or Ctrl-C.")
 @click.option("--json", "as_json", is_flag=True, help="Answer each command with one JSON object.")
-@click.option("--bot", type=click.Choice(["random"]), help="Trade by itself: random orders.")
-@click.option("--rate", type=click.FloatRange(0.01, 10_000), help="Its orders a second: 5.")
-@click.option("--bot-seed", type=int, help="Makes the orders of --bot the same in every run.")
-@click.option("--metrics", metavar="HOST:PORT", help="Serve Prometheus metrics there.")
-@click.option("--web", metavar="HOST:PORT", help="Serve a page of the market there, and its API.")
+@click.option("--bot", type=click.Choice(["random"]), help="Submit random orders automatically.")
+@click.option("--rate", type=click.FloatRange(0.01, 10_000), help="Bot orders per second (5).")
+@click.option("--bot-seed", type=int, help="Seed for reproducible --bot orders.")
+@click.option("--metrics", metavar="HOST:PORT", help="Serve Prometheus metrics at this address.")
+@click.option("--web", metavar="HOST:PORT", help="Serve the web page and HTTP API at this address.")
 @click.option(
     "--web-host",
     "web_hosts",
@@ -102,12 +102,12 @@ log = logging.getLogger("gossipbook.peer")
     metavar="URL",
     help="Let a front end at this origin use the API. Repeatable.",
 )
-@click.option("--web-private", is_flag=True, help="Reads need the token, too.")
-@click.option("--log-level", type=LEVEL, help="info; at a terminal's prompt: warning.")
+@click.option("--web-private", is_flag=True, help="Require the token for reads, too.")
+@click.option("--log-level", type=LEVEL, help="Default: info, or warning at a terminal.")
 @click.option(
     "--log-format", type=click.Choice(["text", "json"]), default="text", show_default=True
 )
-@click.option("--log-file", metavar="FILE", help="Append the log there instead of stderr.")
+@click.option("--log-file", metavar="FILE", help="Append the log to this file, not to stderr.")
 def peer(
     network_file: str,
     key: str,
@@ -139,24 +139,26 @@ def peer(
 ) -> None:
     """Run a peer, and trade at its prompt.
 
-    At a terminal, type `help`. If stdin is a pipe, every line is a command and gets one answer;
-    the peer leaves at the end of the pipe, unless it has --serve or --bot.
+    At a terminal, type `help`. If stdin is a pipe, each line is a command and gets one answer. The
+    peer exits at the end of input, unless --serve or --bot is given.
     """
     if bot is None and (rate is not None or bot_seed is not None):
-        raise click.UsageError("--rate and --bot-seed are for --bot random")
+        raise click.UsageError("--rate and --bot-seed require --bot random")
     if web is None and (web_hosts or web_origins or web_private):
         raise click.UsageError("--web-host, --web-origin and --web-private need --web HOST:PORT")
     if more_to_join and not join:
-        raise click.UsageError(f"{more_to_join[0]!r} is no option; are these peers to --join?")
-    stays = serve or bot is not None
-    sits_there = sys.stdin is not None and sys.stdin.isatty()  # a service may have no stdin at all
-    at_terminal = sits_there and sys.stdout.isatty() and not (serve or as_json)
+        raise click.UsageError(f"{more_to_join[0]!r} is not an option; are these peers to --join?")
+    keeps_running = serve or bot is not None
+    stdin_is_terminal = (
+        sys.stdin is not None and sys.stdin.isatty()
+    )  # a service may have no stdin at all
+    at_terminal = stdin_is_terminal and sys.stdout.isatty() and not (serve or as_json)
     level = log_level or ("warning" if at_terminal else "info")
     logs.configure(level, as_json=log_format == "json", file=log_file)
     genesis, keypair = gb.Genesis.load(network_file), gb.Keypair.load(key)
     if not (genesis.is_member(keypair.peer_id) or genesis.witnesses):
-        who = f"{keypair.peer_id.hex()} is no member of {genesis.name!r}"
-        raise gb.NotAMember(f"{who}; use a member's key, or a network file that lists this id")
+        problem = f"{keypair.peer_id.hex()} is not a member of {genesis.name!r}"
+        raise gb.NotAMember(f"{problem}; use a member's key, or a network file that lists this id")
     config = config_for(max_links, relays=not no_relay)
     if listen is not None:
         reserve_descriptors(config)
@@ -173,11 +175,16 @@ def peer(
         config=config,
     )
     services: list[Service] = [
-        partial(know_names, store=store),
+        partial(member_names, store=store),
         partial(answer_clients, store=store),
     ]
-    pipe = Pipe(None if serve and sits_there else sys.stdin, store, as_json=as_json, stays=stays)
-    talk: Talk = pipe.talk
+    pipe = Pipe(
+        None if serve and stdin_is_terminal else sys.stdin,
+        store,
+        as_json=as_json,
+        keeps_running=keeps_running,
+    )
+    front_end: FrontEnd = pipe.run
     try:
         if metrics is not None:
             services.append(metrics_at(metrics))
@@ -196,47 +203,46 @@ def peer(
 
             services.append(partial(announce_and_find, genesis=genesis))
         if at_terminal:
-            from gossipbook.cli.prompt.line_editor import talk_at_terminal
+            from gossipbook.cli.prompt.line_editor import run_at_terminal
 
-            talk = partial(talk_at_terminal, store=store)
+            front_end = partial(run_at_terminal, store=store)
     except ImportError as error:
         raise gb.UsageError(str(error)) from None
-    services.append(systemd.notify)  # last: READY means that all the others listen
+    services.append(systemd.notify)  # last, so READY means that all services listen
     trade = partial(trade_randomly, rate_per_s=rate or 5, seed=bot_seed, alone=alone)
-    on_hangup = logs.reopen if stays and not at_terminal else None
+    on_hangup = logs.reopen if keeps_running and not at_terminal else None
     run = partial(run_peer, on_hangup=on_hangup, ignore_repeats=True)
     with report_start_failure():
-        ended_by = trio.run(run, opening, talk, services, trade if bot else None)
-    raise SystemExit(128 + ended_by if ended_by and not stays else int(pipe.failures > 0))
+        ended_by = trio.run(run, opening, front_end, services, trade if bot else None)
+    raise SystemExit(128 + ended_by if ended_by and not keeps_running else int(pipe.failures > 0))
 
 
-Talk: TypeAlias = Callable[[gb.Peer, Sequence[str]], Awaitable[None]]
-"""Shows the user some remarks, and carries out commands until the peer is to close."""
+FrontEnd: TypeAlias = Callable[[gb.Peer, Sequence[str]], Awaitable[None]]
+"""A prompt front end: shows the startup messages, and runs commands until the peer should close."""
 
 Service: TypeAlias = Callable[[gb.Peer], AbstractAsyncContextManager[str | None]]
-"""Runs beside the peer during a block, and may give a line for its user."""
+"""A context manager that runs alongside the peer, and may yield a startup message."""
 
 
 async def run_peer(
     opening: AbstractAsyncContextManager[gb.Peer],
-    talk: Talk,
+    front_end: FrontEnd,
     services: Sequence[Service] = (),
     bot: Callable[[gb.Peer], Awaitable[None]] | None = None,
     *,
     on_hangup: Callable[[], None] | None = None,
     ignore_repeats: bool = False,
 ) -> int:
-    """Run a peer until ``talk`` returns or a signal comes. Returns the signal, or 0.
+    """Run a peer until ``front_end`` returns or a signal arrives. Returns the signal number, or 0.
 
-    SIGHUP ends the peer, too, unless it is handled by ``on_hangup``. ``ignore_repeats`` is for a
-    process that exits next: after one signal, further ones stay ignored.
+    SIGHUP also stops the peer, unless ``on_hangup`` handles it. With ``ignore_repeats``, signals
+    after the first stay ignored; use it only if the process exits afterwards.
 
-    Python's garbage collector is off while the store is read. Later it runs seldom, and only on
-    newer objects. Otherwise starts and pauses are longer (python -m bench.storage --only restart,
-    collector).
+    The garbage collector is disabled while the store loads, and later skips the loaded objects.
+    This shortens startup and pauses (python -m bench.storage --only restart, collector).
     """
     ended_by = 0
-    sys.setswitchinterval(0.0005)  # a submit waits less for the threads that check and write
+    sys.setswitchinterval(0.0005)  # shortens a submit's wait for the GIL
     with receive_signals(ignore_repeats=ignore_repeats) as signals:
         async with AsyncExitStack() as stack:
             gc.disable()
@@ -249,18 +255,18 @@ async def run_peer(
             try:
                 served = [await stack.enter_async_context(service(peer)) for service in services]
             except gb.UsageError:
-                await stack.aclose()  # or the nurseries of earlier services would wrap the error
+                await stack.aclose()  # otherwise the services' nurseries wrap the error
                 raise
-            remarks = [line for line in served if line]
-            if obstacle := why_not_yet(peer):
-                remarks.append(obstacle)
+            startup_messages = [line for line in served if line]
+            if obstacle := signing_obstacle(peer):
+                startup_messages.append(obstacle)
             async with trio.open_nursery() as nursery:
 
-                async def talk_and_leave() -> None:
-                    await talk(peer, remarks)
+                async def run_front_end() -> None:
+                    await front_end(peer, startup_messages)
                     nursery.cancel_scope.cancel()
 
-                nursery.start_soon(talk_and_leave)
+                nursery.start_soon(run_front_end)
                 nursery.start_soon(log_admission, peer)
                 if bot is not None:
                     nursery.start_soon(bot, peer)
@@ -270,15 +276,15 @@ async def run_peer(
 
 
 @asynccontextmanager
-async def know_names(peer: gb.Peer, store: str) -> AsyncIterator[None]:
-    """Use the names beside the store at the prompt, in news and in the log."""
+async def member_names(peer: gb.Peer, store: str) -> AsyncIterator[None]:
+    """Load the names in ``STORE.names`` for the prompt, notifications and the log."""
     load_names(peer, store)
     logs.name_peers(peer.names)
     yield
 
 
-def why_not_yet(peer: gb.Peer) -> str | None:
-    """The reason why this peer cannot sign yet; None if it can."""
+def signing_obstacle(peer: gb.Peer) -> str | None:
+    """Return the reason why this peer cannot sign yet, or None if it can."""
     if peer.can_submit or peer.replica.is_closed(peer.peer_id):
         return peer.submit_obstacle
     is_member = peer.replica.may_write(peer.peer_id)
@@ -286,10 +292,10 @@ def why_not_yet(peer: gb.Peer) -> str | None:
 
 
 async def log_admission(peer: gb.Peer) -> None:
-    """Log when the peer becomes a member; at a prompt it is news."""
+    """Log a message when this peer is admitted as a member."""
     if not peer.replica.may_write(peer.peer_id):
         while not peer.replica.may_write(peer.peer_id):
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
         log.info("this peer was admitted: it may write now")
 
 
@@ -297,15 +303,15 @@ async def log_admission(peer: gb.Peer) -> None:
 
 
 def metrics_at(address: str) -> Service:
-    """The peer's metrics, at HOST:PORT."""
+    """Return a service that serves Prometheus metrics at HOST:PORT."""
     from gossipbook.services.metrics import serve
 
     where = parse(address, port_zero=True)
 
     @asynccontextmanager
     async def serve_metrics(peer: gb.Peer) -> AsyncIterator[str]:
-        async with serve(peer, where.host, where.port) as real:
-            yield f"metrics  http://{real}/metrics"
+        async with serve(peer, where.host, where.port) as bound:
+            yield f"metrics  http://{bound}/metrics"
 
     return serve_metrics
 
@@ -319,12 +325,15 @@ def page_at(
     allowed_origins: Sequence[str] = (),
     private: bool = False,
 ) -> Service:
-    """The peer's page, at HOST:PORT. Its token is kept beside the store, so that links survive a
-    restart. Without ``with_token``, the line for the user is safe to log. The other options are
-    those of ``web.serve``."""
+    """Return a service that serves the web page and HTTP API at HOST:PORT.
+
+    The token is persisted in ``STORE.token``, so URLs survive a restart. Without ``with_token``,
+    the startup message omits the token and is safe to log. The other options are those of
+    ``web.serve``.
+    """
     from gossipbook.services.web import load_token, serve
 
-    where, kept = parse(address, port_zero=True), f"{store}.token"
+    where, token_file = parse(address, port_zero=True), f"{store}.token"
 
     @asynccontextmanager
     async def serve_page(peer: gb.Peer) -> AsyncIterator[str]:
@@ -332,12 +341,12 @@ def page_at(
             peer,
             where.host,
             where.port,
-            token=load_token(kept),
+            token=load_token(token_file),
             allowed_hosts=allowed_hosts,
             allowed_origins=allowed_origins,
             private=private,
         ) as link:
             page = link.partition("#")[0]
-            yield f"page     {link if with_token else f'{page} (its token is in {kept})'}"
+            yield f"page     {link if with_token else f'{page} (its token is in {token_file})'}"
 
     return serve_page

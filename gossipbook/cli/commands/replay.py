@@ -15,12 +15,12 @@ from gossipbook.cli.replay.tape import is_tape_file, replay_tape
 @click.option(
     "--peers",
     type=click.IntRange(1, 100),
-    help="Feed the commands through so many gossiping peers on lossy links; all must agree.",
+    help="Also run the commands through this many simulated peers on lossy links.",
 )
-@click.option("--seed", type=int, default=1, show_default=True, help="Of the simulated network.")
-@click.option("--trades", type=click.File("w"), help="Of a tape: its trades, as CSV.")
+@click.option("--seed", type=int, default=1, show_default=True, help="Seed of the simulation.")
+@click.option("--trades", type=click.File("w"), help="Write a tape's trades to this CSV file.")
 @click.option("--final-only", is_flag=True, help="With --trades: leave out tentative trades.")
-@click.option("--trust", is_flag=True, help="Of a tape: do not check the signatures.")
+@click.option("--trust", is_flag=True, help="Do not verify a tape's signatures.")
 @click.option("--json", "as_json", is_flag=True, help="One line of JSON per case or tape.")
 def replay(
     files: tuple[str, ...],
@@ -32,21 +32,22 @@ def replay(
     as_json: bool,
 ) -> None:
     """Run a tape, matching cases (JSON lines), LOBSTER messages or a table of orders, and compare
-    the results with those in FILES.
+    the results with those recorded in FILES.
 
-    A tape (`gossipbook record`) is read from front to back: every signature is checked, every
-    command matched, and the root compared with the one recorded.
+    For a tape (`gossipbook record`), every signature is verified, every command is matched, and the
+    resulting root is compared with the recorded one.
 
-    A LOBSTER file names the resting order of each execution. The order that came in is made up: an
-    ioc order of that size at that price, which must trade with the one named. Left out are hidden
-    executions, crosses, halts, and messages about orders that the file does not place.
+    A LOBSTER file identifies only the resting order of each execution. The incoming order is
+    synthesized as an ioc order of that size and price, which must trade with that resting order.
+    Hidden executions, crosses, halts, and messages about orders placed outside the file are
+    skipped.
 
     A table of orders (CSV) has a header with side, price and quantity, and may have id, symbol,
     action, order type, time in force and status. Each symbol gets its own book. Ignored columns and
-    rows that are left out or rejected are reported on stderr. --json prints trades and books.
+    skipped or rejected rows are reported on stderr. --json prints trades and books.
 
-    A mismatch exits with 1 and shows both versions on stderr; a malformed file exits with 2.
-    Cases that hold only if every replacement loses its place are skipped and named.
+    A mismatch exits with 1 and prints a diff on stderr; a malformed file exits with 2. Cases that
+    assume that every amendment loses time priority are skipped and listed.
     """
     if final_only and trades is None:
         raise click.UsageError("--final-only selects the trades in a CSV; add --trades FILE")
@@ -54,8 +55,8 @@ def replay(
         if len(files) > 1:
             raise click.UsageError("replay a tape on its own; name one file")
         if peers is not None:
-            raise click.UsageError("--peers is for cases; a tape says itself who wrote what")
-        met = replay_tape(
+            raise click.UsageError("--peers is for cases; a tape already records its authors")
+        passed = replay_tape(
             files[0],
             check_signatures=not trust,
             trades=trades,
@@ -65,5 +66,5 @@ def replay(
     elif trades is not None or trust:
         raise click.UsageError("--trades and --trust are for tapes; these files are cases")
     else:
-        met = replay_cases(files, peers=peers, seed=seed, as_json=as_json)
-    raise SystemExit(0 if met else 1)
+        passed = replay_cases(files, peers=peers, seed=seed, as_json=as_json)
+    raise SystemExit(0 if passed else 1)

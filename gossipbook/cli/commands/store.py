@@ -17,7 +17,7 @@ from gossipbook.cli.common.store_report import (
     store_verdict,
 )
 from gossipbook.cli.ledger.audit import audit_ledger
-from gossipbook.cli.prompt.members import tell_members
+from gossipbook.cli.prompt.members import answer_members
 from gossipbook.storage.audit import audit_store, is_complete
 from gossipbook.storage.offline_peer import StoredPeer, open_whole_store, read_store
 from gossipbook.storage.tape import write_tape
@@ -27,12 +27,12 @@ STORE = click.Path(exists=True, dir_okay=False, readable=True)
 
 @click.command()
 @click.argument("file", type=click.Path(dir_okay=False))
-@click.option("--show", is_flag=True, help="Print the id of the key that is in FILE already.")
+@click.option("--show", is_flag=True, help="Print the peer id of the existing key in FILE.")
 def keygen(file: str, show: bool) -> None:
-    """Make a new key and keep it in FILE, which only you may read. Nothing is overwritten.
+    """Generate a key and save it in FILE, readable only by you. Never overwrites a file.
 
-    Anybody who has the file can sign as this peer. The id of the peer is printed: a network names
-    its members by their ids.
+    Anyone who has the file can sign as this peer. Prints the peer id, by which a network identifies
+    its members.
     """
     if show:
         keypair = gb.Keypair.load(file)
@@ -47,13 +47,13 @@ def keygen(file: str, show: bool) -> None:
 
 @click.command()
 @click.argument("store", type=STORE)
-@click.option("--json", "as_json", is_flag=True, help="One JSON object on stdout.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 def audit(store: str, as_json: bool) -> None:
-    """Verify every checksum, chain and signature of a STORE, replay it, verify its ledger of final
-    trades, and show what it holds.
+    """Verify the checksums, hash chains, signatures and ledger of a STORE, replay it, and summarize
+    its contents.
 
-    Exits with 1 if something is wrong or archived entries cannot be verified, and says what and
-    where. Nothing in the store is changed. The peer that it belongs to must not be running.
+    Exits with 1, listing each problem, if the store is corrupt or archived entries cannot be
+    verified. The store is not modified. Its peer must be stopped.
     """
     with open_whole_store(store) as (peer, stored_ledger):
         ledger = audit_ledger(stored_ledger)
@@ -80,14 +80,14 @@ def audit(store: str, as_json: bool) -> None:
 
 @click.command()
 @click.argument("store", type=STORE)
-@click.option("--json", "as_json", is_flag=True, help="One JSON object on stdout.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 def members(store: str, as_json: bool) -> None:
     """Show the members and witnesses of the network in a STORE.
 
-    The network that is in a store has no names of members. The peer that it belongs to must not be
-    running: `gossipbook ask STORE members` asks one that does.
+    A store does not contain member names. Its peer must be stopped; for a running peer, use
+    `gossipbook ask STORE members`.
     """
-    lines, fields = tell_members(read_store(store))
+    lines, fields = answer_members(read_store(store))
     if as_json:
         click.echo(json.dumps({"store": store, **fields}))
     else:
@@ -99,21 +99,21 @@ def members(store: str, as_json: bool) -> None:
 
 @click.command()
 @click.argument("store", type=STORE)
-@click.option("--output", type=click.Path(dir_okay=False), help="STORE.tape if none is named.")
+@click.option("--output", type=click.Path(dir_okay=False), help="Default: STORE.tape.")
 def record(store: str, output: str | None) -> None:
-    """Write what a STORE holds as a tape: the genesis, and every entry in the order that counts.
+    """Export a STORE as a tape: the genesis, and every entry in merge order.
 
-    `gossipbook replay TAPE` gives the same trades and root on any machine. Warns if the tape does
-    not begin with the network, and exits with 1 if it lacks entries that the store has archived.
-    The part of an archive before a gap goes to a tape of its own, OUTPUT.until-SEAL.
+    `gossipbook replay TAPE` reproduces the same trades and root on any machine. Warns if the tape
+    does not start at the genesis, and exits with 1 if it lacks entries that the store has archived.
+    Archived history before a gap is written to a separate tape, OUTPUT.until-SEAL.
     """
     output = output or f"{store}.tape"
     _require_new(output)
     peer = read_store(store)
     if peer.loaded.damage != peer.archive_damage:
         raise gb.StoreError(
-            f"{store} is damaged ({peer.loaded.damage[0]}); `gossipbook audit` says more, and "
-            "a peer that opens it mends it"
+            f"{store} is corrupt ({peer.loaded.damage[0]}); run `gossipbook audit` for details, "
+            "or start its peer to repair it"
         )
     tapes = {f"{output}.until-{part.replica.sealed.number}": part for part in peer.before_gaps}
     for name in tapes:
@@ -130,7 +130,7 @@ def record(store: str, output: str | None) -> None:
 
 def _require_new(output: str) -> None:
     if os.path.exists(output):
-        raise gb.StoreError(f"{output} exists; name another file with --output")
+        raise gb.StoreError(f"{output} exists; choose another file with --output")
 
 
 def _record(peer: StoredPeer, output: str) -> None:
@@ -148,5 +148,5 @@ def _record(peer: StoredPeer, output: str) -> None:
     os.replace(unfinished, output)
     click.echo(f"{output}: {len(entries):,} entries, {os.path.getsize(output):,} bytes")
     if held:
-        click.echo(f"{len(held):,} entries dated in the future do not count yet: left out")
+        click.echo(f"{len(held):,} entries are dated in the future, and were left out")
     click.echo(f"book root  {peer.root.hex()}")

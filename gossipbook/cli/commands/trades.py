@@ -68,8 +68,8 @@ def trades(
     The peer may be running or stopped. A TIME is written as 2026-01-31 or 2026-01-31T12:00, and is
     in UTC unless it has an offset. Exits with 1, naming the gap, if the range lacks trades.
 
-    A trade has the time at which it was signed, and may become final much later. To settle period
-    after period without missing one, use --start, which prints its next value on stderr.
+    A trade is dated when it was signed, and may become final much later. To export consecutive
+    periods without missing a trade, use --start, which prints its next value on stderr.
     """
     if after is not None and before is not None and after > before:
         raise gb.UsageError(f"--after {after} is later than --before {before}; swap them")
@@ -101,7 +101,7 @@ def _reporting_failures() -> Iterator[None]:
     except (gb.HistoryForgotten, ConnectionLost) as error:
         raise click.ClickException(printable(f"the export is incomplete: {error}")) from None
     except OSError as error:
-        with suppress(OSError):  # or Python's exit tries to write the rest
+        with suppress(OSError):  # otherwise Python flushes stdout again at exit
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         if isinstance(error, BrokenPipeError):
             raise SystemExit(1) from None
@@ -116,7 +116,7 @@ def _rows(
     *,
     net: bool,
 ) -> Iterator[TradeRow | NetRow]:
-    """Yield the rows market by market, after the notes on stderr. Raises HistoryForgotten."""
+    """Print the warnings on stderr, then yield the rows of each market. Raises HistoryForgotten."""
     by_market = {snapshot.symbol: source.trades(snapshot, query) for snapshot in snapshots}
     if source.is_behind:
         click.echo("warning: the peer has not caught up; later trades may be final", err=True)
@@ -140,12 +140,12 @@ def _write_csv(columns: Sequence[str], rows: Iterator[TradeRow | NetRow]) -> Non
 
 @lru_cache(maxsize=1)
 def _as_text(symbol: str) -> str:
-    """Put an apostrophe before what a spreadsheet would take for a formula."""
+    """Prefix text that a spreadsheet would evaluate as a formula with an apostrophe."""
     return _FORMULA_START.sub(r"\1'", symbol)
 
 
 def _names(store: str, network: str | None) -> dict[gb.PeerId, str]:
-    """Return the names from the network file, and those given at the prompt, which prevail."""
+    """Return the member names; those assigned at the prompt override the network file's."""
     names = remembered_names(absolute(Path(store)))
     if network is not None:
         names = renamed(names, gb.Genesis.load(network).names)

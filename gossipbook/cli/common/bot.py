@@ -1,4 +1,4 @@
-"""`gossipbook peer --bot random`: random orders at a rate, until it is stopped."""
+"""`gossipbook peer --bot random`: submits random orders at a given rate until it is stopped."""
 
 import logging
 from dataclasses import replace
@@ -11,9 +11,9 @@ import trio
 import gossipbook as gb
 from gossipbook.sim.order_flow import OrderFlow
 
-QUOTES_LIVE = timedelta(minutes=1)  # so the orders of a dead bot vanish
+QUOTE_LIFETIME = timedelta(minutes=1)  # so that a stopped bot's orders expire
 RETRY_S = 1.0  # after an order that the peer could not sign or store
-WAIT_AFTER = (gb.OwnHeadUnconfirmed, gb.NotAMember, gb.ClockError, gb.StoreError)
+RETRYABLE_ERRORS = (gb.OwnHeadUnconfirmed, gb.NotAMember, gb.ClockError, gb.StoreError)
 
 log = logging.getLogger("gossipbook.bot")
 
@@ -21,20 +21,20 @@ log = logging.getLogger("gossipbook.bot")
 async def trade_randomly(
     peer: gb.Peer, *, rate_per_s: float, seed: int | None = None, alone: bool = False
 ) -> None:
-    """Submit random orders to every market of the peer, about ``rate_per_s`` a second with the
-    pauses of a Poisson process. Begins once the peer has caught up, or at once if it is ``alone``.
+    """Submit random orders to all markets as a Poisson process with mean rate ``rate_per_s``.
 
-    Runs until it is cancelled, the peer is closed, or the key turns out to have signed two
-    histories. While the peer may not sign (its log is unconfirmed, it is no member, its clock is
-    off) or its disk fails, the bot waits and tries again. A seed fixes orders and pauses.
+    Starts once the peer has caught up, or immediately with ``alone``. Runs until it is cancelled,
+    the peer is closed, or its key is proven to have equivocated. Retries while the peer cannot sign
+    (unconfirmed log, not a member, clock skew) or its disk fails. ``seed`` determines the orders
+    and their timing.
     """
     seed = randbits(64) if seed is None else seed
     flow, pauses = OrderFlow(peer.genesis, seed), Random(seed)
     log.info("the bot trades at %g orders a second (seed %d)", rate_per_s, seed)
-    trouble: object = None
+    obstacle: object = None
     try:
         if not (alone or peer.caught_up):
-            trouble = "alone"
+            obstacle = "alone"
             log.info("the bot waits until the peer has caught up")
             await peer.wait_until_caught_up()
         due_s = trio.current_time()
@@ -43,19 +43,19 @@ async def trade_randomly(
             await trio.sleep_until(due_s)
             command = flow.next(peer.peer_id)
             if isinstance(command, gb.LimitOrder):
-                command = replace(command, expires=QUOTES_LIVE)
+                command = replace(command, expires=QUOTE_LIFETIME)
             try:
                 receipt = await peer.submit(command)
-            except WAIT_AFTER as error:
-                if trouble is not type(error):  # told once, not once an order
+            except RETRYABLE_ERRORS as error:
+                if obstacle is not type(error):  # log each kind of error only once in a row
                     log.warning("the bot waits: %s", error, extra={"reason": str(error)})
-                trouble = type(error)
+                obstacle = type(error)
                 await trio.sleep(RETRY_S)
                 continue
             if isinstance(command, gb.LimitOrder | gb.MarketOrder):
                 flow.note(peer.peer_id, receipt.order_id)
-            if trouble is not None:
+            if obstacle is not None:
                 log.info("the bot trades again")
-                trouble = None
+                obstacle = None
     except (gb.IdentityForked, gb.PeerClosed) as error:
-        log.warning("the bot ends: %s", error, extra={"reason": str(error)})
+        log.warning("the bot stops: %s", error, extra={"reason": str(error)})

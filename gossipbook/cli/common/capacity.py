@@ -9,13 +9,13 @@ import gossipbook as gb
 from gossipbook.transport.admission import MAX_UNAUTHENTICATED
 
 OTHER_DESCRIPTORS = 192
-"""For the store, the services and their clients, dials, and witnesses beyond the limit."""
+"""Descriptors for the store, services and their clients, dials, and witnesses above the limit."""
 
 log = logging.getLogger("gossipbook.peer")
 
 
 def config_for(max_links: int, *, relays: bool) -> gb.GossipConfig:
-    """Return the default settings, with no number of links above ``max_links``."""
+    """Return the default configuration with every link count capped at ``max_links``."""
     default = gb.GossipConfig()
     return replace(
         default,

@@ -1,6 +1,6 @@
 """Parses the TOML file that describes a network.
 
-Unknown keys are errors: a misspelt `tick_size`, if ignored, would make another market.
+Unknown keys are errors: ignoring a misspelt `tick_size` would silently define a different market.
 """
 
 import tomllib
@@ -20,19 +20,19 @@ TOO_DEEP = f"lists or tables are nested more than {MAX_NESTING} deep; remove the
 
 
 def read_toml(path: str) -> gb.Genesis:
-    """The network that a TOML file describes. Raises UsageError, which begins with the file."""
+    """Return the network that a TOML file describes. Raises UsageError, prefixed with the path."""
     try:
         return make_genesis(read_table(Path(path)))
     except FileNotFoundError:
         raise gb.UsageError(
             f"there is no file {path!r}; `gossipbook genesis --example` prints one to start from"
         ) from None
-    except (OSError, ValueError) as error:  # a UsageError, and what is no TOML, are ValueErrors
+    except (OSError, ValueError) as error:  # UsageError and decoding errors are ValueErrors
         raise gb.UsageError(f"{path}: {error}") from None
 
 
 def read_table(path: Path) -> dict[str, Any]:
-    """The tables of a TOML. Raises ValueError if it is none."""
+    """Parse a TOML file. Raises OSError, and ValueError if it is malformed."""
     text = decode_text(path.read_bytes())
     try:
         tables = tomllib.loads(text)
@@ -42,14 +42,14 @@ def read_table(path: Path) -> dict[str, Any]:
         for number, line in enumerate(text.split("\n"), 1):
             if wrong := set(line.partition("#")[0]) & set("\u201c\u201d\u201e\u2018\u2019"):
                 raise gb.UsageError(
-                    f'line {number} has {min(wrong)}, a quote of a word processor; write " instead'
+                    f'line {number} has {min(wrong)}, a typographic quote; write " instead'
                 ) from None
             if "\u00a0" in line.partition("#")[0].partition('"')[0]:
                 raise gb.UsageError(
                     f"line {number} has a no-break space, as copied from a web page; type an "
                     "ordinary space instead"
                 ) from None
-        raise gb.UsageError(f"this is no TOML: {error}") from None
+        raise gb.UsageError(f"invalid TOML: {error}") from None
     _check_nesting(tables, MAX_NESTING)
     return tables
 
@@ -64,7 +64,7 @@ def _check_nesting(value: object, levels: int) -> None:
 
 
 def make_genesis(table: dict[str, Any]) -> gb.Genesis:
-    """The network that the tables of a TOML describe. Raises UsageError."""
+    """Return the network that a parsed TOML file describes. Raises UsageError."""
     if misplaced_terms := table.keys() & set(MARKET_KEYS.split()):
         raise gb.UsageError(
             f"{min(misplaced_terms)} belongs to a market; write it below that market's "
@@ -77,18 +77,18 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
     for number, market in enumerate(markets, 1):
         if misplaced := market.keys() & {"name", *OPTIONS.split()}:
             raise gb.UsageError(
-                f"{min(misplaced)} stands below a [[markets]], and belongs to that market there; "
+                f"{min(misplaced)} is below a [[markets]], so it is read as part of that market; "
                 "move it above the first [[markets]]"
             )
         check_keys(f"market {number}", market, "symbol", MARKET_KEYS)
     if isinstance(members, dict):
         for key in sorted(members.keys() & set(MARKET_KEYS.split())):
             if not isinstance(members[key], str) or len(members[key]) != 64:
-                raise gb.UsageError(f"{key} stands below [members]; move it below its [[markets]]")
+                raise gb.UsageError(f"{key} is below [members]; move it below its [[markets]]")
         options = members.keys() & {"name", *OPTIONS.split()}
         if misplaced := [option for option in options if len(str(members[option])) != 64]:
             raise gb.UsageError(
-                f"{min(misplaced)} stands below [members], where it would be the name of a member; "
+                f"{min(misplaced)} is below [members], where it would be the name of a member; "
                 "move it above the first table"
             )
         members = {name: peer_id(digits) for name, digits in members.items()}
@@ -102,7 +102,7 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
         raise gb.UsageError(f'start = "{start}" is text; write the time without the quotes')
     if start is not None and not (isinstance(start, datetime) and start.tzinfo):
         raise gb.UsageError(
-            f"start = {start} is no time with its zone; write it like 2026-01-01T00:00:00Z"
+            f"start = {start} is not a time with a zone; write it like 2026-01-01T00:00:00Z"
         )
     named = members if isinstance(members, dict) else {}
     witnesses = table.get("witnesses")
@@ -119,7 +119,7 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
 
 
 def _key_of(witness: str, named: dict[str, bytes]) -> bytes:
-    """The key of a witness that is no member by this very name."""
+    """Parse a witness that is not a member's name as a peer id, or suggest a similar name."""
     near = get_close_matches(witness.lower(), [name.lower() for name in named], n=1)
     for name in named:
         if near and name.lower() == near[0]:
@@ -127,25 +127,25 @@ def _key_of(witness: str, named: dict[str, bytes]) -> bytes:
     return peer_id(witness)
 
 
-def check_keys(where: str, table: dict[str, Any], needed: str, others: str) -> None:
-    """Raises UsageError for a key that is not known, and for one that is missing."""
-    known = f"{needed} {others}".split()
+def check_keys(where: str, table: dict[str, Any], required: str, optional: str) -> None:
+    """Raise UsageError for an unknown key, or for a missing required one."""
+    known = f"{required} {optional}".split()
     for key in table:
         if key not in known:
             near = get_close_matches(key, known, n=1)
-            hint = f"did you mean {near[0]}?" if near else f"there are {', '.join(known)}"
-            raise gb.UsageError(f"{key} in {where} is not known; {hint}")
-    for key in needed.split():
+            hint = f"did you mean {near[0]}?" if near else f"valid keys are {', '.join(known)}"
+            raise gb.UsageError(f"{key} in {where} is unknown; {hint}")
+    for key in required.split():
         if key not in table:
             raise gb.UsageError(f"{where} has no {key}; `gossipbook genesis --example` shows it")
 
 
 def peer_id(digits: object) -> bytes:
-    """The id that `gossipbook keygen` printed."""
+    """Parse a peer id in hex, as `gossipbook keygen` prints it. Raises UsageError."""
     try:
         return bytes.fromhex(str(digits))
     except ValueError:
         raise gb.UsageError(
-            f"the member {str(digits)[:80]!r} is no peer id; write the 64 hex digits that "
+            f"the member {str(digits)[:80]!r} is not a peer id; write the 64 hex digits that "
             "`gossipbook keygen FILE` printed"
         ) from None

@@ -1,6 +1,6 @@
-"""The log of a long-running command: text or JSON lines, on stderr or in a file.
+"""Log output of a long-running command: text or JSON lines, on stderr or in a file.
 
-The library logs through the standard library (``gossipbook.*``) and is silent by itself::
+The library uses the standard ``logging`` module (``gossipbook.*``), and is silent by default::
 
     2026-11-21 14:03:05.123 INFO  links: a1b2c3d4 is linked (203.0.113.5:7000)
     {"ts": "2026-11-21T13:03:05.123Z", "level": "info", "logger": "gossipbook.links", ...}
@@ -22,17 +22,17 @@ BUILT_IN = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "
 
 
 def configure(level: str, *, as_json: bool, file: str | None) -> None:
-    """Write the library's log lines of ``level`` and above to stderr, or append them to a file,
-    which may be renamed meanwhile (logrotate). Replaces what an earlier call set up.
+    """Send log records of ``level`` and above to stderr, or append them to ``file``.
 
-    Raises UsageError for a file that cannot be written.
+    The file may be rotated while it is open. Replaces the handlers of an earlier call. Raises
+    UsageError if the file cannot be written.
     """
     try:
         handler = ToStderr() if file is None else WatchedFileHandler(file, encoding="utf-8")
     except OSError as error:
         raise gb.UsageError(
-            f"the log file {file} cannot be written: {error.strerror}; name another, or none to "
-            "log to stderr"
+            f"the log file {file} cannot be written: {error.strerror}; choose another, or omit it "
+            "to log to stderr"
         ) from None
     handler.setFormatter(JsonLines() if as_json else TextLines())
     root = logging.getLogger("gossipbook")
@@ -43,7 +43,7 @@ def configure(level: str, *, as_json: bool, file: str | None) -> None:
 
 
 def reopen() -> None:
-    """Go on in a new log file if the old one was moved away, even if there is nothing to log."""
+    """Reopen the log file if it has been rotated, without waiting for the next record."""
     for handler in logging.getLogger("gossipbook").handlers:
         if isinstance(handler, WatchedFileHandler):
             handler.acquire()
@@ -54,14 +54,14 @@ def reopen() -> None:
 
 
 def name_peers(names: Mapping[gb.PeerId, str]) -> None:
-    """Write these names before the first digits of ids, in lines for people."""
+    """Make the text formatter show these member names in front of abbreviated peer ids."""
     for handler in logging.getLogger("gossipbook").handlers:
         if isinstance(handler.formatter, TextLines):
             handler.formatter.names = names
 
 
 class TextLines(logging.Formatter):
-    """A line a person reads. Nothing that a remote peer said moves the cursor or fakes a line."""
+    """A human-readable format that escapes control characters, so peers cannot forge log lines."""
 
     names: Mapping[gb.PeerId, str] = {}
 
@@ -74,13 +74,13 @@ class TextLines(logging.Formatter):
         return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
 
     def _name(self, digits: re.Match[str]) -> str:
-        """The digits, after the name of the member whose id begins with them."""
+        """Return an abbreviated peer id, preceded by the member's name if exactly one matches."""
         known = [name for key, name in self.names.items() if short(key) == digits[0]]
         return f"{known[0]} ({digits[0]})" if len(known) == 1 else digits[0]
 
 
 class JsonLines(logging.Formatter):
-    """One JSON object a line: ts (UTC), level, logger, message, and the record's extra fields."""
+    """A format with one JSON object per line: ts (UTC), level, logger, message and extra fields."""
 
     def format(self, record: logging.LogRecord) -> str:
         time = datetime.fromtimestamp(record.created, UTC).isoformat("T", "milliseconds")
@@ -98,7 +98,7 @@ class JsonLines(logging.Formatter):
 
 
 class ToStderr(logging.Handler):
-    """Writes to the stderr of the moment: a prompt that is being edited replaces it."""
+    """A handler that looks up ``sys.stderr`` for each record, because the prompt replaces it."""
 
     def emit(self, record: logging.LogRecord) -> None:
         try:

@@ -1,4 +1,4 @@
-"""One `[[markets]]` table of a network's TOML, with its funds and trading hours."""
+"""Parses one `[[markets]]` table of a network's TOML, including funds and trading hours."""
 
 from collections.abc import Mapping
 from datetime import date, datetime, time
@@ -15,7 +15,7 @@ AMOUNTS = '{ quantity = 5, cash = "500.00" }'
 
 
 def make_market(table: dict[str, Any], members: Mapping[str, bytes]) -> gb.Market:
-    """Return the market in a table whose keys are all known. Raises UsageError."""
+    """Return the market that a table with valid keys describes. Raises UsageError."""
     arguments = {key: table[key] for key in ("symbol", *SIZES) if key in table}
     bare = gb.Market(**arguments)
     funds: dict[gb.PeerId | None, gb.Funds] = {}
@@ -30,7 +30,7 @@ def make_market(table: dict[str, Any], members: Mapping[str, bytes]) -> gb.Marke
     for name, amounts in by_name.items():
         key = _find_member(name, members, bare.symbol)
         if key in funds:
-            raise gb.UsageError(f"member_funds of {bare.symbol}: {name} is there twice; remove one")
+            raise gb.UsageError(f"member_funds of {bare.symbol}: {name} is given twice; remove one")
         funds[key] = _read_funds(amounts, f"member_funds.{name}", bare)
     opens, closes = [
         _read_time(table.get(key), f"{key} of {bare.symbol}") for key in ("opens", "closes")

@@ -1,4 +1,4 @@
-"""Answers to the user of a peer: lines for people, and the same values as fields for JSON."""
+"""Prompt output: human-readable lines, and the same values as JSON fields."""
 
 import os
 import re
@@ -32,32 +32,35 @@ STYLES: dict[Tone, dict[str, Any]] = {
 
 
 class Line(NamedTuple):
-    """One line for people; without line breaks."""
+    """One line of human-readable output, without line breaks."""
 
     text: str
     tone: Tone = "plain"
 
 
 class Answer(NamedTuple):
+    """The result of a prompt command, as lines of text and as JSON fields."""
+
     lines: Sequence[Line]
     fields: Fields
 
 
 class Names:
-    """The names of peers, orders and trades at one peer.
+    """Display names of peers, orders and trades, from one peer's point of view.
 
-    An order is named by its author and entry: alice/12, and #12 at alice's own peer. So its name
-    stays the same after a restart, even if the past was forgotten.
+    An order is named after its author and log entry: alice/12, or #12 at alice's own peer. The name
+    therefore survives restarts and pruning.
     """
 
     def __init__(self, peer: PeerView) -> None:
         self._peer = peer
 
     def own_orders(self) -> dict[str, gb.OrderId]:
-        """All known own orders by name, oldest first."""
+        """Return all known own orders by name, oldest first."""
         peer, markets = self._peer, self._peer.genesis.markets
         log = peer.replica.logs.get(peer.peer_id)
-        older = [*peer.orders(), *peer.orders(closed=True, last=1_000)]  # entries may be forgotten
+        # Their entries may be pruned.
+        older = [*peer.orders(), *peer.orders(closed=True, last=1_000)]
         known = {order.order_id for order in older}
         for entry in log.entries if log else ():
             for index, commands in peer.replica.commands_in(entry):
@@ -67,7 +70,7 @@ class Names:
         return {self.order(order_id): order_id for order_id in by_age}
 
     def own_order(self, name: str) -> gb.OrderId | None:
-        """The own order with this name, without a look at the others; None if it is not known."""
+        """Look up an own order by name, without scanning the log. Returns None if it is unknown."""
         numbers = re.fullmatch(r"#([1-9][0-9]{0,17})(?:\.([1-9][0-9]{0,2}))?", name)
         if numbers is None:
             return None
@@ -83,24 +86,24 @@ class Names:
         return next((order_id for order_id in ids if peer.order(order_id)), None)
 
     def peer(self, peer_id: gb.PeerId) -> str:
-        """The member's name, or the first digits of the id."""
+        """Return the member's name, or the abbreviated peer id."""
         return self._peer.names.get(peer_id, peer_id.hex()[:8])
 
     def key(self, peer_id: gb.PeerId) -> str:
-        """The member's name, or the whole id: both are unique."""
+        """Return an unambiguous identifier: the member's name, or the full peer id."""
         return self._peer.names.get(peer_id, peer_id.hex())
 
     def order(self, order_id: gb.OrderId) -> str:
-        """#3 for our own order in the third entry of our log, #3.2 for the second one there."""
+        """Name an order: #3 for the third entry of our log, #3.2 for its second command."""
         own = order_id.author == self._peer.peer_id
         return ("#" if own else f"{self.peer(order_id.author)}/") + number_of(order_id)
 
     def own_part(self, trade: gb.Trade) -> tuple[gb.OrderId, gb.Side] | None:
-        """Our order in a trade (the taker if both are ours) and its side; None if none is."""
+        """Return our order in a trade (the taker if both are ours) and its side, or None."""
         return own_part(trade, self._peer.peer_id)
 
-    def tell_order(self, order_id: gb.OrderId) -> tuple[Line, Fields]:
-        """An order's state."""
+    def describe_order(self, order_id: gb.OrderId) -> tuple[Line, Fields]:
+        """Return an order's state as a line and as JSON fields."""
         label, order = self.order(order_id), self._peer.order(order_id)
         fields = order_fields(self._peer, order_id, order)
         if order is None:
@@ -109,22 +112,22 @@ class Names:
         return Line(f"{label} {order}", tones.get(order.state, "plain")), fields
 
     def _why_missing(self, order_id: gb.OrderId, state: str) -> str:
-        """The words for an order that no book knows."""
+        """Return the explanation for an order that is in no book."""
         if state == "unknown":
-            return "is not known, or not any more"
+            return "is unknown, or was pruned"
         if order_id.author != self._peer.peer_id:
-            return "is not here yet"
-        return "is signed and stored, and counts once this machine's clock has come to its time"
+            return "has not been received yet"
+        return "is signed and stored, and takes effect when the local clock reaches its timestamp"
 
-    def tell_trade(self, trade: gb.Trade) -> tuple[Line, Fields]:
-        """A trade from our own side, if we took part: "#3 bought 40 at 49.90 from alice"."""
+    def describe_trade(self, trade: gb.Trade) -> tuple[Line, Fields]:
+        """Describe a trade from our side, if we took part: "#3 bought 40 at 49.90 from alice"."""
         own, side = self.own_part(trade) or (trade.taker, None)
         other = trade.maker if own == trade.taker else trade.taker
-        did, to = ("sold", "to") if side == "sell" else ("bought", "from")
-        whom = f"{to} {self.peer(other.author)}"
+        verb, preposition = ("sold", "to") if side == "sell" else ("bought", "from")
+        counterparty = f"{preposition} {self.peer(other.author)}"
         if other.author == own.author:
-            whom = f"with your own {self.order(other)}"
-        text = f"{self.order(own)} {did} {trade.quantity:f} at {trade.price:f} {whom}"
+            counterparty = f"with your own {self.order(other)}"
+        text = f"{self.order(own)} {verb} {trade.quantity:f} at {trade.price:f} {counterparty}"
         fields = trade_fields(trade, self._peer.peer_id)
         return Line(text, "good"), {**fields, "at": fields["time"]}  # the old name of `time`
 
@@ -132,8 +135,10 @@ class Names:
 def table(
     heads: Sequence[str], rows: Iterable[Iterable[object]], tones: Iterable[Tone] = repeat("plain")
 ) -> list[Line]:
-    """Aligned columns. Numbers stand to the right, and so does a column whose head begins with ">".
-    None is shown as "-"."""
+    """Format rows as aligned columns, with "-" for None.
+
+    Integer columns, and columns whose heading begins with ">", are right-aligned.
+    """
     rows, cells = [list(row) for row in rows], [[head.lstrip(">") for head in heads]]
     for row in rows:
         values = ["-" if value is None else exact(value) for value in row]
@@ -148,17 +153,17 @@ def table(
 
 
 def printable(text: str) -> str:
-    """The text with control characters as escapes, so that no terminal acts on them."""
+    """Escape control characters, so that a terminal does not interpret them."""
     if text.isprintable():
         return text
-    joiners = "\u200c\u200d"  # they make one sign of two
+    joiners = "\u200c\u200d"  # zero-width joiners are part of some scripts and emoji
     return "".join(
         char if char.isprintable() or char in joiners else ascii(char)[1:-1] for char in text
     )
 
 
 def say(lines: Iterable[Line]) -> None:
-    """Print lines, coloured if stdout is a terminal. Nothing in them moves its cursor."""
+    """Print lines with control characters escaped, in colour if stdout is a terminal."""
     for text, tone in lines:
         line = click.style(printable(text), **STYLES[tone])
         click.echo(line, sys.stdout, color=False if "NO_COLOR" in os.environ else None)

@@ -11,7 +11,7 @@ Item = TypeVar("Item")
 
 
 def progress_bar() -> Progress:
-    """A bar on stderr. What is printed meanwhile stands above it."""
+    """Return a progress bar on stderr. Other output appears above it."""
     is_shown = sys.stderr.isatty()
     return Progress(
         # Before version 15, rich ends a bar on any other console with an empty line.

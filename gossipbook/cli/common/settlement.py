@@ -83,7 +83,7 @@ def buyer_and_seller(trade: gb.Trade) -> tuple[gb.PeerId, gb.PeerId]:
 
 
 def describe_beginning(symbol: str, first: int, begins: datetime) -> str:
-    """Return the note for a ledger that lacks the ``first`` trades of its market."""
+    """Return the note for a ledger that starts at trade number ``first`` instead of 0."""
     return (
         f"the ledger of {symbol} begins at {exact(begins)}, with trade {first}: earlier trades "
         "were made before the network's upgrade from 0.3, and are only in archives"

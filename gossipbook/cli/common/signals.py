@@ -1,4 +1,4 @@
-"""The signals that end `gossipbook peer`.
+"""Handling of the signals that stop `gossipbook peer`.
 
 ``trio.open_signal_receiver`` restores the default handlers at the end of its block, and raises
 unread signals again. A repeated SIGTERM would then kill a process that is already exiting cleanly.
@@ -22,10 +22,11 @@ def receive_signals(*, ignore_repeats: bool) -> Iterator[AsyncIterator[int]]:
     arrived, all three are ignored instead for the rest of the process.
     """
     watched = [signal.SIGINT, signal.SIGTERM]
-    if HANGUP and signal.getsignal(HANGUP) != signal.SIG_IGN:  # as nohup leaves it
+    if HANGUP and signal.getsignal(HANGUP) != signal.SIG_IGN:  # nohup ignores SIGHUP
         watched.append(HANGUP)
     token, has_arrived = trio.lowlevel.current_trio_token(), False
-    sender, receiver = trio.open_memory_channel[int](math.inf)  # unread only while opening, closing
+    # Unbounded: signals queue up only while the peer is opening or closing.
+    sender, receiver = trio.open_memory_channel[int](math.inf)
 
     def handle(number: int, frame: object) -> None:
         nonlocal has_arrived
@@ -41,8 +42,10 @@ def receive_signals(*, ignore_repeats: bool) -> Iterator[AsyncIterator[int]]:
 
 
 async def wait_for_end(signals: AsyncIterator[int], on_hangup: Callable[[], None] | None) -> int:
-    """Wait for a signal that ends the peer, and return it. With ``on_hangup``, SIGHUP calls that
-    instead."""
+    """Wait for a signal that stops the peer, and return its number.
+
+    With ``on_hangup``, SIGHUP calls that function instead.
+    """
     while (number := await anext(signals)) == HANGUP and on_hangup is not None:
         on_hangup()
     return number

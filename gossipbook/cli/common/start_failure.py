@@ -1,5 +1,7 @@
-"""Reports why a long-running command could not start: one sentence, and an exit status from which
-a service manager can decide whether to restart it."""
+"""Reports why a long-running command could not start.
+
+The exit status lets a service manager decide whether to restart the command.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,13 +13,13 @@ from gossipbook.storage.sqlite.files import is_transient
 
 
 class PermanentFailure(click.ClickException):
-    """An option, an address or a file is wrong."""
+    """A failure that a retry cannot fix: an invalid option, address or file."""
 
     exit_code = 2
 
 
 class TransientFailure(click.ClickException):
-    """The same command may succeed later."""
+    """A failure after which the same command may succeed later."""
 
     exit_code = 75  # EX_TEMPFAIL of sysexits.h
 

@@ -20,17 +20,17 @@ from gossipbook.storage.sqlite.files import absolute
 def store_verdict(peer: StoredPeer, problems: list[str]) -> str:
     if problems and problems == peer.archive_damage:
         return (
-            "The archive is damaged. The peer runs without it, and other peers do not send it "
+            "The archive is corrupt. The peer runs without it, and other peers do not send it "
             "again.\n`gossipbook record` exports the parts that can be replayed."
         )
     if problems:
         return (
-            "The store is damaged. A peer that opens it sets it aside, cuts off what is damaged "
-            "and fetches\nit again from others; it signs nothing before its own log is whole."
+            "The store is corrupt. A peer that opens it keeps a copy, discards the corrupt data "
+            "and fetches\nit again from others; it signs nothing until its own log is complete."
         )
     if peer.unread_entries:
-        return "No damage was found, but part of the archive could not be verified."
-    return "The store is sound: every checksum, chain and signature holds."
+        return "No corruption was found, but part of the archive could not be verified."
+    return "The store is intact: every checksum, hash chain and signature is valid."
 
 
 def describe_coverage(peer: StoredPeer, store: str, subject: str) -> list[str]:
@@ -45,8 +45,8 @@ def describe_coverage(peer: StoredPeer, store: str, subject: str) -> list[str]:
     if peer.unread_entries:
         cause = f"the checkpoint before them is missing (a file {store}.base-*)"
         if peer.archive_damage:
-            cause = "the archive is damaged"
-        lines.append(f"{peer.unread_entries:,} archived entries lie before that point: {cause}.")
+            cause = "the archive is corrupt"
+        lines.append(f"{peer.unread_entries:,} archived entries precede that point: {cause}.")
     if peer.genesis.continues is not None:
         lines.append(
             f"The history up to seal {peer.genesis.first_seal} belongs to an earlier network, and "
@@ -60,13 +60,13 @@ def describe_coverage(peer: StoredPeer, store: str, subject: str) -> list[str]:
 def beginning_fields(
     genesis: gb.Genesis, checkpoint: Checkpoint, *, on_trust: bool
 ) -> dict[str, Any] | None:
-    """The checkpoint that a history begins with; None if it begins with the network."""
+    """Return JSON fields for the checkpoint at which a history starts; None for the genesis."""
     if checkpoint.number == 0:
         return None
     markets = [decode_market(part) for part in checkpoint.market_parts if part]
-    forgotten = sum(market.totals.commands for market in markets)
+    pruned = sum(market.totals.commands for market in markets)
     name = checkpoint.vouched.name(genesis.network_id)
-    return {"checkpoint": name, "forgotten_commands": forgotten, "on_trust": on_trust}
+    return {"checkpoint": name, "forgotten_commands": pruned, "on_trust": on_trust}
 
 
 def contents_fields(peer: StoredPeer) -> dict[str, Any]:
@@ -132,8 +132,8 @@ def show_beginning(begins_with: dict[str, Any] | None) -> None:
         signed = "the witnesses signed it"
         if begins_with["on_trust"]:
             signed = "nothing here proves who its witnesses are"
-        forgotten = f"{begins_with['forgotten_commands']:,} commands before it are forgotten"
-        click.echo(f"               {signed}; {forgotten}")
+        pruned = f"{begins_with['forgotten_commands']:,} earlier commands are pruned"
+        click.echo(f"               {signed}; {pruned}")
 
 
 def show_markets(markets: list[dict[str, Any]]) -> None:

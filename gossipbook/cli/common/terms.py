@@ -1,4 +1,4 @@
-"""A market's funds and trading hours in words: its terms, their changes, and available funds."""
+"""Formats a market's terms (funds and trading hours), changes to them, and available funds."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -16,19 +16,19 @@ from gossipbook.services.json_fields import (
     terms_fields,
 )
 
-MOST_NEWS_CHANGES = 8  # a table of funds has up to 1,300 rows
+MAX_NOTIFIED_CHANGES = 8  # a table of funds has up to 1,300 rows
 
 
 def describe_terms(market: gb.Market, names: Mapping[gb.PeerId, str]) -> list[Line]:
     """Return a market's hours and funds, one indented line each."""
     keys = sorted(_named_keys(market), key=lambda key: (key not in names, names.get(key, ""), key))
-    terms = _in_words(market, keys, names)
-    width = max(len(what) for what, _ in terms)
-    return [Line(f"  {what:<{width}}  {value}") for what, value in terms]
+    terms = _term_rows(market, keys, names)
+    width = max(len(term) for term, _ in terms)
+    return [Line(f"  {term:<{width}}  {value}") for term, value in terms]
 
 
 def describe_markets(network: gb.Genesis) -> list[Line]:
-    """Return the terms of each market that has some, with its state by this machine's clock."""
+    """Return the terms of each market that has any, and its state by the local clock."""
     lines, now = [], datetime.now(UTC)
     for market in network.markets:
         if market.has_terms:
@@ -40,7 +40,7 @@ def describe_markets(network: gb.Genesis) -> list[Line]:
 def describe_changes(
     before: gb.Genesis, market: gb.Market, names: Mapping[gb.PeerId, str]
 ) -> list[str]:
-    """Return how a market differs from the one in a network; nothing if its terms are the same."""
+    """Describe how a market differs from its listing in ``before``; empty for equal terms."""
     if not changes_terms(before, market):
         return []
     old = before.market(market.symbol) if before.lists(market.symbol) else gb.Market(market.symbol)
@@ -50,13 +50,13 @@ def describe_changes(
         ("lot", f"{old.lot_size:f}", f"{market.lot_size:f}"),
         ("self-trade", old.self_trade, market.self_trade),
     ]
-    pairs = zip(_in_words(old, keys, names), _in_words(market, keys, names), strict=True)
-    terms = [(what, was, now) for (what, was), (_, now) in pairs]
-    return [f"{what}: {was} -> {now}" for what, was, now in (*sizes, *terms) if was != now]
+    pairs = zip(_term_rows(old, keys, names), _term_rows(market, keys, names), strict=True)
+    terms = [(term, was, now) for (term, was), (_, now) in pairs]
+    return [f"{term}: {was} -> {now}" for term, was, now in (*sizes, *terms) if was != now]
 
 
 def changes_terms(before: gb.Genesis, market: gb.Market) -> bool:
-    """Return whether a market has other funds or hours than it has in a network."""
+    """Return whether a market's funds or trading hours differ from those in ``before``."""
     if not before.lists(market.symbol):
         return market.has_terms
     old = before.market(market.symbol)
@@ -66,12 +66,12 @@ def changes_terms(before: gb.Genesis, market: gb.Market) -> bool:
 def describe_revisions(
     peer: PeerView, before: gb.Genesis, now: gb.Genesis
 ) -> list[tuple[Line, Fields]]:
-    """Return the news for each market whose terms have changed."""
+    """Return a notification for each market whose terms have changed."""
     news = []
     for market in now.markets:
         if changes := describe_changes(before, market, peer.names):
-            if (more := len(changes) - MOST_NEWS_CHANGES) > 0:
-                changes[MOST_NEWS_CHANGES:] = [f"{more:,} more, see `terms {market.symbol}`"]
+            if (more := len(changes) - MAX_NOTIFIED_CHANGES) > 0:
+                changes[MAX_NOTIFIED_CHANGES:] = [f"{more:,} more, see `terms {market.symbol}`"]
             state = state_of(peer, market)
             line = Line(f"{market.symbol} has new terms, and is {state}: {'; '.join(changes)}")
             news.append((line, {"market": market.symbol, "state": state, **terms_fields(market)}))
@@ -108,7 +108,10 @@ def answer_funds(peer: PeerView, keys: Iterable[gb.PeerId], symbol: str | None) 
 
 
 def explain_rejection(peer: PeerView, symbol: str, reason: str | None) -> tuple[str, Fields]:
-    """Return what to append to an own rejection by a market's terms; nothing for other reasons."""
+    """Return a message suffix and JSON fields for a rejection due to funds or trading hours.
+
+    Both are empty for other reasons.
+    """
     market = peer.genesis.market(symbol)
     if reason == "insufficient-funds" and (funds := peer.available(symbol)) is not None:
         return f"; available: {_amounts(funds)}", {"available": available_fields(peer, symbol)}
@@ -124,7 +127,7 @@ def explain_rejection(peer: PeerView, symbol: str, reason: str | None) -> tuple[
 
 
 def with_names(text: str, names: Mapping[gb.PeerId, str]) -> str:
-    """Return a message of the library with the names of members in place of shortened keys."""
+    """Replace the abbreviated peer ids in a message with member names."""
     by_digits = {key.hex()[:8]: name for key, name in names.items()}
     return re.sub(r"\b[0-9a-f]{8}\b", lambda digits: by_digits.get(digits[0], digits[0]), text)
 
@@ -147,7 +150,7 @@ def parse_time(text: str) -> datetime:
 
 
 def format_time(time: datetime | None) -> str:
-    """Return an opening or closing time as it can be typed."""
+    """Format an opening or closing time for ``parse_time``, or return "halted", "not set"."""
     if time is None or time == gb.HALTED:
         return "halted" if time else "not set"
     precision = "milliseconds" if time.microsecond else "seconds"
@@ -158,7 +161,7 @@ def _named_keys(market: gb.Market) -> list[gb.PeerId]:
     return [key for key in market.funds or () if key is not None]
 
 
-def _in_words(
+def _term_rows(
     market: gb.Market, keys: list[gb.PeerId], names: Mapping[gb.PeerId, str]
 ) -> list[tuple[str, str]]:
     """Return each term with its value, with a row of funds for each of these keys."""

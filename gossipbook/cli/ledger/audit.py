@@ -1,9 +1,9 @@
-"""The ledger's part of `gossipbook audit`: verifies every block of the latest checkpoint.
+"""Ledger audit: verifies every block that the latest checkpoint refers to.
 
-A block that is present must have its hash, and hold the trades that its reference promises. An
-absent one is not damage: retention has dropped it, or backfill has not fetched it yet. Its
-descendants count as absent, unless an anchor leads to them. Where a market's ledger holds all its
-trades, they must add up to the positions in the checkpoint.
+A stored block must match its hash, and contain the trades that its reference describes. An absent
+block is not corruption: retention has dropped it, or backfill has not fetched it yet. Its
+descendants count as absent, unless an anchor refers to them. If a market's ledger is complete, its
+trades must add up to the positions in the checkpoint.
 """
 
 from collections.abc import Iterable, Mapping
@@ -42,7 +42,7 @@ class MarketAudit:
     is_contradictory: bool = False
     """Whether blocks with the right hashes disagree with each other or with the checkpoint."""
     positions_match: bool | None = None
-    """None if they could not be compared."""
+    """Whether the trades add up to the checkpoint's positions; None if they cannot be compared."""
     amounts: Amounts = field(default_factory=dict)
 
     def fields(self) -> Fields:
@@ -78,7 +78,7 @@ class LedgerAudit:
         return {"sound": not self.problems, "complete": is_complete, "markets": markets}
 
     def lines(self) -> list[str]:
-        """Return the summary, and what the ledger lacks without being damaged."""
+        """Return the summary, followed by the ranges of trades that are absent but not corrupt."""
         if not self.markets:
             return []
         trade_count = sum(market.trade_count for market in self.markets)
@@ -96,9 +96,9 @@ class LedgerAudit:
         return lines
 
     def verdict(self) -> str:
-        """Return what to do about the ``problems``."""
+        """Return the conclusion and the remedy for the ``problems``."""
         if not any(market.is_contradictory for market in self.markets):
-            return "The ledger is damaged. A running peer fetches corrupt blocks again from others."
+            return "The ledger is corrupt. A running peer fetches corrupt blocks again from others."
         return (
             "The ledger contradicts its checkpoint. Do not settle from it; keep these files, and "
             "audit another peer's store."
@@ -113,14 +113,14 @@ def audit_ledger(ledger: StoredLedger) -> LedgerAudit:
     checkpoint, markets = replica.checkpoints[-1], []
     ledger.file.get(bytes(32))  # the first miss makes SQLite check the whole file
     sums = replica.past.sums_at(checkpoint.number)
-    assert sums is not None, "a checkpoint is kept without its sums"
+    assert sums is not None, "a retained checkpoint has no trade totals"
     for index, market in enumerate(replica.genesis.markets):
         audit = MarketAudit(replica.ledger(market.symbol))
         _walk(audit, ledger)
         if index < len(checkpoint.market_parts):
             _compare(audit, checkpoint, index, _in_decimals(market, sums.markets[index]))
         else:
-            audit.positions_match = True  # listed since: it has neither blocks nor positions there
+            audit.positions_match = True  # listed after the checkpoint, so it has no trades there
         audit.trade_count += sum(span.end - span.first for span, _ in audit.snapshot.segments)
         audit.amounts.clear()
         markets.append(audit)
@@ -218,13 +218,15 @@ def _sums_of(rows: Rows) -> dict[PeerId, Sums]:
         sums[seller][1] += lots
         sums[buyer][2] += price * lots
         sums[seller][3] += price * lots
-    return {author: (of[0], of[1], of[2], of[3]) for author, of in sums.items()}
+    return {author: (totals[0], totals[1], totals[2], totals[3]) for author, totals in sums.items()}
 
 
 def _in_decimals(market: Market, sums: Mapping[PeerId, Sums]) -> Amounts:
     """Convert sums from ticks and lots, which differ between the revisions of a market."""
     lot, cash = market.lot_size, multiply(market.tick_size, market.lot_size)
-    return {author: [*map(multiply, of, (lot, lot, cash, cash))] for author, of in sums.items()}
+    return {
+        author: [*map(multiply, totals, (lot, lot, cash, cash))] for author, totals in sums.items()
+    }
 
 
 def _without(span: Span, anchors: Iterable[Reference]) -> list[Span]:

@@ -1,4 +1,4 @@
-"""The source of an export: a running peer's socket, or a stopped peer's files."""
+"""The source of a ledger export: a running peer's control socket, or a stopped peer's files."""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -33,7 +33,7 @@ class LedgerSource:
     load: Callable[[Reference], bytes | None]
     """Returns a verified block, or None. Raises ConnectionLost and StoreError."""
     remedy: str
-    """What to do about a block that cannot be loaded."""
+    """The remedy to print for a block that cannot be loaded."""
     is_behind: bool = False
 
     def trades(self, snapshot: Snapshot, query: Query) -> Iterator[gb.Trade]:
@@ -82,7 +82,7 @@ def open_source(store: str) -> Iterator[LedgerSource]:
         peer = ledger.peer
         if peer.loaded.damage:
             raise gb.StoreError(
-                f"{store} is damaged ({peer.loaded.damage[0]}), so its latest trades may be "
+                f"{store} is corrupt ({peer.loaded.damage[0]}), so its latest trades may be "
                 "missing; start its peer, which repairs it, and export again"
             )
         yield LedgerSource(

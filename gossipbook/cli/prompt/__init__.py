@@ -1,1 +1,1 @@
-"""The interactive prompt of `gossipbook peer`, which `gossipbook ask` also talks to."""
+"""The prompt of `gossipbook peer`, served at a terminal, on a pipe and on the control socket."""

@@ -30,7 +30,7 @@ KEYWORDS = (
 )
 LIST_KEYWORDS = ("cash", "opens", "closes", "clear", "pending")  # elsewhere, CASH is a symbol
 FLAGS = ("witness", "no-witness", "force")
-MOST_COMPLETED = 50  # own orders or members that are offered
+MAX_COMPLETIONS = 50  # orders or members per completion
 UNITS = {
     "s": timedelta(seconds=1),
     "m": timedelta(minutes=1),
@@ -41,22 +41,22 @@ COUNT = click.IntRange(1)
 
 
 class Command(click.Command):
-    """A function of the session. Its options are written as words."""
+    """A prompt command, whose callback receives the session and whose options have no dashes."""
 
-    ignore_unknown_options = True  # `buy 1 -3` has a wrong price, not an option -3
+    ignore_unknown_options = True  # in `buy 1 -3`, -3 is an invalid price, not an option
 
     def invoke(self, ctx: click.Context) -> Any:
-        assert self.callback is not None, "it is made of a function"
+        assert self.callback is not None, "a prompt command needs a callback"
         return self.callback(ctx.obj, **ctx.params)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """The options that are not typed yet."""
+        """Return the options that have not been typed yet."""
         options = super().shell_complete(ctx, f"--{incomplete}")
         return [CompletionItem(option.value[2:], help=option.help) for option in options]
 
 
 def as_options(words: Sequence[str]) -> list[str]:
-    """The words, with dashes before each keyword that another word follows, and before flags."""
+    """Convert words to click's syntax: add dashes to flags, and to keywords that have a value."""
     options = [
         f"--{word.lower()}" if word.lower() in KEYWORDS and following is not None else word
         for word, following in zip_longest(words, words[1:])
@@ -68,50 +68,50 @@ def as_options(words: Sequence[str]) -> list[str]:
     return options[:2] + [f"--{word}" if word in FLAGS else word for word in options[2:]]
 
 
-def bare(text: str) -> str:
-    """A text of click's, without the dashes of options."""
+def without_dashes(text: str) -> str:
+    """Remove the dashes of options from click's help and error messages."""
     return text.replace("[OPTIONS] ", "").replace("--", "")
 
 
-def by(find: Callable[[SessionState, str], object]) -> Callable[..., object]:
-    """A click callback that passes a given word to ``find``."""
+def converter(find: Callable[[SessionState, str], object]) -> Callable[..., object]:
+    """Return a click callback that converts a value with ``find``, and passes None through."""
     return lambda context, param, text: None if text is None else find(context.obj, text)
 
 
 def read_number(session: object, text: str) -> str:
-    """An amount, a price or seconds. The market checks later whether it is on a tick."""
+    """Validate the syntax of a decimal. The market checks tick and lot sizes later."""
     if len(text) <= 60 and re.fullmatch(r"[0-9]+(\.[0-9]+)?", text):
         return text
-    raise gb.UsageError(f"{text[:60]!r} is no number; write plain digits and a point: 12.50")
+    raise gb.UsageError(f"{text[:60]!r} is not a number; write plain digits and a point: 12.50")
 
 
 def read_duration(session: object, text: str) -> timedelta:
-    """A length of time: 30s, 10m, 2h or 1d."""
+    """Parse a duration such as 30s, 10m, 2h or 1d."""
     match = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,3})?)([smhd])", text.lower())
     if match and float(match[1]):
         return float(match[1]) * UNITS[match[2]]
-    raise gb.UsageError(f"{text[:60]!r} is no length of time; write 30s, 10m, 2h or 1d")
+    raise gb.UsageError(f"{text[:60]!r} is not a duration; write 30s, 10m, 2h or 1d")
 
 
 def find_market(session: SessionState, text: str) -> str:
-    """The market with this symbol, in capitals or not."""
+    """Return the listed symbol that matches ``text``, ignoring case. Raises UnknownMarket."""
     symbol = find_symbol(session.symbols, text)
-    session.peer.genesis.market_index(symbol)  # raises UnknownMarket, which lists them
+    session.peer.genesis.market_index(symbol)  # raises UnknownMarket with the valid symbols
     return symbol
 
 
 def find_order(session: SessionState, text: str) -> gb.OrderId:
-    """An own order by its number (3 or #3), or any order by its whole id."""
+    """Resolve an own order's number (3 or #3), or any order's full id. Raises UsageError."""
     if "/" in text:
         return gb.OrderId.parse(text)
     label = f"#{text.removeprefix('#')[:40]}"
     if order_id := session.names.own_order(label):
         return order_id
-    raise gb.UsageError(f"there is no own order {label}; `orders all` lists those that are known")
+    raise gb.UsageError(f"you have no order {label}; `orders all` lists the known ones")
 
 
 def find_open_order(session: SessionState, text: str) -> gb.OrderId:
-    """An order that is not known to be closed."""
+    """Resolve an order like ``find_order``, and raise UsageError if it is closed."""
     order_id = find_order(session, text)
     require_open(session, order_id)
     return order_id
@@ -133,11 +133,11 @@ def offer_markets(context: click.Context, param: object, typed: str) -> Offer:
 
 
 def offer_orders(context: click.Context, param: click.Parameter, typed: str) -> Offer:
-    """Own open orders that are not named yet, and `all` if there may be several."""
+    """Complete the own open orders not yet on the line, and `all` if several are accepted."""
     session, named = context.obj, context.params.get(param.name or "") or ()
     if "all" in named:
         return context.command.shell_complete(context, typed)
-    orders = session.open_orders()[-MOST_COMPLETED:]
+    orders = session.open_orders()[-MAX_COMPLETIONS:]
     offered = {session.names.order(order.order_id): str(order) for order in orders}
     for word in named:
         offered.pop(f"#{word.lstrip('#')}", None)
@@ -148,24 +148,30 @@ def offer_orders(context: click.Context, param: click.Parameter, typed: str) -> 
 
 
 def offer_keys(context: click.Context, param: object, typed: str) -> Offer:
-    """Members and witnesses, also proposed ones."""
+    """Complete the keys of members and witnesses, including proposed ones."""
     peer, names = context.obj.peer, context.obj.names
     keys = sorted((names.key(key), names.peer(key)) for key in known_keys(peer))
     fitting = [(key, name) for key, name in keys if key.lower().startswith(typed)]
-    return [CompletionItem(key, help=name) for key, name in fitting[:MOST_COMPLETED]]
+    return [CompletionItem(key, help=name) for key, name in fitting[:MAX_COMPLETIONS]]
 
 
-def offer_more(context: click.Context, param: click.Parameter, typed: str) -> Offer:
-    """Completions for an argument that may be left out: its values, and options."""
+def offer_optional(context: click.Context, param: click.Parameter, typed: str) -> Offer:
+    """Complete an optional argument: its values, and the command's options."""
     words = param.type.shell_complete(context, param, typed)
     return words + context.command.shell_complete(context, typed)
 
 
 in_market = click.option(
-    "--in", "market", metavar="SYMBOL", callback=by(find_market), shell_complete=offer_markets
+    "--in",
+    "market",
+    metavar="SYMBOL",
+    callback=converter(find_market),
+    shell_complete=offer_markets,
 )
-by_key = by(lambda session, text: find_key(session.peer, text))
-by_zoned_time = by(lambda session, text: parse_time(text))
-by_time = by(lambda session, text: read_time(text))
-a_key = click.argument("key", callback=by_key, shell_complete=offer_keys)
-a_market = click.argument("market", callback=by(find_market), shell_complete=offer_markets)
+convert_key = converter(lambda session, text: find_key(session.peer, text))
+convert_zoned_time = converter(lambda session, text: parse_time(text))
+convert_time = converter(lambda session, text: read_time(text))
+key_argument = click.argument("key", callback=convert_key, shell_complete=offer_keys)
+market_argument = click.argument(
+    "market", callback=converter(find_market), shell_complete=offer_markets
+)

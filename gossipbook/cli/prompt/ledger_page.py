@@ -10,7 +10,7 @@ from gossipbook.services.json_fields import exact
 HEADS = "time (UTC)", ">price", ">quantity", "buyer", "seller"
 
 
-async def tell_ledger(
+async def answer_ledger(
     peer: gb.Peer,
     symbol: str,
     count: int,
@@ -20,7 +20,7 @@ async def tell_ledger(
     after: datetime | None,
     before: datetime | None,
 ) -> Answer:
-    """Show up to ``count`` trades. Raises as ``Peer.ledger``."""
+    """Return a page of up to ``count`` final trades. Raises the errors of ``Peer.ledger``."""
     page = await peer.ledger(symbol, start, limit=count, author=author, after=after, before=before)
     names, rows, tones = Names(peer), [], list[Tone]()
     for trade in page:

@@ -3,7 +3,7 @@
     :ledger snapshot          every market's ledger at the latest seal: roots, and recent trades
     :ledger block REFERENCE   one block, fetched from other peers if this one lacks it
 
-The client decodes and formats the trades, as it does from a stopped peer's files. So both ways give
+The client decodes and formats the trades, as it does from a stopped peer's files. Both ways give
 the same output, an export ends at one seal however busy the markets are, and it costs the peer
 little. Bytes are written in hex.
 """
@@ -20,12 +20,12 @@ SNAPSHOT_REQUEST = f"{PREFIX} snapshot"
 
 
 def block_request(reference: Reference) -> str:
-    """Return the line that asks for a block."""
+    """Return the request line for a ledger block."""
     return f"{PREFIX} block {pack_references([reference]).hex()}"
 
 
 async def answer_request(peer: gb.Peer, line: str) -> Fields:
-    """Return the fields of the answer. Raises UsageError."""
+    """Answer a ledger request, and return the reply's fields. Raises UsageError."""
     match line.split()[1:]:
         case ["snapshot"]:
             return {
@@ -66,7 +66,7 @@ def authors_of(peer: PeerView) -> list[gb.PeerId]:
 
 
 def read_snapshot(fields: Fields) -> Snapshot:
-    """Return the snapshot of one market in an answer."""
+    """Decode one market's snapshot from a reply."""
     return Snapshot(
         fields["symbol"],
         Origin(*fields["origin"]),

@@ -1,10 +1,10 @@
-"""The prompt at a terminal: editing, history, completion, and news above the line being typed.
+"""The prompt at a terminal: line editing, history, completion and notifications.
 
-prompt_toolkit runs an asyncio loop of its own, so it reads lines in a worker thread. The terminal
-is left as it was, also when the program is told to end.
+prompt_toolkit runs its own asyncio loop, so lines are read in a worker thread. The terminal's state
+is restored on exit, including on a signal.
 
-Ctrl-C clears the line; in an empty one, twice, it leaves; while a command runs it ends the command.
-Ctrl-D leaves.
+Ctrl-C clears the line, or interrupts the running command. Ctrl-D exits, as does Ctrl-C twice on an
+empty line.
 """
 
 import signal
@@ -31,28 +31,31 @@ from gossipbook.cli.common.output import Line, say
 from gossipbook.cli.prompt.session import Session
 
 REFRESH_S = 0.5
-COST_FACTOR = 50  # so refreshing the toolbar takes a fiftieth of the time, however large the books
-RESTORING_S = 1.0  # for the terminal to become what it was when the program is told to end
+COST_FACTOR = 50  # limits toolbar refreshes to 2 % of the time, however large the books are
+RESTORE_TIMEOUT_S = 1.0  # how long cancellation waits for the terminal to be restored
 
 
-async def talk_at_terminal(peer: gb.Peer, remarks: Sequence[str], store: str) -> None:
-    """Introduce the peer, and carry out what is typed until the user leaves."""
-    with patch_stdout(raw=True):  # what is printed appears above the line that is being typed
+async def run_at_terminal(peer: gb.Peer, startup_messages: Sequence[str], store: str) -> None:
+    """Print the peer id and the startup messages, then run commands until the user exits."""
+    with patch_stdout(raw=True):  # output appears above the line that is being typed
         session = Session(peer, store, lambda notice: say([notice.line]))
         say((await session.answer("whoami")).lines)
-        say([Line(f"store    {store}: {peer.entry_count:,} entries"), *map(Line, remarks)])
+        say([Line(f"store    {store}: {peer.entry_count:,} entries"), *map(Line, startup_messages)])
         say(Line(f"DAMAGED: {damage}", "loud") for damage in peer.damage)
         say([Line("`help` lists the commands", "dim")])
         async with trio.open_nursery() as nursery:
             nursery.start_soon(session.news.watch)
             await LineEditor(session, f"{store}.history").run()
             nursery.cancel_scope.cancel()
-        say([Line("saying goodbye", "dim")])
+        say([Line("disconnecting", "dim")])
 
 
 class LineEditor(Completer):
-    """One user at one terminal. ``history`` names a file for the lines of all sessions; only its
-    owner may read it. If it cannot be written, the lines are kept in memory."""
+    """The line editor of one terminal session.
+
+    ``history`` is the path of the command history, which only its owner may read. If that file
+    cannot be written, the history is kept in memory.
+    """
 
     def __init__(self, session: Session, history: str) -> None:
         self._session = session
@@ -75,23 +78,23 @@ class LineEditor(Completer):
         )
 
     async def run(self) -> None:
-        """Read and carry out commands until the user leaves."""
+        """Read and run commands until the user exits."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._refresh_toolbar)
-            stays, interrupted = True, False
-            while stays:
+            keeps_running, interrupted = True, False
+            while keeps_running:
                 try:
-                    stays = await self._carry_out(await self._read())
+                    keeps_running = await self._execute(await self._read())
                     interrupted = False
                 except EOFError:
-                    stays = False
+                    keeps_running = False
                 except KeyboardInterrupt:
-                    stays, interrupted = not interrupted, True
-                    say([Line("Ctrl-C once more leaves; so does Ctrl-D", "dim")] * stays)
+                    keeps_running, interrupted = not interrupted, True
+                    say([Line("press Ctrl-C again, or Ctrl-D, to exit", "dim")] * keeps_running)
             nursery.cancel_scope.cancel()
 
-    async def _carry_out(self, line: str) -> bool:
-        """Carry out a line. False if the user leaves. Ctrl-C ends the command, and not the peer."""
+    async def _execute(self, line: str) -> bool:
+        """Run a command, and return False if the user exits. Ctrl-C cancels only the command."""
         with trio.open_signal_receiver(signal.SIGINT) as interrupts:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._interrupt, interrupts, nursery.cancel_scope)
@@ -111,7 +114,7 @@ class LineEditor(Completer):
             say([Line("interrupted", "bad")])
 
     async def _read(self) -> str:
-        """The next line. Raises KeyboardInterrupt for Ctrl-C, and EOFError for Ctrl-D."""
+        """Return the next line. Raises KeyboardInterrupt for Ctrl-C, and EOFError for Ctrl-D."""
         app, is_reading = self.prompt.app, True
 
         def read() -> str:
@@ -122,23 +125,23 @@ class LineEditor(Completer):
                 is_reading = False
 
         def end() -> None:
-            with suppress(Exception):  # it has ended by itself meanwhile
+            with suppress(Exception):  # the application may have exited already
                 app.exit(exception=EOFError)
 
-        await trio.lowlevel.checkpoint_if_cancelled()  # the thread starts for sure from here on
+        await trio.lowlevel.checkpoint_if_cancelled()  # after this, the thread is certain to start
         try:
             return await trio.to_thread.run_sync(read, abandon_on_cancel=True)
         except trio.Cancelled:
-            with trio.CancelScope(deadline=trio.current_time() + RESTORING_S, shield=True):
-                while is_reading:  # its loop may not have begun yet
+            with trio.CancelScope(deadline=trio.current_time() + RESTORE_TIMEOUT_S, shield=True):
+                while is_reading:  # the thread's event loop may not have started yet
                     if (loop := app.loop) is not None:
-                        with suppress(RuntimeError):  # closed just now
+                        with suppress(RuntimeError):  # the loop has just closed
                             loop.call_soon_threadsafe(end)
                     await trio.sleep(0.01)
             raise
 
     def get_completions(self, document: Document, complete_event: object) -> Iterator[Completion]:
-        """The session's completions. prompt_toolkit calls this in its own thread, not trio's."""
+        """Yield the session's completions. prompt_toolkit calls this outside trio's thread."""
         text = document.text_before_cursor
         typed, offered = trio.from_thread.run_sync(self._session.complete, text)
         for item in offered:

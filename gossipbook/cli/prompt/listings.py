@@ -1,4 +1,4 @@
-"""The prompt's `list`: approves a new market or a revision, and reports what came of it."""
+"""The prompt's `list`: approves a new market or a revision, and reports the outcome."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -18,7 +18,7 @@ from gossipbook.cli.prompt.members import (
     as_command,
     listing_id,
     more_needed,
-    require_not_ended,
+    require_not_retired,
     wait_until_sealed,
 )
 from gossipbook.genesis import TERMS
@@ -26,9 +26,9 @@ from gossipbook.replica.listing import Listing
 
 
 def find_symbol(symbols: Sequence[str], text: str) -> str:
-    """Return the symbol that the text names, whatever its case; the text if it names none.
+    """Return the symbol that matches ``text``, ignoring case, or ``text`` itself if none does.
 
-    Raises UnknownMarket if it fits several symbols, and none exactly.
+    Raises UnknownMarket if several symbols match, and none exactly.
     """
     alike = [symbol for symbol in symbols if symbol.lower() == text.lower()]
     if len(alike) > 1 and text not in alike:
@@ -53,11 +53,13 @@ class ListOptions:
 
 
 def read_listing(peer: gb.Peer, typed: str, options: ListOptions) -> gb.ListMarket:
-    """Return the listing that a `list` line means. Raises UsageError."""
+    """Return the listing that a `list` command describes. Raises UsageError."""
     genesis = peer.genesis
     if options.pending is not None:
         if options != ListOptions(pending=options.pending):
-            raise gb.UsageError("`pending ID` approves a listing as it is; remove the other words")
+            raise gb.UsageError(
+                "`pending ID` approves a listing as it is; remove the other options"
+            )
         return gb.ListMarket(_find_pending(peer, typed, options.pending), clear=TERMS)
     symbol = find_symbol([market.symbol for market in genesis.markets], typed)
     clear = options.clear.lower().split(",") if options.clear else []
@@ -96,8 +98,8 @@ def _read_funds(
         return None
     units = known.endowments.get(None, (0, 0))
     if member is not None:
-        require_not_ended(peer, member)
-        if known.funds:  # a replacement key draws the endowment of the old one
+        require_not_retired(peer, member)
+        if known.funds:  # a replacement key inherits the old key's funds
             carried = peer.replica.carried(peer.genesis.market_index(known.symbol))
             units = endowment_of(member, known, decode_market(carried).holdings if carried else {})
     kept = known.funds_from_units(*units)
@@ -105,9 +107,10 @@ def _read_funds(
 
 
 async def approve_listing(peer: gb.Peer, change: gb.ListMarket) -> Answer:
-    """Approve a market, and report what it changes and what came of it.
+    """Approve a listing, and report its changes and the outcome.
 
-    Raises as ``Peer.approve``, and GossipbookError if a quorum has approved and it is blocked.
+    Raises the errors of ``Peer.approve``, and GossipbookError if the listing has a quorum but
+    cannot take effect.
     """
     market = change.applied_to(peer.genesis)
     command = as_command(gb.ListMarket(market), peer)

@@ -1,6 +1,6 @@
-"""Members and witnesses: the list, and the changes that wait for approvals.
+"""Reports on members, witnesses and pending changes, and approves membership changes.
 
-A change is shown as the command that approves it, so that other witnesses can type the same.
+A change is displayed as the command that approves it, so that other witnesses can copy it.
 """
 
 import re
@@ -28,8 +28,8 @@ NOT_FINAL_YET = "approved; it counts once it is final: see `members`"
 Change: TypeAlias = MemberChange | gb.ListMarket
 
 
-def tell_members(peer: PeerView) -> Answer:
-    """All members and witnesses, and the changes that wait for approvals."""
+def answer_members(peer: PeerView) -> Answer:
+    """Return the answer to `members`: members, witnesses, and changes that await approval."""
     names, membership, linked = Names(peer), peer.membership, peer.peers()
     writers, witnesses = membership.members, membership.witnesses
     states = {witness.peer_id: witness for witness in peer.witnesses}
@@ -38,9 +38,9 @@ def tell_members(peer: PeerView) -> Answer:
         decides, is_linked, state = key in witnesses, key in linked, states.get(key)
         link = "this peer" if key == peer.peer_id else "linked" if is_linked else ""
         rows.append((names.peer(key), "yes" if decides else "", link, key.hex()))
-        who = {"peer_id": key.hex(), "name": peer.names.get(key)}
-        told = {"decides": decides, "linked": is_linked}
-        members.append({**who, **told, **(tell_witness(state) if state else {})})
+        identity = {"peer_id": key.hex(), "name": peer.names.get(key)}
+        flags = {"decides": decides, "linked": is_linked}
+        members.append({**identity, **flags, **(witness_fields(state) if state else {})})
     write = "everybody may write"
     if writers is not None:
         write = f"{len(writers):,} member{'s' * (len(writers) != 1)} may write"
@@ -77,7 +77,7 @@ def tell_members(peer: PeerView) -> Answer:
 
 
 def not_voting(peer: PeerView) -> list[Line]:
-    """Each witness that does not vote, and why; and what to do if waiting cannot help."""
+    """Describe why each inactive witness does not vote, and the remedy if waiting cannot help."""
     names = Names(peer)
     lines = [
         Line(f"{names.peer(witness.peer_id)} {witness.problem_in_words}", "bad")
@@ -99,53 +99,56 @@ def describe_stall(peer: PeerView) -> list[Line]:
 
 
 def can_all_recover(peer: PeerView) -> bool:
-    """Whether trades become final once the witnesses are back and mended."""
+    """Return whether finality can resume once the witnesses are online and repaired."""
     return not peer.witnesses or can_recover(peer.witnesses, peer.membership.quorum)
 
 
-def tell_witness(witness: gb.WitnessStatus) -> Fields:
-    """Whether a witness votes, and why not."""
+def witness_fields(witness: gb.WitnessStatus) -> Fields:
+    """Return the JSON fields for whether a witness votes, and if not, why."""
     key, votes = witness.peer_id.hex(), witness.problem is None
     state = pick(witness, "problem", "away_since", "absence", "lacks_quorum")
     return {"peer_id": key, "votes": votes, "online": witness.is_online, **state}
 
 
-def tell_changes(peer: PeerView, before: gb.Membership) -> list[tuple[Line, Fields]]:
-    """The changes since ``before``: new and lost rights, and approvals by other witnesses."""
-    names, was, now = Names(peer), _parts(before), _parts(peer.membership)
-    told: list[tuple[Line, Fields]] = []
-    for key in sorted({key for part in now for key in was[part] ^ now[part]}):
-        own, gained = key == peer.peer_id, [part for part in now if key in now[part] - was[part]]
+def describe_membership_changes(peer: PeerView, before: gb.Membership) -> list[tuple[Line, Fields]]:
+    """Describe the changes since ``before``: rights gained or lost, and others' approvals."""
+    names, was, now = Names(peer), _rights(before), _rights(peer.membership)
+    notices: list[tuple[Line, Fields]] = []
+    for key in sorted({key for right in now for key in was[right] ^ now[right]}):
+        own, gained = (
+            key == peer.peer_id,
+            [right for right in now if key in now[right] - was[right]],
+        )
         text = f"{' and '.join(gained)} from now on"
         if not gained:
             text = "never writes again, and its open orders are cancelled"
         tone: Tone = ("good" if gained else "loud") if own else "plain"
         line = Line(f"{'this peer' if own else names.peer(key)} {text}", tone)
-        told.append((line, {"peer_id": key.hex(), "admitted": bool(gained)}))
+        notices.append((line, {"peer_id": key.hex(), "admitted": bool(gained)}))
     approved = {change: keys for change, keys, _ in before.proposals}
     for change, keys, missing in peer.membership.proposals:
         command = as_command(change, peer)
         for key in keys:
             if key not in approved.get(change, ()) and key != peer.peer_id:
                 text = f"{names.peer(key)} approves `{command}`; {missing} more needed"
-                told.append((Line(text), {"change": command, "missing": missing}))
-    return told
+                notices.append((Line(text), {"change": command, "missing": missing}))
+    return notices
 
 
-def _parts(membership: gb.Membership) -> dict[str, frozenset[gb.PeerId]]:
-    """The keys that have each right."""
+def _rights(membership: gb.Membership) -> dict[str, frozenset[gb.PeerId]]:
+    """Return the keys that hold each right, by the right's description."""
     writers, witnesses = membership.members or (), membership.witnesses
     return {"may write": frozenset(writers), "decides what is final": frozenset(witnesses)}
 
 
 def pending(peer: PeerView) -> list[tuple[Change, tuple[gb.PeerId, ...], int]]:
-    """The changes that too few witnesses have approved, with these, and how many are missing."""
+    """Return each pending change, its approvers, and the number of missing approvals."""
     listings = [(gb.ListMarket(market), keys, missing) for market, keys, missing in peer.listings]
     return [*peer.membership.proposals, *listings]
 
 
 def as_command(change: Change, peer: PeerView) -> str:
-    """The command that approves this change."""
+    """Return the prompt command that approves this change."""
     names, genesis = Names(peer), peer.genesis
     match change:
         case gb.Admit(key, witness):
@@ -164,13 +167,16 @@ def as_command(change: Change, peer: PeerView) -> str:
 
 
 def listing_id(market: gb.Market) -> str:
-    """Return the id by which witnesses approve a pending market. Its terms would not do: a table
-    of funds may exceed a line, and the names of members differ between peers."""
+    """Return the id by which witnesses approve a pending listing.
+
+    Its terms cannot serve as the id: a table of funds may exceed the line limit, and member names
+    differ between peers.
+    """
     return hash_bytes(b"gossipbook/1 listing id", encode(market.fields()))[:12].hex()
 
 
 def known_keys(peer: PeerView) -> list[gb.PeerId]:
-    """All members and witnesses, and the keys that proposed changes would add."""
+    """Return all members and witnesses, and the keys that pending changes would add."""
     membership, logs = peer.membership, peer.replica.logs
     writers = membership.members
     if writers is None:
@@ -180,7 +186,7 @@ def known_keys(peer: PeerView) -> list[gb.PeerId]:
 
 
 def find_key(peer: PeerView, text: str) -> gb.PeerId:
-    """The key with this name, a known one by its first digits (8 or more), or any by all 64."""
+    """Resolve a member's name, a prefix (8 or more digits) of a known key, or any full key."""
     typed, names = text.lower(), peer.names
     found = [key for key, name in names.items() if name.lower() == typed]
     if not found and re.fullmatch("[0-9a-f]{8,64}", typed):
@@ -190,25 +196,25 @@ def find_key(peer: PeerView, text: str) -> gb.PeerId:
     if len(found) == 1:
         return found[0]
     raise gb.UsageError(
-        f"{text[:64]!r} names no key here; write a name that `members` shows, or the 64 hex digits "
+        f"unknown key {text[:64]!r}; write a name that `members` shows, or the 64 hex digits "
         "that `gossipbook keygen FILE` printed"
     )
 
 
-def require_not_ended(peer: PeerView, key: gb.PeerId) -> None:
-    """Raise UsageError for a key that has ended: after a replacement, its name still means it."""
+def require_not_retired(peer: PeerView, key: gb.PeerId) -> None:
+    """Raise UsageError for a retired key, to which a name may still refer after a replacement."""
     if peer.replica.is_closed(key):
         name = peer.names.get(key)
         rename = f", or pass the name on with `name NEW-KEY {name}`" if name else ""
         raise gb.UsageError(
-            f"the key of {Names(peer).peer(key)} has ended; if it was replaced, write the new key, "
+            f"the key of {Names(peer).peer(key)} is retired; if it was replaced, use the new key, "
             f"which `members` shows{rename}"
         )
 
 
 async def approve(peer: gb.Peer, change: MemberChange, *, force: bool = False) -> Answer:
-    """Approve a change, and say how many approvals are missing. Raises as ``Peer.approve``."""
-    change = decode_change(encode_change(change, peer.genesis))  # as all witnesses will read it
+    """Approve a change, and report the missing approvals. Raises as ``Peer.approve``."""
+    change = decode_change(encode_change(change, peer.genesis))  # normalize it as all witnesses do
     command = as_command(change, peer)
     await peer.approve(change, force=force)
     is_sealed = await wait_until_sealed(peer)

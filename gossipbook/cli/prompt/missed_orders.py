@@ -1,17 +1,17 @@
-"""Finds the own orders that changed in history which this peer skipped while it was offline."""
+"""Tracks own orders that changed in the history that this peer skipped through state sync."""
 
 import gossipbook as gb
 
 
 class MissedOrderWatch:
-    """The orders whose outcome has yet to be reported. Some wait for the ledger's backfill."""
+    """The orders whose outcome has not been reported yet. Some wait for the ledger's backfill."""
 
     def __init__(self, peer: gb.Peer) -> None:
         self._peer = peer
         self._waiting = self._being_recovered()  # from before a restart
 
     def note(self, update: gb.Update) -> None:
-        """Remember the own orders that an update after state sync takes back."""
+        """Record the own orders that an update after state sync rolls back."""
         if update.forgotten is not None:
             self._waiting |= {
                 event.order_id
@@ -21,7 +21,7 @@ class MissedOrderWatch:
             }
 
     def take_known(self) -> list[gb.OrderId]:
-        """Return the orders whose status is known now, oldest first, and forget them."""
+        """Remove and return the orders whose status is now known, oldest first."""
         if not self._waiting:
             return []
         ready = self._waiting - self._being_recovered()

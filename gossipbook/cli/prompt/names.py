@@ -1,6 +1,6 @@
-"""Names for members that the genesis does not name, in a file beside the store: ``STORE.names``.
+"""Local names for members that the genesis does not name, persisted in ``STORE.names``.
 
-It is a TOML with the same table as the one that describes a network::
+The file is TOML, with the same ``[members]`` table as a network's description::
 
     [members]
     "dave" = "ca93ac1705187071d67b83c7ff0efe8108e8ec4530575d7726879333dbdabe7c"
@@ -20,28 +20,27 @@ log = logging.getLogger("gossipbook.peer")
 
 
 def load_names(peer: PeerView, store: str) -> None:
-    """Add the names beside the store to those of the genesis. If they are unusable, the log
-    says so, and the peer starts without them."""
+    """Add the names in ``STORE.names`` to the genesis's. Logs a warning if the file is invalid."""
     try:
         names = read_names(store)
         require_free(peer, names)
         peer.names.update(names)
     except gb.UsageError as error:
-        log.warning("members keep the names that they had: %s", error)
+        log.warning("the names file is ignored: %s", error)
 
 
-def give_name(peer: PeerView, store: str, key: gb.PeerId, name: str) -> None:
-    """Call a key by this name from now on, and after a restart if there is a store in a file.
+def assign_name(peer: PeerView, store: str, key: gb.PeerId, name: str) -> None:
+    """Assign a name to a key, and persist it if the store is a file.
 
-    A key that has ended gives up its name, and is then called as in "carol.ed4928c6".
+    A retired key that had this name is renamed, as in "carol.ed4928c6".
 
-    Raises UsageError for an invalid name, for another member's name, and if the file beside the
-    store cannot be read or written.
+    Raises UsageError if the name is invalid or taken, or if the names file cannot be read or
+    written.
     """
-    named = check({name: key})
+    named = validate_names({name: key})
     for old, known in peer.names.items():
         if known.lower() == name.lower() and old != key and peer.replica.is_closed(old):
-            named |= check({f"{known[:23]}.{old.hex()[:8]}": old})
+            named |= validate_names({f"{known[:23]}.{old.hex()[:8]}": old})
     require_free(peer, named)
     if store:
         write_names(store, read_names(store) | named)
@@ -49,32 +48,32 @@ def give_name(peer: PeerView, store: str, key: gb.PeerId, name: str) -> None:
 
 
 def read_names(store: str) -> dict[gb.PeerId, str]:
-    """The names beside the store; none if there is no file. Raises UsageError."""
+    """Return the names in ``STORE.names``; empty if the file is missing. Raises UsageError."""
     path = names_file(store)
     try:
         members = read_table(path).get("members")
         if not isinstance(members, dict):
             raise gb.UsageError('write [members] and below it dave = "ID"')
-        return check({name: peer_id(digits) for name, digits in members.items()})
+        return validate_names({name: peer_id(digits) for name, digits in members.items()})
     except FileNotFoundError:
         return {}
-    except (OSError, ValueError) as error:  # a UsageError, and what is no TOML, are ValueErrors
-        raise gb.UsageError(f"{path}: {error}; mend the file, or remove it") from None
+    except (OSError, ValueError) as error:  # UsageError and decoding errors are ValueErrors
+        raise gb.UsageError(f"{path}: {error}; fix the file, or remove it") from None
 
 
 def write_names(store: str, names: Mapping[gb.PeerId, str]) -> None:
     path = names_file(store)
     lines = [f'{json.dumps(name)} = "{key.hex()}"\n' for key, name in names.items()]
-    beside = path.with_name(f"{path.name}.new")
+    temporary = path.with_name(f"{path.name}.new")
     try:
-        beside.write_text("".join(["[members]\n", *lines]), "utf-8")
-        os.replace(beside, path)
+        temporary.write_text("".join(["[members]\n", *lines]), "utf-8")
+        os.replace(temporary, path)
     except OSError as error:
         raise gb.UsageError(f"{path} cannot be written: {error.strerror}") from None
 
 
 def require_free(peer: PeerView, names: Mapping[gb.PeerId, str]) -> None:
-    """Raises UsageError if another member has one of these names."""
+    """Raise UsageError if another member has one of these names."""
     taken = {known.lower(): key for key, known in peer.names.items() if key not in names}
     for key, name in names.items():
         if (other := taken.get(name.lower(), key)) != key:
@@ -85,8 +84,8 @@ def names_file(store: str) -> Path:
     return Path(f"{store}.names")
 
 
-def check(members: Mapping[str, bytes]) -> dict[gb.PeerId, str]:
-    """The names by key, as a genesis would take them. Raises UsageError."""
+def validate_names(members: Mapping[str, bytes]) -> dict[gb.PeerId, str]:
+    """Validate names by the rules of a genesis, and return them by key. Raises UsageError."""
     if not members:
         return {}
     return dict(gb.Genesis("names", [gb.Market("NONE")], members).names)

@@ -1,6 +1,6 @@
-"""News for the user of a peer: own trades and orders, busted trades, links, forks.
+"""Notifications for the prompt (`news`): own trades and orders, busted trades, links and forks.
 
-News repeats nothing that the answer to a command has said, except for busted trades.
+Events that a command's answer has already reported are omitted, except for busted trades.
 """
 
 from collections import Counter, deque
@@ -13,14 +13,14 @@ import trio
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names, Tone
 from gossipbook.cli.common.terms import describe_revisions, explain_rejection
-from gossipbook.cli.prompt.members import tell_changes, tell_witness
+from gossipbook.cli.prompt.members import describe_membership_changes, witness_fields
 from gossipbook.cli.prompt.missed_orders import MissedOrderWatch
 from gossipbook.services.json_fields import Fields
 
 BUFFER = 4_096
-LOOK_S = 0.25
-KEPT = 1_000  # for the command `news`; older ones are counted and forgotten
-MOST_AT_ONCE = 20  # an update with more brings old orders, as after a store was lost
+POLL_S = 0.25
+MAX_BUFFERED = 1_000  # notices buffered for `news`; older ones are counted and dropped
+MAX_PER_UPDATE = 20  # notices per update; more are summarized, as after a lost store is recovered
 
 
 class Notice(NamedTuple):
@@ -30,42 +30,42 @@ class Notice(NamedTuple):
 
 
 class News:
-    """Watches a peer for its user, and calls ``tell`` with each notice."""
+    """A watcher that turns a peer's events into notices, and calls ``notify`` with each."""
 
-    def __init__(self, peer: gb.Peer, names: Names, tell: Callable[[Notice], None]) -> None:
+    def __init__(self, peer: gb.Peer, names: Names, notify: Callable[[Notice], None]) -> None:
         self._peer = peer
         self._names = names
-        self._tell = tell
-        self._kept: deque[Notice] = deque(maxlen=KEPT)
+        self._notify = notify
+        self._buffered: deque[Notice] = deque(maxlen=MAX_BUFFERED)
         self._lost = 0
         self._answered: dict[gb.CommandId, gb.OrderId] = {}
         self._membership = peer.membership
         self._genesis = peer.genesis
         self._missed = MissedOrderWatch(peer)
         self.answering = trio.Lock()
-        """Held while a command is carried out, since its answer decides what is news."""
+        """Held while a command runs, because its answer determines which events are reported."""
 
     def note_answered(self, receipts: Iterable[gb.Receipt]) -> None:
-        """Leave the effects of these commands out of the news, unless they count only later."""
+        """Suppress notices about these commands, unless their entries are still held back."""
         waiting = self._peer.replica.held_ids()
         for receipt in receipts:
             if receipt.entry_id not in waiting:
                 self._answered[receipt.command_id] = receipt.order_id
 
     def take(self) -> Answer:
-        """The news since the last call."""
-        notices, lost = list(self._kept), self._lost
-        self._kept.clear()
+        """Remove and return the buffered notices."""
+        notices, lost = list(self._buffered), self._lost
+        self._buffered.clear()
         self._lost = 0
         lines = [notice.line for notice in notices] or [Line("nothing new", "dim")]
         if lost:
-            lines.insert(0, Line(f"{lost:,} older pieces of news are lost", "bad"))
+            lines.insert(0, Line(f"{lost:,} older notifications were dropped", "bad"))
         news = [{"kind": notice.kind, **notice.fields} for notice in notices]
         return Answer(lines, {"lost": lost, "news": news})
 
     async def watch(self) -> None:
-        """Hand out news until the peer is closed."""
-        self._genesis = self._peer.genesis  # `ask` begins to watch long after the start
+        """Publish notices until the peer is closed."""
+        self._genesis = self._peer.genesis  # the control socket starts watching long after startup
         updates = partial(self._peer.subscribe, history=False)
         async with trio.open_nursery() as until_closed:
             until_closed.start_soon(self._poll)
@@ -75,9 +75,9 @@ class News:
             until_closed.cancel_scope.cancel()
 
     async def _poll(self) -> None:
-        """Look for approvals and recovered orders again and again: no event reports them."""
+        """Poll for approvals and recovered orders, which no event reports."""
         while True:
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
             self._publish([*self._of_members(), *self._of_missed_orders()])
 
     async def _watch(
@@ -92,17 +92,17 @@ class News:
                 return
             except gb.SubscriberLagged:
                 self._answered.clear()
-                text = "more happened at once than could be told; `orders` and `trades` have it all"
+                text = "too many events to report; see `orders` and `trades`"
                 self._publish([Notice("lagged", Line(text, "bad"), {})])
 
     def _publish(self, notices: Iterable[Notice]) -> None:
         for notice in notices:
-            self._lost += len(self._kept) == KEPT
-            self._kept.append(notice)
-            self._tell(notice)
+            self._lost += len(self._buffered) == MAX_BUFFERED
+            self._buffered.append(notice)
+            self._notify(notice)
 
     def of_market(self, update: gb.Update) -> list[Notice]:
-        """News of own orders in an update; a busted trade comes before the one in its place."""
+        """Return the notices about own orders in an update, with busted trades first."""
         self._missed.note(update)
         return [*self._of_gap(update), *self._of_events(update)]
 
@@ -111,18 +111,19 @@ class News:
             return []
         text = (
             f"missed {len(trades):,} final trade{'s' * (len(trades) != 1)} in {update.market} "
-            f"while away; `ledger from {trades.start} in {update.market}` shows them"
+            f"while offline; `ledger from {trades.start} in {update.market}` shows them"
         )
         fields = {"market": update.market, "start": trades.start, "count": len(trades)}
         return [Notice("missed", Line(text, "bad"), fields)]
 
     def _of_missed_orders(self) -> list[Notice]:
         order_ids, notices = self._missed.take_known(), []
-        for order_id in order_ids[-MOST_AT_ONCE:]:
-            line, fields = self._names.tell_order(order_id)
-            notices.append(Notice("order", line._replace(text=f"while away: {line.text}"), fields))
+        for order_id in order_ids[-MAX_PER_UPDATE:]:
+            line, fields = self._names.describe_order(order_id)
+            line = line._replace(text=f"while offline: {line.text}")
+            notices.append(Notice("order", line, fields))
         if count := len(order_ids) - len(notices):
-            text = f"{count:,} more of your orders changed while away; `orders all` has them"
+            text = f"{count:,} more of your orders changed while offline; see `orders all`"
             notices.append(Notice("missed-orders", Line(text, "dim"), {"count": count}))
         return notices
 
@@ -130,28 +131,28 @@ class News:
         busted = []
         for event in update.undone:
             if isinstance(event, gb.Trade) and self._names.own_part(event):
-                line, fields = self._names.tell_trade(event)
+                line, fields = self._names.describe_trade(event)
                 text = f"{line.text} in {event.market}"
-                if self._is_forgotten(event.command_id):
-                    line = Line(f"{text}: this peer was away too long to know if that holds", "bad")
+                if self._is_pruned(event.command_id):
+                    line = Line(f"{text}: unconfirmed, as this peer was offline too long", "bad")
                     busted.append(Notice("unknown", line, fields))
                     continue
-                why = "did not happen after all: an earlier order came in late"
+                why = "was rolled back: an earlier order arrived late"
                 busted.append(Notice("busted", Line(f"BUSTED: {text} {why}", "loud"), fields))
         news = [*busted, *self._of_own_orders(update)]
         for event in update.final:
             if isinstance(event, gb.Trade) and self._names.own_part(event):
-                line, fields = self._names.tell_trade(event)
+                line, fields = self._names.describe_trade(event)
                 news.append(Notice("final", Line(f"final: {line.text}", "dim"), fields))
-        if len(news) <= MOST_AT_ONCE:
+        if len(news) <= MAX_PER_UPDATE:
             return news
         text = f"{len(news) - len(busted):,} older events of your orders in {update.market} have "
-        text += "come in; `orders` and `trades` have them"
+        text += "arrived; see `orders` and `trades`"
         kinds = Counter(notice.kind for notice in news)
         return [*busted, Notice("older", Line(text, "dim"), {"market": update.market, **kinds})]
 
-    def _is_forgotten(self, command_id: gb.CommandId) -> bool:
-        """Whether the command is older than the checkpoint that this peer continued from."""
+    def _is_pruned(self, command_id: gb.CommandId) -> bool:
+        """Return whether a command predates the checkpoint that this peer restored."""
         applied = self._peer.replica.applied_length(command_id.author)
         return command_id.seq < applied and self._peer.outcome(command_id) is None
 
@@ -159,15 +160,15 @@ class News:
         names, peer = self._names, self._peer
         trades = [event for event in update.events if isinstance(event, gb.Trade)]
         last = {part[0]: trade for trade in trades if (part := names.own_part(trade))}
-        decided_anew = {event.command_id for event in update.undone}
+        replayed = {event.command_id for event in update.undone}
         for event in update.events:
             order_id = getattr(event, "order_id", event.command_id)
             answered = self._answered.get(event.command_id)
             if answered and (answered == order_id or not isinstance(event, gb.Cancelled)):
-                continue  # but it is news if the command cancelled another own order
+                continue  # unless the command cancelled another own order
             if isinstance(event, gb.Trade):
                 if part := names.own_part(event):
-                    line, fields = names.tell_trade(event)
+                    line, fields = names.describe_trade(event)
                     order = peer.order(part[0])
                     if order and event is last[part[0]]:
                         left = f"{order.remaining:f} left" if order.remaining else order.state
@@ -176,22 +177,22 @@ class News:
             elif event.command_id.author != peer.peer_id:
                 continue
             elif isinstance(event, gb.Carried) or (
-                isinstance(event, gb.Accepted) and event.command_id not in decided_anew
+                isinstance(event, gb.Accepted) and event.command_id not in replayed
             ):
-                continue  # an order of another program, or an old one: only its trades are news
+                continue  # an old order, or another client's: report only its trades
             elif order := peer.order(order_id):
-                line, fields = names.tell_order(order_id)
-                more, details = explain_rejection(peer, update.market, order.reason)
-                yield Notice("order", line._replace(text=line.text + more), fields | details)
+                line, fields = names.describe_order(order_id)
+                suffix, details = explain_rejection(peer, update.market, order.reason)
+                yield Notice("order", line._replace(text=line.text + suffix), fields | details)
             elif isinstance(event, gb.Rejected):
-                more, details = explain_rejection(peer, update.market, event.reason)
-                line = Line(f"a cancellation or replacement of yours was {event}{more}", "bad")
+                suffix, details = explain_rejection(peer, update.market, event.reason)
+                line = Line(f"a cancellation or replacement of yours was {event}{suffix}", "bad")
                 yield Notice("rejected", line, {"command": str(event.command_id), **details})
         for event in update.events:
             self._answered.pop(event.command_id, None)
 
     def of_peer(self, event: gb.PeerEvent) -> list[Notice]:
-        """The notice of an event that is not about orders."""
+        """Return the notices for an event that does not concern orders."""
         if isinstance(event, gb.MembersChanged):
             return self._of_members()
         text = event.tell(self._names.peer)
@@ -212,11 +213,11 @@ class News:
                 return notice("fell-behind", "bad", reason=reason)
             case gb.FinalityStalled(_, _, witnesses):
                 tone: Tone = "bad" if event.can_recover else "loud"
-                told = [*map(tell_witness, witnesses)]
+                states = [*map(witness_fields, witnesses)]
                 return notice(
                     "finality",
                     tone,
-                    witnesses=told,
+                    witnesses=states,
                     can_recover=event.can_recover,
                     cause=event.cause,
                 )
@@ -244,5 +245,7 @@ class News:
 
     def _of_members(self) -> list[Notice]:
         before, self._membership = self._membership, self._peer.membership
-        told = [] if self._membership is before else tell_changes(self._peer, before)
-        return [Notice("members", line, fields) for line, fields in told]
+        changes = (
+            [] if self._membership is before else describe_membership_changes(self._peer, before)
+        )
+        return [Notice("members", line, fields) for line, fields in changes]

@@ -21,25 +21,25 @@ import gossipbook as gb
 from gossipbook.cli.common.output import Answer, printable, say
 from gossipbook.cli.prompt.session import Session
 
-LONGEST_LINE_BYTES = 65_536
-"""A longer line is refused, and no part of it carried out."""
+MAX_LINE_BYTES = 65_536
+"""A longer line is refused without running any part of it."""
 
 log = logging.getLogger("gossipbook.peer")
 
 
 @dataclass
 class Pipe:
-    """A user who writes commands to stdin, and reads their answers from stdout."""
+    """A prompt front end that reads commands from stdin, and writes their answers to stdout."""
 
     stdin: TextIO | None
     store: str = ""
     as_json: bool = False
-    stays: bool = False
-    failures: int = 0  # lines that were wrong, or could not be carried out
+    keeps_running: bool = False
+    failures: int = 0  # lines that were invalid, or whose command failed
 
-    async def talk(self, peer: gb.Peer, remarks: Sequence[str]) -> None:
-        """Carry out the lines of stdin; then stay, if that is asked for."""
-        for remark in remarks:
+    async def run(self, peer: gb.Peer, startup_messages: Sequence[str]) -> None:
+        """Run the commands on stdin. With ``keeps_running``, then wait until cancelled."""
+        for remark in startup_messages:
             log.info(remark)
         count = 0
         if self.stdin is not None:
@@ -49,13 +49,13 @@ class Pipe:
                 async with aclosing(read_lines(self.stdin.fileno())) as lines:
                     count = await self.answer(session, lines)
                 nursery.cancel_scope.cancel()
-        if self.stays:
+        if self.keeps_running:
             await trio.sleep_forever()
         if not count:
-            log.warning("stdin was empty, so the peer leaves; with --serve it stays")
+            log.warning("stdin was empty, so the peer exits; use --serve to keep it running")
 
     async def answer(self, session: Session, lines: AsyncIterator[str | None]) -> int:
-        """Answer each line until `quit`, or until a pipe ends. Returns the number of lines."""
+        """Answer each line until `quit`, the end of input or a closed stdout. Returns the count."""
         number = 0
         async for line in lines:
             number += 1
@@ -63,8 +63,8 @@ class Pipe:
                 try:
                     if line is None:
                         raise gb.UsageError(
-                            f"this line has more than {LONGEST_LINE_BYTES:,} bytes, and nothing of "
-                            "it was carried out; write several"
+                            f"this line has more than {MAX_LINE_BYTES:,} bytes, and was not "
+                            "run; split it into several commands"
                         )
                     answer = await session.answer(line)
                 except gb.GossipbookError as error:
@@ -79,20 +79,20 @@ class Pipe:
                 break
             except BrokenPipeError:
                 self.failures += 1
-                with suppress(OSError):  # or Python fails to write the rest at its end
+                with suppress(OSError):  # otherwise Python flushes stdout again at exit
                     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
                 break
         return number
 
 
 async def read_lines(descriptor: int) -> AsyncGenerator[str | None, None]:
-    """The lines from a file descriptor, as they come; a last one without a line break, too. None
-    stands for a line that is too long.
+    """Yield the lines of a file descriptor as they arrive, and None for a line that is too long.
 
-    Reads in a thread with ``os.read``: cancelling leaves one behind that waits, without the lock of
-    ``sys.stdin`` that would hinder the interpreter's end.
+    A last line without a line break is included. Reads with ``os.read`` in a thread, which
+    cancellation abandons; a thread that held the lock of ``sys.stdin`` would block the
+    interpreter's exit.
     """
-    read = partial(os.read, descriptor, LONGEST_LINE_BYTES)
+    read = partial(os.read, descriptor, MAX_LINE_BYTES)
     rest, mark = b"", codecs.BOM_UTF8
     utf_16: codecs.IncrementalDecoder | None = None
     while chunk := await trio.to_thread.run_sync(read, abandon_on_cancel=True):
@@ -104,10 +104,10 @@ async def read_lines(descriptor: int) -> AsyncGenerator[str | None, None]:
         for line in lines:
             yield _text_of(line.removeprefix(mark))
             mark = b""
-        rest = rest[: LONGEST_LINE_BYTES + 1]
+        rest = rest[: MAX_LINE_BYTES + 1]
     if rest:
         yield _text_of(rest.removeprefix(mark))
 
 
 def _text_of(line: bytes) -> str | None:
-    return None if len(line) > LONGEST_LINE_BYTES else line.decode(errors="replace")
+    return None if len(line) > MAX_LINE_BYTES else line.decode(errors="replace")

@@ -1,11 +1,11 @@
-"""The lines of `status` on whether others can dial this peer, and what to do if they cannot."""
+"""The `status` lines that report whether other peers can dial this one, with remedies."""
 
 import gossipbook as gb
 from gossipbook.transport.address import HostPort, is_loopback, parse
 
 
 def describe_address(reachability: gb.Reachability) -> str:
-    """Return the address that other peers are given."""
+    """Describe the address that this peer advertises."""
     where = _host_and_port(reachability)
     if where is not None and where.is_wildcard:
         return f"port {where.port}, at the address from which this peer connects"
@@ -13,7 +13,7 @@ def describe_address(reachability: gb.Reachability) -> str:
 
 
 def describe_reached(reachability: gb.Reachability) -> str:
-    """Return from where others have dialled this peer, with a remedy unless it was the Internet."""
+    """Describe where inbound connections have come from, with a remedy if not the Internet."""
     if reachability.address is None:
         return "no: this peer only dials others; to be dialled, start it with --listen HOST:PORT"
     if reachability.reached_at is None:

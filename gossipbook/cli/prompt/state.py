@@ -12,18 +12,18 @@ class SessionState:
     """One user's state at one peer: the current market, display names and notifications."""
 
     def __init__(
-        self, peer: gb.Peer, store: str = "", tell: Callable[[Notice], None] = lambda notice: None
+        self, peer: gb.Peer, store: str = "", notify: Callable[[Notice], None] = lambda notice: None
     ) -> None:
         self.peer = peer
         self.store = store
         self.market = self.symbols[0]
         self.names = Names(peer)
-        self.news = News(peer, self.names, tell)
-        self.verb = ""  # the command that is carried out
+        self.news = News(peer, self.names, notify)
+        self.verb = ""  # the name of the running command
 
     @property
     def symbols(self) -> list[str]:
-        """The markets; witnesses may list more."""
+        """The symbols of the markets that are currently listed."""
         return [market.symbol for market in self.peer.genesis.markets]
 
     def best_prices(self, symbol: str) -> list[str | None]:
@@ -33,7 +33,7 @@ class SessionState:
         return self.peer.replica.market(symbol).engine.totals.trades
 
     def open_orders(self, market: str | None = None) -> list[gb.OrderStatus]:
-        """Own open orders, oldest first; in all markets if ``market`` is None."""
+        """Return own open orders, oldest first; in all markets if ``market`` is None."""
         orders = self.peer.orders(market)
         now = time_at(self.peer.running.local_ms)
         alive = [order for order in orders if order.expires is None or order.expires > now]

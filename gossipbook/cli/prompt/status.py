@@ -2,19 +2,24 @@
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line
-from gossipbook.cli.prompt.members import can_all_recover, describe_stall, not_voting, tell_witness
+from gossipbook.cli.prompt.members import (
+    can_all_recover,
+    describe_stall,
+    not_voting,
+    witness_fields,
+)
 from gossipbook.cli.prompt.reachability import describe_address, describe_reached
 from gossipbook.cli.prompt.upgrading import describe_upgrade, upgrade_fields
 from gossipbook.genesis import time_at
 from gossipbook.services.json_fields import Fields, exact, pick, reachability_fields, stall_fields
 
 
-def tell_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
-    """The peer's state; ``store`` is the path of its file, "" in memory."""
+def answer_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
+    """Return the answer to `status`. ``store`` is the store's path, or "" for one in memory."""
     counts = peer.statistics()
     obstacle, roots = peer.submit_obstacle, (peer.root.hex(), peer.frontier_root.hex())
-    history, reach = tell_history(peer)
-    ledger, backfill = tell_backfill(peer)
+    history, reach = describe_history(peer)
+    ledger, backfill = describe_backfill(peer)
     lines = [
         f"can sign       {f'no: {obstacle}' if obstacle else 'yes'}",
         f"caught up      {'yes' if peer.caught_up else 'no: the books may lack orders'}",
@@ -35,7 +40,7 @@ def tell_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         *(f"ledger         {text}" for text in ledger),
         *(f"upgrade        {text}" for text in describe_upgrade(peer)),
         f"open orders    {open_orders:,}",
-        f"cheats proven  {counts.fork_proofs:,}",
+        f"forks proven   {counts.fork_proofs:,}",
         f"store          {store or 'in memory'}",
         f"book root      {roots[0]}",
         f"frontier root  {roots[1]}",
@@ -45,7 +50,7 @@ def tell_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
         **pick(counts, "caught_up", "links", "entries", "held_back_entries", "authors", "trades"),
         **pick(counts, "busted_trades", "undone_commands", "queue_drops", "fork_proofs"),
         **pick(counts, "seals", "unsealed_entries", "final_trades", "finality_stalled"),
-        "not_voting": [tell_witness(witness) for witness in peer.witnesses if witness.problem],
+        "not_voting": [witness_fields(witness) for witness in peer.witnesses if witness.problem],
         "stall": stall_fields(peer),
         "reachability": reachability_fields(peer),
         **pick(counts, "guests", "tunnels", "relayed_tunnels", "relayed_bytes"),
@@ -66,13 +71,13 @@ def tell_status(peer: gb.Peer, store: str, *, open_orders: int) -> Answer:
 
 
 def describe_relay(counts: gb.PeerStatistics) -> list[str]:
-    """Describe this peer's work as a relay; nothing if it has had none."""
+    """Describe this peer's relayed traffic; empty if there has been none."""
     count, size_bytes = counts.relayed_tunnels, counts.relayed_bytes
     text = f"{count:,} tunnel{'s' * (count != 1)} between witnesses; {size_bytes:,} bytes so far"
     return [text] if count or size_bytes else []
 
 
-def tell_backfill(peer: gb.Peer) -> tuple[list[str], Fields | None]:
+def describe_backfill(peer: gb.Peer) -> tuple[list[str], Fields | None]:
     """Describe how complete this peer's copy of the ledger is; nothing without witnesses."""
     if not peer.finality:
         return [], None
@@ -86,13 +91,13 @@ def tell_backfill(peer: gb.Peer) -> tuple[list[str], Fields | None]:
     return texts, {"backfilling": backfill.is_running, "missing_trades": backfill.missing_count}
 
 
-def tell_history(peer: gb.Peer) -> tuple[str, Fields]:
-    """The beginning of the history that this peer keeps: its first seal."""
+def describe_history(peer: gb.Peer) -> tuple[str, Fields]:
+    """Describe where this peer's retained history begins, as text and as JSON fields."""
     markets = [peer.replica.market(market.symbol) for market in peer.genesis.markets]
-    forgotten = sum(market.forgotten_count for market in markets)
-    if not forgotten:
-        return "whole", {"history_since": None, "forgotten_commands": 0}
+    pruned = sum(market.forgotten_count for market in markets)
+    if not pruned:
+        return "complete", {"history_since": None, "forgotten_commands": 0}
     times_ms = [final.seal.time_ms for final in peer.final_seals[:1]]
     since = time_at((times_ms or [peer.replica.sealed.time_ms])[0])
-    text = f"since {since:%Y-%m-%d %H:%M:%S} UTC; {forgotten:,} older commands are forgotten"
-    return text, {"history_since": exact(since), "forgotten_commands": forgotten}
+    text = f"since {since:%Y-%m-%d %H:%M:%S} UTC; {pruned:,} older commands are pruned"
+    return text, {"history_since": exact(since), "forgotten_commands": pruned}

@@ -25,7 +25,7 @@ async def approve_upgrade(peer: gb.Peer) -> Answer:
 
 
 def describe_upgrade(peer: gb.Peer) -> list[str]:
-    """Return who is ready and who runs 0.3; nothing if there is nothing left to do."""
+    """Describe which witnesses are ready and which peers run 0.3; empty once all is upgraded."""
     if (upgrade := peer.upgrade) is None:
         return []
     lines = []

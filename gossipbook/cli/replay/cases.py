@@ -1,8 +1,8 @@
-"""Matching cases: files of JSON lines with commands and the results that they must have.
+"""Matching cases: files of JSON lines with commands and their expected results.
 
-A case begins with `{"op": "case", "name": ...}`. Then come lines of the kinds below, each with the
-name of its class as "op"; an `Expect` ends the case. An unknown field is an error: a misspelt check
-would otherwise always pass.
+A case begins with `{"op": "case", "name": ...}`. Each following line is one of the classes below,
+with the lowercase class name as "op"; an `Expect` ends the case. An unknown field is an error: a
+misspelt check would otherwise always pass.
 """
 
 import json
@@ -44,7 +44,7 @@ class Market(Line, frozen=True):
     id: Natural
     side: Side
     qty: Positive
-    tif: OrderTypeName = "ioc"  # changes nothing
+    tif: OrderTypeName = "ioc"  # accepted, but ignored
 
 
 class Cancel(Line, frozen=True):
@@ -52,7 +52,7 @@ class Cancel(Line, frozen=True):
 
 
 class Amend(Line, frozen=True):
-    """`qty` is the new remaining quantity, `delta` a change of it; `requeue` loses the place."""
+    """An amendment: `qty` sets the remainder, `delta` adjusts it, `requeue` drops time priority."""
 
     id: Natural
     price: Positive | None = None
@@ -62,13 +62,15 @@ class Amend(Line, frozen=True):
 
     def __post_init__(self) -> None:
         if self.qty is not None and self.delta is not None:
-            raise ValueError("`qty` and `delta` both say the size; give one of them")
+            raise ValueError("`qty` and `delta` both set the size; give one of them")
         if self.price is self.qty is self.delta is None and not self.requeue:
-            raise ValueError("it changes nothing; give `price`, `qty`, `delta` or `requeue`: true")
+            raise ValueError(
+                "the amendment is empty; give `price`, `qty`, `delta` or `requeue`: true"
+            )
 
 
 class Check(Line, frozen=True):
-    """The state that the command before it must lead to. Pairs are bids and asks."""
+    """The expected state after the preceding command. Pairs are (bids, asks)."""
 
     new_trades: list[Trade] | UnsetType = UNSET
     l2: tuple[list[Level], list[Level]] | UnsetType = UNSET
@@ -77,17 +79,17 @@ class Check(Line, frozen=True):
 
 
 class Expect(Line, frozen=True):
-    """The result of the case. `reject_seqs` are the places of rejected commands, from 0."""
+    """The expected result of a case. `reject_seqs` are the 0-based indexes of rejected commands."""
 
     trades: list[Trade] | UnsetType = UNSET
     reject_seqs: list[int] | UnsetType = UNSET
     bids: list[Queue] | UnsetType = UNSET
     asks: list[Queue] | UnsetType = UNSET
-    report_sha256: str | UnsetType = UNSET  # of another program's report: not compared
+    report_sha256: str | UnsetType = UNSET  # the hash of another program's report; ignored
 
 
 class Heading(Struct, frozen=True, tag_field="op", tag="case"):
-    """Begins a case; other fields describe it."""
+    """The first line of a case. Unknown fields are allowed, as descriptions."""
 
     name: Annotated[str, Meta(min_length=1)]
     amend_policy: str = "both"
@@ -98,7 +100,7 @@ Step: TypeAlias = Command | Check | Expect
 
 
 class Legend(NamedTuple):
-    """Translates the numbers of a case back into the terms of the table that it was made from."""
+    """The mapping from a case's integers to the ids and decimals of its source table."""
 
     symbol: str | None
     ids: list[str]
@@ -108,14 +110,14 @@ class Legend(NamedTuple):
 
 
 class Case(NamedTuple):
-    """A case, and its steps in order; each with its place in the file, as "file:line"."""
+    """A matching case. Each step is paired with its location, as "file:line"."""
 
     where: str
     name: str
     amend_policy: str
     steps: list[tuple[str, Step]]
     doubt: str = ""
-    """A reason in the file why it may come out otherwise; for people."""
+    """A hint, printed after a mismatch, at a cause in the input file."""
     warns_of_rejections: bool = False
     """True for formats that cannot state which rejections they expect."""
     legend: Legend | None = None
@@ -127,19 +129,18 @@ class Case(NamedTuple):
 
 
 def read_cases(path: str | Path, lines: Sequence[str] | None = None) -> list[Case]:
-    """All cases of a file, or of its ``lines``. Raises UsageError, naming the line and what is
-    wrong with it."""
+    """Return all cases of a file, or of its ``lines``. Raises UsageError with the line number."""
     cases: list[Case] = []
     for number, text in enumerate(lines_of(path) if lines is None else lines, 1):
         where = f"{path}:{number}"
         if not text.strip() or is_comment(text):
             continue
         try:
-            line = convert(json.loads(text, object_pairs_hook=_without_repetition), Heading | Step)
+            line = convert(json.loads(text, object_pairs_hook=_without_duplicates), Heading | Step)
             if isinstance(line, Heading):
                 cases.append(Case(where, line.name, line.amend_policy, []))
             elif not cases or cases[-1].is_complete:
-                raise ValueError('this stands outside a case; begin one with {"op": "case"}')
+                raise ValueError('this line is outside a case; begin one with {"op": "case"}')
             else:
                 cases[-1].steps.append((where, line))
         except (ValueError, RecursionError, ValidationError) as error:
@@ -149,7 +150,7 @@ def read_cases(path: str | Path, lines: Sequence[str] | None = None) -> list[Cas
     return cases
 
 
-def _without_repetition(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     fields = dict(pairs)
     if len(fields) < len(pairs):
         raise ValueError("a field is given twice")

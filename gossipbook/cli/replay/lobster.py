@@ -1,9 +1,9 @@
-"""Message files of LOBSTER (lobsterdata.com): a day of one Nasdaq share, order by order.
+"""Reads LOBSTER message files (lobsterdata.com): one day of order events for one Nasdaq stock.
 
-A line is `time,type,order id,size,price,direction`; prices are in 1/10,000 dollar, the direction is
-1 for an order to buy and -1 for one to sell. Of an execution the file names the resting order only.
-The one that came in is made up: an ioc order of that size at that price, whose id is the number of
-the line, negated. In the end the trades must be those that the file tells of.
+A line is `time,type,order id,size,price,direction`. Prices are in 1/10,000 dollar; the direction is
+1 for buy and -1 for sell. An execution identifies only the resting order, so the incoming one is
+synthesized: an ioc order of that size and price, whose id is the negated line number. The resulting
+trades must equal the file's executions.
 """
 
 import re
@@ -43,7 +43,7 @@ FIELDS = {
 """The fields after the time, in LOBSTER's order, and their names in a header."""
 
 _STANDARD_COLUMNS = [Column(place, name) for place, name in enumerate(FIELDS, 1)]
-_INTEGER = re.compile(r"[+-]?\d{1,19}(\.0)?")  # a data frame may have made floats of them
+_INTEGER = re.compile(r"[+-]?\d{1,19}(\.0)?")  # a data frame may have converted them to floats
 
 
 class Layout(NamedTuple):
@@ -51,15 +51,15 @@ class Layout(NamedTuple):
     """The index of the first message."""
     separator: str
     columns: list[Column]
-    """One for each of `FIELDS`."""
+    """The column of each field in `FIELDS`."""
     header: int | None = None
     """The index of the line that names the columns."""
 
 
 def find_layout(lines: Sequence[str]) -> Layout | None:
-    """Return where the messages are; None if the file is not LOBSTER.
+    """Return the layout of a LOBSTER file, or None for another format.
 
-    A header may have the names of a table of orders, so the first row decides: a message has
+    Its header may look like that of a table of orders, so the first row decides: a message has
     numbers for its type and direction.
     """
     above = None
@@ -95,7 +95,7 @@ def _layout_below(lines: Sequence[str], above: int, start: int, separator: str) 
 def read_messages(path: str, lines: Sequence[str], layout: Layout) -> Case:
     """Return the file as one case. Raises UsageError, naming line, column and value.
 
-    Messages that say nothing about an order placed in the file are left out, and counted on stderr.
+    Messages that do not affect an order placed in the file are skipped, and counted on stderr.
     """
     steps: list[tuple[str, Step]] = []
     trades: list[Trade] = []
@@ -131,7 +131,7 @@ def read_messages(path: str, lines: Sequence[str], layout: Layout) -> Case:
     steps.append((where, Expect(trades=trades)))
     doubt = ""
     if count := left_out[UNPLACED]:
-        doubt = f"the file was cut: {count:,} {UNPLACED} may have traded with others here"
+        doubt = f"the file is truncated: {count:,} {UNPLACED} may have traded with others here"
     return Case(str(path), Path(path).name, "both", steps, doubt, warns_of_rejections=True)
 
 
@@ -160,4 +160,4 @@ def _read_message(row: Row, columns: Sequence[Column]) -> list[int]:
 
 
 _SIDES: dict[int, tuple[Side, Side]] = {1: ("buy", "sell"), -1: ("sell", "buy")}
-"""The side of the order that a line names, and the side that trades with it."""
+"""By direction: the side of the message's order, and the opposite side."""

@@ -1,7 +1,7 @@
-"""Turns a table of orders, as spreadsheets and exchanges export it, into one case per symbol.
+"""Converts a table of orders, as spreadsheets and exchanges export it, into one case per symbol.
 
-Rows count in their order, whatever a column of times says. A case has whole numbers only: orders
-are numbered from 0, and amounts are in units of the smallest decimal of their symbol.
+Rows are replayed in file order; timestamps are ignored. A case contains only integers: orders are
+numbered from 0, and amounts are in units of the smallest decimal that their symbol uses.
 """
 
 from collections.abc import Iterator, Sequence
@@ -31,7 +31,7 @@ from gossipbook.genesis.amounts import Unit
 
 
 class _Request(NamedTuple):
-    """A row that is played. `action` is "new", "cancel" or "amend"."""
+    """A row to replay. `action` is "new", "cancel" or "amend"."""
 
     row: Row
     symbol: str
@@ -41,7 +41,7 @@ class _Request(NamedTuple):
 
 
 def read_orders(path: str, lines: Sequence[str]) -> list[Case]:
-    """Return a case for each symbol, and report on stderr what is not played.
+    """Return a case for each symbol, and report on stderr the skipped rows.
 
     Raises UsageError, naming line, column and value.
     """
@@ -95,7 +95,7 @@ def table_report(
 
 
 def _requests(table: Table, warnings: Warnings) -> Iterator[_Request]:
-    """Yield the rows that can be played, and warn of the others."""
+    """Yield the rows that can be replayed, and warn about the others."""
     symbols = _symbols(table, warnings)
     distinct = set(symbols.values())
     only_symbol = min(distinct) if len(distinct) == 1 else ""
@@ -206,10 +206,10 @@ def _whole_units(
         numerator, denominator = value.as_integer_ratio()
         counts[row.line] = numerator * 10**decimals // denominator
         if counts[row.line] > MAX_INTEGER:
-            cause = f" beside the {decimals} decimals in line {finest_line}" if decimals else ""
+            cause = f" with the {decimals} decimals in line {finest_line}" if decimals else ""
             remedy = "round the column" if decimals else "use a larger unit"
             raise column.error(
-                row, f"is too large: the most is {unit.decimal(MAX_INTEGER):f}{cause}; {remedy}"
+                row, f"is too large: the maximum is {unit.decimal(MAX_INTEGER):f}{cause}; {remedy}"
             )
     return unit, counts
 

@@ -1,7 +1,7 @@
 """Runs matching cases through one engine or through gossiping peers, and compares the results.
 
-Each command of a case becomes an entry of an author. A case names orders by numbers, which it may
-use again, so the ids in the results are translated back.
+Each command of a case becomes an entry in an author's log. A case identifies orders by numbers,
+which it may reuse, so the order ids in the results are translated back to these numbers.
 """
 
 import json
@@ -30,25 +30,27 @@ from gossipbook.cli.replay.order_table import read_orders, table_report
 from gossipbook.cli.replay.table_rows import Warnings
 from gossipbook.util.text import is_comment, lines_of
 
-SYMBOL = "CASE"  # tick and lot are 1 and self-trade is allowed, as the files have it
+SYMBOL = "CASE"  # case files assume a tick and lot of 1, and allow self-trades
 GENESIS = gb.Genesis("gossipbook replay", markets=[gb.Market(SYMBOL)])
 LONE_AUTHOR = gb.Keypair.from_seed(b"gossipbook replay, one lone peer").peer_id
 LOSSY = gb.Link(latency=(0.005, 0.05), loss=0.1, duplication=0.02, reordering=0.05)
-PAUSE_S = 0.001  # the unit of timestamps: a shorter one could not tell two commands apart
+PAUSE_S = 0.001  # the resolution of timestamps, so consecutive commands differ
 CONVERGENCE_DEADLINE_S = 300.0
-LONGEST_DIFF_LINES = 40
+MAX_DIFF_LINES = 40
 ID_IN_USE = "an order with this id is still open"
 
 
 def replay_cases(paths: tuple[str, ...], *, peers: int | None, seed: int, as_json: bool) -> bool:
-    """Run all cases of the files, print the results, and return whether all demands were met."""
-    files = [(path, read_file(path)) for path in paths]  # all are read before anything runs
-    rows, all_met = [], True
+    """Run all cases of the files, print the results, and return whether all passed."""
+    files = [(path, read_file(path)) for path in paths]  # parse all files before running any
+    rows, all_passed = [], True
     for path, found in files:
         started_s = monotonic()
-        kept = [case for case in found if _is_comparable(case)]
-        results = [run_case(case, peers=peers, seed=seed) for case in progress(kept, "replay")]
-        for case, (report, differences) in zip(kept, results, strict=True):
+        comparable = [case for case in found if _is_comparable(case)]
+        results = [
+            run_case(case, peers=peers, seed=seed) for case in progress(comparable, "replay")
+        ]
+        for case, (report, differences) in zip(comparable, results, strict=True):
             if as_json:
                 click.echo(json.dumps(report, default=int))
             if differences:
@@ -57,26 +59,34 @@ def replay_cases(paths: tuple[str, ...], *, peers: int | None, seed: int, as_jso
                     "\n".join([*differences, *([case.doubt] if case.doubt else [])]), err=True
                 )
         mismatched = sum(bool(differences) for _, differences in results)
-        commands = sum(isinstance(step, cases.Command) for case in kept for _, step in case.steps)
-        counts = len(found), commands, len(kept) - mismatched, mismatched, len(found) - len(kept)
+        commands = sum(
+            isinstance(step, cases.Command) for case in comparable for _, step in case.steps
+        )
+        counts = (
+            len(found),
+            commands,
+            len(comparable) - mismatched,
+            mismatched,
+            len(found) - len(comparable),
+        )
         rows.append((path, *counts, f"{monotonic() - started_s:.2f}"))
-        all_met = all_met and not mismatched
+        all_passed = all_passed and not mismatched
     if as_json:
-        return all_met
+        return all_passed
     say(table(("file", "cases", "commands", "met", "mismatched", "skipped", "seconds"), rows))
     how = "through one engine"
     if peers is not None:
         how = f"through {peers} gossiping peers on lossy links (seed {seed}), all roots equal"
     click.echo(
-        f"Every case came out as its file demands, {how}."
-        if all_met
-        else "Some cases came out otherwise; see above (stderr) what was expected and got."
+        f"Every case passed, {how}."
+        if all_passed
+        else "Some cases failed; stderr shows the expected and the actual results."
     )
-    return all_met
+    return all_passed
 
 
 def read_file(path: str) -> list[cases.Case]:
-    """The cases in a file: its content says what it is."""
+    """Return the cases in a file, whose format is detected from its content. Raises UsageError."""
     lines = lines_of(path)
     first = next((line for line in lines if line.strip() and not is_comment(line)), None)
     if first is None:
@@ -89,11 +99,11 @@ def read_file(path: str) -> list[cases.Case]:
 
 
 def _is_comparable(case: cases.Case) -> bool:
-    """Whether the case has our rules. Prints which cases are skipped, or have no end."""
+    """Return whether a case assumes our amend policy. Warns of skipped and incomplete cases."""
     if case.amend_policy != "both":
         click.echo(
             f'{case.where}: skipped "{case.name}": it holds only where the amend policy is '
-            f'"{case.amend_policy}"; here a smaller quantity keeps its place',
+            f'"{case.amend_policy}"; here a smaller quantity keeps time priority',
             err=True,
         )
         return False
@@ -108,9 +118,9 @@ def _is_comparable(case: cases.Case) -> bool:
 def run_case(
     case: cases.Case, *, peers: int | None = None, seed: int = 1
 ) -> tuple[dict[str, Any], list[str]]:
-    """Run a case through one engine and, if `peers` is given, through so many gossiping peers.
+    """Run a case through one engine and, if `peers` is given, through that many simulated peers.
 
-    Returns the outcome as JSON has it, and lines about each difference from the file.
+    Returns the JSON report, and lines that describe each difference from the expected results.
     """
     cluster, authors = None, [LONE_AUTHOR]
     if peers is not None:
@@ -138,7 +148,9 @@ def run_case(
         if case.legend is not None:
             report["table"] = table_report(case.legend, report, rejections)
     if cluster is not None:
-        differences += [f"  {case.where}: {problem}" for problem in _spread(engine, cluster)]
+        differences += [
+            f"  {case.where}: {problem}" for problem in _compare_with_cluster(engine, cluster)
+        ]
         report["peers"] = [
             {"peer": peer.index, "entries": peer.entry_count, "root": peer.root.hex()}
             for peer in cluster.peers
@@ -160,43 +172,43 @@ def _warn_of_rejections(case: cases.Case, engine: "CaseEngine") -> list[tuple[in
 
 
 def _difference(what: str, expected: Any, got: Any) -> list[str]:
-    """Both versions from the first difference on, item by item; nothing if they are equal."""
+    """Return a diff of two lists, starting at their first difference; empty if they are equal."""
     if expected == got:
         return []
     first = 0
     while first < min(len(expected), len(got)) and expected[first] == got[first]:
         first += 1
-    near = slice(max(0, first - 1), first + LONGEST_DIFF_LINES)
+    near = slice(max(0, first - 1), first + MAX_DIFF_LINES)
     old, new = [
         [f" {json.dumps(item, default=int)}" for item in side[near]] for side in (expected, got)
     ]
     lines = [f"    {line}" for line in unified_diff(old, new, n=1, lineterm="")][2:]
     lines = [line for line in lines if not line.startswith("    @@")]
-    if len(lines) > LONGEST_DIFF_LINES or max(len(expected), len(got)) > near.stop:
-        lines[LONGEST_DIFF_LINES:] = ["    ... and so on"]
+    if len(lines) > MAX_DIFF_LINES or max(len(expected), len(got)) > near.stop:
+        lines[MAX_DIFF_LINES:] = ["    ... and so on"]
     return [f"  {what}, from item {first + 1} on", "    - expected    + got", *lines]
 
 
 class CaseEngine:
-    """A case, command by command. All commands about an id are signed by the same author."""
+    """A matching engine that runs one case. All commands for an order id have the same author."""
 
     def __init__(self, authors: list[gb.PeerId]) -> None:
         self.engine = MatchingEngine(GENESIS.markets[0])
         self.entries: list[tuple[int, list[gb.Command]]] = []
         """The signed entries: the index of the author, and the commands."""
         self.fed = -1
-        """The place of the latest command in the file, from 0."""
+        """The 0-based index of the latest command."""
         self.trades: list[Any] = []
         self.new_trades: list[Any] = []
         self.reject_seqs: list[int] = []
         self.reject_reasons: list[str] = []
         self._authors = authors
-        self._lengths = [0] * len(authors)  # of their logs
-        self._orders: dict[int, gb.OrderId] = {}  # id in the file -> the last order that bore it
+        self._lengths = [0] * len(authors)  # of the authors' logs
+        self._orders: dict[int, gb.OrderId] = {}  # id in the file -> its latest order
         self._ids: dict[gb.OrderId, int] = {}
 
     def feed(self, line: cases.Command) -> None:
-        """Apply the next command. Raises InvalidCommand for more lots than there can be."""
+        """Apply the next command. Raises InvalidCommand if a quantity is out of range."""
         self.fed += 1
         self.new_trades = []
         index = line.id % len(self._authors)
@@ -226,8 +238,8 @@ class CaseEngine:
         self.reject_reasons.append(reason)
 
     def _commands(self, line: cases.Command, author: gb.PeerId) -> list[gb.Command]:
-        """The entry that the author signs; empty if the id of a new order is still resting."""
-        never_placed = gb.OrderId(SYMBOL, author, cases.MAX_INTEGER, 0)  # no log grows so long
+        """Return the commands of the entry to sign; empty if a new order reuses an open id."""
+        never_placed = gb.OrderId(SYMBOL, author, cases.MAX_INTEGER, 0)  # an unreachable seq
         order_id = self._orders.get(line.id, never_placed)
         order = self.engine.order(order_id[1:])
         if order is not None and order.state == "open":
@@ -242,14 +254,14 @@ class CaseEngine:
                 return [gb.LimitOrder(SYMBOL, line.side, **what)]
             case cases.Market():
                 return [gb.MarketOrder(SYMBOL, line.side, quantity=line.qty)]
-        return [gb.CancelOrder(order_id)]  # is rejected as the amendment would be
+        return [gb.CancelOrder(order_id)]  # rejected for the same reason as the amendment
 
     @property
     def root(self) -> bytes:
         return book_root([self.engine.digest()])
 
     def now(self, field: str) -> Any:
-        """The present value of a field of `Check` or `Expect`."""
+        """Return the current value of a field of `Check` or `Expect`."""
         book = self.engine.book()
         sides = book.bids, book.asks
         match field:
@@ -270,23 +282,23 @@ class CaseEngine:
 
 
 def _replacements(amend: cases.Amend, order: gb.OrderStatus) -> list[gb.Command]:
-    """An amendment of an open order, as one entry."""
+    """Return the commands that implement an amendment of an open order in one entry."""
     remaining = int(order.remaining)
     wanted = remaining + (amend.delta or 0) if amend.qty is None else amend.qty
     if wanted <= 0:
         return [gb.ReplaceOrder(order.order_id, price=amend.price, reduce_by=remaining)]
     last = gb.ReplaceOrder(order.order_id, price=amend.price, quantity=wanted)
     if amend.requeue and wanted <= remaining and amend.price in (None, order.price):
-        # One lot more loses the place.
+        # A temporary increase by one lot drops the order's time priority.
         return [gb.ReplaceOrder(order.order_id, quantity=remaining + 1), last]
     return [last]
 
 
-def _spread(engine: CaseEngine, cluster: gb.sim.Cluster) -> Iterator[str]:
-    """Let peers submit the entries and converge. Yields how peers differ from the engine.
+def _compare_with_cluster(engine: CaseEngine, cluster: gb.sim.Cluster) -> Iterator[str]:
+    """Submit the entries on simulated peers, and yield each difference from the single engine.
 
-    Each entry waits until its timestamp is later than the one before. So the merge order is the
-    order of the file, although no peer waits for the gossip.
+    Each entry is delayed until its timestamp exceeds the previous one. The merge order therefore
+    equals the file order, although no peer waits for gossip.
     """
     latest_hlc = 0
     for index, commands in engine.entries:
@@ -303,10 +315,10 @@ def _spread(engine: CaseEngine, cluster: gb.sim.Cluster) -> Iterator[str]:
         yield f"the peers did not converge: {error}"
     for peer in cluster.peers:
         if (peer.root, _trades(peer)) != (engine.root, _trades(engine.engine)):
-            yield f"peer {peer.index} holds other books or trades than one engine alone"
+            yield f"peer {peer.index} has different books or trades than the single engine"
 
 
 def _trades(source: gb.sim.SimulatedPeer | MatchingEngine) -> list[tuple[object, ...]]:
-    """The trades without their times: a case has none."""
+    """Return the trades without their times, which a case does not specify."""
     trades = source.trades() if isinstance(source, MatchingEngine) else source.trades(SYMBOL)
     return [(trade.taker, trade.maker, trade.price, trade.quantity) for trade in trades]

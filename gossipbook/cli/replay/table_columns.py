@@ -42,7 +42,7 @@ NAMES = {
     ),
     "status": ("status", "order status", "state"),
 }
-"""The names of each field's column. Of several that a table has, the first is used."""
+"""The accepted column names for each field, in order of preference."""
 
 NEEDED = "side", "price", "quantity"
 
@@ -95,7 +95,7 @@ def read_table(path: str, lines: Sequence[str], warnings: Warnings) -> Table:
     status = None if has_actions else filled(NAMES["status"])
     if status and not any(map(status_action, {status.text(row) for row in rows})):
         status = None
-    # In a log of events, "id" beside "order id" numbers the events.
+    # In an event log that has both columns, "id" numbers the events, not the orders.
     ids = filled(("order id", *NAMES["id"]) if has_actions or status else NAMES["id"])
     symbol = filled(NAMES["symbol"])
     table = Table(rows, header.separator, words, side, price, quantity, ids, symbol, status)
@@ -121,8 +121,10 @@ def _find_header(path: str, lines: Sequence[str]) -> _Header:
 
 
 def _possible_headers(lines: Sequence[str]) -> Iterator[_Header]:
-    """Yield the first lines, split by each separator; last, a comment just above them, which is how
-    numpy writes a header."""
+    """Yield the header candidates: each of the first lines, split by each separator.
+
+    The last candidate is a comment directly above them, which is how numpy writes a header.
+    """
     starts = top_lines(lines)
     above = [index for index in range(starts[0] if starts else 0) if is_comment(lines[index])]
     for start in starts + above[-1:]:

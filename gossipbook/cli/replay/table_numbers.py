@@ -1,6 +1,6 @@
-"""Prices and quantities in a table: finds the file's decimal mark, and refuses to guess.
+"""Prices and quantities in a table: detects the decimal mark, and refuses ambiguous numbers.
 
-"2.000" is two in London and two thousand in Berlin. Other numbers of the file may settle which.
+"2.000" is two in London and two thousand in Berlin. Other numbers of the file may disambiguate it.
 """
 
 import re
@@ -28,8 +28,8 @@ class Numbers:
 
     def __init__(self, cells: Iterable[tuple[Row, Column]], separator: str) -> None:
         self._mark = "," if separator == ";" else "."
-        self._proof = ""  # the first number that shows the mark, and its line
-        self._groups_thousands = False  # whether a number shows that the other mark does
+        self._proof = ""  # the first unambiguous number, and its line
+        self._groups_thousands = False  # whether a number uses the other mark for thousands
         for row, column in cells:
             text = column.text(row)
             if not text.isdigit() and len(readings := _readings(text)) == 1:
@@ -82,7 +82,7 @@ def decimals_of(number: Decimal) -> int:
 
 
 def _readings(text: str) -> dict[str, Decimal]:
-    """Return the value of a text under each decimal mark with which it is a number."""
+    """Return the value of a text for each decimal mark under which it parses."""
     readings = {}
     for mark, other in _OTHER.items():
         grouped = _GROUPED[mark].fullmatch(text)

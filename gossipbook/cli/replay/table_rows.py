@@ -1,4 +1,4 @@
-"""Rows and columns of a CSV file, with errors and warnings that name their place in it."""
+"""Rows and columns of a CSV file, with errors and warnings that give their location."""
 
 import re
 from collections import defaultdict
@@ -12,8 +12,8 @@ from gossipbook.cli.common.output import printable
 from gossipbook.errors import UsageError
 from gossipbook.util.text import is_comment, record_at
 
-LONGEST_TITLE = 20
-"""The header is looked for in this many lines, not counting comments and empty lines."""
+MAX_TITLE_LINES = 20
+"""The number of lines to search for the header, not counting comments and empty lines."""
 
 LISTED_LINES = 10
 
@@ -21,7 +21,7 @@ LISTED_LINES = 10
 class Row(NamedTuple):
     path: str
     line: int
-    """The line on which it begins, from 1."""
+    """The 1-based number of the line on which the row begins."""
     cells: list[str]
 
     @property
@@ -32,7 +32,7 @@ class Row(NamedTuple):
 class Column(NamedTuple):
     place: int
     head: str
-    """Its name as the file spells it; empty if it has none."""
+    """The column's name as the file spells it; empty if it has none."""
 
     def __str__(self) -> str:
         return repr(self.head[:40]) if self.head else f"{self.place + 1} (unnamed)"
@@ -76,7 +76,7 @@ def warn_of_ignored(path: str, columns: Sequence[object]) -> None:
 
 
 def warn_of_title(lines: Sequence[str], end: int, warnings: Warnings) -> None:
-    """Report the lines above this index, where the header or the first row is."""
+    """Warn about the skipped lines above index ``end``, where the table begins."""
     for index in range(end):
         if is_comment(lines[index]):
             warnings.add(index + 1, "left out: comment")
@@ -87,7 +87,7 @@ def warn_of_title(lines: Sequence[str], end: int, warnings: Warnings) -> None:
 def top_lines(lines: Sequence[str]) -> list[int]:
     """Return the indexes of the first lines that are neither empty nor comments."""
     filled = (index for index, line in enumerate(lines) if line.strip() and not is_comment(line))
-    return list(islice(filled, LONGEST_TITLE))
+    return list(islice(filled, MAX_TITLE_LINES))
 
 
 def rows_from(

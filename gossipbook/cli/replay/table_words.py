@@ -1,4 +1,4 @@
-"""The words in a table of orders: sides, actions, order types and times in force.
+"""Interprets the keywords in a table of orders: sides, actions, order types and times in force.
 
 Exports disagree on names: "type" may hold buy and sell, limit and market, or new and cancel. So a
 name only makes a column a candidate, and its values decide what it means.
@@ -44,9 +44,9 @@ _CONDITIONAL = re.compile("stop|trail|takeprofit")
 _FILLERS = "order", "exchange"  # "limit order", "exchange limit"
 _BLANKS = "", "na", "nan", "none", "null"
 _DEFAULTS = "new", "limit", "gtc"
-"""Another column may override these: exports show gtc beside a post-only order."""
+"""Values that another column may override: exports show gtc even for a post-only order."""
 
-# Codes mean different things in different columns, and count only if all values are known.
+# The meaning of a code depends on its column. Codes count only if all values are known.
 _SIDE_CODES = _meaning("b", side="buy") | _meaning("s", side="sell")
 _ASK_CODE = _meaning("a", side="sell")
 _ACTION_CODES = {
@@ -82,11 +82,11 @@ class WordColumn(NamedTuple):
     meanings: dict[str, Traits | None]
     """The meaning of each value in the column; None if it is unknown."""
     roles: set[str]
-    """The traits that its values have."""
+    """The traits that the column's values determine."""
 
 
 def find_word_columns(heads: Sequence[str], rows: Sequence[Row]) -> list[WordColumn]:
-    """Return the columns whose values say something about the orders."""
+    """Return the columns that specify the side, action, order type or time in force."""
     found: list[WordColumn] = []
     for names, codes in _CANDIDATES:
         for column in columns_named(heads, names):
@@ -107,7 +107,7 @@ def column_for(role: str, columns: Sequence[WordColumn]) -> Column | None:
 
 
 def traits_of(row: Row, columns: Sequence[WordColumn]) -> Traits:
-    """Return what a row's words say. Raises UsageError for unknown and contradictory ones."""
+    """Return the traits that a row specifies. Raises UsageError if one is unknown or conflicts."""
     traits: dict[str, str] = {}
     for column, meanings, _ in columns:
         for role, value in (meanings[column.text(row)] or {}).items():
@@ -123,7 +123,7 @@ def traits_of(row: Row, columns: Sequence[WordColumn]) -> Traits:
             if meanings[column.text(row)] is None:
                 known = ", ".join(words for role, words in _EXAMPLES.items() if role in roles)
                 remedy = "" if "side" in roles else ", or rename the column to have it ignored"
-                raise column.error(row, f"is not known; write one of {known}{remedy}")
+                raise column.error(row, f"is unknown; write one of {known}{remedy}")
     return traits
 
 
@@ -148,8 +148,11 @@ def _interpret(column: Column, rows: Sequence[Row], codes: Mapping[str, Traits])
 
 
 def _roles_shown(words: WordColumn) -> set[str]:
-    """Return the roles for which a column's values are evidence. Codes among unknown values are
-    not, nor is "trade", with which a list of fills labels every row."""
+    """Return the roles that a column's values clearly indicate.
+
+    Codes among unknown values do not count, nor does "trade", which a list of fills has in every
+    row.
+    """
     meanings = list(words.meanings.values())
     if None in meanings:
         meanings = [_parse(text, {}) for text in words.meanings]

@@ -31,7 +31,7 @@ TRADE_COLUMNS = "time", "market", "taker", "maker", "price", "quantity", "taker_
 
 
 def is_tape_file(path: str) -> bool:
-    """Whether the file is a tape (and not a file of cases)."""
+    """Return whether a file is a tape."""
     with open(path, "rb") as file:
         return is_tape(file)
 
@@ -44,10 +44,10 @@ def replay_tape(
     as_json: bool,
     final_only: bool = False,
 ) -> bool:
-    """Replay a tape, print its books, and return whether the root is the recorded one.
+    """Replay a tape, print a summary, and return whether the root matches the recorded one.
 
-    Memory does not grow with the tape: closed orders go to a temporary file. `trades` gets all
-    trades as CSV, or with `final_only` the final ones. Raises StoreError for a damaged tape.
+    Memory use is bounded, because closed orders go to a temporary file. `trades` receives all
+    trades as CSV, or only the final ones with `final_only`. Raises StoreError for a corrupt tape.
     """
     with open(path, "rb") as file, closing(connect(_temporary_database())) as database:
         tape = TapeReader(file)
@@ -102,10 +102,10 @@ def replay_tape(
         show_beginning(report["begins_with"])
         click.echo(f"book root      {root.hex()}")
         if root == recorded:
-            checked = "every signature holds, and " if check_signatures else ""
+            checked = "every signature is valid, and " if check_signatures else ""
             if check_signatures and seal_count:
                 seals = f"a quorum signed each of {seal_count:,} seals"
-                checked = f"every signature holds, {seals}, and "
+                checked = f"every signature is valid, {seals}, and "
             click.echo(f"As recorded: {checked}the root is the one on the tape.")
     if trades is not None and markets.tentative_count:
         note = _tentative_note(markets.tentative_count, tape.genesis, are_left_out=final_only)
@@ -125,7 +125,7 @@ def _tentative_note(count: int, genesis: gb.Genesis, *, are_left_out: bool) -> s
 
 
 def _temporary_database() -> Literal["", ":memory:"]:
-    """SQLite's name for a database in a temporary file, or in memory if no folder takes one."""
+    """Return SQLite's name for a temporary file, or ":memory:" without a temporary folder."""
     try:
         gettempdir()
     except FileNotFoundError:
@@ -161,7 +161,7 @@ def _write_trades(file: TextIO, trades: list[gb.Trade]) -> None:
     writer = csv.writer(file, lineterminator="\n")
     for trade in trades:
         cells = [str(exact(getattr(trade, column))) for column in TRADE_COLUMNS]
-        # A spreadsheet takes a market named =1+1 for a formula, unless a quote stands before it.
+        # A leading apostrophe keeps a spreadsheet from evaluating a symbol such as =1+1.
         writer.writerow(
             [f"'{cell}" if cell.startswith(("=", "+", "-", "@")) else cell for cell in cells]
         )

@@ -1,4 +1,4 @@
-"""`last-word` and `continue`, as two operators type them one after the other."""
+"""`last-word` and `continue`, run in sequence by two operators."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ CLUB = gb.Genesis("club", [gb.Market("TEA")], MEMBERS)
 
 
 def run(*arguments: object) -> Result:
-    return CliRunner().invoke(gossipbook, [str(one) for one in arguments])
+    return CliRunner().invoke(gossipbook, [str(argument) for argument in arguments])
 
 
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Keys and stores of witnesses that have agreed on nothing yet; k0 and 0.db are the first's."""
+    """Keys and empty stores of four witnesses: k0 and 0.db belong to the first, and so on."""
     monkeypatch.chdir(tmp_path)
     CLUB.save("club.network")
     for number, key in enumerate(KEYS):
@@ -34,23 +34,23 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_two_operators_make_the_next_network(folder: Path) -> None:
-    said = run("last-word", "1.db", "--key", "k1")
-    assert said.exit_code == 0 and len(said.stdout.strip()) == 232
-    assert "never votes in this network again" in said.stderr
-    made = run("continue", "0.db", "club.network", "--word", said.stdout)
+def test_continue_with_last_word_creates_next_network(folder: Path) -> None:
+    signed = run("last-word", "1.db", "--key", "k1")
+    assert signed.exit_code == 0 and len(signed.stdout.strip()) == 232
+    assert "never votes in this network again" in signed.stderr
+    made = run("continue", "0.db", "club.network", "--word", signed.stdout)
     assert made.exit_code == 0, made.output
     network = gb.Genesis.load("next.network")
     assert made.stdout.strip() == network.network_id.hex()
     assert "Start the peer of 0.db first, with --network next.network" in made.stderr
     assert network.follows(CLUB.network_id) and network.names == CLUB.names
     assert Path("0.db.until-0").exists()
-    again = run("continue", "0.db", "club.network", "--word", said.stdout)
+    again = run("continue", "0.db", "club.network", "--word", signed.stdout)
     assert (again.exit_code, again.stdout) == (0, made.stdout)
     assert "network 2" in Path("next.network").read_text()
 
 
-def test_a_toml_has_the_new_terms(folder: Path) -> None:
+def test_continue_takes_new_terms_from_toml(folder: Path) -> None:
     markets = "\n".join(f'[[markets]]\nsymbol = "{symbol}"' for symbol in ("TEA", "SOL"))
     members = "\n".join(f'{name} = "{key.hex()}"' for name, key in MEMBERS.items())
     Path("terms.toml").write_text(f'name = "club"\n{markets}\n[members]\n{members}')
@@ -70,14 +70,16 @@ def test_a_toml_has_the_new_terms(folder: Path) -> None:
         (["continue", "none.db"], "does not exist"),
     ],
 )
-def test_a_refused_call_changes_no_file(folder: Path, arguments: list[str], message: str) -> None:
+def test_refused_continuation_creates_no_file(
+    folder: Path, arguments: list[str], message: str
+) -> None:
     before = {path.name for path in folder.iterdir()}
     result = run(*arguments)
     assert result.exit_code == 2 and message in result.stderr
     assert {path.name for path in folder.iterdir()} == before
 
 
-def test_funds_and_hours_that_a_toml_omits_are_kept(folder: Path) -> None:
+def test_continue_keeps_funds_and_hours_that_toml_omits(folder: Path) -> None:
     first, second = KEYS[0].peer_id, KEYS[1].peer_id
     tea = gb.Market("TEA", funds={None: gb.Funds(5, 50), first: gb.Funds(1)}, closes=gb.HALTED)
     file = LogFile(Path("funded.db"), CLUB.changed(markets=[tea], witnesses=[first]), first)

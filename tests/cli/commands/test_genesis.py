@@ -1,4 +1,4 @@
-"""`gossipbook genesis` from a TOML to a file that others can use, and never over an old one."""
+"""`gossipbook genesis`: writing, showing and overwriting network files."""
 
 from pathlib import Path
 
@@ -23,15 +23,15 @@ def toml(tmp_path: Path) -> Path:
     return path
 
 
-def test_a_toml_becomes_a_network_file_beside_it(toml: Path) -> None:
+def test_toml_is_compiled_to_network_file_in_same_folder(toml: Path) -> None:
     result = run(toml)
     assert result.exit_code == 0, result.output
-    assert result.stdout == GENESIS.network_id.hex() + "\n"  # so that a script can have it
+    assert result.stdout == GENESIS.network_id.hex() + "\n"  # only the id, for scripts
     assert "gossipbook peer --network" in result.stderr and "keygen" in result.stderr
     assert gb.Genesis.load(toml.with_suffix(".network")) == GENESIS
 
 
-def test_the_same_again_changes_nothing(toml: Path) -> None:
+def test_repeated_genesis_leaves_network_file_unchanged(toml: Path) -> None:
     run(toml)
     path = toml.with_suffix(".network")
     before = path.stat().st_mtime_ns
@@ -46,7 +46,7 @@ def test_file_with_later_listings_counts_as_the_same_network(toml: Path) -> None
     assert result.exit_code == 0 and "holds this network already" in result.stderr
 
 
-def test_another_network_is_not_overwritten_unless_asked(toml: Path, tmp_path: Path) -> None:
+def test_different_network_is_overwritten_only_with_replace(toml: Path, tmp_path: Path) -> None:
     output = tmp_path / "out"
     run(toml, "--output", output)
     toml.write_text(TOML.replace("0.01", "0.05"))
@@ -58,7 +58,7 @@ def test_another_network_is_not_overwritten_unless_asked(toml: Path, tmp_path: P
     assert gb.Genesis.load(output) == gb.Genesis("demo", [gb.Market("BTC-USD", "0.05")])
 
 
-def test_a_file_that_is_no_network_is_never_overwritten(toml: Path, tmp_path: Path) -> None:
+def test_unrelated_file_is_never_overwritten(toml: Path, tmp_path: Path) -> None:
     notes = tmp_path / "notes.txt"
     notes.write_text("mine")
     for output in (notes, toml):
@@ -67,7 +67,7 @@ def test_a_file_that_is_no_network_is_never_overwritten(toml: Path, tmp_path: Pa
     assert notes.read_text() == "mine" and toml.read_text() == TOML
 
 
-def test_show_says_what_is_in_a_file(tmp_path: Path) -> None:
+def test_show_prints_network_file_contents(tmp_path: Path) -> None:
     alice = gb.Keypair.from_seed(bytes(32)).peer_id
     club = gb.Genesis(
         "club",
@@ -81,7 +81,7 @@ def test_show_says_what_is_in_a_file(tmp_path: Path) -> None:
     lines = [line.split() for line in result.stdout.splitlines()]
     assert ["network", "club"] in lines and ["id", club.network_id.hex()] in lines
     assert ["start", "1970-01-01T00:00:01.000+00:00"] in lines
-    assert "history  summed up about every 16,384 commands" in result.stdout
+    assert "history  checkpointed about every 16,384 commands" in result.stdout
     assert ["ONE", "0.5", "10", "cancel-both"] in lines and ["alice", alice.hex()] in lines
 
 
@@ -95,6 +95,6 @@ def test_show_says_what_is_in_a_file(tmp_path: Path) -> None:
         ["--show", "x"],
     ],
 )
-def test_a_wrong_call_exits_with_2_and_says_why(arguments: list[str]) -> None:
+def test_invalid_arguments_exit_with_2_and_an_error(arguments: list[str]) -> None:
     result = run(*arguments)
     assert result.exit_code == 2 and "Error: " in result.stderr

@@ -1,4 +1,4 @@
-"""`gossipbook peer`: its options, start and end, its pipe, and two processes that trade."""
+"""`gossipbook peer`: options, startup, shutdown, services, and trading between processes."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ _LOG = logging.getLogger("gossipbook")
 
 
 @pytest.fixture(autouse=True)
-def _process_as_it_was() -> Iterator[None]:
-    """The command has a process for itself: it sets up the log, and how garbage is collected."""
+def _restore_process_settings() -> Iterator[None]:
+    """Restore the process-wide logging and garbage collector settings that the command changes."""
     log, thresholds, interval_s = _LOG.handlers, gc.get_threshold(), sys.getswitchinterval()
     yield
     _LOG.handlers = log
@@ -75,11 +75,11 @@ def files(tmp_path: Path) -> Files:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "words"),
+    ("arguments", "message"),
     [
         (["--key", "nowhere.key"], "make one with `gossipbook keygen nowhere.key`"),
         (["--network", "nowhere"], "there is no network file 'nowhere'"),
-        (["--rate", "5"], "--rate and --bot-seed are for --bot random"),
+        (["--rate", "5"], "--rate and --bot-seed require --bot random"),
         (["10.0.0.1:7000"], "are these peers to --join?"),
         (["--join", "10.0.0.1"], "'10.0.0.1' is not HOST:PORT"),
         (["--join", "a:1", "b"], "'b' is not HOST:PORT"),
@@ -91,20 +91,20 @@ def files(tmp_path: Path) -> Files:
         (["--advertise", "a:1"], "without listen"),
         (["--log-file", "no/such/folder/log"], "cannot be written"),
         (["--keep", "some"], "'some' is not one of 'recent', 'all'"),
-        (["--keep-trades", "90"], "'90' is no length of time; write 30s, 10m, 2h or 1d"),
+        (["--keep-trades", "90"], "'90' is not a duration; write 30s, 10m, 2h or 1d"),
         (["--checkpoint", "latest"], "checkpoint='latest'; give what another peer's `checkpoint`"),
         (["--log-level", "loud"], "'loud' is not one of 'debug', 'info', 'warning', 'error'"),
     ],
 )
-def test_a_wrong_call_exits_with_2_and_the_remedy(
-    files: Files, arguments: list[str], words: str
+def test_invalid_option_exits_with_2_and_remedy(
+    files: Files, arguments: list[str], message: str
 ) -> None:
     result = files.run(*arguments)
     assert result.exit_code == 2, result.output
-    assert words in " ".join(result.stderr.split())
+    assert message in " ".join(result.stderr.split())
 
 
-def test_a_missing_package_is_named_with_its_extra(
+def test_missing_package_error_names_its_extra(
     files: Files, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delitem(sys.modules, "gossipbook.services.lan", raising=False)
@@ -113,7 +113,7 @@ def test_a_missing_package_is_named_with_its_extra(
     assert result.exit_code == 2 and "zeroconf" in result.stderr and "'.[lan]'" in result.stderr
 
 
-def test_a_peer_that_is_no_member_names_its_id(files: Files) -> None:
+def test_non_member_error_includes_peer_id(files: Files) -> None:
     club = gb.Genesis("club", GENESIS.markets, members=[keypair(2).peer_id], witnesses=[])
     club.save(files.network, replace=True)
     result = files.run()
@@ -128,48 +128,48 @@ def opening(**options: Any) -> Any:
 
 
 @real_time
-async def test_a_hangup_ends_a_user_and_not_a_service() -> None:
-    async def talk(peer: gb.Peer, remarks: Sequence[str]) -> None:
+async def test_sighup_stops_peer_unless_handled() -> None:
+    async def front_end(peer: gb.Peer, startup_messages: Sequence[str]) -> None:
         for _ in range(2):
             os.kill(os.getpid(), signal.SIGHUP)
             await trio.sleep(0.05)
 
-    heard: list[str] = []
+    hangups: list[str] = []
     with trio.fail_after(10):
-        assert await run_peer(opening(), talk) == signal.SIGHUP
-        assert await run_peer(opening(), talk, on_hangup=lambda: heard.append("moved")) == 0
-    assert heard == ["moved", "moved"]
+        assert await run_peer(opening(), front_end) == signal.SIGHUP
+        assert await run_peer(opening(), front_end, on_hangup=lambda: hangups.append("moved")) == 0
+    assert hangups == ["moved", "moved"]
 
 
 @virtual_time
-async def test_the_bot_trades_beside_the_user() -> None:
-    async def talk(peer: gb.Peer, remarks: Sequence[str]) -> None:
+async def test_bot_trades_while_prompt_runs() -> None:
+    async def front_end(peer: gb.Peer, startup_messages: Sequence[str]) -> None:
         await trio.sleep(4)
         counts.append(peer.entry_count)
 
     counts: list[int] = []
     bot = partial(trade_randomly, rate_per_s=20.0, seed=3)
-    assert await run_peer(opening(), talk, bot=bot) == 0
+    assert await run_peer(opening(), front_end, bot=bot) == 0
     assert 40 < counts[0] < 130
 
 
 @virtual_time
-async def test_the_user_is_told_what_orders_wait_for_and_where_the_metrics_are() -> None:
+async def test_startup_messages_include_services_and_signing_obstacle() -> None:
     @asynccontextmanager
     async def metrics(peer: gb.Peer) -> AsyncIterator[str]:
         yield "metrics  http://127.0.0.1:9/metrics"
 
-    async def talk(peer: gb.Peer, remarks: Sequence[str]) -> None:
-        told.extend(remarks)
+    async def front_end(peer: gb.Peer, startup_messages: Sequence[str]) -> None:
+        messages.extend(startup_messages)
 
-    told: list[str] = []
-    await run_peer(opening(bootstrap=["nobody"]), talk, [metrics])
-    assert told[0] == "metrics  http://127.0.0.1:9/metrics"
-    assert told[1].startswith("orders wait until another peer has confirmed")
+    messages: list[str] = []
+    await run_peer(opening(bootstrap=["nobody"]), front_end, [metrics])
+    assert messages[0] == "metrics  http://127.0.0.1:9/metrics"
+    assert messages[1].startswith("orders wait until another peer has confirmed")
 
 
 @virtual_time
-async def test_a_newcomer_names_the_command_that_witnesses_have_to_type(
+async def test_non_member_prints_admit_command_and_logs_admission(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     members, network = {"alice": keypair(2).peer_id}, gb.MemoryNetwork()
@@ -178,36 +178,36 @@ async def test_a_newcomer_names_the_command_that_witnesses_have_to_type(
     newcomer = gb.open_peer(
         club, keypair(1), transport=network.transport("new"), bootstrap=["alice"]
     )
-    told: list[str] = []
+    messages: list[str] = []
 
-    async def talk(peer: gb.Peer, remarks: Sequence[str]) -> None:
-        told.extend(remarks)
+    async def front_end(peer: gb.Peer, startup_messages: Sequence[str]) -> None:
+        messages.extend(startup_messages)
         await alice.approve(gb.Admit(peer.peer_id, witness=False))
         await peer.wait_until_caught_up()
         await trio.sleep(1)
 
     with caplog.at_level(logging.INFO, "gossipbook.peer"):
         async with alice_opens as alice:
-            await run_peer(newcomer, talk)
-    assert [f"`admit {keypair(1).peer_id.hex()}`" in remark for remark in told] == [True]
+            await run_peer(newcomer, front_end)
+    assert [f"`admit {keypair(1).peer_id.hex()}`" in remark for remark in messages] == [True]
     assert "this peer was admitted: it may write now" in caplog.messages
 
 
 @virtual_time
-async def test_old_garbage_is_not_looked_at_again() -> None:
-    async def talk(peer: gb.Peer, remarks: Sequence[str]) -> None:
+async def test_garbage_collector_is_frozen_after_startup() -> None:
+    async def front_end(peer: gb.Peer, startup_messages: Sequence[str]) -> None:
         assert gc.isenabled() and gc.get_threshold() == (50_000, 20, 100)
         assert gc.get_freeze_count() > 0
 
     CliRunner().invoke(gossipbook, ["peer", "--help"])  # the command sets the thresholds
-    await run_peer(opening(), talk)
+    await run_peer(opening(), front_end)
 
 
 # ------------------------------------------------------------------ services
 
 
 @real_time
-async def test_the_token_of_a_page_is_shown_at_a_terminal_and_never_logged(tmp_path: Path) -> None:
+async def test_web_token_is_shown_only_on_request(tmp_path: Path) -> None:
     store = str(tmp_path / "alice.db")
     async with gb.open_peer(GENESIS, keypair(1)) as peer:
         async with page_at("127.0.0.1:0", store, with_token=True)(peer) as line:
@@ -221,7 +221,7 @@ async def test_the_token_of_a_page_is_shown_at_a_terminal_and_never_logged(tmp_p
 
 
 @pytest.mark.parametrize("address", ["8080", "nowhere", "127.0.0.1:x"])
-def test_a_wrong_address_is_told_before_the_peer_opens(address: str) -> None:
+def test_invalid_service_address_fails_before_peer_opens(address: str) -> None:
     with pytest.raises(gb.UsageError, match="HOST:PORT"):
         page_at(address, "alice.db", with_token=False)
 
@@ -243,13 +243,13 @@ def process(files: Files, name: str, number: int, *more: str) -> Iterator[PeerPr
 
 
 def status_after(number: int, started: PeerProcess) -> int:
-    """The exit status after a signal."""
+    """Send a signal to the process, and return its exit status."""
     started.process.send_signal(number)
     return started.process.wait(SOON_S)
 
 
 @pytest.mark.long
-def test_a_newcomer_is_admitted_and_goes_on_from_a_checkpoint(files: Files) -> None:
+def test_admitted_peer_syncs_from_trusted_checkpoint(files: Files) -> None:
     witnesses = [keypair(1).peer_id]
     members = [*witnesses, keypair(3).peer_id]
     club = gb.Genesis("club", GENESIS.markets, members, witnesses=witnesses, checkpoint_every=10)
@@ -279,21 +279,21 @@ def test_two_processes_trade_through_pipes_and_agree(files: Files) -> None:
         assert alice.ask("sell 10 50")["order"]["state"] == "open"
         assert bob.ask("wait entries 1")["command"] == "wait"
         bought = bob.ask("buy 4 51")
-        assert [(one["price"], one["quantity"]) for one in bought["trades"]] == [("50.00", "4")]
+        assert [(item["price"], item["quantity"]) for item in bought["trades"]] == [("50.00", "4")]
         assert alice.ask("wait trades 1")["command"] == "wait"
         assert alice.ask("orders")["orders"][0]["remaining"] == "6"
         with pytest.raises(gb.UsageError, match="is not a multiple"):
             alice.ask("sell 1 0.001")
-        for one in (alice, bob):
-            assert one.ask("wait equal")["command"] == "wait"
+        for trader in (alice, bob):
+            assert trader.ask("wait equal")["command"] == "wait"
         assert alice.ask("status")["root"] == bob.ask("status")["root"]
 
-        bob.process.stdin.close()  # it serves on, until it is told to end
+        bob.process.stdin.close()  # with --serve, it runs until a signal arrives
         assert alice.ask("wait seconds 0.3") and bob.process.poll() is None
         began_s = time.monotonic()
         assert status_after(signal.SIGTERM, bob) == 0
         assert time.monotonic() - began_s < 5
-        assert [one["kind"] for one in alice.ask("news")["news"]] == [
+        assert [item["kind"] for item in alice.ask("news")["news"]] == [
             "peer-up",
             "trade",
             "peer-down",
@@ -304,7 +304,7 @@ def test_two_processes_trade_through_pipes_and_agree(files: Files) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(("number", "status"), [(signal.SIGTERM, 143), (signal.SIGINT, 130)])
-def test_the_exit_status_names_the_signal_that_came_before_the_end_of_the_pipe(
+def test_signal_before_end_of_input_sets_exit_status(
     files: Files, number: int, status: int
 ) -> None:
     with process(files, "alice", 1) as alice:
@@ -313,7 +313,7 @@ def test_the_exit_status_names_the_signal_that_came_before_the_end_of_the_pipe(
 
 
 @pytest.mark.long
-def test_a_peer_ends_if_its_answers_are_not_read(files: Files) -> None:
+def test_peer_exits_when_stdout_is_closed(files: Files) -> None:
     with process(files, "alice", 1) as alice:
         alice.process.stdout.close()
         alice.tell("help\nbuy 1 50")
@@ -337,8 +337,8 @@ def without_nohup() -> Iterator[None]:
 
 @pytest.mark.long
 @pytest.mark.usefixtures("without_nohup")
-def test_a_service_runs_without_a_terminal_and_is_asked(files: Files) -> None:
-    """As service managers start it: nothing to read, and the log in a file that is moved away."""
+def test_service_answers_on_control_socket_and_reopens_log(files: Files) -> None:
+    """Run as under a service manager: stdin is closed, and the log file is rotated."""
     store, log = files.folder / "alice.db", files.folder / "log"
     with process(files, "alice", 1, "--serve", "--log-file", str(log)) as alice:
         alice.process.stdin.close()
@@ -354,12 +354,12 @@ def test_a_service_runs_without_a_terminal_and_is_asked(files: Files) -> None:
 
 
 @real_time
-async def test_an_empty_stdin_is_told_with_the_option_that_stays(
+async def test_empty_stdin_warning_suggests_serve(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     with open(os.devnull) as nothing:
-        assert await run_peer(opening(), Pipe(nothing).talk) == 0
-    assert "with --serve it stays" in caplog.text
+        assert await run_peer(opening(), Pipe(nothing).run) == 0
+    assert "use --serve to keep it running" in caplog.text
 
 
 def test_keep_trades_is_passed_to_the_peer(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -371,13 +371,13 @@ def test_keep_trades_is_passed_to_the_peer(files: Files, monkeypatch: pytest.Mon
     assert "keeps None" in files.run().stderr
 
 
-# ------------------------------------------------------------------ the page
+# ------------------------------------------------------------------ documentation
 
 
-def test_the_page_names_every_command_and_every_option() -> None:
+def test_guide_documents_every_prompt_command_and_peer_option() -> None:
     page = (ROOT / "docs/guides/command_line.md").read_text()
     for name in prompt.commands:
-        assert f"`{name}" in page, f"docs/guides/command_line.md says nothing of {name}"
+        assert f"`{name}" in page, f"docs/guides/command_line.md lacks {name}"
     for option in peer.params:
         if option.opts[0].startswith("--"):
             assert f"`{option.opts[0]}" in page, (

@@ -1,6 +1,6 @@
-"""`gossipbook replay`: the shared cases, the comparison, and what is printed.
+"""`gossipbook replay`: the shared matching cases, mismatch reports, and JSON output.
 
-The shared cases lie beside the repository; where they are not, the tests that need them skip.
+The shared cases are outside the repository; tests that need them are skipped without them.
 """
 
 import json
@@ -51,7 +51,7 @@ DAY = """\
 34200.8,1,14,10,2238400,-1
 34201,7,0,0,-1,-1
 """
-"""Messages as LOBSTER has them."""
+"""Sample messages in LOBSTER's format."""
 
 
 @pytest.fixture
@@ -66,7 +66,7 @@ def replay(tmp_path):
 
 @needs_cases
 @pytest.mark.parametrize("case", KEPT, ids=[case.name for case in KEPT])
-def test_a_shared_case_comes_out_as_demanded(case):
+def test_shared_case_gives_expected_results(case):
     _, differences = run_case(case)
     assert differences == []
 
@@ -74,13 +74,13 @@ def test_a_shared_case_comes_out_as_demanded(case):
 @pytest.mark.long
 @needs_cases
 @pytest.mark.parametrize("path", repeated(FILES, first=3), ids=lambda path: path.stem)
-def test_five_peers_reach_what_every_case_of_a_shared_file_demands(path):
+def test_shared_cases_pass_through_five_peers(path):
     result = CliRunner().invoke(gossipbook, ["replay", str(path), "--peers", "5"])
     assert result.exit_code == 0, result.stderr
 
 
 @needs_cases
-def test_cases_of_another_amend_policy_are_skipped_and_named():
+def test_cases_with_other_amend_policy_are_skipped_and_listed():
     path = FOLDER / "liquibook_unit.jsonl"
     result = CliRunner().invoke(gossipbook, ["replay", str(path), "--json"])
     assert result.exit_code == 0
@@ -91,7 +91,7 @@ def test_cases_of_another_amend_policy_are_skipped_and_named():
 
 
 @pytest.mark.parametrize("options", [(), ("--peers", "1"), ("--peers", "5")])
-def test_json_says_what_the_file_expects_and_the_root(replay, options):
+def test_json_report_has_expected_results_and_root(replay, options):
     result = replay(SMALL, "--json", *options)
     assert result.exit_code == 0, result.stderr
     assert result.stderr == ""
@@ -107,19 +107,19 @@ def test_json_says_what_the_file_expects_and_the_root(replay, options):
     }
     assert len(bytes.fromhex(root)) == 32
     if options:
-        # The position rejected for its resting id takes no entry: six of seven do.
+        # The order that reuses an open id is not signed, so seven commands make six entries.
         count = int(options[1])
         assert peers == [{"peer": peer, "entries": 6, "root": root} for peer in range(count)]
 
 
-def test_the_same_seed_gives_the_same_line(replay):
+def test_same_seed_gives_same_report(replay):
     options = ("--json", "--peers", "3", "--seed")
     assert replay(SMALL, *options, "7").stdout == replay(SMALL, *options, "7").stdout
     assert replay(SMALL, *options, "7").stdout != replay(SMALL, *options, "8").stdout
 
 
 @pytest.mark.parametrize(
-    ("right", "wrong", "said"),
+    ("right", "wrong", "fragments"),
     [
         (
             '"new_trades": [[3, 2, 10, 4]',
@@ -135,24 +135,24 @@ def test_the_same_seed_gives_the_same_line(replay):
         ("[[1, 3]]", "[[1, 2]]", ["small.jsonl:11: asks", "- [10, [[1, 2]]]"]),
     ],
 )
-def test_a_mismatch_exits_with_1_and_shows_both_versions(replay, right, wrong, said):
+def test_mismatch_exits_with_1_and_prints_diff(replay, right, wrong, fragments):
     assert SMALL.count(right) == 1
     result = replay(SMALL.replace(right, wrong), "--json")
     assert result.exit_code == 1
     assert 'MISMATCH in case "small"' in result.stderr
-    for words in said:
-        assert words in result.stderr
-    assert len(result.stdout.splitlines()) == 1  # what came out is told all the same
+    for message in fragments:
+        assert message in result.stderr
+    assert len(result.stdout.splitlines()) == 1  # the report is printed despite the mismatch
 
 
-def test_peers_that_hold_something_else_are_a_mismatch(replay, monkeypatch):
+def test_peer_that_differs_from_engine_is_a_mismatch(replay, monkeypatch):
     monkeypatch.setattr(CaseEngine, "root", bytes(32))
     result = replay(SMALL, "--peers", "2")
     assert result.exit_code == 1
-    assert "small.jsonl:1: peer 1 holds other books" in result.stderr
+    assert "small.jsonl:1: peer 1 has different books" in result.stderr
 
 
-def test_all_cases_run_although_one_differs(replay):
+def test_mismatch_does_not_stop_later_cases(replay):
     wrong = SMALL.replace("[2, 5]", "[2]").replace('"small"', '"wrong"')
     result = replay(wrong + SMALL)
     assert result.exit_code == 1
@@ -162,7 +162,7 @@ def test_all_cases_run_although_one_differs(replay):
     assert row.split()[1:6] == ["2", "14", "1", "1", "0"]
 
 
-def test_a_case_without_expectation_is_named(replay):
+def test_case_without_expect_line_is_reported(replay):
     result = replay('{"op": "case", "name": "open"}\n')
     assert result.exit_code == 0
     assert 'case "open" has no "expect" line' in result.stderr
@@ -183,7 +183,7 @@ def test_a_case_without_expectation_is_named(replay):
         ({"qty": 6, "requeue": True}, [[10, [[6, 1], [4, 6]]]]),
     ],
 )
-def test_an_amendment_does_what_the_file_says(replay, change, bids):
+def test_amendment_changes_quantity_price_and_priority(replay, change, bids):
     lines = [
         {"op": "case", "name": "amended"},
         {"op": "limit", "id": 4, "side": "buy", "price": 10, "qty": 5, "tif": "gtc"},
@@ -196,7 +196,7 @@ def test_an_amendment_does_what_the_file_says(replay, change, bids):
     assert result.exit_code == 0, result.stderr
 
 
-def test_an_amendment_beyond_the_largest_integer_is_named_with_its_line(replay):
+def test_overflowing_amendment_is_reported_with_line_number(replay):
     amendment = '{"op": "amend", "id": 3, "delta": 9223372036854775807}\n'
     result = replay(SMALL.replace('{"op": "expect"', amendment + '{"op": "expect"'))
     assert result.exit_code == 2
@@ -204,7 +204,7 @@ def test_an_amendment_beyond_the_largest_integer_is_named_with_its_line(replay):
 
 
 @pytest.mark.parametrize(
-    ("text", "options", "words"),
+    ("text", "options", "message"),
     [
         (SMALL + "nonsense\n", (), "small.jsonl:12: "),
         (SMALL + "nonsense\n", ("--json", "--peers", "3"), "small.jsonl:12: "),
@@ -212,15 +212,15 @@ def test_an_amendment_beyond_the_largest_integer_is_named_with_its_line(replay):
         (SMALL, ("absent.jsonl",), "absent.jsonl"),
     ],
 )
-def test_a_bad_file_or_value_exits_with_2_and_prints_no_result(replay, text, options, words):
+def test_invalid_file_or_option_exits_with_2_without_results(replay, text, options, message):
     result = replay(text, *options)
     assert result.exit_code == 2
-    assert words in result.stderr
+    assert message in result.stderr
     assert result.stdout == ""
 
 
 @pytest.mark.parametrize("options", [(), ("--peers", "3")])
-def test_executions_of_a_lobster_file_meet_the_orders_that_it_names(replay, options):
+def test_lobster_executions_trade_with_the_recorded_orders(replay, options):
     result = replay(DAY, "--json", *options)
     assert result.exit_code == 0, result.stderr
     report = json.loads(result.stdout)
@@ -232,7 +232,7 @@ def test_executions_of_a_lobster_file_meet_the_orders_that_it_names(replay, opti
     assert "1 messages about orders that the file does not place: left out" in result.stderr
 
 
-def test_an_execution_out_of_turn_in_a_lobster_file_is_a_mismatch(replay):
+def test_lobster_execution_out_of_priority_is_a_mismatch(replay):
     result = replay(DAY.replace("4,11,60", "4,12,60"))
     assert result.exit_code == 1
     assert "- [-6, 12, 2238100, 60]" in result.stderr
@@ -242,7 +242,7 @@ def test_an_execution_out_of_turn_in_a_lobster_file_is_a_mismatch(replay):
 @pytest.mark.parametrize(
     "line", ["34202,1,15,0,5,1", "34202,1,15,5,5,0", "34202,8,15,5,5,1", "34202,1,15,5", "time"]
 )
-def test_a_line_that_is_no_lobster_message_is_named(replay, line):
+def test_malformed_lobster_line_is_reported(replay, line):
     result = replay(DAY + line)
     assert result.exit_code == 2
     assert "day.csv:12: " in result.stderr and line in result.stderr

@@ -1,4 +1,4 @@
-"""Files, pipes and numbers as people's programs write them: read, or refused with the cause."""
+"""Input as other programs write it: encodings, line endings, CSV dialects and number types."""
 
 import json
 import os
@@ -35,7 +35,7 @@ forms = pytest.mark.parametrize("form", SAVED)
 
 
 @forms
-def test_every_kind_of_file_is_read_in_every_form(form: str, tmp_path: Path) -> None:
+def test_all_file_types_are_read_in_all_encodings(form: str, tmp_path: Path) -> None:
     toml, network, key, flow = (tmp_path / name for name in ("m.toml", "m.network", "k", "o.CSV"))
     toml.write_bytes(SAVED[form](f'name = "Börse 茶"\n{MARKET}{MEMBERS}'))
     read_toml(str(toml)).save(network)
@@ -55,25 +55,25 @@ def test_every_kind_of_file_is_read_in_every_form(form: str, tmp_path: Path) -> 
         (f'name = "d"\nwitnesses = 1\n{MARKET}{MEMBERS}', "not a list of names"),
         (f'name = "d"\n{MARKET}{MEMBERS}quorum = "majority"\n', "above the first table"),
         (f'name = "d"\nstart = "2026-01-01T00:00:00Z"\n{MARKET}', "without the quotes"),
-        (f"name = “d”\n{MARKET}", "line 1 has “, a quote of a word processor"),
+        (f"name = “d”\n{MARKET}", "line 1 has “, a typographic quote"),
         (f'name = "d"\nwitnesses = ["Alice"]\n{MARKET}{MEMBERS}', "is it alice?"),
-        (f'name = "d"\n{MARKET}name', "no TOML"),
+        (f'name = "d"\n{MARKET}name', "invalid TOML"),
     ],
 )
-def test_a_mistake_in_the_toml_is_called_by_its_name(text: str, cause: str, tmp_path: Path) -> None:
+def test_toml_error_states_its_cause(text: str, cause: str, tmp_path: Path) -> None:
     path = tmp_path / "m.toml"
     path.write_text(text, "utf-8")
     with pytest.raises(gb.UsageError, match=cause):
         read_toml(str(path))
 
 
-def test_a_member_may_be_called_like_an_option(tmp_path: Path) -> None:
+def test_member_may_have_the_name_of_an_option(tmp_path: Path) -> None:
     path = tmp_path / "m.toml"
     path.write_text(f'name = "d"\n{MARKET}[members]\nstart = "{KEY}"\n')
     assert set(read_toml(str(path)).names.values()) == {"start"}
 
 
-def test_latin_1_and_nothing_are_refused_with_the_cause(tmp_path: Path) -> None:
+def test_latin_1_and_empty_files_are_refused(tmp_path: Path) -> None:
     path = tmp_path / "m.toml"
     path.write_bytes(f'name = "Börse"\n{MARKET}'.encode("latin-1"))
     with pytest.raises(gb.UsageError, match=r"byte 10, 0xf6, is no text in UTF-8"):
@@ -93,7 +93,7 @@ def test_latin_1_and_nothing_are_refused_with_the_cause(tmp_path: Path) -> None:
     ],
 )
 @forms
-def test_a_table_of_orders_is_played(table: str, form: str, tmp_path: Path) -> None:
+def test_order_table_is_replayed_in_all_dialects(table: str, form: str, tmp_path: Path) -> None:
     path = tmp_path / "orders.txt"
     path.write_bytes(SAVED[form](table))
     result = CliRunner().invoke(gossipbook, ["replay", str(path), "--json"])
@@ -102,7 +102,7 @@ def test_a_table_of_orders_is_played(table: str, form: str, tmp_path: Path) -> N
     assert "units of 1/100, quantities in units of 1/10" in result.stderr
 
 
-def test_the_case_in_the_docs_comes_out_as_it_says(tmp_path: Path) -> None:
+def test_documented_case_passes(tmp_path: Path) -> None:
     page = (Path(__file__).parents[3] / "docs/guides/replaying.md").read_text()
     path = tmp_path / "case.txt"
     path.write_text(page.split("```text\n")[1].split("```")[0])
@@ -110,15 +110,15 @@ def test_the_case_in_the_docs_comes_out_as_it_says(tmp_path: Path) -> None:
     assert result.exit_code == 0, result.output
 
 
-def test_a_cut_lobster_file_names_the_cut_beside_the_mismatch(tmp_path: Path) -> None:
+def test_mismatch_in_truncated_lobster_file_mentions_truncation(tmp_path: Path) -> None:
     path = tmp_path / "cut.csv"
-    missing = "1.05,4,99,50,1000100,-1\n"  # an execution of an order that was placed further out
+    missing = "1.05,4,99,50,1000100,-1\n"  # executes an order that the file does not place
     path.write_text(ORDERS + missing + "1.3,1,13,10,1000100,1\n1.4,4,13,10,1000100,1\n")
     result = CliRunner().invoke(gossipbook, ["replay", str(path)])
-    assert result.exit_code == 1 and "the file was cut: 1 messages" in result.output
+    assert result.exit_code == 1 and "the file is truncated: 1 messages" in result.output
 
 
-def test_text_from_files_is_no_formula_and_moves_no_cursor(tmp_path: Path) -> None:
+def test_formulas_and_control_characters_from_files_are_escaped(tmp_path: Path) -> None:
     genesis = gb.Genesis("a\u202eb", [gb.Market("=1+1", "0.0000000001")])
     genesis.save(tmp_path / "m.network")
     shown = CliRunner().invoke(gossipbook, ["genesis", "--show", str(tmp_path / "m.network")])
@@ -134,7 +134,7 @@ def test_text_from_files_is_no_formula_and_moves_no_cursor(tmp_path: Path) -> No
 
 @forms
 @real_time
-async def test_commands_from_a_pipe_are_read_in_every_form(form: str) -> None:
+async def test_piped_commands_are_read_in_all_encodings(form: str) -> None:
     reader, writer = os.pipe()
     os.write(writer, SAVED[form]("buy 1 50\n# für alle\nbook"))
     os.close(writer)
@@ -144,7 +144,7 @@ async def test_commands_from_a_pipe_are_read_in_every_form(form: str) -> None:
 
 
 @real_time
-async def test_a_line_that_is_too_long_is_refused_by_its_number(
+async def test_overlong_line_is_refused_with_line_number(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     async def lines() -> AsyncGenerator[str | None, None]:
@@ -156,18 +156,18 @@ async def test_a_line_that_is_too_long_is_refused_by_its_number(
 
 
 @pytest.mark.parametrize("length", ["1m", "60s", 60, 60.0, timedelta(minutes=1)])
-def test_a_minute_is_a_minute(length: Any) -> None:
-    (candle,) = played(Candles(length)).rows
+def test_candle_length_accepts_all_spellings_of_a_minute(length: Any) -> None:
+    (candle,) = with_one_trade(Candles(length)).rows
     assert candle.ms % 60_000 == 0
 
 
 @pytest.mark.parametrize("length", ["", "m", "1x", "nanm", 0, -1, "0s", True, None, float("nan")])
-def test_what_is_no_length_is_refused_at_once(length: Any) -> None:
+def test_invalid_candle_length_is_refused(length: Any) -> None:
     with pytest.raises(gb.UsageError):
         Candles(length)
 
 
-def played(candles: Candles) -> Candles:
+def with_one_trade(candles: Candles) -> Candles:
     cluster = gb.sim.Cluster(gb.Genesis("candles", [gb.Market("TEA")]), peers=1)
     bid = gb.LimitOrder("TEA", "buy", price=1, quantity=1)
     cluster.submit(0, [bid, gb.MarketOrder("TEA", "sell", quantity=1)])
@@ -175,14 +175,14 @@ def played(candles: Candles) -> Candles:
     return candles
 
 
-def test_a_start_in_seconds_is_noticed_and_its_network_still_opens() -> None:
+def test_start_given_in_seconds_warns_and_still_round_trips() -> None:
     with pytest.warns(UserWarning, match="begins on 1970-01-21"):
         genesis = gb.Genesis("old", [gb.Market("TEA")], start=1_767_225_600)
     assert gb.Genesis.decode(genesis.encode()) == genesis
 
 
 class Cell:
-    """A whole number as a table holds it."""
+    """An integer-like value that is not an int, such as numpy's."""
 
     def __init__(self, number: int) -> None:
         self._number = number
@@ -191,7 +191,7 @@ class Cell:
         return self._number
 
 
-def test_whole_numbers_of_tables_are_whole_numbers() -> None:
+def test_integer_like_values_are_accepted_but_bool_is_not() -> None:
     assert gb.LimitOrder("TEA", "buy", price=Cell(7), quantity=Cell(2)).quantity == 2  # type: ignore[arg-type]
     assert gb.Market("TEA").round_quantity(Cell(3)) == 3  # type: ignore[arg-type]
     with pytest.raises(gb.InvalidCommand, match="True"):

@@ -28,14 +28,14 @@ NETWORKS = {
 
 
 def run(*arguments: object) -> Result:
-    return CliRunner().invoke(gossipbook, [str(one) for one in arguments])
+    return CliRunner().invoke(gossipbook, [str(argument) for argument in arguments])
 
 
 @pytest.fixture(scope="module", params=NETWORKS)
 def written(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> tuple[Path, gb.Peer]:
-    """The store of a peer that traded with another, and the peer as it was when it closed."""
+    """The store of a peer that traded with another, and the closed peer."""
     path = tmp_path_factory.mktemp("store") / "peer.db"
     return path, trade(NETWORKS[request.param], path)
 
@@ -49,14 +49,14 @@ def trade(genesis: gb.Genesis, path: Path, **options: Any) -> gb.Peer:
         async with opening(1, "a", store=path, **options) as peer, opening(2, "b", "a") as other:
             receipts: list[gb.Receipt] = []
             for turn in range(60):
-                one = (peer, other)[turn % 2]
+                trader = (peer, other)[turn % 2]
                 side = random.choice(["buy", "sell"])
                 price, quantity = random.between(98, 102), random.between(1, 9)
                 market = random.choice(["ONE", "TWO"])
                 order = gb.LimitOrder(market, side, price=price, quantity=quantity)  # type: ignore[arg-type]
-                receipts.append(await one.submit(order))
+                receipts.append(await trader.submit(order))
                 if turn % 5 == 0:
-                    await one.submit(gb.CancelOrder(receipts[-1].order_id))
+                    await trader.submit(gb.CancelOrder(receipts[-1].order_id))
                 await trio.sleep(0.01)
             await gb.wait_until_equal([peer, other])
             await trio.sleep(1)
@@ -70,11 +70,13 @@ def store(written: tuple[Path, gb.Peer], tmp_path: Path) -> Path:
     return Path(shutil.copyfile(written[0], tmp_path / "peer.db"))
 
 
-def test_a_sound_store_is_audited_and_shown(store: Path, written: tuple[Path, gb.Peer]) -> None:
+def test_audit_passes_intact_store_without_modifying_it(
+    store: Path, written: tuple[Path, gb.Peer]
+) -> None:
     before = store.read_bytes()
     result = run("audit", store)
     assert result.exit_code == 0, result.output
-    assert "The store is sound" in result.output
+    assert "The store is intact" in result.output
     for peer_id in (KEYS[0].peer_id, KEYS[1].peer_id):
         assert peer_id.hex()[:8] in result.output
     peer = written[1]
@@ -82,15 +84,15 @@ def test_a_sound_store_is_audited_and_shown(store: Path, written: tuple[Path, gb
     assert store.read_bytes() == before and os.listdir(store.parent) == ["peer.db", "peer.db.lock"]
 
 
-def test_json_says_the_same(store: Path, written: tuple[Path, gb.Peer]) -> None:
+def test_audit_json_matches_peer_state(store: Path, written: tuple[Path, gb.Peer]) -> None:
     report = json.loads(run("audit", store, "--json").output)
     peer = written[1]
     assert report["sound"] and report["book_root"] == peer.root.hex()
-    assert [one["trades"] for one in report["markets"]] == [
+    assert [item["trades"] for item in report["markets"]] == [
         len(peer.trades("ONE")),
         len(peer.trades("TWO")),
     ]
-    assert sum(one["entries"] for one in report["frontier"]) == peer.entry_count == 72
+    assert sum(item["entries"] for item in report["frontier"]) == peer.entry_count == 72
     if peer.genesis.witnesses:
         assert report["seals"] == len(peer.final_seals) > 2 and report["unsealed"] == 0
     else:
@@ -98,7 +100,7 @@ def test_json_says_the_same(store: Path, written: tuple[Path, gb.Peer]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("statement", "words"),
+    ("statement", "message"),
     [
         ("UPDATE entries SET payload = x'00' WHERE seq = 3 AND author = 1", "entry 3"),
         ("UPDATE entries SET hlc = hlc + 1 WHERE seq = 5 AND author = 2", "entry 5"),
@@ -107,32 +109,32 @@ def test_json_says_the_same(store: Path, written: tuple[Path, gb.Peer]) -> None:
         ("UPDATE meta SET clock_high_water = 5", "network, peer and clock"),
     ],
 )
-def test_damage_is_named_with_its_place_and_left_alone(
-    store: Path, statement: str, words: str
+def test_audit_locates_corruption_without_modifying_store(
+    store: Path, statement: str, message: str
 ) -> None:
     with sqlite3.connect(store) as connection:
         connection.execute(statement)
     connection.close()
     before = store.read_bytes()
     result = run("audit", store)
-    if "meta" in statement:  # whose store it is cannot be told any more
+    if "meta" in statement:  # the store's owner cannot be identified
         assert result.exit_code == 2 and "does not say any more whose it is" in result.output
     else:
-        assert result.exit_code == 1 and f"{words}" in result.output, result.output
+        assert result.exit_code == 1 and f"{message}" in result.output, result.output
         assert "DAMAGED" in result.output
         refused = run("record", store)
-        assert refused.exit_code == 2 and "is damaged" in refused.output
+        assert refused.exit_code == 2 and "is corrupt" in refused.output
     assert store.read_bytes() == before
 
 
-def test_a_forged_signature_with_a_right_checksum_is_found(
+def test_audit_detects_forged_signature_with_valid_checksum(
     store: Path, written: tuple[Path, gb.Peer]
 ) -> None:
     from gossipbook.storage.sqlite.database import LogFile
     from gossipbook.storage.sqlite.schema import checksum_of
 
     file = LogFile(store, written[1].genesis, KEYS[0].peer_id)
-    entry = next(one for one in file.read().entries if one.seq == 4)
+    entry = next(item for item in file.read().entries if item.seq == 4)
     file.close()
     forged = bytes(64)
     with sqlite3.connect(store) as connection:
@@ -146,13 +148,13 @@ def test_a_forged_signature_with_a_right_checksum_is_found(
     assert result.exit_code == 1 and "entry 4: bad signature" in result.output
 
 
-def test_a_file_that_is_no_store_is_refused(tmp_path: Path) -> None:
+def test_audit_refuses_file_that_is_not_a_store(tmp_path: Path) -> None:
     (tmp_path / "notes.txt").write_text("not a store" * 100)
     result = run("audit", tmp_path / "notes.txt")
     assert result.exit_code == 2 and "notes.txt is no store" in result.output
 
 
-def test_a_tape_gives_the_same_trades_and_root(
+def test_replayed_tape_reproduces_trades_and_root(
     store: Path, written: tuple[Path, gb.Peer], tmp_path: Path
 ) -> None:
     peer = written[1]
@@ -161,7 +163,7 @@ def test_a_tape_gives_the_same_trades_and_root(
     assert result.exit_code == 0 and peer.root.hex() in result.output
     assert run("record", store, "--output", tape).exit_code == 2  # nothing is overwritten
     result = run("replay", tape, "--trades", trades)
-    assert result.exit_code == 0 and "every signature holds" in result.output
+    assert result.exit_code == 0 and "every signature is valid" in result.output
     assert ("a quorum signed each of" in result.output) == bool(peer.genesis.witnesses)
     assert peer.root.hex() in result.output
     with open(trades) as file:
@@ -180,20 +182,20 @@ def test_a_tape_gives_the_same_trades_and_root(
     assert report["ok"] and report["book_root"] == peer.root.hex() and not report["signatures"]
 
 
-# ------------------------------------------------------------------ what was forgotten
+# ------------------------------------------------------------------ pruned history
 
-FORGETFUL = gb.Genesis("audited", MARKETS, NETWORKS["witnesses"].members, checkpoint_every=20)
+PRUNING = gb.Genesis("audited", MARKETS, NETWORKS["witnesses"].members, checkpoint_every=20)
 
 
 @pytest.fixture(scope="module")
-def forgetful(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, gb.Peer]:
-    """The store of a peer that has forgotten how its history began."""
+def pruned(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, gb.Peer]:
+    """The store of a peer that has pruned the start of its history."""
     path = tmp_path_factory.mktemp("store") / "peer.db"
-    return path, trade(FORGETFUL, path)
+    return path, trade(PRUNING, path)
 
 
-def test_a_store_says_with_which_checkpoint_it_begins(forgetful: tuple[Path, gb.Peer]) -> None:
-    path, peer = forgetful
+def test_audit_reports_first_checkpoint_of_pruned_store(pruned: tuple[Path, gb.Peer]) -> None:
+    path, peer = pruned
     report = json.loads(run("audit", path, "--json").output)
     begins_with = report["begins_with"]
     with sqlite3.connect(path) as connection:
@@ -204,25 +206,25 @@ def test_a_store_says_with_which_checkpoint_it_begins(forgetful: tuple[Path, gb.
     number, root = begins_with["checkpoint"].split(":")
     shown = run("audit", path)
     assert shown.exit_code == 0 and f"begins with    checkpoint {number}:{root}\n" in shown.output
-    assert f"the witnesses signed it; {72 - held} commands before it are forgotten" in shown.output
+    assert f"the witnesses signed it; {72 - held} earlier commands are pruned" in shown.output
     assert peer.checkpoint is not None and int(number) < int(peer.checkpoint.split(":")[0])
 
 
 @pytest.mark.parametrize(
-    ("field", "words"),
-    [("votes", "a witness did not sign it"), ("hash", "signed another state")],
+    ("field", "message"),
+    [("votes", "signature is invalid"), ("hash", "signed a different state")],
 )
-def test_a_checkpoint_that_the_witnesses_did_not_sign_is_found(
-    forgetful: tuple[Path, gb.Peer], tmp_path: Path, field: str, words: str
+def test_audit_detects_forged_checkpoint_certificate(
+    pruned: tuple[Path, gb.Peer], tmp_path: Path, field: str, message: str
 ) -> None:
     from gossipbook.replica.checkpoint import Vouched
     from gossipbook.storage.sqlite.schema import checksum_of
 
-    store = Path(shutil.copyfile(forgetful[0], tmp_path / "peer.db"))
+    store = Path(shutil.copyfile(pruned[0], tmp_path / "peer.db"))
     with sqlite3.connect(store) as connection:
         query = "SELECT number, data FROM vouched ORDER BY number DESC LIMIT 2"
         (latest, data), (first, older) = connection.execute(query).fetchall()
-        if field == "votes":  # of the latest; those of the one before were dropped
+        if field == "votes":  # only the latest certificate retains its votes
             vouched = Vouched.decode(data)
             votes = [vote._replace(signature=bytes(64)) for vote in vouched.votes]
             forged, number = vouched._replace(votes=tuple(votes)).encode(), latest
@@ -236,17 +238,17 @@ def test_a_checkpoint_that_the_witnesses_did_not_sign_is_found(
     connection.close()
     result = run("audit", store)
     assert result.exit_code == 1 and f"DAMAGED: checkpoint {number}: " in result.output
-    assert words in result.output
+    assert message in result.output
 
 
-def test_a_tape_may_begin_with_a_checkpoint(
-    forgetful: tuple[Path, gb.Peer], tmp_path: Path
+def test_tape_of_pruned_store_begins_with_checkpoint(
+    pruned: tuple[Path, gb.Peer], tmp_path: Path
 ) -> None:
-    path, peer = forgetful
+    path, peer = pruned
     tape = tmp_path / "recent.tape"
     assert run("record", path, "--output", tape).exit_code == 0
     result = run("replay", tape)
-    assert result.exit_code == 0 and "every signature holds" in result.output
+    assert result.exit_code == 0 and "every signature is valid" in result.output
     assert peer.root.hex() in result.output
     recorded = json.loads(run("replay", tape, "--json").output)
     audited = json.loads(run("audit", path, "--json").output)
@@ -256,7 +258,7 @@ def test_a_tape_may_begin_with_a_checkpoint(
     ]
 
 
-def test_a_first_checkpoint_that_was_taken_on_trust_is_told(tmp_path: Path) -> None:
+def test_audit_reports_checkpoint_accepted_on_trust(tmp_path: Path) -> None:
     """The witnesses have changed since the genesis, and nothing in the store shows how."""
     path = tmp_path / "peer.db"
     genesis = gb.Genesis("open", MARKETS, witnesses=[KEYS[0].peer_id], checkpoint_every=10)
@@ -284,29 +286,29 @@ def test_a_first_checkpoint_that_was_taken_on_trust_is_told(tmp_path: Path) -> N
     assert "nothing here proves who its witnesses are" in result.output
 
 
-def test_an_archive_begins_with_the_network(tmp_path: Path) -> None:
+def test_archive_is_audited_and_recorded_from_genesis(tmp_path: Path) -> None:
     path, tape = tmp_path / "peer.db", tmp_path / "whole.tape"
-    peer = trade(FORGETFUL, path, keep="all")
+    peer = trade(PRUNING, path, keep="all")
     assert json.loads(run("audit", path, "--json").output)["begins_with"] is None
     assert "72 entries" in run("record", path, "--output", tape).output
     result = run("replay", tape)
     assert result.exit_code == 0 and peer.root.hex() in result.output
 
 
-def test_the_members_of_a_store_are_listed(written: tuple[Path, gb.Peer]) -> None:
+def test_members_lists_members_of_a_store(written: tuple[Path, gb.Peer]) -> None:
     path, peer = written
-    shown, told = run("members", path), json.loads(run("members", path, "--json").output)
-    assert shown.exit_code == 0 and told["store"] == str(path)
+    shown, report = run("members", path), json.loads(run("members", path, "--json").output)
+    assert shown.exit_code == 0 and report["store"] == str(path)
     if not peer.genesis.witnesses:
         assert shown.output.startswith("everybody may write; without witnesses nothing is final")
-        assert told["everybody_writes"] and told["members"] == []
+        assert report["everybody_writes"] and report["members"] == []
     else:
         own, other = (key.peer_id.hex() for key in KEYS)
-        assert {member["peer_id"] for member in told["members"]} == {own, other}
+        assert {member["peer_id"] for member in report["members"]} == {own, other}
         assert f"{own[:8]}  yes      this peer  {own}" in shown.output
 
 
-def test_a_tape_with_a_forged_entry_is_refused(store: Path, tmp_path: Path) -> None:
+def test_replay_refuses_tape_with_forged_entry(store: Path, tmp_path: Path) -> None:
     tape = tmp_path / "history.tape"
     run("record", store, "--output", tape)
     data = bytearray(tape.read_bytes())
@@ -317,7 +319,7 @@ def test_a_tape_with_a_forged_entry_is_refused(store: Path, tmp_path: Path) -> N
     assert result.exit_code == 2 and "bad signature" in result.output
 
 
-def test_a_tape_with_another_root_fails(store: Path, tmp_path: Path) -> None:
+def test_replay_fails_if_root_differs_from_tape(store: Path, tmp_path: Path) -> None:
     tape = tmp_path / "history.tape"
     run("record", store, "--output", tape)
     data = bytearray(tape.read_bytes())
@@ -338,7 +340,7 @@ def test_options_of_cases_are_refused_for_tapes(
     assert run("replay", tape, *options).exit_code == 2
 
 
-def test_keygen_writes_a_key_for_its_owner_only_and_never_twice(tmp_path: Path) -> None:
+def test_keygen_writes_private_file_and_never_overwrites(tmp_path: Path) -> None:
     path = tmp_path / "peer.key"
     result = run("keygen", path)
     assert result.exit_code == 0
@@ -349,7 +351,7 @@ def test_keygen_writes_a_key_for_its_owner_only_and_never_twice(tmp_path: Path) 
     assert gb.Keypair.load(path).peer_id.hex() == result.output.strip()
 
 
-def test_keygen_shows_the_id_of_a_key_and_makes_none(tmp_path: Path) -> None:
+def test_keygen_show_prints_id_without_creating_key(tmp_path: Path) -> None:
     path = tmp_path / "peer.key"
     missing = run("keygen", "--show", path)
     assert missing.exit_code == 2 and "there is no key file" in missing.output

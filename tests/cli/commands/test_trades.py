@@ -49,7 +49,7 @@ from gossipbook.storage.offline_peer import StoredLedger
 
 needs_sockets = pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="needs Unix sockets")
 
-BY_HAND = [
+EXPECTED_ROWS = [
     ("TEA", "bob", "alice", "2.50", "10", "25.00"),
     ("TEA", "alice", "bob", "2.40", "3", "7.20"),
     ("TEA", "bob", "alice", "2.505", "1.5", "3.7575"),
@@ -80,7 +80,7 @@ def prices(result: Result) -> list[str]:
     return [row["price"] for row in rows_of(result)]
 
 
-async def run_beside(*arguments: object) -> Result:
+async def run_in_thread(*arguments: object) -> Result:
     return await trio.to_thread.run_sync(partial(run, *arguments))
 
 
@@ -95,14 +95,14 @@ def test_csv_has_every_final_trade_and_changes_no_file(store: Path, trades: list
         *(
             f"{trade.id},{trade.time.isoformat(timespec='milliseconds')},{market},"
             f"{buyer},{KEYS[buyer]},{seller},{KEYS[seller]},{','.join(amounts)}"
-            for trade, (market, buyer, seller, *amounts) in zip(trades, BY_HAND, strict=True)
+            for trade, (market, buyer, seller, *amounts) in zip(trades, EXPECTED_ROWS, strict=True)
         ),
     ]
     assert (result.exit_code, result.stderr) == (0, "")
     assert contents(store.parent) == before
 
 
-def test_json_lines_have_the_csv_s_fields_and_the_true_symbol(store: Path) -> None:
+def test_json_lines_have_csv_fields_and_unescaped_symbol(store: Path) -> None:
     rows = rows_of(run("trades", store))
     rows[-1]["market"] = "=1+1"
     assert [json.loads(line) for line in run("trades", store, "--json").stdout.splitlines()] == rows
@@ -126,7 +126,9 @@ def test_net_is_exact_in_any_decimal_context_and_keeps_minus_signs(store: Path) 
     ("symbol", "cell"),
     [("@A", "'@A"), ("-A", "'-A"), ("A-B", "A-B"), ("A;=1", "A;'=1"), ('A,"B', 'A,"B')],
 )
-def test_no_symbol_becomes_a_formula(tmp_path: Path, symbol: str, cell: str) -> None:
+def test_symbol_is_escaped_against_formula_injection(
+    tmp_path: Path, symbol: str, cell: str
+) -> None:
     async def main() -> None:
         genesis = gb.Genesis("odd", [gb.Market(symbol)], [ALICE])
         async with gb.open_peer(genesis, keypair(1), store=tmp_path / "me.db") as peer:
@@ -153,11 +155,11 @@ def test_blocks_are_loaded_only_as_their_trades_are_needed(
 ) -> None:
     loaded, load = list[tuple[int, int]](), StoredLedger.load
 
-    def noting(ledger: StoredLedger, reference: Reference) -> bytes | None:
+    def recording_load(ledger: StoredLedger, reference: Reference) -> bytes | None:
         loaded.append(reference.span[:2])
         return load(ledger, reference)
 
-    monkeypatch.setattr(StoredLedger, "load", noting)
+    monkeypatch.setattr(StoredLedger, "load", recording_load)
     with ledger_source.open_source(str(store)) as source:
         stream: Iterator[gb.Trade] = source.trades(source.snapshots[0], Query())
         next(stream)
@@ -219,7 +221,7 @@ def test_start_resumes_at_a_trade_number_and_prints_the_next(
 
 
 @pytest.mark.parametrize(
-    ("options", "words"),
+    ("options", "message"),
     [
         (["--market", "JAM"], "unknown market 'JAM'; write one of TEA, IDLE, =1+1"),
         (["--member", "dave"], "unknown member 'dave': write a name, or at least 8 digits"),
@@ -231,16 +233,16 @@ def test_start_resumes_at_a_trade_number_and_prints_the_next(
     ],
 )
 def test_wrong_option_exits_with_2_and_the_remedy(
-    store: Path, options: list[str], words: str
+    store: Path, options: list[str], message: str
 ) -> None:
     result = run("trades", store, *options)
-    assert (result.exit_code, result.stdout) == (2, "") and words in result.stderr
+    assert (result.exit_code, result.stdout) == (2, "") and message in result.stderr
 
 
 # ------------------------------------------------------------------ names
 
 
-def test_store_without_its_names_gives_keys_until_a_network_file_is_named(store: Path) -> None:
+def test_names_come_from_network_file_if_store_has_none(store: Path) -> None:
     Path(f"{store}.members").unlink()
     row = rows_of(run("trades", store))[0]
     assert (row["buyer"], row["buyer_key"]) == ("", BOB.hex())
@@ -250,7 +252,7 @@ def test_store_without_its_names_gives_keys_until_a_network_file_is_named(store:
     assert rows_of(result)[0]["buyer"] == "bob"
 
 
-def test_name_given_at_the_prompt_prevails(store: Path) -> None:
+def test_name_assigned_at_prompt_overrides_genesis_name(store: Path) -> None:
     write_names(str(store), {BOB: "robert"})
     row = rows_of(run("trades", store, "--member", "robert"))[0]
     assert (row["buyer"], row["seller"]) == ("robert", "alice")
@@ -260,7 +262,7 @@ def test_name_given_at_the_prompt_prevails(store: Path) -> None:
 
 
 @pytest.mark.parametrize("statement", [DELETE, CORRUPT])
-def test_gap_in_the_range_is_an_error_that_names_it(store: Path, statement: str) -> None:
+def test_gap_in_exported_range_fails_and_is_identified(store: Path, statement: str) -> None:
     change_block(store, 2, statement)
     for options in ([], ["--net"], ["--json"]):
         result = run("trades", store, *options)
@@ -271,7 +273,7 @@ def test_gap_in_the_range_is_an_error_that_names_it(store: Path, statement: str)
     assert prices(run("trades", store, "--market", "TEA", "--start", 3)) == ["3.000", "2.001"]
 
 
-def test_unreadable_ledger_file_is_a_gap_and_stays_as_found(store: Path) -> None:
+def test_unreadable_ledger_file_is_a_gap_and_is_not_modified(store: Path) -> None:
     Path(f"{store}.ledger").write_bytes(b"not a database" * 100)
     before = contents(store.parent)
     result = run("trades", store)
@@ -279,16 +281,16 @@ def test_unreadable_ledger_file_is_a_gap_and_stays_as_found(store: Path) -> None
     assert contents(store.parent) == before
 
 
-def test_damaged_store_is_refused(store: Path) -> None:
+def test_corrupt_store_is_refused(store: Path) -> None:
     with closing(sqlite3.connect(store)) as connection, connection:
         connection.execute("UPDATE entries SET hlc = hlc + 1")
     data = store.read_bytes()
     result = run("trades", store)
-    assert result.exit_code == 2 and "me.db is damaged" in result.stderr
+    assert result.exit_code == 2 and "me.db is corrupt" in result.stderr
     assert store.read_bytes() == data
 
 
-def test_killed_peer_s_write_ahead_log_is_read_and_left_alone(tmp_path: Path) -> None:
+def test_write_ahead_log_of_killed_peer_is_read_but_not_modified(tmp_path: Path) -> None:
     async def main() -> None:
         async with gb.open_peer(CO_OP, keypair(1), store=live / "me.db", alone=True) as peer:
             await deal(peer, peer, "buy", "4", "1")
@@ -308,7 +310,7 @@ def test_network_without_witnesses_has_no_export(tmp_path: Path) -> None:
     assert result.exit_code == 2 and "has no witnesses, so no trade is final" in result.stderr
 
 
-def test_store_of_0_3_says_where_its_ledger_begins(tmp_path: Path) -> None:
+def test_export_of_0_3_store_reports_start_of_ledger(tmp_path: Path) -> None:
     store = unpack(HERE / "0339918" / "witness.db.gz", tmp_path)
     before = contents(tmp_path)
     whole = run("trades", store)
@@ -319,7 +321,7 @@ def test_store_of_0_3_says_where_its_ledger_begins(tmp_path: Path) -> None:
     assert contents(tmp_path) == before
 
 
-def test_peer_s_own_trades_behind_a_gap_are_exported(tmp_path: Path) -> None:
+def test_own_trades_before_a_gap_are_exported(tmp_path: Path) -> None:
     store = write_store_with_anchors(tmp_path)
     result = run("trades", store)
     assert result.exit_code == 1 and "the ledger of TEA lacks trades 1 to 1 (" in result.stderr
@@ -335,10 +337,10 @@ async def test_running_peer_gives_the_same_output_as_its_files(store: Path) -> N
     calls = [[], ["--net"], ["--json", "--member", CAROL.hex()], ["--market", "tea", "--start", 2]]
     stopped = [run("trades", store, *options).stdout for options in calls]
     async with gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer:
-        assert "in use by another peer" in (await run_beside("trades", store)).stderr
+        assert "in use by another peer" in (await run_in_thread("trades", store)).stderr
         async with control_socket.answer_clients(peer, str(store)):
-            running = [(await run_beside("trades", store, *options)).stdout for options in calls]
-            assert "has not caught up" in (await run_beside("trades", store)).stderr
+            running = [(await run_in_thread("trades", store, *options)).stdout for options in calls]
+            assert "has not caught up" in (await run_in_thread("trades", store)).stderr
     assert running == stopped
 
 
@@ -363,7 +365,7 @@ async def test_export_ends_at_the_seal_at_which_it_began(store: Path) -> None:
 
 @needs_sockets
 @real_time
-async def test_running_peer_fetches_what_it_does_not_keep(store: Path) -> None:
+async def test_running_peer_fetches_missing_blocks_for_export(store: Path) -> None:
     network, own = gb.MemoryNetwork(), store.with_name("carol.db")
     expected = run("trades", store).stdout
     async with (
@@ -374,7 +376,7 @@ async def test_running_peer_fetches_what_it_does_not_keep(store: Path) -> None:
         control_socket.answer_clients(carol, str(own)),
     ):
         await carol.wait_until_caught_up()
-        assert (await run_beside("trades", own)).stdout == expected
+        assert (await run_in_thread("trades", own)).stdout == expected
     assert "lacks trades 0 to 3" in run("trades", own).stderr
 
 
@@ -393,13 +395,13 @@ async def test_peer_that_stops_during_the_export_makes_it_incomplete(
         gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer,
         control_socket.answer_clients(peer, str(store)),
     ):
-        result = await run_beside("trades", store)
+        result = await run_in_thread("trades", store)
     assert result.exit_code == 1 and "stopped answering; export again" in result.stderr
 
 
 @needs_sockets
 @real_time
-async def test_running_peer_of_0_3_is_named_as_the_cause(
+async def test_export_from_running_0_3_peer_reports_its_version(
     store: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(control_socket, "PREFIX", "\0")  # 0.3 passes every line to its prompt
@@ -407,7 +409,7 @@ async def test_running_peer_of_0_3_is_named_as_the_cause(
         gb.open_peer(CO_OP, keypair(1), store=store, alone=True) as peer,
         control_socket.answer_clients(peer, str(store)),
     ):
-        result = await run_beside("trades", store)
+        result = await run_in_thread("trades", store)
     assert result.exit_code == 2 and "runs 0.3, which has no ledger" in result.stderr
 
 
@@ -418,7 +420,7 @@ def test_socket_left_by_a_killed_peer_is_ignored(store: Path) -> None:
         control_socket.address_of(f"{store}.socket") as address,
     ):
         left.bind(address)
-    assert len(rows_of(run("trades", store))) == len(BY_HAND)
+    assert len(rows_of(run("trades", store))) == len(EXPECTED_ROWS)
 
 
 @needs_sockets

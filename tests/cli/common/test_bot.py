@@ -1,4 +1,4 @@
-"""The bot keeps its rate, waits out what waiting cures, and ends with a word."""
+"""The random bot: its rate, its seed, its retries, and the errors that stop it."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ pytestmark = virtual_time
 
 
 @pytest.fixture(autouse=True)
-def told(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
-    """What the bot logs."""
+def bot_log(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
+    """The bot's log records."""
     caplog.set_level(logging.INFO, "gossipbook.bot")
     return caplog
 
@@ -32,13 +32,13 @@ def open_alone(genesis: gb.Genesis = GENESIS) -> AbstractAsyncContextManager[gb.
 
 
 async def trade_for(seconds: float, peer: gb.Peer, **options: Any) -> bool:
-    """Whether the bot still trades by then."""
+    """Run the bot for this long, and return whether it was still running."""
     with trio.move_on_after(seconds) as scope:
         await trade_randomly(peer, **options)
     return scope.cancelled_caught
 
 
-async def test_the_rate_is_kept_in_the_mean_with_pauses_of_all_lengths() -> None:
+async def test_orders_follow_poisson_process_at_given_rate() -> None:
     async with open_alone() as peer:
         assert await trade_for(200, peer, rate_per_s=5, seed=1)
         assert 900 < peer.entry_count < 1_100
@@ -52,7 +52,7 @@ async def test_the_rate_is_kept_in_the_mean_with_pauses_of_all_lengths() -> None
         assert peer.trades("ONE"), "it trades with itself"
 
 
-async def test_the_seed_decides_the_orders_and_no_seed_another_one_each_time() -> None:
+async def test_seed_determines_orders_and_defaults_to_random() -> None:
     histories = []
     for seed in (7, 7, None, None):
         async with open_alone() as peer:
@@ -65,12 +65,12 @@ async def test_the_seed_decides_the_orders_and_no_seed_another_one_each_time() -
 
 
 def undated(command: Any) -> gb.Command:
-    """Without when it ends, which follows from when it was signed."""
+    """Return the command without its expiry, which depends on when it was signed."""
     return replace(command, expires=None) if isinstance(command, gb.LimitOrder) else command
 
 
-async def test_it_waits_while_nobody_confirms_its_log_and_tells_once(
-    told: pytest.LogCaptureFixture,
+async def test_bot_waits_for_catch_up_and_logs_once(
+    bot_log: pytest.LogCaptureFixture,
 ) -> None:
     network = gb.MemoryNetwork()
     async with at_address(network, 1, "bot", "late") as peer, trio.open_nursery() as nursery:
@@ -82,7 +82,7 @@ async def test_it_waits_while_nobody_confirms_its_log_and_tells_once(
                 while peer.entry_count < 5:
                     await trio.sleep(0.1)
         nursery.cancel_scope.cancel()
-    records = [record for record in told.records if record.name == "gossipbook.bot"]
+    records = [record for record in bot_log.records if record.name == "gossipbook.bot"]
     assert [record.getMessage().split(":")[0] for record in records] == [
         "the bot trades at 10 orders a second (seed 1)",
         "the bot waits until the peer has caught up",
@@ -90,15 +90,15 @@ async def test_it_waits_while_nobody_confirms_its_log_and_tells_once(
     ]
 
 
-async def test_the_bot_waits_until_its_key_is_a_member(told: pytest.LogCaptureFixture) -> None:
+async def test_bot_waits_while_key_is_not_a_member(bot_log: pytest.LogCaptureFixture) -> None:
     club = gb.Genesis("club", GENESIS.markets, members=[keypair(2).peer_id])
     async with open_alone(club) as peer:
         assert await trade_for(60, peer, rate_per_s=5, seed=1, alone=True)
-    assert sum("is not a member of 'club'" in message for message in told.messages) == 1
+    assert sum("is not a member of 'club'" in message for message in bot_log.messages) == 1
 
 
-async def test_a_store_that_fails_is_waited_for(
-    told: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+async def test_bot_retries_after_store_failure(
+    bot_log: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with open_alone() as peer:
         submit, calls = peer.submit, []
@@ -113,11 +113,11 @@ async def test_a_store_that_fails_is_waited_for(
         await trade_for(60, peer, rate_per_s=2, seed=3)
         assert calls[3] - calls[2] >= 1 and calls[4] - calls[3] >= 1
         assert peer.entry_count == len(calls) - 2 > 90
-    assert sum("waits: disk full" in message for message in told.messages) == 1
+    assert sum("waits: disk full" in message for message in bot_log.messages) == 1
 
 
-async def test_it_ends_when_its_key_is_forked_and_when_its_peer_is_closed(
-    told: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+async def test_bot_stops_when_key_is_forked_or_peer_is_closed(
+    bot_log: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def forked(command: gb.Command) -> None:
         raise gb.IdentityForked("this key signed two histories")
@@ -127,5 +127,5 @@ async def test_it_ends_when_its_key_is_forked_and_when_its_peer_is_closed(
             patch.setattr(peer, "submit", forked)
             assert not await trade_for(60, peer, rate_per_s=5, seed=1)
     assert not await trade_for(60, peer, rate_per_s=5, seed=1)
-    ends = [record.getMessage() for record in told.records if record.levelname == "WARNING"]
+    ends = [record.getMessage() for record in bot_log.records if record.levelname == "WARNING"]
     assert ["two histories" in ends[0], "closed" in ends[1]] == [True, True]

@@ -1,4 +1,4 @@
-"""`--max-links` and `--no-relay` limit a peer, and both ends learn why a link is refused."""
+"""`--max-links` and `--no-relay`: link limits, file descriptors, and warnings about refusals."""
 
 import logging
 from dataclasses import replace
@@ -18,10 +18,10 @@ from gossipbook.services.health import problems
 
 
 @virtual_time
-async def test_full_peer_warns_once_a_minute_and_the_refused_one_learns_why(caplog):
+async def test_refusal_at_link_limit_is_logged_once_at_both_ends(caplog):
     caplog.set_level(logging.WARNING, "gossipbook.links")
     async with group_of(["server", "home1", "home2", "home3"], ["server"]) as group:
-        config = replace(config_for(2, relays=True), renew_us=10**15)  # no link makes room
+        config = replace(config_for(2, relays=True), renew_us=10**15)  # no link is ever rotated out
         server = await group.start("server", alone=True, config=config)
         for home in ("home1", "home2", "home3"):
             late = await group.start(home, "server")
@@ -46,7 +46,7 @@ async def test_full_peer_warns_once_a_minute_and_the_refused_one_learns_why(capl
         (["--max-links", "5"], gb.GossipConfig(crowd_limit=5, link_limit=5, link_target=5)),
     ],
 )
-def test_options_reach_the_peer(options, expected, tmp_path, monkeypatch):
+def test_link_options_are_passed_to_open_peer(options, expected, tmp_path, monkeypatch):
     def open_peer(*_, config, **__):
         raise SystemExit(0 if config == expected else f"opened with {config}")
 

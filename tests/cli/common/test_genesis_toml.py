@@ -21,7 +21,7 @@ def read(folder: Path, text: str) -> gb.Genesis:
     return read_toml(str(path))
 
 
-def test_the_example_is_the_network_that_it_describes(tmp_path: Path) -> None:
+def test_example_parses_to_expected_network(tmp_path: Path) -> None:
     network = read(tmp_path, CliRunner().invoke(gossipbook, ["genesis", "--example"]).stdout)
     assert network == gb.Genesis(
         "demo",
@@ -33,7 +33,7 @@ def test_the_example_is_the_network_that_it_describes(tmp_path: Path) -> None:
     assert not network.names
 
 
-def test_the_example_with_its_comments_taken_away_is_a_members_only_network(
+def test_uncommented_example_is_a_members_only_network(
     tmp_path: Path,
 ) -> None:
     lines = [
@@ -46,7 +46,7 @@ def test_the_example_with_its_comments_taken_away_is_a_members_only_network(
     assert network.start_ms == datetime(2026, 1, 1, tzinfo=UTC).timestamp() * 1000
 
 
-def test_members_with_and_without_names_are_the_same_network(tmp_path: Path) -> None:
+def test_member_names_do_not_change_the_network(tmp_path: Path) -> None:
     listed = read(tmp_path, f'name = "n"\nmembers = ["{ALICE.hex()}", "{BOB.hex()}"]\n{ONE}')
     named = read(
         tmp_path, f'name = "n"\n{ONE}[members]\nbob = "{BOB.hex()}"\nal = "{ALICE.hex()}"\n'
@@ -55,19 +55,19 @@ def test_members_with_and_without_names_are_the_same_network(tmp_path: Path) -> 
     assert not listed.names and named.names == {ALICE: "al", BOB: "bob"}
 
 
-def test_the_distance_of_checkpoints_is_read(tmp_path: Path) -> None:
+def test_checkpoint_interval_is_parsed(tmp_path: Path) -> None:
     text = f'name = "n"\ncheckpoint_every = 500\nwitnesses = ["{ALICE.hex()}"]\n{ONE}'
     network = gb.Genesis("n", [gb.Market("ONE")], witnesses=[ALICE], checkpoint_every=500)
     assert read(tmp_path, text) == network
 
 
-def test_whole_numbers_need_no_quotes(tmp_path: Path) -> None:
+def test_integer_sizes_need_no_quotes(tmp_path: Path) -> None:
     text = 'name = "n"\n[[markets]]\nsymbol = "ONE"\ntick_size = 5\nlot_size = 10\n'
     assert read(tmp_path, text) == gb.Genesis("n", [gb.Market("ONE", 5, 10)])
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         ("name = ", "Invalid value"),
         (ONE, "the file has no name; .*--example"),
@@ -83,30 +83,30 @@ def test_whole_numbers_need_no_quotes(tmp_path: Path) -> None:
             'lot_size of ONE: 0.001 is a float.* write it in quotes: "0.001"$',
         ),
         (f'name = "n"\n{ONE}tick_size = true', "tick_size of ONE: True is a bool; write"),
-        (f'name = "n"\n{ONE}ticksize = "1"', "ticksize in market 1 is not known; .*tick_size?"),
-        (f'nmae = "n"\n{ONE}', "nmae in the file is not known; did you mean name?"),
-        (f'name = "n"\n{ONE}members = []', r"members stands below a \[\[markets\]\].* move it"),
+        (f'name = "n"\n{ONE}ticksize = "1"', "ticksize in market 1 is unknown; .*tick_size?"),
+        (f'nmae = "n"\n{ONE}', "nmae in the file is unknown; did you mean name?"),
+        (f'name = "n"\n{ONE}members = []', r"members is below a \[\[markets\]\].* move it"),
         (f'name = "n"\ncheckpoint_every = "5"\n{ONE}', "checkpoint_every='5'; give a number"),
-        (f'name = "n"\nmembers = ["abc"]\n{ONE}', "the member 'abc' is no peer id; .*keygen"),
+        (f'name = "n"\nmembers = ["abc"]\n{ONE}', "the member 'abc' is not a peer id; .*keygen"),
         (f'name = "n"\nmembers = ["{"00" * 32}"]\n{ONE}', "is not a public key"),
         (f'name = "n"\nmembers = "x"\n{ONE}', r"write \[members\]"),
         (
             f'name = "n"\nstart = 2026-01-01T00:00:00\n{ONE}',
-            "is no time with its zone; write it like 2026-01-01T00:00:00Z",
+            "is not a time with a zone; write it like 2026-01-01T00:00:00Z",
         ),
-        (f'name = "n"\nstart = 5\n{ONE}', "start = 5 is no time"),
+        (f'name = "n"\nstart = 5\n{ONE}', "start = 5 is not a time"),
         (
             f'name = "n"\n{ONE}[members]\na = "{ALICE.hex()}"\nb = "{ALICE.hex()}"',
             "two members have the same key",
         ),
     ],
 )
-def test_a_mistake_is_told_with_what_to_write(tmp_path: Path, text: str, words: str) -> None:
-    with pytest.raises(gb.UsageError, match=words):
+def test_invalid_toml_is_refused_with_remedy(tmp_path: Path, text: str, message: str) -> None:
+    with pytest.raises(gb.UsageError, match=message):
         read(tmp_path, text)
 
 
-def test_a_file_is_named_with_its_mistake(tmp_path: Path) -> None:
+def test_error_includes_file_name(tmp_path: Path) -> None:
     path = tmp_path / "m.toml"
     with pytest.raises(gb.UsageError, match="--example"):
         read_toml(str(path))

@@ -1,4 +1,4 @@
-"""Log lines for people and for machines, on stderr and in files that are moved away."""
+"""Log output: text and JSON formats, levels, stderr, and file rotation."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{3}"
 
 
 @pytest.fixture(autouse=True)
-def _logging_as_it_was() -> Iterator[None]:
+def _restore_logging() -> Iterator[None]:
     root = logging.getLogger("gossipbook")
     handlers, level = list(root.handlers), root.level
     yield
@@ -40,10 +40,10 @@ def record(message: str, level: int = logging.INFO, **extra: object) -> logging.
     return made
 
 
-# ------------------------------------------------------------------ where lines go
+# ------------------------------------------------------------------ destinations
 
 
-def test_lines_go_to_stderr_whatever_it_is_by_then(
+def test_log_follows_replaced_stderr(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """A prompt replaces stderr while a line is being typed."""
@@ -59,7 +59,7 @@ def test_lines_go_to_stderr_whatever_it_is_by_then(
 
 
 @pytest.mark.parametrize(
-    ("level", "told"),
+    ("level", "logged"),
     [
         ("debug", "debug info warning error"),
         ("INFO", "info warning error"),
@@ -67,16 +67,14 @@ def test_lines_go_to_stderr_whatever_it_is_by_then(
         ("Error", "error"),
     ],
 )
-def test_the_level_decides_what_is_told(
-    level: str, told: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_level_filters_records(level: str, logged: str, capsys: pytest.CaptureFixture[str]) -> None:
     configure(level, as_json=False, file=None)
     for name in ("debug", "info", "warning", "error"):
         getattr(LINKS, name)(name)
-    assert [line.split()[-1] for line in capsys.readouterr().err.splitlines()] == told.split()
+    assert [line.split()[-1] for line in capsys.readouterr().err.splitlines()] == logged.split()
 
 
-def test_a_file_is_appended_to_and_opened_anew_after_it_was_moved(tmp_path: Path) -> None:
+def test_log_file_is_appended_to_and_reopened_after_rotation(tmp_path: Path) -> None:
     file = tmp_path / "log"
     file.write_text("before\n")
     configure("info", as_json=False, file=str(file))
@@ -88,14 +86,14 @@ def test_a_file_is_appended_to_and_opened_anew_after_it_was_moved(tmp_path: Path
     assert "links: two" in file.read_text() and "one" not in file.read_text()
 
 
-def test_other_loggers_are_left_alone(capsys: pytest.CaptureFixture[str]) -> None:
+def test_other_loggers_are_not_configured(capsys: pytest.CaptureFixture[str]) -> None:
     configure("debug", as_json=False, file=None)
     logging.getLogger("somebody.else").info("not ours")
     assert capsys.readouterr().err == ""
     assert logging.getLogger().level == logging.WARNING
 
 
-# ------------------------------------------------------------------ what lines look like
+# ------------------------------------------------------------------ formats
 
 
 @pytest.mark.parametrize(
@@ -107,13 +105,13 @@ def test_other_loggers_are_left_alone(capsys: pytest.CaptureFixture[str]) -> Non
         (logging.ERROR, "ERROR"),
     ],
 )
-def test_a_line_for_people(level: int, name: str) -> None:
+def test_text_line_has_time_level_logger_and_message(level: int, name: str) -> None:
     local = datetime.fromtimestamp(1_795_266_185.123).strftime("%Y-%m-%d %H:%M:%S")
     line = TextLines().format(record("a1b2c3d4 is linked", level, peer="a1b2c3d4"))
     assert line == f"{local}.123 {name} links: a1b2c3d4 is linked"
 
 
-def test_a_line_for_machines_has_the_extra_fields_as_values() -> None:
+def test_json_line_includes_extra_fields() -> None:
     line = JsonLines().format(
         record("a1b2c3d4 is gone", logging.WARNING, peer="a1b2c3d4", seq=7, own="0d1f2a3b")
     )
@@ -132,11 +130,11 @@ def test_a_line_for_machines_has_the_extra_fields_as_values() -> None:
 def test_values_unknown_to_json_are_written_as_text() -> None:
     line = json.loads(JsonLines().format(record("x", path=Path("/a"), ts="not this")))
     assert line["path"] == "/a"
-    assert line["ts"].startswith("2026-11-21T"), "a field of that name does not hide the time"
+    assert line["ts"].startswith("2026-11-21T"), "an extra field must not override the timestamp"
 
 
 @pytest.mark.parametrize(
-    ("said", "written"),
+    ("received", "written"),
     [
         ("gone: x\n2026-11-21 00:00:00.000 INFO  links: fake", r"gone: x\n2026"),
         ("\x1b[2Jclean", r"\x1b[2Jclean"),
@@ -144,15 +142,15 @@ def test_values_unknown_to_json_are_written_as_text() -> None:
         ("Grüße, 注文", "Grüße, 注文"),
     ],
 )
-def test_a_remote_text_neither_fakes_a_line_nor_moves_the_cursor(said: str, written: str) -> None:
-    line = TextLines().format(record(said))
+def test_control_characters_from_peers_are_escaped(received: str, written: str) -> None:
+    line = TextLines().format(record(received))
     assert written in line and line.isprintable()
-    assert json.loads(JsonLines().format(record(said)))["message"] == said
-    assert JsonLines().format(record(said)).isprintable()
+    assert json.loads(JsonLines().format(record(received)))["message"] == received
+    assert JsonLines().format(record(received)).isprintable()
 
 
 @pytest.mark.parametrize("as_json", [False, True])
-def test_a_traceback_is_kept(as_json: bool, tmp_path: Path) -> None:
+def test_traceback_is_logged(as_json: bool, tmp_path: Path) -> None:
     file = tmp_path / "log"
     configure("info", as_json=as_json, file=str(file))
     try:
@@ -165,7 +163,7 @@ def test_a_traceback_is_kept(as_json: bool, tmp_path: Path) -> None:
     assert "Traceback" in text and text.rstrip().endswith("ValueError: broken")
 
 
-def test_members_are_named_before_their_digits_in_lines_for_people() -> None:
+def test_text_line_shows_member_name_before_peer_id() -> None:
     configure("info", as_json=False, file=None)
     key = gb.PeerId(bytes.fromhex("a1b2c3d4" * 8))
     name_peers({key: "dave"})

@@ -83,7 +83,7 @@ def test_terms_in_the_example_work_once_uncommented(tmp_path: Path) -> None:
             'member_funds.bob.quantity = "1.5"',
             "member_funds.bob of R1: quantity 1.5 for R1 is not a",
         ),
-        (f"member_funds.bob.cash = 1\nmember_funds.{BOB.peer_id.hex()}.cash = 2", "is there twice"),
+        (f"member_funds.bob.cash = 1\nmember_funds.{BOB.peer_id.hex()}.cash = 2", "is given twice"),
         (
             "opens = 2130-01-31T09:00:00",
             "opens of R1: '2130-01-31T09:00:00' is not a date and time",
@@ -95,14 +95,14 @@ def test_terms_in_the_example_work_once_uncommented(tmp_path: Path) -> None:
         ("close = 2130-01-31T09:00:00Z", "did you mean closes?"),
     ],
 )
-def test_wrong_terms_are_named_with_a_remedy(tmp_path: Path, terms: str, message: str) -> None:
+def test_invalid_terms_are_refused_with_remedy(tmp_path: Path, terms: str, message: str) -> None:
     result = make(tmp_path, terms)
     assert result.exit_code == 2 and message in result.stderr
     assert not (tmp_path / "class.network").exists()
 
 
 def test_terms_below_the_members_are_refused(tmp_path: Path) -> None:
-    assert "funds stands below [members]" in make(tmp_path, "", NAMES + "funds.cash = 5").stderr
+    assert "funds is below [members]" in make(tmp_path, "", NAMES + "funds.cash = 5").stderr
 
 
 def test_open_network_takes_funds_by_key_only(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Lines are coloured for terminals only, and nothing in them moves the cursor."""
+"""Prompt output: colours, escaping of control characters, and display names."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import gossipbook as gb
 from gossipbook.cli.common.output import Line, Names, printable, say
 
 
-def test_only_a_terminal_gets_colours(
+def test_output_is_coloured_only_at_a_terminal(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lines = [Line("plain"), Line("BUSTED", "loud")]
@@ -34,23 +34,23 @@ def test_control_characters_are_written_as_escapes(
     assert capsys.readouterr().out == printable(text) + "\n"
 
 
-def test_other_scripts_are_left_alone() -> None:
+def test_non_latin_text_is_not_escaped() -> None:
     assert printable("Zürich 東京") == "Zürich 東京"
 
 
 @virtual_time
-async def test_orders_and_peers_are_called_what_people_call_them() -> None:
-    me, alice, stranger = (keypair(number).peer_id for number in (1, 2, 3))
+async def test_orders_and_peers_get_short_display_names() -> None:
+    me, alice, unnamed = (keypair(number).peer_id for number in (1, 2, 3))
     genesis = gb.Genesis("names", [gb.Market("ONE")], members={"me": me, "alice": alice})
     async with gb.open_peer(genesis, keypair(1)) as peer:
         order = gb.LimitOrder("ONE", "buy", price=1, quantity=1)
         single, (_, second) = await peer.submit(order), await peer.submit([order] * 2)
         names = Names(peer)
-        hers, theirs = gb.OrderId("ONE", alice, 7, 0), gb.OrderId("ONE", stranger, 8, 2)
+        hers, theirs = gb.OrderId("ONE", alice, 7, 0), gb.OrderId("ONE", unnamed, 8, 2)
         orders = [single.order_id, second.order_id, hers, theirs]
-        called = ["#1", "#2.2", "alice/8", "ed4928c6/9.3"]
-        assert [names.order(order_id) for order_id in orders] == called
+        expected = ["#1", "#2.2", "alice/8", "ed4928c6/9.3"]
+        assert [names.order(order_id) for order_id in orders] == expected
         assert list(names.own_orders()) == ["#1", "#2", "#2.2"]
         assert {name: names.own_order(name) for name in names.own_orders()} == names.own_orders()
         assert not any(map(names.own_order, ["#3", "#2.3", "#0", "1", "#1.1.1", "#" + "9" * 18]))
-        assert [names.peer(peer_id) for peer_id in (alice, stranger)] == ["alice", "ed4928c6"]
+        assert [names.peer(peer_id) for peer_id in (alice, unnamed)] == ["alice", "ed4928c6"]

@@ -1,4 +1,4 @@
-"""A peer that cannot start: its one sentence, its exit status, and its messages to systemd."""
+"""Startup failures of a peer: the one-line error, the exit status, and systemd notifications."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Start]:
     async def leave(*arguments: object) -> None:
         pass
 
-    monkeypatch.setattr(Pipe, "talk", leave)
+    monkeypatch.setattr(Pipe, "run", leave)
     monkeypatch.chdir(tmp_path)
     gb.Genesis("tea", [gb.Market("TEA")]).save("tea.network")
     keypair(1).save("me.key")
@@ -69,14 +69,14 @@ def notified(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return sent
 
 
-def assert_fails(result: Result, status: int, words: str) -> None:
+def assert_fails(result: Result, status: int, message: str) -> None:
     assert result.exit_code == status, result.output
     (sentence,) = result.stderr.splitlines()
-    assert words in sentence
+    assert message in sentence
 
 
 @pytest.mark.parametrize("option", LISTENERS)
-def test_taken_port_gives_one_sentence_and_no_ready(
+def test_port_in_use_gives_one_line_error_and_no_ready_notification(
     start: Start, option: str, taken_port: int, notified: list[str]
 ) -> None:
     result = start(option, f"127.0.0.1:{taken_port}")
@@ -86,7 +86,7 @@ def test_taken_port_gives_one_sentence_and_no_ready(
 
 
 @pytest.mark.parametrize("option", LISTENERS)
-def test_invalid_host_gives_one_sentence(start: Start, option: str) -> None:
+def test_invalid_host_gives_one_line_error(start: Start, option: str) -> None:
     assert_fails(start(option, "a..b:7000"), 2, "a..b")
 
 
@@ -99,7 +99,7 @@ def test_address_that_is_not_unicode_is_refused(start: Start, option: str) -> No
 @pytest.mark.parametrize(
     "error", [OSError(errno.EADDRINUSE, "Address in use"), RuntimeError("No interfaces")]
 )
-def test_unavailable_multicast_gives_one_sentence_and_no_ready(
+def test_unavailable_multicast_gives_one_line_error_and_no_ready_notification(
     start: Start, error: Exception, notified: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(interfaces: object) -> None:
@@ -167,7 +167,7 @@ def test_file_that_is_not_a_store_exits_with_2(start: Start) -> None:
 @pytest.mark.parametrize(
     ("option", "value"), [("--web-host", "http://market.test/"), ("--web-origin", "no origin")]
 )
-def test_invalid_web_host_or_origin_gives_one_sentence(
+def test_invalid_web_host_or_origin_gives_one_line_error(
     start: Start, option: str, value: str
 ) -> None:
     assert_fails(start("--web", "127.0.0.1:0", option, value), 2, value)
@@ -192,7 +192,7 @@ def test_web_options_reach_the_server(start: Start, monkeypatch: pytest.MonkeyPa
     assert given == {"allowed_hosts": (), "allowed_origins": (), "private": False}
 
 
-def test_demo_with_a_taken_port_gives_one_sentence(taken_port: int) -> None:
+def test_demo_with_port_in_use_gives_one_line_error(taken_port: int) -> None:
     call = ["demo", "--web", "--peers", "5", "--loss", "0", "--latency", "0", "0"]
     result = CliRunner().invoke(gossipbook, [*call, "--web-port", str(taken_port)])
     assert_fails(result, 2, f"127.0.0.1:{taken_port}: another program listens there")

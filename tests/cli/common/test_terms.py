@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 import trio
-from cli.desks import ALICE, BOB, CAROL, MEMBERS, SHORT_WAY, Desk, desk, linked
+from cli.desks import ALICE, BOB, CAROL, FAST_LINK, MEMBERS, Desk, desk, linked
 from click.testing import CliRunner
 from support.trio_peers import keypair
 from support.virtual_time import run_in_virtual_time, virtual_time
@@ -30,12 +30,12 @@ def listed(at: Desk) -> gb.Market:
 
 
 @virtual_time
-async def test_funds_shows_what_trades_and_open_orders_leave() -> None:
+async def test_funds_accounts_for_trades_and_open_orders() -> None:
     async with linked(ALICE, BOB, genesis=CLASS) as (alice, bob):
         await alice.do("sell 3 10")
         await trio.sleep(1)
         await bob.do("buy 1 10")
-        assert await bob.says("funds all") == [
+        assert await bob.output("funds all") == [
             "market  member  available quantity  available cash",
             "R1      alice                    2             510",
             "R1      bob                      3              90",
@@ -46,21 +46,23 @@ async def test_funds_shows_what_trades_and_open_orders_leave() -> None:
             {**own, "quantity": "3", "cash": "90"}
         ]
         assert (await bob.do("funds Alice in r1")).fields["available"][0]["cash"] == "510"
-        assert await bob.says("funds in cash") == ["CASH has no funds: orders are not limited"]
+        assert await bob.output("funds in cash") == ["CASH has no funds: orders are not limited"]
 
 
 @virtual_time
-async def test_rejection_for_funds_says_what_is_available() -> None:
+async def test_rejection_for_funds_reports_available_amounts() -> None:
     async with desk(ALICE, CLASS) as alice:
         await alice.do("buy 4 100")
         why = "your available funds do not cover it; available: quantity 5, cash 100"
-        assert await alice.says("sell 6 200") == [f"#2 sell 6 at 200 in R1: REJECTED, {why}"]
+        assert await alice.output("sell 6 200") == [f"#2 sell 6 at 200 in R1: REJECTED, {why}"]
         replaced = await alice.do("replace 1 quantity 6")
         assert replaced.lines[-1].text == f"the replacement was rejected: {why}"
         assert replaced.fields["rejected"] == "insufficient-funds"
         await alice.peer.submit(gb.LimitOrder("R1", "sell", price=200, quantity=7))
         await trio.sleep(1)
-        assert alice.heard("order", "rejected") == [f"#4 sell 7 at 200 in R1: REJECTED, {why}"]
+        assert alice.notice_texts("order", "rejected") == [
+            f"#4 sell 7 at 200 in R1: REJECTED, {why}"
+        ]
 
 
 @virtual_time
@@ -83,7 +85,7 @@ async def test_list_changes_the_typed_terms_and_keeps_the_others(line: str, term
 
 
 @virtual_time
-async def test_wrong_terms_are_refused_with_a_remedy_and_sign_nothing() -> None:
+async def test_invalid_terms_are_refused_with_remedy_and_not_signed() -> None:
     later = gb.Market("R1", funds=ROUND.funds, opens=NINE, closes=TEN)
     refusals = {
         "list R1 closes 2130-01-31T11:00": "is not a date and time with a zone; write 2030",
@@ -91,12 +93,12 @@ async def test_wrong_terms_are_refused_with_a_remedy_and_sign_nothing() -> None:
         "list R1 closes 2130-01-31T08:00Z": "would not open before it closes",
         "list R1 opens 2130-01-31T11:00Z": "give both times, or add `clear opens`",
         "list R1 cash 0.5": "cash 0.5 for R1 is not a multiple",
-        "list R1 cash -1": "is no number",
+        "list R1 cash -1": "is not a number",
         "list R1 member bob": "`member` needs an amount",
-        "list R1 member dave cash 1": "names no key here",
+        "list R1 member dave cash 1": "unknown key 'dave'",
         "list R1 clear hours": "name any of funds, opens, closes",
         "list R1 pending 1234": "no listing '1234' of R1 is pending",
-        "list R1 pending 1234 cash 5": "remove the other words",
+        "list R1 pending 1234 cash 5": "remove the other options",
         "halt R2": "its markets are",
         "reopen CASH": "CASH is open",
     }
@@ -105,11 +107,11 @@ async def test_wrong_terms_are_refused_with_a_remedy_and_sign_nothing() -> None:
             with pytest.raises(gb.UsageError, match=re.escape(message)):
                 await alice.do(line)
         assert alice.peer.entry_count == 0
-        assert (await alice.says("buy 1 1"))[0].endswith("it opens at 2130-01-31T09:00:00Z")
+        assert (await alice.output("buy 1 1"))[0].endswith("it opens at 2130-01-31T09:00:00Z")
 
 
 @virtual_time
-async def test_lower_funds_name_the_member_that_they_would_overdraw() -> None:
+async def test_refused_funds_reduction_names_overdrawn_member() -> None:
     async with desk(ALICE, CLASS) as alice:
         await alice.do("buy 4 100")
         await trio.sleep(1)
@@ -127,7 +129,7 @@ async def test_idle_peer_shows_that_a_market_has_closed() -> None:
         assert (await alice.do("terms")).fields["state"] == "open"
         await trio.sleep(6)
         assert (await alice.do("terms")).fields["state"] == "closed"
-        assert "the market is closed since 20" in (await alice.says("buy 1 1"))[0]
+        assert "the market is closed since 20" in (await alice.output("buy 1 1"))[0]
 
 
 @virtual_time
@@ -151,12 +153,12 @@ async def test_witnesses_halt_and_reopen_at_different_moments() -> None:
         await bob.do("sell 1 10")
         assert not (await alice.do("halt r1")).fields["done"]
         await trio.sleep(5)
-        assert await bob.says("halt R1") == [
+        assert await bob.output("halt R1") == [
             "approved, and done: R1 is halted",
             "  closes: not set -> halted",
         ]
-        assert (await bob.says("buy 1 1"))[0].endswith("closed; the witnesses have halted it")
-        assert await bob.says("terms") == [
+        assert (await bob.output("buy 1 1"))[0].endswith("closed; the witnesses have halted it")
+        assert await bob.output("terms") == [
             "R1 is halted; tick 1, lot 1, self-trade allow",
             "  opens            not set",
             "  closes           halted",
@@ -174,14 +176,14 @@ async def test_witnesses_halt_and_reopen_at_different_moments() -> None:
             await trio.sleep(5)
             await witness.do("reopen R1")
         assert listed(alice) == ROUND and not bob.peer.orders()
-        assert alice.heard("terms", "network") == [
+        assert alice.notice_texts("terms", "network") == [
             "R1 has new terms, and is halted: closes: not set -> halted",
             "R1 has new terms, and is open: closes: halted -> not set",
         ]
 
 
 @virtual_time
-async def test_printed_command_approves_terms_from_python() -> None:
+async def test_printed_command_approves_listing_proposed_through_api() -> None:
     market = gb.Market("R1", "0.5", funds={CAROL.peer_id: gb.Funds(1, "0.5")}, closes=TEN)
     async with linked(ALICE, BOB, genesis=TWO_DECIDE) as (alice, bob):
         await alice.peer.approve(gb.ListMarket(market, clear="funds"))
@@ -199,7 +201,7 @@ async def test_printed_command_approves_terms_from_python() -> None:
 
 
 @virtual_time
-async def test_replacement_key_takes_over_name_and_endowment(tmp_path: Path) -> None:
+async def test_replacement_key_inherits_name_and_funds(tmp_path: Path) -> None:
     store = str(tmp_path / "alice.db")
     async with desk(ALICE, CLASS) as alice:
         alice.session.store = store
@@ -217,7 +219,7 @@ async def test_replacement_key_takes_over_name_and_endowment(tmp_path: Path) -> 
 
 
 @virtual_time
-async def test_forked_member_is_told_how_to_keep_its_funds() -> None:
+async def test_fork_notice_explains_how_to_recover_funds() -> None:
     async with desk(ALICE, CLASS) as alice:
         fork = gb.ForkProven(gb.ForkProof(ALICE.peer_id, 4, None, None))
         assert "`replace-key OLD NEW`" in alice.session.news.of_peer(fork)[0].line.text
@@ -226,9 +228,9 @@ async def test_forked_member_is_told_how_to_keep_its_funds() -> None:
 # ------------------------------------------------------------------ the store afterwards
 
 
-async def hold_a_class(store: Path) -> None:
-    """Bob buys 2 at 10 and loses his key. His heir sells 4 at 20, and then R1 is halted."""
-    network = gb.MemoryNetwork(link=SHORT_WAY)
+async def write_store(store: Path) -> None:
+    """Bob buys 2 at 10 and loses his key. The replacement key sells 4 at 20; then R1 is halted."""
+    network = gb.MemoryNetwork(link=FAST_LINK)
     options = {"store": store, "keep": "all", "alone": True}
     async with desk(ALICE, CLASS, transport=network.transport("alice"), **options) as alice:
         await alice.do("sell 2 10")
@@ -252,11 +254,11 @@ def run(*arguments: object) -> str:
     return result.stdout
 
 
-def test_store_with_funds_a_replaced_key_and_a_halt_is_audited_settled_and_replayed(
+def test_audit_export_and_replay_handle_funds_replaced_key_and_halt(
     tmp_path: Path,
 ) -> None:
     store, tape = tmp_path / "alice.db", tmp_path / "class.tape"
-    run_in_virtual_time(hold_a_class, store)
+    run_in_virtual_time(write_store, store)
     audit = json.loads(run("audit", store, "--json"))
     assert audit["sound"] and audit["complete"] and audit["markets"][0]["trades"] == 2
     rows = [json.loads(line) for line in run("trades", store, "--net", "--json").splitlines()]

@@ -77,7 +77,7 @@ def test_complete_ledger_adds_up_across_finer_units(store: Path) -> None:
     }
 
 
-def test_ledger_outlasts_a_continuation_with_other_markets(store: Path) -> None:
+def test_ledger_survives_continuation_with_other_markets(store: Path) -> None:
     async def main() -> None:
         await trio.sleep(60)  # past the time at which the store was written
         async with gb.open_peer(continued, keypair(1), store=store, alone=True) as peer:
@@ -95,7 +95,7 @@ def test_ledger_outlasts_a_continuation_with_other_markets(store: Path) -> None:
     assert len(rows_of(run("trades", store))) == 7
 
 
-def test_absent_blocks_are_reported_and_are_not_damage(store: Path) -> None:
+def test_absent_blocks_are_reported_but_pass_audit(store: Path) -> None:
     change_block(store, 1, DELETE)  # the parent of block 0
     change_block(store, 2, DELETE)
     status, tea, text = audited(store)
@@ -105,16 +105,16 @@ def test_absent_blocks_are_reported_and_are_not_damage(store: Path) -> None:
     assert "they add up" not in text
 
 
-def test_corrupt_block_is_damage_and_does_not_stop_record(store: Path) -> None:
+def test_corrupt_block_fails_audit_but_not_record(store: Path) -> None:
     change_block(store, 2, CORRUPT)
     status, tea, text = audited(store)
     assert (status, tea["absent"], tea["corrupt"]) == (1, [], [[2, 2]])
     assert "is corrupt: the ledger of TEA lacks trades 2 to 2" in text
-    assert "The ledger is damaged" in text and "The store is" not in text
+    assert "The ledger is corrupt" in text and "The store is" not in text
     assert run("record", store).exit_code == 0
 
 
-def test_malformed_ledger_file_is_damage(store: Path) -> None:
+def test_malformed_ledger_file_fails_audit(store: Path) -> None:
     Path(f"{store}.ledger").write_bytes(b"not a database" * 100)
     status, tea, text = audited(store)
     assert (status, tea["corrupt"]) == (1, [[0, 3]]) and "me.db.ledger is corrupt" in text
@@ -135,7 +135,7 @@ def test_blocks_behind_a_gap_are_verified_through_anchors(tmp_path: Path) -> Non
     assert (status, tea["blocks"], tea["absent"]) == (0, 1, [[1, 1]])
 
 
-def test_store_of_0_3_is_sound_and_says_where_its_ledger_begins(tmp_path: Path) -> None:
+def test_audit_of_0_3_store_passes_and_reports_start_of_ledger(tmp_path: Path) -> None:
     status, market, text = audited(unpack(HERE / "0339918" / "witness.db.gz", tmp_path))
     assert (status, market["positions_match"]) == (0, None) and market["first"] > 0
     assert f"begins at {market['begins']}, with trade {market['first']}" in text
@@ -146,7 +146,7 @@ def respanned(**fields: int) -> Callable[[Reference], Reference]:
 
 
 @pytest.mark.parametrize(
-    ("forge", "words"),
+    ("forge", "message"),
     [
         (respanned(first=1), "does not hold exactly trades 1 to 3"),
         (respanned(end=5), "ends after 5 trades, but checkpoint"),
@@ -156,7 +156,7 @@ def respanned(**fields: int) -> Callable[[Reference], Reference]:
     ],
 )
 def test_reference_that_misdescribes_its_block_is_found(
-    store: Path, forge: Callable[[Reference], Reference], words: str
+    store: Path, forge: Callable[[Reference], Reference], message: str
 ) -> None:
     with open_ledger(store) as ledger:
         replica = ledger.peer.replica
@@ -169,10 +169,10 @@ def test_reference_that_misdescribes_its_block_is_found(
 
         replica.ledger = forged  # type: ignore[method-assign]
         audit = audit_ledger(ledger)
-    assert words in "; ".join(audit.problems) and "contradicts its checkpoint" in audit.verdict()
+    assert message in "; ".join(audit.problems) and "contradicts its checkpoint" in audit.verdict()
 
 
-def test_positions_that_the_trades_do_not_add_up_to_are_found(store: Path) -> None:
+def test_mismatch_between_trades_and_positions_is_detected(store: Path) -> None:
     with open_ledger(store) as ledger:
         past = ledger.peer.replica.past
         sums = past.sums_at(ledger.peer.replica.checkpoints[-1].number)
@@ -196,7 +196,7 @@ def replay_trades(store: Path, *options: str) -> tuple[list[str], str]:
     return [row["price"] for row in csv.DictReader(file.read_text().splitlines())], result.stderr
 
 
-def test_archive_replays_from_the_network_s_beginning_across_listings(store: Path) -> None:
+def test_archive_replays_from_genesis_across_listings(store: Path) -> None:
     assert json.loads(run("audit", store, "--json").stdout)["complete"]
     assert replay_trades(store) == (["2.50", "2.40", "2.505", "3.000", "7", "2.001"], "")
 

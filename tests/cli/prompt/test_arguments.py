@@ -13,45 +13,45 @@ pytestmark = virtual_time
 
 
 @pytest.mark.parametrize(
-    ("line", "words"),
+    ("line", "message"),
     [
         ("byu 1 2", "No such command 'byu'. Did you mean 'buy'"),
-        ("buy", "Missing argument 'AMOUNT'; `help buy` says more"),
-        ("buy a 50", "'a' is no number; write plain digits"),
-        ("buy 1 50,5", "'50,5' is no number; write plain digits and a point"),
-        ("buy 1 \u0663", "is no number"),  # a digit of another script
+        ("buy", "Missing argument 'AMOUNT'; see `help buy`"),
+        ("buy a 50", "'a' is not a number; write plain digits"),
+        ("buy 1 50,5", "'50,5' is not a number; write plain digits and a point"),
+        ("buy 1 \u0663", "is not a number"),  # a digit of another script
         ("buy 1 2 now", "'now' is not one of 'ioc', 'fok', 'post'"),
         ("buy 1 2 ioc fok", "unexpected extra argument (fok)"),
         ("buy 1 market ioc", "a market order takes no ioc"),
         ("cancel", "Missing argument 'ID...|all'"),
-        ("cancel x", "there is no own order #x; `orders all` lists"),
+        ("cancel x", "you have no order #x; `orders all` lists"),
         ("cancel all 1 in BTC-USD", "write `in` only after `cancel all`"),
         ("replace 1", "changes nothing; give price, quantity, reduce_by or expires"),
         ("replace 1 51", "unexpected extra argument (51)"),
-        ("replace 1 price 5 price 6", "price is there twice"),
+        ("replace 1 price 5 price 6", "price is given twice"),
         ("replace 1 quantity 5 reduce 6", "both say the size"),
         ("book 0", "0 is not in the range"),
         ("orders some", "'some' is not 'all'"),
         ("wait tea", "'tea' is not one of 'seconds'"),
         ("wait peers 0", "0 is not in the range"),
-        ("wait equal now", "'now' means nothing after `wait equal`"),
+        ("wait equal now", "unexpected 'now' after `wait equal`"),
         ("help byu", "Did you mean 'buy'"),
         ("buy 1 50.25", "50.25 for BTC-USD is not a multiple of the tick size 0.5; write 50.0 or"),
         ("buy 0.25 50", "is not a multiple of the lot size 0.1; write 0.2 or 0.3"),
-        ("buy 1 50 for 10", "'10' is no length of time; write 30s, 10m, 2h or 1d"),
+        ("buy 1 50 for 10", "'10' is not a duration; write 30s, 10m, 2h or 1d"),
         ("buy 1 market for 10m", "a market order takes no for"),
         ("buy 1 50 id 0", "id"),
         ("buy 1 50 in BTC-USX", "its markets are BTC-USD, eth-usd"),
-        ("cancel 2", "there is no own order #2; `orders all` lists those that are known"),
+        ("cancel 2", "you have no order #2; `orders all` lists the known ones"),
         ("join alice", "needs a transport"),
     ],
 )
-async def test_a_wrong_line_is_refused_with_a_way_to_the_right_one(line: str, words: str) -> None:
+async def test_invalid_line_is_refused_with_remedy(line: str, message: str) -> None:
     async with desk(ALICE) as alice:
         await alice.do("buy 1 1")
         with pytest.raises(gb.UsageError) as caught:
             await alice.do(line)
-        assert words in str(caught.value)
+        assert message in str(caught.value)
         assert alice.peer.entry_count == 1
 
 
@@ -87,14 +87,16 @@ OFFERED = {
 }
 
 
-async def test_tab_offers_the_words_that_fit() -> None:
+async def test_completion_offers_valid_next_words() -> None:
     async with desk(ALICE) as alice:
         order = gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1)
         receipts = [await alice.peer.submit(order) for _ in range(12)]
         gone = [receipts[at].order_id for at in range(11) if at != 2]
         await alice.peer.submit([gb.CancelOrder(order_id) for order_id in gone])
         offered = {text: alice.session.complete(text) for text in OFFERED}
-        assert {text: [one.value for one in some] for text, (_, some) in offered.items()} == OFFERED
+        assert {
+            text: [item.value for item in items] for text, (_, items) in offered.items()
+        } == OFFERED
         typed, (first, _, _) = offered["cancel "]
         assert (typed, first.help) == ("", "buy 1.0 at 1.0 in BTC-USD: resting")
-        assert offered["cancel #1"][0] == "#1", "what is completed is the word being typed"
+        assert offered["cancel #1"][0] == "#1", "the word being typed is completed"

@@ -1,4 +1,4 @@
-"""`gossipbook ask`: who is answered, who is not, and that no client costs the peer anything."""
+"""`gossipbook ask` and the control socket: replies, errors, permissions and faulty clients."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def store(tmp_path: Path) -> Path:
 
 
 @asynccontextmanager
-async def asked(store: Path) -> AsyncIterator[gb.Peer]:
+async def serving(store: Path) -> AsyncIterator[gb.Peer]:
     async with (
         gb.open_peer(GENESIS, ALICE, store=store, alone=True) as peer,
         control_socket.answer_clients(peer, str(store)),
@@ -56,60 +56,60 @@ def client_of(store: Path) -> socket.socket:
 
 
 @real_time
-async def test_a_command_is_carried_out_by_the_peer_that_runs(store: Path) -> None:
-    async with asked(store) as peer:
+async def test_ask_runs_command_on_running_peer(store: Path) -> None:
+    async with serving(store) as peer:
         placed = await call(store, "buy", "1", "50")
         assert (placed.exit_code, placed.stdout) == (0, "#1 buy 1.0 at 50.0 in BTC-USD: resting\n")
-        told = json.loads((await call(store, "--json", "sell 1 50 in BTC-USD")).stdout)
-        assert (told["command"], told["order"]["state"]) == ("sell", "filled")
+        reply = json.loads((await call(store, "--json", "sell 1 50 in BTC-USD")).stdout)
+        assert (reply["command"], reply["order"]["state"]) == ("sell", "filled")
         assert peer.entry_count == 2
         assert (await call(store, "health")).exit_code == 0
 
 
 @real_time
-async def test_a_command_that_fails_exits_with_1_and_the_remedy(store: Path) -> None:
-    async with asked(store) as peer:
+async def test_failing_command_exits_with_1_and_remedy(store: Path) -> None:
+    async with serving(store) as peer:
         for line, words in {
             "buy 1 50.001": "write 50.0 or 50.5",
-            "buy 1 -3": "'-3' is no number",
+            "buy 1 -3": "'-3' is not a number",
             "byu": "Did you mean 'buy'",
-            "quit": f"end its process, {os.getpid()}, with SIGTERM",
+            "quit": f"stop its process, {os.getpid()}, with SIGTERM",
             "market ETH-USD": "write `in eth-usd` in each command",
         }.items():
             failed = await call(store, *line.split())
             assert failed.exit_code == 1 and words in failed.stderr, line
             assert words in json.loads((await call(store, "--json", *line.split())).stdout)["error"]
         assert peer.entry_count == 0
-        assert "BTC-USD" in (await call(store, "market")).stdout, "others trade where they did"
+        assert "BTC-USD" in (await call(store, "market")).stdout, "the current market is unchanged"
 
 
 @real_time
-async def test_news_is_gathered_once_somebody_wants_it(store: Path) -> None:
-    async with asked(store) as peer:
+async def test_notifications_are_collected_after_first_news_command(store: Path) -> None:
+    async with serving(store) as peer:
         assert "from now on" in (await call(store, "news")).stdout
-        await call(store, "buy", "1", "50")  # its answer said so
+        await call(store, "buy", "1", "50")  # already reported in the answer
         await peer.submit(gb.LimitOrder("BTC-USD", "sell", price=50, quantity=1))
         await trio.sleep(0.1)
-        told = json.loads((await call(store, "news", "--json")).stdout)["news"]
-        assert [notice["kind"] for notice in told if notice["kind"] != "final"] == ["trade"]
+        reply = json.loads((await call(store, "news", "--json")).stdout)["news"]
+        assert [notice["kind"] for notice in reply if notice["kind"] != "final"] == ["trade"]
         assert "nothing new" in (await call(store, "news")).stdout
 
 
 @real_time
-async def test_a_command_that_breaks_does_not_end_the_peer(
+async def test_exception_in_command_does_not_stop_peer(
     store: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with asked(store) as peer:
+    async with serving(store) as peer:
         monkeypatch.setattr(gb.Peer, "links", lambda self: 1 / 0)
-        assert "the peer's log says how" in (await call(store, "peers")).stderr
+        assert "see the peer's log" in (await call(store, "peers")).stderr
         assert "ZeroDivisionError" in caplog.text
         assert (await call(store, "orders")).exit_code == 0 and peer.can_submit
 
 
-# ------------------------------------------------------------------ nobody answers
+# ------------------------------------------------------------------ no answer
 
 
-def test_without_a_store_or_a_peer_the_client_says_what_to_do(store: Path) -> None:
+def test_missing_store_or_peer_is_reported_with_remedy(store: Path) -> None:
     result = CliRunner().invoke(gossipbook, ["ask", str(store), "health"])
     assert result.exit_code == 1 and "there is no store" in result.stderr
     store.touch()
@@ -118,10 +118,8 @@ def test_without_a_store_or_a_peer_the_client_says_what_to_do(store: Path) -> No
     assert "no peer answers" in json.loads(result.stdout)["error"]
 
 
-def test_a_peer_that_hangs_is_told_from_one_that_works(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(control_socket, "SILENCE_S", 0.1)
+def test_client_times_out_on_hanging_peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(control_socket, "HEARTBEAT_TIMEOUT_S", 0.1)
     (tmp_path / "me.db").touch()
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(tmp_path / "me.db.socket"))
@@ -130,7 +128,7 @@ def test_a_peer_that_hangs_is_told_from_one_that_works(
             control_socket.exchange(str(tmp_path / "me.db"), "health")
 
 
-def test_an_answer_that_is_cut_off_warns_of_repeating(tmp_path: Path) -> None:
+def test_truncated_reply_warns_against_repeating_an_order(tmp_path: Path) -> None:
     async def main() -> None:
         listener = control_socket.listen(str(tmp_path / "me.db.socket"))
 
@@ -151,7 +149,7 @@ def test_an_answer_that_is_cut_off_warns_of_repeating(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(sys.platform == "win32" or os.geteuid() != 0, reason="needs two users")
-def test_a_socket_of_another_user_is_not_believed(tmp_path: Path) -> None:
+def test_socket_owned_by_another_user_is_refused(tmp_path: Path) -> None:
     (tmp_path / "me.db").touch()
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(tmp_path / "me.db.socket"))
@@ -162,7 +160,7 @@ def test_a_socket_of_another_user_is_not_believed(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(sys.platform == "win32" or os.geteuid() != 0, reason="needs two users")
-def test_another_user_is_told_who_may_ask(tmp_path: Path) -> None:
+def test_permission_error_explains_who_may_connect(tmp_path: Path) -> None:
     (tmp_path / "me.db").touch()
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(tmp_path / "me.db.socket"))
@@ -179,7 +177,7 @@ def test_another_user_is_told_who_may_ask(tmp_path: Path) -> None:
 
 
 @real_time
-async def test_only_the_owner_can_use_the_socket_from_its_first_moment(
+async def test_socket_is_created_with_owner_only_permissions(
     store: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     modes: list[int] = []
@@ -192,42 +190,42 @@ async def test_only_the_owner_can_use_the_socket_from_its_first_moment(
     before = os.umask(0)
     try:
         monkeypatch.setattr(control_socket.socket, "socket", Spy)
-        async with asked(store):
+        async with serving(store):
             assert modes == [0o600]
-            assert os.umask(0) == 0, "and other files are made as before"
+            assert os.umask(0) == 0, "the umask is restored"
     finally:
         os.umask(before)
     assert not Path(f"{store}.socket").exists()
 
 
 @real_time
-async def test_the_socket_of_a_killed_peer_is_replaced(store: Path) -> None:
+async def test_stale_socket_is_replaced(store: Path) -> None:
     with socket.socket(socket.AF_UNIX) as killed:
         killed.bind(f"{store}.socket")
-    async with asked(store):
+    async with serving(store):
         assert (await call(store, "health")).exit_code == 0
 
 
 @real_time
-async def test_a_file_of_the_users_is_left_alone_and_the_peer_runs(
+async def test_regular_file_at_socket_path_is_preserved(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     store, file = tmp_path / "me.db", tmp_path / "me.db.socket"
     file.write_text("mine")
-    async with asked(store) as peer:
-        assert peer.can_submit and "move it away" in caplog.text
+    async with serving(store) as peer:
+        assert peer.can_submit and "move it elsewhere" in caplog.text
     assert file.read_text() == "mine"
 
 
-@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="a way round that Linux has")
+@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="needs /proc/self/fd")
 @real_time
-async def test_a_path_longer_than_a_sockets_address_will_do(tmp_path: Path) -> None:
+async def test_store_path_may_exceed_socket_address_limit(tmp_path: Path) -> None:
     folder = tmp_path / ("long" * 30) / "folder"
     folder.mkdir(parents=True)
     (tmp_path / "link.db").symlink_to(folder / "me.db")
-    async with asked(folder / "me.db"):
+    async with serving(folder / "me.db"):
         assert (await call(folder / "me.db", "health")).exit_code == 0
-        assert (await call(tmp_path / "link.db", "health")).exit_code == 0, "by any way to it"
+        assert (await call(tmp_path / "link.db", "health")).exit_code == 0, "through a symlink"
 
 
 @pytest.mark.skipif(
@@ -239,27 +237,27 @@ async def test_stores_with_long_similar_names_reach_their_own_peers(
     tmp_path: Path, stem: str
 ) -> None:
     first, second = tmp_path / f"{stem}1.db", tmp_path / f"{stem}2.db"
-    async with asked(first) as one, asked(second) as other:
+    async with serving(first) as peer, serving(second) as other:
         assert (await call(first, "buy 1 50")).exit_code == 0
-        assert (one.entry_count, other.entry_count) == (1, 0)
+        assert (peer.entry_count, other.entry_count) == (1, 0)
     assert list(tmp_path.glob("*.socket")) == []
 
 
 @real_time
-async def test_without_proc_a_deep_folder_is_named_as_the_cause(
+async def test_overlong_socket_path_is_reported_without_proc(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(control_socket, "HAS_PROC_FD", False)
     store = tmp_path / ("long" * 30) / "me.db"
     store.parent.mkdir()
-    async with asked(store):
+    async with serving(store):
         assert "is too long for a Unix socket" in (await call(store, "health")).stderr
 
 
 @real_time
-async def test_file_in_place_of_the_socket_is_named_as_the_cause(store: Path) -> None:
+async def test_file_at_socket_path_is_reported_to_client(store: Path) -> None:
     Path(f"{store}.socket").touch()
-    async with asked(store):
+    async with serving(store):
         assert "me.db.socket is not a socket" in (await call(store, "health")).stderr
 
 
@@ -267,16 +265,16 @@ async def test_file_in_place_of_the_socket_is_named_as_the_cause(store: Path) ->
 
 
 @real_time
-async def test_a_client_that_leaves_ends_its_command(
+async def test_client_disconnect_cancels_its_command(
     store: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(control_socket, "LIFE_S", 0.01)
-    monkeypatch.setattr(control_socket, "MOST_CLIENTS", 1)
-    async with asked(store):
+    monkeypatch.setattr(control_socket, "HEARTBEAT_S", 0.01)
+    monkeypatch.setattr(control_socket, "MAX_CLIENTS", 1)
+    async with serving(store):
         client = client_of(store)
         client.sendall(b"wait seconds 1000\n")
-        assert await trio.to_thread.run_sync(client.recv, 1) == b"\n", "a sign of life"
-        assert "has not taken the command" in (await call(store, "health")).stderr
+        assert await trio.to_thread.run_sync(client.recv, 1) == b"\n", "a heartbeat"
+        assert "did not accept the command" in (await call(store, "health")).stderr
         client.close()
         with trio.fail_after(10):
             while (await call(store, "health")).exit_code:
@@ -284,15 +282,15 @@ async def test_a_client_that_leaves_ends_its_command(
 
 
 @real_time
-async def test_a_silent_or_endless_client_is_dropped(
+async def test_silent_or_flooding_client_is_dropped(
     store: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with asked(store) as peer:
+    async with serving(store) as peer:
         with client_of(store) as endless, pytest.raises(OSError):
             await trio.to_thread.run_sync(endless.sendall, b"x" * 10_000_000)
-        monkeypatch.setattr(control_socket, "PATIENCE_S", 0.01)
+        monkeypatch.setattr(control_socket, "CLIENT_TIMEOUT_S", 0.01)
         with client_of(store) as silent:
             assert await trio.to_thread.run_sync(silent.recv, 1) == b""
-        with client_of(store) as deaf:  # and takes no answer
+        with client_of(store) as deaf:  # never reads the answer
             deaf.sendall(b"help\n" * 100)
-        await until(lambda: peer.can_submit, "the peer goes on")
+        await until(lambda: peer.can_submit, "the peer can still submit")

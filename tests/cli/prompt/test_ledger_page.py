@@ -22,7 +22,7 @@ async def test_ledger_pages_through_pruned_trades() -> None:
             await deal(alice.peer, alice.peer, "buy", price, "2")
         await pass_checkpoints(alice.peer)
         assert alice.peer.trades("TEA") == []
-        assert await alice.says("ledger 2") == [
+        assert await alice.output("ledger 2") == [
             "TEA: 2 final trades",
             "time (UTC)           price  quantity  buyer  seller",
             "2026-01-01 00:00:00   1.00         2  alice  alice",
@@ -33,8 +33,8 @@ async def test_ledger_pages_through_pruned_trades() -> None:
         assert [row["value"] for row in rest.fields["trades"]] == ["6.00"]
         assert (rest.fields["next"], len(rest.lines)) == (3, 3)
         for line in ("ledger member bob", "ledger before 2026-01-01"):
-            assert await alice.says(line) == ["TEA: no final trades"]
-        assert "ledger         nothing to fetch" in await alice.says("status")
+            assert await alice.output(line) == ["TEA: no final trades"]
+        assert "ledger         nothing to fetch" in await alice.output("status")
 
 
 async def test_ledger_without_witnesses_is_refused() -> None:
@@ -44,7 +44,7 @@ async def test_ledger_without_witnesses_is_refused() -> None:
         assert (await alice.do("status")).fields["ledger"] is None
 
 
-async def test_returning_member_is_told_of_missed_trades_and_of_its_orders() -> None:
+async def test_member_is_notified_of_trades_and_fills_missed_while_offline() -> None:
     network = gb.MemoryNetwork()
     options = {"transport": network.transport("bob"), "bootstrap": ["alice"], "alone": True}
     async with (
@@ -59,12 +59,12 @@ async def test_returning_member_is_told_of_missed_trades_and_of_its_orders() -> 
         await pass_checkpoints(alice)
         network.heal()
         await trio.sleep(10)
-        assert bob.heard("missed") == [
-            "missed 2 final trades in TEA while away; `ledger from 0 in TEA` shows them"
+        assert bob.notice_texts("missed") == [
+            "missed 2 final trades in TEA while offline; `ledger from 0 in TEA` shows them"
         ]
-        assert sorted(bob.heard("order")) == [
-            "while away: #1 sell 2 at 5.00 in TEA: filled",
-            "while away: #2 sell 4 at 6.00 in TEA: 3 resting, 1 filled",
+        assert sorted(bob.notice_texts("order")) == [
+            "while offline: #1 sell 2 at 5.00 in TEA: filled",
+            "while offline: #2 sell 4 at 6.00 in TEA: 3 resting, 1 filled",
         ]
         assert len((await bob.do("ledger from 0 in TEA")).fields["trades"]) == 2
 
@@ -76,7 +76,7 @@ async def test_restart_with_pruned_history_is_not_reported_as_missed_trades() ->
         await pass_checkpoints(peer)
     async with desk(keypair(1), CO_OP, store=store, alone=True) as alice:
         await pass_checkpoints(alice.peer)
-        assert alice.heard("missed") == []
+        assert alice.notice_texts("missed") == []
         assert (await alice.do("ledger")).fields["next"] == 1
 
 

@@ -1,4 +1,4 @@
-"""The prompt with a pretended keyboard: keys in, commands carried out, the way out found."""
+"""The terminal prompt, driven by a simulated keyboard: editing, history, signals and exit."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ CTRL_C, CTRL_D, ENTER = "\x03", "\x04", "\r"
 
 
 @dataclass
-class Sitting:
-    """A terminal, its keyboard, and what it has shown."""
+class Terminal:
+    """A simulated terminal: its editor, its keyboard, and the lines that it has displayed."""
 
     editor: LineEditor
     peer: gb.Peer
@@ -54,14 +54,14 @@ class Sitting:
 
 
 @asynccontextmanager
-async def sitting(history: Path = Path(os.devnull)) -> AsyncIterator[Sitting]:
+async def open_terminal(history: Path = Path(os.devnull)) -> AsyncIterator[Terminal]:
     shown: list[str] = []
     ended = trio.Event()
     with (
         create_pipe_input() as keyboard,
         create_app_session(keyboard, DummyOutput()),
         patch.object(line_editor, "say", lambda lines: shown.extend(line.text for line in lines)),
-        patch.object(line_editor, "RESTORING_S", 60.0),  # the machine may be busy
+        patch.object(line_editor, "RESTORE_TIMEOUT_S", 60.0),  # the machine may be busy
     ):
         async with gb.open_peer(GENESIS, keypair(1)) as peer, trio.open_nursery() as nursery:
             editor = LineEditor(Session(peer), str(history))
@@ -73,68 +73,68 @@ async def sitting(history: Path = Path(os.devnull)) -> AsyncIterator[Sitting]:
             nursery.start_soon(run)
             with trio.fail_after(120):
                 await until(lambda: editor.prompt.app.is_running, "it reads a line", within_s=60)
-                yield Sitting(editor, peer, keyboard, shown, ended)
+                yield Terminal(editor, peer, keyboard, shown, ended)
             nursery.cancel_scope.cancel()
 
 
-async def test_typed_lines_are_carried_out_and_mistakes_are_told() -> None:
-    async with sitting() as one:
-        await one.type("buy 1 50" + ENTER, until_shown="#1 buy 1 at 50 in ONE: resting")
-        await one.type("byu" + ENTER, until_shown="Did you mean 'buy'?")
-        await one.type("cancel #1" + ENTER, until_shown="#1 buy 1 at 50 in ONE: cancelled")
-        await one.type("quit" + ENTER)
-        await one.ended.wait()
-        assert one.peer.entry_count == 2
+async def test_typed_commands_run_and_errors_are_shown() -> None:
+    async with open_terminal() as terminal:
+        await terminal.type("buy 1 50" + ENTER, until_shown="#1 buy 1 at 50 in ONE: resting")
+        await terminal.type("byu" + ENTER, until_shown="Did you mean 'buy'?")
+        await terminal.type("cancel #1" + ENTER, until_shown="#1 buy 1 at 50 in ONE: cancelled")
+        await terminal.type("quit" + ENTER)
+        await terminal.ended.wait()
+        assert terminal.peer.entry_count == 2
 
 
-async def test_tab_completes() -> None:
-    async with sitting() as one:
-        await one.type("whoa\t")
-        line = one.editor.prompt.default_buffer
+async def test_tab_completes_command_name() -> None:
+    async with open_terminal() as terminal:
+        await terminal.type("whoa\t")
+        line = terminal.editor.prompt.default_buffer
         await until(lambda: line.text == "whoami", "it is completed", within_s=60)
-        await one.type(ENTER, until_shown=one.peer.peer_id.hex())
+        await terminal.type(ENTER, until_shown=terminal.peer.peer_id.hex())
 
 
-async def test_ctrl_d_leaves() -> None:
-    async with sitting() as one:
-        await one.type(CTRL_D)
-        await one.ended.wait()
+async def test_ctrl_d_exits() -> None:
+    async with open_terminal() as terminal:
+        await terminal.type(CTRL_D)
+        await terminal.ended.wait()
 
 
-async def test_ctrl_c_clears_the_line_and_twice_in_an_empty_one_leaves() -> None:
-    async with sitting() as one:
-        await one.type("buy 1 5" + CTRL_C + "market" + ENTER, until_shown="trading in ONE")
-        assert one.peer.entry_count == 0
-        await one.type(CTRL_C, until_shown="Ctrl-C once more leaves")
-        assert not one.ended.is_set()
-        await one.type("market two" + ENTER, until_shown="trading in TWO")
-        one.shown.clear()
-        await one.type(CTRL_C, until_shown="Ctrl-C once more leaves")
-        await one.type(CTRL_C)
-        await one.ended.wait()
+async def test_ctrl_c_clears_line_and_exits_when_repeated() -> None:
+    async with open_terminal() as terminal:
+        await terminal.type("buy 1 5" + CTRL_C + "market" + ENTER, until_shown="trading in ONE")
+        assert terminal.peer.entry_count == 0
+        await terminal.type(CTRL_C, until_shown="press Ctrl-C again")
+        assert not terminal.ended.is_set()
+        await terminal.type("market two" + ENTER, until_shown="trading in TWO")
+        terminal.shown.clear()
+        await terminal.type(CTRL_C, until_shown="press Ctrl-C again")
+        await terminal.type(CTRL_C)
+        await terminal.ended.wait()
 
 
-async def test_an_interrupt_ends_the_command_that_runs_and_not_the_prompt() -> None:
-    async with sitting() as one:
+async def test_sigint_cancels_running_command_only() -> None:
+    async with open_terminal() as terminal:
         usual = signal.getsignal(signal.SIGINT)
-        await one.type("wait peers 1" + ENTER)
+        await terminal.type("wait peers 1" + ENTER)
         await until(lambda: signal.getsignal(signal.SIGINT) != usual, "a command runs", within_s=60)
         os.kill(os.getpid(), signal.SIGINT)
-        await one.type("market" + ENTER, until_shown="trading in ONE")
-        assert "interrupted" in one.shown and not one.ended.is_set()
+        await terminal.type("market" + ENTER, until_shown="trading in ONE")
+        assert "interrupted" in terminal.shown and not terminal.ended.is_set()
 
 
-async def test_being_told_to_end_gives_the_terminal_back_first() -> None:
-    async with sitting() as one:
-        await one.type("market" + ENTER, until_shown="trading in ONE")
-        await until(lambda: one.editor.prompt.app.is_running, "it reads a line", within_s=60)
-    assert not one.editor.prompt.app.is_running
+async def test_cancellation_restores_terminal() -> None:
+    async with open_terminal() as terminal:
+        await terminal.type("market" + ENTER, until_shown="trading in ONE")
+        await until(lambda: terminal.editor.prompt.app.is_running, "it reads a line", within_s=60)
+    assert not terminal.editor.prompt.app.is_running
 
 
-async def test_being_told_to_end_just_before_a_line_is_read_leaves_nobody_reading() -> None:
-    # The thread went on, and took what was typed next, here from the keyboard of the next test.
-    async with sitting() as one:
-        began, ended, prompt = threading.Event(), threading.Event(), one.editor.prompt.prompt
+async def test_cancellation_during_reader_startup_stops_reader_thread() -> None:
+    # A surviving thread would consume the next input, here that of the next test.
+    async with open_terminal() as terminal:
+        began, ended, prompt = threading.Event(), threading.Event(), terminal.editor.prompt.prompt
 
         def slowly(*arguments: Any, **options: Any) -> str:
             began.set()
@@ -144,23 +144,23 @@ async def test_being_told_to_end_just_before_a_line_is_read_leaves_nobody_readin
             finally:
                 ended.set()
 
-        one.editor.prompt.prompt = slowly
-        await one.type("market" + ENTER, until_shown="trading in ONE")
+        terminal.editor.prompt.prompt = slowly
+        await terminal.type("market" + ENTER, until_shown="trading in ONE")
         await until(began.is_set, "a thread begins to read", within_s=60)
     assert ended.is_set()
 
 
-async def test_history_is_kept_in_a_file_for_its_owner_only(tmp_path: Path) -> None:
+async def test_history_file_is_private_and_persistent(tmp_path: Path) -> None:
     path = tmp_path / "alice.db.history"
-    async with sitting(path) as one:
-        await one.type("market two" + ENTER, until_shown="trading in TWO")
-        await one.type("quit" + ENTER)
-        await one.ended.wait()
+    async with open_terminal(path) as terminal:
+        await terminal.type("market two" + ENTER, until_shown="trading in TWO")
+        await terminal.type("quit" + ENTER)
+        await terminal.ended.wait()
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     assert "+market two" in path.read_text()
     assert list(FileHistory(str(path)).load_history_strings()) == ["quit", "market two"]
 
 
-async def test_a_history_that_cannot_be_written_is_kept_in_memory(tmp_path: Path) -> None:
-    async with sitting(tmp_path / "nowhere" / "history") as one:
-        await one.type("market two" + ENTER, until_shown="trading in TWO")
+async def test_unwritable_history_falls_back_to_memory(tmp_path: Path) -> None:
+    async with open_terminal(tmp_path / "nowhere" / "history") as terminal:
+        await terminal.type("market two" + ENTER, until_shown="trading in TWO")

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 import trio
-from cli.desks import ALICE, BOB, CAROL, GENESIS, MARKETS, MEMBERS, SHORT_WAY, desk, linked
+from cli.desks import ALICE, BOB, CAROL, FAST_LINK, GENESIS, MARKETS, MEMBERS, desk, linked
 from released.stores import HERE, load_store
 from support.co_op import announce_no_capabilities
 from support.trio_peers import until
@@ -22,9 +22,11 @@ ALICE_DECIDES = gb.Genesis("one witness", MARKETS, MEMBERS, witnesses=[ALICE.pee
 ABSURD_OFFER = "sell 1 99999999999999999"
 
 
-async def test_list_means_the_existing_symbol_in_any_case_and_keeps_its_terms() -> None:
+async def test_list_matches_existing_symbol_ignoring_case_and_keeps_terms() -> None:
     async with desk(ALICE, ALICE_DECIDES) as alice:
-        assert await alice.says("list ETH-USD lot 0.5") == ["approved, and done: eth-usd is traded"]
+        assert await alice.output("list ETH-USD lot 0.5") == [
+            "approved, and done: eth-usd is traded"
+        ]
         assert alice.peer.genesis.markets == (
             MARKETS[0],
             gb.Market("eth-usd", "1", "0.5", "cancel-resting"),
@@ -39,7 +41,7 @@ async def test_symbol_that_fits_two_markets_is_refused() -> None:
         assert (await alice.do("list Tea tick 0.1")).fields["change"] == "list Tea tick 0.1 lot 1"
 
 
-async def test_printed_command_approves_the_same_return_to_self_trade_allow() -> None:
+async def test_printed_command_preserves_explicit_self_trade_allow() -> None:
     async with linked(ALICE, BOB, CAROL) as (alice, *others):
         command = (await alice.do("list eth-usd self-trade allow")).fields["change"]
         done = [(await other.do(command)).fields["done"] for other in others]
@@ -75,7 +77,7 @@ async def test_listing_that_loses_a_race_fails_with_the_reason_and_stays_visible
 async def test_newcomer_trades_a_listed_market_with_either_network_file(
     tmp_path: Path, file: str
 ) -> None:
-    network = gb.MemoryNetwork(link=SHORT_WAY)
+    network = gb.MemoryNetwork(link=FAST_LINK)
     ALICE_DECIDES.save(tmp_path / "original")
     async with linked(ALICE, genesis=ALICE_DECIDES, network=network) as (alice,):
         for line in ("list SOL", "list sol tick 0.1", "sell 1 2.5 in sol"):
@@ -84,7 +86,7 @@ async def test_newcomer_trades_a_listed_market_with_either_network_file(
         options = {"transport": network.transport("bob"), "bootstrap": ["alice"]}
         async with desk(BOB, gb.Genesis.load(tmp_path / file), **options) as bob:
             await bob.do("wait caught-up")
-            assert (await bob.says("buy 1 2.5 in sol"))[0] == "#1 bought 1 at 2.5 from alice"
+            assert (await bob.output("buy 1 2.5 in sol"))[0] == "#1 bought 1 at 2.5 from alice"
 
 
 # ------------------------------------------------------------------ the upgrade from 0.3
@@ -96,20 +98,20 @@ def upgrade_lines(lines: list[str]) -> list[str]:
 
 async def test_new_network_has_no_upgrade_to_show_or_approve() -> None:
     async with desk(ALICE, ALICE_DECIDES) as alice:
-        assert upgrade_lines(await alice.says("status")) == []
+        assert upgrade_lines(await alice.output("status")) == []
         await alice.peer.place(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
-        assert upgrade_lines(await alice.says("status")) == []
+        assert upgrade_lines(await alice.output("status")) == []
         with pytest.raises(gb.UsageError, match="upgraded already"):
             await alice.do("upgrade")
 
 
-async def test_upgrade_says_who_is_ready_until_a_quorum_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Activation, "_is_new_network", False)  # as if 0.3 had begun it
+async def test_upgrade_lists_ready_witnesses_until_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Activation, "_is_new_network", False)  # as if the network began on 0.3
     genesis = GENESIS.changed(witnesses=[ALICE.peer_id, BOB.peer_id])
     async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
         await alice.peer.place(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
         await trio.sleep(1)
-        assert upgrade_lines(await bob.says("status")) == [
+        assert upgrade_lines(await bob.output("status")) == [
             "not active yet; 0 of 2 witnesses needed are ready"
         ]
         first = await alice.do("upgrade")
@@ -119,7 +121,7 @@ async def test_upgrade_says_who_is_ready_until_a_quorum_is(monkeypatch: pytest.M
             "ready": [ALICE.peer_id.hex()],
             "outdated": [],
         }
-        assert await bob.says("upgrade") == ["approved, and done: the upgrade is active"]
+        assert await bob.output("upgrade") == ["approved, and done: the upgrade is active"]
 
 
 async def test_status_of_a_store_of_0_3_shows_the_pending_upgrade(tmp_path: Path) -> None:
@@ -135,8 +137,8 @@ async def test_status_and_health_name_a_peer_that_runs_0_3() -> None:
         await alice.peer.place(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
         announce_no_capabilities(bob.peer)
         await until(lambda: bool(alice.peer.upgrade.outdated), "bob counts as outdated")
-        assert upgrade_lines(await alice.says("status")) == [
+        assert upgrade_lines(await alice.output("status")) == [
             "still on 0.3: bob; no more seals reach these peers"
         ]
-        well, warning = await alice.says("health")
+        well, warning = await alice.output("health")
         assert well == "well" and "run 0.3 and must be upgraded: bob" in warning

@@ -1,4 +1,4 @@
-"""Names of members whom no genesis names: at the prompt, in a file beside the store, in the log."""
+"""Local member names: assigning them at the prompt, and loading them from ``STORE.names``."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = virtual_time
 DAVE, ERIN = keypair(4).peer_id, keypair(5).peer_id
 
 
-async def test_a_name_is_used_everywhere_and_known_after_a_restart(tmp_path: Path) -> None:
+async def test_assigned_name_is_displayed_and_survives_restart(tmp_path: Path) -> None:
     store = str(tmp_path / "me.db")
     alone = gb.Genesis("alone", MARKETS, members=MEMBERS, witnesses=[ALICE.peer_id])
     async with gb.open_peer(alone, ALICE) as peer:
@@ -26,8 +26,8 @@ async def test_a_name_is_used_everywhere_and_known_after_a_restart(tmp_path: Pat
         await session.answer(f"name {DAVE.hex()[:8]} dave")
         await session.answer(f"name {ERIN.hex()} erin")
         assert session.names.peer(DAVE) == "dave"
-        told = (await session.answer("members")).fields["members"]
-        assert {member["name"] for member in told} == {*GENESIS.names.values(), "dave"}
+        members = (await session.answer("members")).fields["members"]
+        assert {member["name"] for member in members} == {*GENESIS.names.values(), "dave"}
         assert [item.value for item in session.complete("remove d")[1]] == ["dave"]
         await session.answer("name dave dave.smith")
         assert peer.names[DAVE] == "dave.smith"
@@ -38,24 +38,24 @@ async def test_a_name_is_used_everywhere_and_known_after_a_restart(tmp_path: Pat
 
 
 @pytest.mark.parametrize(
-    ("line", "words"),
+    ("line", "message"),
     [
         (f"name {DAVE.hex()} BOB", f"BOB is the name of {BOB.peer_id.hex()}; choose another"),
         (f"name {DAVE.hex()} a/b", "'a/b' is not allowed; use 1 to 32 letters and digits"),
-        ("name dave dave", "'dave' names no key here"),
+        ("name dave dave", "unknown key 'dave'"),
         (f"name {DAVE.hex()}", "Missing argument 'NAME'"),
     ],
 )
-async def test_a_name_that_cannot_be_is_refused(tmp_path: Path, line: str, words: str) -> None:
+async def test_invalid_or_taken_name_is_refused(tmp_path: Path, line: str, message: str) -> None:
     async with gb.open_peer(GENESIS, ALICE) as peer:
         with pytest.raises(gb.UsageError) as caught:
             await Session(peer, str(tmp_path / "me.db")).answer(line)
-        assert words in str(caught.value) and peer.names == GENESIS.names
+        assert message in str(caught.value) and peer.names == GENESIS.names
     assert not list(tmp_path.iterdir())
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         ("[members", "Expected ']'"),
         ("dave = 1", "write [members]"),
@@ -63,15 +63,15 @@ async def test_a_name_that_cannot_be_is_refused(tmp_path: Path, line: str, words
         (f"[members]\nbob = '{DAVE.hex()}'", "bob is the name of"),
     ],
 )
-async def test_a_file_that_is_broken_stops_no_peer_and_is_not_overwritten(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, text: str, words: str
+async def test_malformed_names_file_is_ignored_and_not_overwritten(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, text: str, message: str
 ) -> None:
     file = tmp_path / "me.db.names"
     file.write_text(text)
     async with gb.open_peer(GENESIS, ALICE) as peer:
         load_names(peer, str(tmp_path / "me.db"))
-        assert words in caplog.text and peer.names == GENESIS.names
+        assert message in caplog.text and peer.names == GENESIS.names
         if "bob" not in text:
-            with pytest.raises(gb.UsageError, match="mend the file, or remove it"):
+            with pytest.raises(gb.UsageError, match="fix the file, or remove it"):
                 await Session(peer, str(tmp_path / "me.db")).answer(f"name {ERIN.hex()} erin")
     assert file.read_text() == text

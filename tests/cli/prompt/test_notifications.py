@@ -1,4 +1,4 @@
-"""News: own trades and orders, and events that an operator has to know; nothing twice."""
+"""Notifications about own trades and orders, and about events of the peer."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from gossipbook.genesis import EPOCH
 
 pytestmark = virtual_time
 
-ME, ALICE, STRANGER = (keypair(number).peer_id for number in (1, 2, 3))
+ME, ALICE, NON_MEMBER = (keypair(number).peer_id for number in (1, 2, 3))
 GENESIS = gb.Genesis("news", [gb.Market("ONE")], members={"me": ME, "alice": ALICE})
 OPEN, FILLED, REJECTED, CANCEL = (gb.OrderId("ONE", ME, seq, 0) for seq in range(4))
-HERS, HIS = gb.OrderId("ONE", ALICE, 5, 0), gb.OrderId("ONE", STRANGER, 6, 0)
+HERS, HIS = gb.OrderId("ONE", ALICE, 5, 0), gb.OrderId("ONE", NON_MEMBER, 6, 0)
 
 
 @asynccontextmanager
 async def my_news() -> AsyncIterator[tuple[News, list[gb.Receipt]]]:
-    """Of a peer with three orders: #1 has 6 of 10 left, #2 is filled, #3 was rejected."""
+    """Yield the news of a peer: order #1 has 6 of 10 left, #2 is filled, and #3 is rejected."""
     async with gb.open_peer(GENESIS, keypair(1)) as peer:
         receipts = [
             await peer.submit(gb.LimitOrder("ONE", "buy", price=50, quantity=10)),
@@ -51,14 +51,14 @@ def update(undone: list[gb.Event], events: list[gb.Event]) -> gb.Update:
 
 # ------------------------------------------------------------------ the markets
 
-BUSTED = "did not happen after all: an earlier order came in late"
+BUSTED = "was rolled back: an earlier order arrived late"
 TOO_LATE = gb.Rejected(CANCEL, "already-filled")
 
 
 @pytest.mark.parametrize(
-    ("undone", "events", "told"),
+    ("undone", "events", "texts"),
     [
-        ([trade(HIS, HERS)], [trade(HERS, HIS), accepted(HERS)], []),  # others'
+        ([trade(HIS, HERS)], [trade(HERS, HIS), accepted(HERS)], []),  # no own order
         (
             [],
             [trade(HIS, OPEN, 1), trade(HERS, OPEN, 3)],
@@ -72,7 +72,7 @@ TOO_LATE = gb.Rejected(CANCEL, "already-filled")
                 "#1 sold 1 at 50 to ed4928c6; 6 left",
             ],
         ),
-        ([], [accepted(OPEN)], []),  # another program placed it; its trades tell
+        ([], [accepted(OPEN)], []),  # placed by another client, so only its trades are reported
         ([], [accepted(FILLED), trade(FILLED, HERS)], ["#2 bought 1 at 50 from alice; filled"]),
         (
             [accepted(REJECTED)],
@@ -96,14 +96,14 @@ TOO_LATE = gb.Rejected(CANCEL, "already-filled")
         ),
     ],
 )
-async def test_an_update_of_own_orders_is_told(
-    undone: list[gb.Event], events: list[gb.Event], told: list[str]
+async def test_update_of_own_orders_produces_notices(
+    undone: list[gb.Event], events: list[gb.Event], texts: list[str]
 ) -> None:
     async with my_news() as (news, _):
-        assert [notice.line.text for notice in news.of_market(update(undone, events))] == told
+        assert [notice.line.text for notice in news.of_market(update(undone, events))] == texts
 
 
-async def test_an_answered_trade_is_news_only_if_it_is_busted() -> None:
+async def test_answered_trade_produces_notice_only_if_busted() -> None:
     async with my_news() as (news, receipts):
         events = [
             accepted(OPEN),
@@ -117,27 +117,27 @@ async def test_an_answered_trade_is_news_only_if_it_is_busted() -> None:
         assert busted.fields["taker"] == str(OPEN)
 
 
-async def test_the_end_of_an_own_quote_is_told_once_although_nobody_trades() -> None:
-    told: list[str] = []
+async def test_own_order_expiry_is_notified_once_in_idle_market() -> None:
+    texts: list[str] = []
     async with gb.open_peer(GENESIS, keypair(1)) as peer, trio.open_nursery() as nursery:
         news = News(
             peer,
             Names(peer),
-            lambda notice: told.append(notice.line.text) if notice.kind == "order" else None,
+            lambda notice: texts.append(notice.line.text) if notice.kind == "order" else None,
         )
         nursery.start_soon(news.watch)
         await trio.sleep(1)
         quote = gb.LimitOrder("ONE", "buy", price=50, quantity=10, expires=timedelta(seconds=10))
         await peer.submit(quote)
         await trio.sleep(11)
-        assert told == ["#1 buy 10 at 50 in ONE: cancelled, its time was over"]
+        assert texts == ["#1 buy 10 at 50 in ONE: cancelled, its time was over"]
         await peer.submit(gb.LimitOrder("ONE", "buy", price=50, quantity=1))
         await trio.sleep(11)
-        assert len(told) == 1
+        assert len(texts) == 1
         nursery.cancel_scope.cancel()
 
 
-async def test_a_flood_of_old_events_is_told_in_one_line_besides_busted_trades() -> None:
+async def test_large_update_is_summarized_except_for_busted_trades() -> None:
     async with my_news() as (news, _):
         old = [trade(gb.OrderId("ONE", ALICE, seq, 0), OPEN) for seq in range(30)]
         busted, older = news.of_market(update([trade(HIS, OPEN)], old))
@@ -157,10 +157,15 @@ def forked(author: gb.PeerId) -> gb.PeerEvent:
 
 
 @pytest.mark.parametrize(
-    ("event", "kind", "tone", "said"),
+    ("event", "kind", "tone", "text"),
     [
         (gb.PeerUp(ALICE), "peer-up", "dim", "alice is linked"),
-        (gb.PeerDown(STRANGER, "silent"), "peer-down", "dim", "ed4928c6 is no longer linked: sil"),
+        (
+            gb.PeerDown(NON_MEMBER, "silent"),
+            "peer-down",
+            "dim",
+            "ed4928c6 is no longer linked: sil",
+        ),
         (gb.FellBehind("no link is left"), "fell-behind", "bad", "not caught up"),
         (gb.DialRefused("a:1", "another net"), "dial-refused", "bad", "no link: another net (a:1)"),
         (gb.ClockSkew(90_000_000, True), "clock", "loud", "is 90.0 s behind the other peers'"),
@@ -174,10 +179,10 @@ def forked(author: gb.PeerId) -> gb.PeerEvent:
         (forked(ME), "fork", "loud", "YOUR KEY IS FORKED: me signed two histories"),
     ],
 )
-async def test_events_of_the_peer_are_told(
-    event: gb.PeerEvent, kind: str, tone: str, said: str
+async def test_peer_event_produces_notice(
+    event: gb.PeerEvent, kind: str, tone: str, text: str
 ) -> None:
     async with my_news() as (news, _):
         (notice,) = news.of_peer(event)
         assert (notice.kind, notice.line.tone) == (kind, tone)
-        assert said in notice.line.text
+        assert text in notice.line.text

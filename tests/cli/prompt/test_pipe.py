@@ -34,17 +34,17 @@ async def piped(lines: Iterable[str], **options: Any) -> Pipe:
 
 
 @virtual_time
-async def test_every_line_has_its_answer_and_a_wrong_one_its_number(
+async def test_each_line_is_answered_and_errors_have_line_numbers(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     pipe = await piped(
         ["# a script", "", "buy 1 50", "buy 1 50.001", "byu", "buy 1 5 fok", "orders"]
     )
-    written, complained = capsys.readouterr()
+    written, errors = capsys.readouterr()
     first, rejected, *_, last = written.splitlines()
-    assert "REJECTED" in rejected, "an answer, and no failure"
+    assert "REJECTED" in rejected, "a rejection is an answer, not a failure"
     assert first == "#1 buy 1 at 50.00 in BTC-USD: resting" and last.startswith("#1")
-    assert [one.partition(":")[0] for one in complained.splitlines()] == ["line 4", "line 5"]
+    assert [item.partition(":")[0] for item in errors.splitlines()] == ["line 4", "line 5"]
     assert pipe.failures == 2
 
 
@@ -52,27 +52,27 @@ async def test_every_line_has_its_answer_and_a_wrong_one_its_number(
 async def test_json_gives_one_object_for_each_command(capsys: pytest.CaptureFixture[str]) -> None:
     lines = ["# a script", "buy 1 50", "byu", "", "sell 1 50", "quit", "status"]
     pipe = await piped(lines, as_json=True)
-    written, complained = capsys.readouterr()
+    written, errors = capsys.readouterr()
     objects = [json.loads(line) for line in written.splitlines()]
-    assert [(one["line"], one.get("command")) for one in objects] == [
+    assert [(item["line"], item.get("command")) for item in objects] == [
         (2, "buy"),
         (3, None),
         (5, "sell"),
     ]
-    assert "error" in objects[1] and len(complained.splitlines()) == pipe.failures == 1
+    assert "error" in objects[1] and len(errors.splitlines()) == pipe.failures == 1
     assert objects[2]["order"]["state"] == "filled"
-    assert [one["price"] for one in objects[2]["trades"]] == ["50.00"]
+    assert [item["price"] for item in objects[2]["trades"]] == ["50.00"]
 
 
 @real_time
-async def test_lines_come_as_they_are_written_however_they_are_cut() -> None:
+async def test_lines_are_reassembled_across_partial_writes() -> None:
     reader, writer = os.pipe()
     lines: list[str] = []
 
     async def read() -> None:
         async with aclosing(read_lines(reader)) as incoming:
             async for line in incoming:
-                lines.append(line)  # noqa: PERF401  # one by one: the test looks meanwhile
+                lines.append(line)  # noqa: PERF401  # the test reads it meanwhile
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(read)
@@ -87,7 +87,7 @@ async def test_lines_come_as_they_are_written_however_they_are_cut() -> None:
 
 
 @real_time
-async def test_a_line_without_end_takes_no_memory_without_end() -> None:
+async def test_overlong_line_is_discarded() -> None:
     reader, writer = os.pipe()
 
     async def write() -> None:

@@ -27,7 +27,7 @@ async def ask(peer, command):
 
 
 @virtual_time
-async def test_tunnel_shows_at_its_ends_at_its_relay_and_in_the_log(caplog):
+async def test_tunnel_is_reported_by_its_endpoints_its_relay_and_the_log(caplog):
     caplog.set_level(logging.INFO, "gossipbook.links")
     async with group_of([*WITNESSES, "home3"], WITNESSES) as group:
         ann = await group.start("ann", alone=True)

@@ -30,7 +30,7 @@ pytestmark = virtual_time
     )
 )
 @settings(deadline=None)
-async def test_every_line_is_answered_or_refused_in_a_few_words(words: list[str]) -> None:
+async def test_arbitrary_line_is_answered_or_refused_briefly(words: list[str]) -> None:
     async with gb.open_peer(GENESIS, ALICE) as peer:
         try:
             answer = await Session(peer).answer(" ".join(words))
@@ -38,10 +38,10 @@ async def test_every_line_is_answered_or_refused_in_a_few_words(words: list[str]
         except gb.GossipbookError as error:
             assert len(str(error)) < 600
         except click.exceptions.Exit:
-            assert words, "only a command leaves"
+            assert words, "an empty line must not exit"
 
 
-async def test_a_line_may_be_written_in_several_ways() -> None:
+async def test_line_accepts_any_case_spacing_and_option_order() -> None:
     async with desk(ALICE) as alice:
         for line in (
             "  BUY 1   50 ",
@@ -49,10 +49,10 @@ async def test_a_line_may_be_written_in_several_ways() -> None:
             "buy 1 50 POST in btc-usd",
             "buy 1 50 in BTC-USD post",
         ):
-            assert (await alice.says(line))[0].endswith("buy 1.0 at 50.0 in BTC-USD: resting")
+            assert (await alice.output(line))[0].endswith("buy 1.0 at 50.0 in BTC-USD: resting")
         assert (await alice.do("cancel #1 2 #1")).fields["orders"][1]["number"] == "2"
-        assert await alice.says("buy 1 50 id 7") == await alice.says("buy 1 50 id 7")
-        assert alice.peer.entry_count == 6, "the id stands for one order"
+        assert await alice.output("buy 1 50 id 7") == await alice.output("buy 1 50 id 7")
+        assert alice.peer.entry_count == 6, "a repeated id must place one order"
         for line in ("", "   ", "# a remark", "#remark"):
             assert await alice.do(line) == Answer([], {})
         for line in ("quit", "EXIT", "bye"):
@@ -60,7 +60,7 @@ async def test_a_line_may_be_written_in_several_ways() -> None:
                 await alice.do(line)
 
 
-async def test_help_is_there_for_each_command_and_fits_a_narrow_terminal() -> None:
+async def test_help_covers_every_command_within_80_columns() -> None:
     async with desk(ALICE) as alice:
         overview = await alice.do("help")
         assert list(overview.fields["commands"]) == list(prompt.commands)
@@ -69,5 +69,5 @@ async def test_help_is_there_for_each_command_and_fits_a_narrow_terminal() -> No
             assert answer.fields["commands"][name]["summary"]
             assert answer.fields["commands"][name]["usage"].startswith(name)
             assert max(len(line.text) for line in (*answer.lines, *overview.lines)) <= 80
-        assert (await alice.says("? replace"))[0] == "Usage: replace ID"
-        assert "  quantity AMOUNT  The new remainder." in await alice.says("help replace")
+        assert (await alice.output("? replace"))[0] == "Usage: replace ID"
+        assert "  quantity AMOUNT  The new remainder." in await alice.output("help replace")

@@ -1,4 +1,4 @@
-"""The case-file reader: what is well formed, and what a refusal says."""
+"""The reader of case files: valid lines, and the errors for malformed ones."""
 
 import pytest
 
@@ -46,7 +46,7 @@ def test_every_kind_of_line_is_read(read):
 
 
 @pytest.mark.parametrize(
-    ("line", "words"),
+    ("line", "message"),
     [
         ("{", "Expecting property name"),
         ("[" * 100_000, "recursion"),
@@ -57,25 +57,25 @@ def test_every_kind_of_line_is_read(read):
         ('{"op": "cancel", "id": 9223372036854775808}', "<= 9223372036854775807 - at `$.id`"),
         ('{"op": "market", "id": 1, "side": "bid", "qty": 1}', "'bid' - at `$.side`"),
         ('{"op": "limit", "id": 1, "side": "buy", "qty": 1, "price": 1}', "field `tif`"),
-        ('{"op": "amend", "id": 1}', "changes nothing"),
-        ('{"op": "amend", "id": 1, "qty": 1, "delta": 1}', "both say the size"),
+        ('{"op": "amend", "id": 1}', "amendment is empty"),
+        ('{"op": "amend", "id": 1, "qty": 1, "delta": 1}', "both set the size"),
         ('{"op": "amend", "id": 1, "qty": 1, "requeue": 1}', "`bool`, got `int` - at `$.requeue`"),
         ('{"op": "expect", "bids": [[1, [2, 3]]]}', "got `int` - at `$.bids[0][1][0]`"),
         ('{"op": "cancel", "id": 1}', "outside a case"),
     ],
 )
-def test_a_bad_line_is_named_with_file_and_number(read, line, words):
+def test_malformed_line_is_reported_with_file_and_line_number(read, line, message):
     with pytest.raises(UsageError) as caught:
         read(HEADING, '{"op": "expect"}', line)
     assert "some.jsonl:3: " in str(caught.value)
-    assert words in str(caught.value)
+    assert message in str(caught.value)
     assert line[:100] in str(caught.value)
 
 
-def test_files_that_hold_no_case_are_refused(read, tmp_path):
+def test_file_without_cases_is_refused(read, tmp_path):
     with pytest.raises(UsageError, match="there is no"):
         read("", "")
-    with pytest.raises(UsageError, match=":1: this stands outside a case"):
+    with pytest.raises(UsageError, match=":1: this line is outside a case"):
         read('{"op": "cancel", "id": 1}')
     (tmp_path / "latin.jsonl").write_bytes(b'{"op": "case", "name": "\xe9"}')
     with pytest.raises(UsageError, match="0xe9, is no text in UTF-8"):

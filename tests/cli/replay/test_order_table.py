@@ -15,7 +15,7 @@ from gossipbook.cli.app import gossipbook
 from gossipbook.cli.replay.runner import read_file, run_case
 
 
-class Played(NamedTuple):
+class Outcome(NamedTuple):
     status: int
     reports: list[dict[str, Any]]
     stderr: str
@@ -27,19 +27,19 @@ class Played(NamedTuple):
         return [" ".join(map(str, item.values())) for item in items]
 
 
-Replay = Callable[..., Played]
+Replay = Callable[..., Outcome]
 
 
 @pytest.fixture
 def replay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Replay:
     monkeypatch.chdir(tmp_path)
 
-    def run(text: str, *options: str) -> Played:
+    def run(text: str, *options: str) -> Outcome:
         Path("t.csv").write_text(text, "utf-8")
         arguments = ["replay", "t.csv", "--json", *options]
         result = CliRunner().invoke(gossipbook, arguments, catch_exceptions=False)
         reports = [json.loads(line) for line in result.stdout.splitlines()]
-        return Played(result.exit_code, reports, result.stderr)
+        return Outcome(result.exit_code, reports, result.stderr)
 
     return run
 
@@ -48,38 +48,38 @@ def replay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Replay:
 def test_documented_table_gives_documented_output(replay: Replay, options: tuple[str]) -> None:
     page = (Path(__file__).parents[3] / "docs/guides/replaying.md").read_text("utf-8")
     table, output = [page.split(f"```{kind}\n")[1].split("```")[0] for kind in ("text", "json")]
-    played = replay(table, *options)
-    assert played.status == 0
-    assert [report["table"] for report in played.reports] == [json.loads(output)]
-    assert played.stderr.splitlines() == [
+    outcome = replay(table, *options)
+    assert outcome.status == 0
+    assert [report["table"] for report in outcome.reports] == [json.loads(output)]
+    assert outcome.stderr.splitlines() == [
         "t.csv: ignored columns: 'time'",
         "t.csv: prices in units of 1/100, quantities in units of 1/10",
     ]
 
 
-def test_own_ids_are_added_beside_the_numbered_result(replay: Replay) -> None:
-    played = replay("id,side,price,qty\n707,buy,10.5,2\n,sell,10.5,1\n,sell,11,1\n,sell,11,3\n")
-    (report,) = played.reports
+def test_report_has_both_table_ids_and_case_numbers(replay: Replay) -> None:
+    outcome = replay("id,side,price,qty\n707,buy,10.5,2\n,sell,10.5,1\n,sell,11,1\n,sell,11,3\n")
+    (report,) = outcome.reports
     assert (report["case"], report["trades"]) == ("t.csv", [[1, 0, 105, 1]])
-    assert played.rows("trades") == ["line 3 707 10.5 1"]
-    assert played.rows("asks") == ["line 4 11.0 1", "line 5 11.0 3"]
+    assert outcome.rows("trades") == ["line 3 707 10.5 1"]
+    assert outcome.rows("asks") == ["line 4 11.0 1", "line 5 11.0 3"]
 
 
 def test_each_symbol_has_its_own_book_ids_and_units(replay: Replay) -> None:
-    played = replay(
+    outcome = replay(
         "id,pair,action,side,price,qty\n1,BTC,new,buy,50000,1\n1,ETH,new,sell,0.5,1\n"
         "2,ETH,new,buy,0.5,3\n3,BTC,new,buy,7,1\n3,,cancel\n"
     )
-    assert [report["case"] for report in played.reports] == ["t.csv: BTC", "t.csv: ETH"]
-    assert [report["table"]["symbol"] for report in played.reports] == ["BTC", "ETH"]
-    assert played.rows("trades") == ["2 1 0.5 1"]
-    assert played.rows("bids") == ["1 50000 1", "2 0.5 2"]
+    assert [report["case"] for report in outcome.reports] == ["t.csv: BTC", "t.csv: ETH"]
+    assert [report["table"]["symbol"] for report in outcome.reports] == ["BTC", "ETH"]
+    assert outcome.rows("trades") == ["2 1 0.5 1"]
+    assert outcome.rows("bids") == ["1 50000 1", "2 0.5 2"]
 
 
 def test_symbols_that_differ_in_case_share_a_book_with_a_warning(replay: Replay) -> None:
-    played = replay("symbol,side,price,qty\nTEA,buy,10,2\ntea,sell,10,1\n,sell,10,1")
-    assert played.rows("trades") == ["line 3 line 2 10 1", "line 4 line 2 10 1"]
-    assert "t.csv: line 3: symbol 'tea' is read as 'TEA'" in played.stderr
+    outcome = replay("symbol,side,price,qty\nTEA,buy,10,2\ntea,sell,10,1\n,sell,10,1")
+    assert outcome.rows("trades") == ["line 3 line 2 10 1", "line 4 line 2 10 1"]
+    assert "t.csv: line 3: symbol 'tea' is read as 'TEA'" in outcome.stderr
 
 
 @pytest.mark.parametrize(
@@ -101,9 +101,9 @@ def test_symbols_that_differ_in_case_share_a_book_with_a_warning(replay: Replay)
     ],
 )
 def test_order_that_ended_or_never_rested_does_not_trade(replay: Replay, table: str) -> None:
-    played = replay(table)
-    assert played.rows("trades") == played.rows("bids") == []
-    assert played.rows("asks") == ["b 10 5"]
+    outcome = replay(table)
+    assert outcome.rows("trades") == outcome.rows("bids") == []
+    assert outcome.rows("asks") == ["b 10 5"]
 
 
 @pytest.mark.parametrize(
@@ -118,8 +118,8 @@ def test_order_that_ended_or_never_rested_does_not_trade(replay: Replay, table: 
     ],
 )
 def test_type_and_time_in_force_combine(replay: Replay, cells: str, trades: list[str]) -> None:
-    played = replay(f"id,side,type,tif,post_only,price,qty\na,sell,,,,10,2\nb,buy,{cells}")
-    assert (played.rows("trades"), played.rows("bids")) == (trades, [])
+    outcome = replay(f"id,side,type,tif,post_only,price,qty\na,sell,,,,10,2\nb,buy,{cells}")
+    assert (outcome.rows("trades"), outcome.rows("bids")) == (trades, [])
 
 
 @pytest.mark.parametrize(
@@ -141,13 +141,13 @@ def test_type_and_time_in_force_combine(replay: Replay, cells: str, trades: list
 def test_column_without_effect_is_ignored_and_reported(
     replay: Replay, head: str, first: str, second: str
 ) -> None:
-    played = replay(f"side;price;qty;{head}\nbuy;10;1;{first}\nsell;10;1;{second};note")
-    assert played.reports[0]["trades"] == [[1, 0, 10, 1]]
-    assert f"t.csv: ignored columns: {head!r}, 5 (unnamed)\n" in played.stderr
+    outcome = replay(f"side;price;qty;{head}\nbuy;10;1;{first}\nsell;10;1;{second};note")
+    assert outcome.reports[0]["trades"] == [[1, 0, 10, 1]]
+    assert f"t.csv: ignored columns: {head!r}, 5 (unnamed)\n" in outcome.stderr
 
 
-def test_every_row_that_is_not_played_is_reported(replay: Replay) -> None:
-    played = replay(
+def test_every_skipped_or_rejected_row_is_reported(replay: Replay) -> None:
+    outcome = replay(
         "My orders\nid,action,side,type,price,qty\n"
         "a,new,buy,limit,10,1\n"
         "a,new,buy,limit,11,1\n"
@@ -159,7 +159,7 @@ def test_every_row_that_is_not_played_is_reported(replay: Replay) -> None:
         "c,new,sell,limit,10,1\n"
         "a,cancel\n" + "c,trade,sell,,10,1\n" * 12
     )
-    assert [line for line in played.stderr.splitlines() if "in units of" not in line] == [
+    assert [line for line in outcome.stderr.splitlines() if "in units of" not in line] == [
         "t.csv: line 1: left out: above the table",
         "t.csv: line 5: left out: comment",
         "t.csv: line 9: left out: repeats the header",
@@ -173,18 +173,18 @@ def test_every_row_that_is_not_played_is_reported(replay: Replay) -> None:
         "t.csv: line 4: rejected: an order with this id is still open",
         "t.csv: line 11: rejected: the order was filled already",
     ]
-    assert played.rows("rejected") == [
+    assert outcome.rows("rejected") == [
         "4 a an order with this id is still open",
         "11 a the order was filled already",
     ]
 
 
 def test_status_rows_place_an_order_once_and_amend_it(replay: Replay) -> None:
-    played = replay(
+    outcome = replay(
         "id,side,price,qty,status\na,buy,10,5,New\na,buy,9,4,Replaced\na,buy,9,1,Pending Cancel"
     )
-    assert played.rows("bids") == ["a 9 4"]
-    assert "line 4: left out: reports a fill or a status" in played.stderr
+    assert outcome.rows("bids") == ["a 9 4"]
+    assert "line 4: left out: reports a fill or a status" in outcome.stderr
 
 
 @pytest.mark.parametrize(
@@ -196,9 +196,9 @@ def test_status_rows_place_an_order_once_and_amend_it(replay: Replay) -> None:
         'id;side;price;qty;note\n#1;buy;10;1;5" a,b,c,d,e,f,g,h,i,j,k,l,m\n#2;sell;10;1;7"',
     ],
 )
-def test_quotes_comments_and_ids_with_a_hash_are_told_apart(replay: Replay, table: str) -> None:
-    played = replay(table)
-    assert (played.rows("trades"), played.rows("bids")) == (["#2 #1 10 1"], [])
+def test_quotes_comments_and_ids_with_a_hash_are_distinguished(replay: Replay, table: str) -> None:
+    outcome = replay(table)
+    assert (outcome.rows("trades"), outcome.rows("bids")) == (["#2 #1 10 1"], [])
 
 
 def test_header_may_be_a_comment(replay: Replay) -> None:
@@ -243,12 +243,15 @@ def test_number_is_read_exactly(
         ("side,price,qty\nbuy,1,-2", "2: column 'qty': '-2' is not above zero"),
         ("side,price,qty\nbuy,1e-19,1", "2: column 'price': '1e-19' has too many decimals"),
         ("side,price,qty\nbuy,1e999999999,1", "2: column 'price': '1e999999999' is too large"),
-        ("side,price,qty\nb,1,1e-18\nb,1,10", "3: column 'qty': '10' is too large: the most is 9."),
-        ("side,price,qty\nbuy,1,1\nhold,1,1", "3: column 'side': 'hold' is not known; write one"),
-        ("side,price,qty\nhold,1,1", "2: column 'side': 'hold' is not known; write one of buy"),
+        (
+            "side,price,qty\nb,1,1e-18\nb,1,10",
+            "3: column 'qty': '10' is too large: the maximum is 9.",
+        ),
+        ("side,price,qty\nbuy,1,1\nhold,1,1", "3: column 'side': 'hold' is unknown; write one"),
+        ("side,price,qty\nhold,1,1", "2: column 'side': 'hold' is unknown; write one of buy"),
         ("side,price,qty\nbuy,1,1\n,1,1", "3: column 'side': an empty cell is not a side"),
         ("type,price,qty\nlimit,1,1", "2: column 'type': 'limit' is not a side; add a column"),
-        ("side,price,qty,tif\nb,1,1,ioc\nb,1,1,soon", "3: column 'tif': 'soon' is not known"),
+        ("side,price,qty,tif\nb,1,1,ioc\nb,1,1,soon", "3: column 'tif': 'soon' is unknown"),
         ("side,price,qty,type,tif\nb,1,1,ioc,fok", "2: column 'tif': 'fok' contradicts ioc"),
         ("side,price,qty,type,tif\nb,1,1,market,post", "2: column 'tif': 'post' makes a post-only"),
         ("side,price,qty,sym\nb,1,1,A\nb,1,1,B\nb,1,1,", "4: column 'sym': an empty cell is not a"),
@@ -262,9 +265,9 @@ def test_number_is_read_exactly(
     ],
 )
 def test_error_names_line_column_and_value(replay: Replay, table: str, error: str) -> None:
-    played = replay(table)
-    assert (played.status, played.reports) == (2, [])
-    assert f"Error: t.csv:{error}" in played.stderr
+    outcome = replay(table)
+    assert (outcome.status, outcome.reports) == (2, [])
+    assert f"Error: t.csv:{error}" in outcome.stderr
 
 
 MESSAGES = "1.0,1,11,100,990,1\n1.2,4,11,20,990,1\n"
@@ -282,19 +285,19 @@ MESSAGES = "1.0,1,11,100,990,1\n1.2,4,11,20,990,1\n"
     ],
 )
 def test_lobster_file_is_recognized_below_a_header(replay: Replay, text: str) -> None:
-    played = replay(text)
-    assert played.status == 0, played.stderr
-    assert played.reports[0]["trades"] == [[-3, 11, 990, 20]]
+    outcome = replay(text)
+    assert outcome.status == 0, outcome.stderr
+    assert outcome.reports[0]["trades"] == [[-3, 11, 990, 20]]
 
 
 def test_rejected_lobster_message_is_reported(replay: Replay) -> None:
-    played = replay(MESSAGES + "1.3,1,11,5,980,1")
-    assert "t.csv: line 3: rejected: an order with this id is still open" in played.stderr
+    outcome = replay(MESSAGES + "1.3,1,11,5,980,1")
+    assert "t.csv: line 3: rejected: an order with this id is still open" in outcome.stderr
 
 
 def test_cases_may_have_comments(replay: Replay) -> None:
-    played = replay('# first\n{"op": "case", "name": "x"}\n# second\n{"op": "expect"}')
-    assert (played.status, played.reports[0]["case"]) == (0, "x")
+    outcome = replay('# first\n{"op": "case", "name": "x"}\n# second\n{"op": "expect"}')
+    assert (outcome.status, outcome.reports[0]["case"]) == (0, "x")
 
 
 SAMPLES = [
@@ -312,7 +315,7 @@ PIECES = [
 ]
 
 
-def test_mutated_table_is_played_or_refused_with_its_line(tmp_path: Path) -> None:
+def test_mutated_table_is_replayed_or_refused_with_line_number(tmp_path: Path) -> None:
     random, path, refused = Random(37), tmp_path / "t.csv", 0
     for _ in range(250):
         tokens = re.findall(r"(?s)\w+|.", random.choice(SAMPLES))

@@ -3,17 +3,21 @@
 import click
 
 from gossipbook.cli.common.output import Answer, Line
-from gossipbook.cli.prompt.arguments import Command, Offer, bare
+from gossipbook.cli.prompt.arguments import Command, Offer, without_dashes
 from gossipbook.cli.prompt.commands import governance, operations, queries, trading, waiting
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.services.json_fields import Fields
 
 ALIASES = {"exit": "quit", "bye": "quit", "?": "help"}
-LOOKS: Fields = {"help_option_names": [], "terminal_width": 80, "token_normalize_func": str.lower}
+CONTEXT_SETTINGS: Fields = {
+    "help_option_names": [],
+    "terminal_width": 80,
+    "token_normalize_func": str.lower,
+}
 
 
 class Commands(click.Group):
-    """Commands in the order in which they were added."""
+    """A command group that resolves aliases, and lists commands in the order they were added."""
 
     ignore_unknown_options = True
 
@@ -31,29 +35,32 @@ def offer_commands(context: click.Context, param: object, typed: str) -> Offer:
 @click.command("help", cls=Command)
 @click.argument("command", required=False, shell_complete=offer_commands)
 async def explain(session: SessionState, command: str | None) -> Answer:
-    """All commands, or one of them in full."""
-    root = click.Context(prompt, **LOOKS)
-    about = {name: click.Context(made, root, name) for name, made in prompt.commands.items()}
+    """List all commands, or show the help of one."""
+    root = click.Context(prompt, **CONTEXT_SETTINGS)
+    contexts = {name: click.Context(listed, root, name) for name, listed in prompt.commands.items()}
     explained = root
     if command is not None:
         name = prompt.resolve_command(root, [command])[0] or ""
-        explained = about[ALIASES.get(name, name)]
-        about = {explained.info_name or "": explained}
+        explained = contexts[ALIASES.get(name, name)]
+        contexts = {explained.info_name or "": explained}
     fields = {
-        name: {"usage": bare(of.get_usage())[7:], "summary": of.command.get_short_help_str(80)}
-        for name, of in about.items()
+        name: {
+            "usage": without_dashes(context.get_usage())[7:],
+            "summary": context.command.get_short_help_str(80),
+        }
+        for name, context in contexts.items()
     }
-    lines = [Line(line) for line in bare(explained.get_help()).splitlines()]
+    lines = [Line(line) for line in without_dashes(explained.get_help()).splitlines()]
     return Answer(lines, {"commands": fields})
 
 
 @click.command("quit", cls=Command)
 async def leave(session: SessionState) -> Answer:
-    """Say goodbye to the other peers and leave, as Ctrl-D does."""
+    """Disconnect from the other peers and exit, like Ctrl-D."""
     raise click.exceptions.Exit
 
 
-prompt = Commands(help="Amounts come before prices.", context_settings=LOOKS)
+prompt = Commands(help="Amounts come before prices.", context_settings=CONTEXT_SETTINGS)
 prompt.add_command(trading.buy)
 prompt.add_command(trading.buy, "sell")
 for listed in (
@@ -62,7 +69,7 @@ for listed in (
     *(queries.order, queries.trades, queries.position, queries.fills, queries.ledger),
     *(operations.news, operations.peers),
     *(governance.members, governance.admit, governance.remove, governance.replace_key),
-    *(governance.list_a_market, governance.halt, governance.reopen, governance.upgrade),
+    *(governance.list_market, governance.halt, governance.reopen, governance.upgrade),
     *(governance.network, governance.name),
     *(operations.join, operations.status, operations.health, operations.whoami),
     *(waiting.wait, explain, leave),

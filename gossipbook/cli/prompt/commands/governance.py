@@ -11,128 +11,133 @@ from gossipbook.cli.common.terms import (
 )
 from gossipbook.cli.prompt.arguments import (
     Command,
-    a_key,
-    a_market,
-    by,
-    by_key,
-    by_zoned_time,
+    convert_key,
+    convert_zoned_time,
+    converter,
+    key_argument,
+    market_argument,
     offer_keys,
     read_number,
 )
 from gossipbook.cli.prompt.listings import ListOptions, approve_listing, read_listing
 from gossipbook.cli.prompt.members import (
+    answer_members,
     approve,
-    tell_members,
 )
-from gossipbook.cli.prompt.names import give_name
+from gossipbook.cli.prompt.names import assign_name
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.cli.prompt.upgrading import approve_upgrade
 from gossipbook.replica.checkpoint import Vouched
 
-force = click.option("--force", is_flag=True, help="Even if too few witnesses would be linked.")
+force = click.option("--force", is_flag=True, help="Skip the check for a linked quorum.")
 
 
 @click.command(cls=Command)
 async def members(session: SessionState) -> Answer:
-    """Members, witnesses, and changes that wait for approvals."""
-    return tell_members(session.peer)
+    """List members, witnesses, and changes that await approval."""
+    return answer_members(session.peer)
 
 
 @click.command(cls=Command)
-@a_key
-@click.option(
-    "--witness", "witness", flag_value=True, default=None, help="It decides what is final, too."
-)
+@key_argument
+@click.option("--witness", "witness", flag_value=True, default=None, help="Also make it a witness.")
 @click.option(
     "--no-witness",
     "witness",
     flag_value=False,
     default=None,
-    help="It writes, and decides nothing.",
+    help="It may trade, but not vote.",
 )
 @force
 async def admit(session: SessionState, key: gb.PeerId, witness: bool | None, force: bool) -> Answer:
-    """Approve that a key becomes a member.
+    """Approve the admission of a key as a member.
 
-    KEY is a name, or the 64 digits that `gossipbook keygen` printed. It may write once enough
-    witnesses have typed the same. Unless you say, it becomes a witness if all members are.
+    KEY is a name, or the 64 hex digits that `gossipbook keygen` printed. The key may write once a
+    quorum of witnesses has run the same command. By default it becomes a witness if all members are
+    witnesses.
     """
     return await approve(session.peer, gb.Admit(key, witness), force=force)
 
 
 @click.command(cls=Command)
-@a_key
+@key_argument
 @force
 async def remove(session: SessionState, key: gb.PeerId, force: bool) -> Answer:
-    """Approve that a key is ended for good.
+    """Approve the permanent removal of a key.
 
-    Once enough witnesses have typed the same, its open orders are cancelled, and it never writes
-    again.
+    Once a quorum of witnesses has run the same command, the key's open orders are cancelled, and it
+    can never write again.
     """
     return await approve(session.peer, gb.Remove(key), force=force)
 
 
 @click.command("replace-key", cls=Command)
-@click.argument("old", callback=by_key, shell_complete=offer_keys)
-@click.argument("new", callback=by_key, shell_complete=offer_keys)
+@click.argument("old", callback=convert_key, shell_complete=offer_keys)
+@click.argument("new", callback=convert_key, shell_complete=offer_keys)
 @force
 async def replace_key(session: SessionState, old: gb.PeerId, new: gb.PeerId, force: bool) -> Answer:
-    """Approve that a member goes on with a new key.
+    """Approve the replacement of a member's key.
 
-    For a key whose store was lost, or whose log has forked. The old one is ended as by `remove`,
-    and the new one inherits its funds. `name NEW carol` then passes the name on.
+    Use it for a key whose store was lost, or whose log has forked. The old key is retired as by
+    `remove`, and the new one inherits its funds. `name NEW carol` then transfers the name.
     """
     return await approve(session.peer, gb.Replace(old, new), force=force)
 
 
 @click.command("list", cls=Command)
 @click.argument("symbol")
-@click.option("--tick", metavar="SIZE", help="All prices are multiples of it.")
-@click.option("--lot", metavar="SIZE", help="All amounts are multiples of it.")
+@click.option("--tick", metavar="SIZE", help="The price increment.")
+@click.option("--lot", metavar="SIZE", help="The quantity increment.")
 @click.option("--self-trade", "policy", metavar="POLICY", help="allow, or cancel-...")
-@click.option("--quantity", metavar="AMOUNT", callback=by(read_number), help="Funds to sell.")
-@click.option("--cash", metavar="AMOUNT", callback=by(read_number), help="Funds to spend.")
 @click.option(
-    "--member", metavar="KEY", callback=by_key, shell_complete=offer_keys, help="Whose funds."
+    "--quantity", metavar="AMOUNT", callback=converter(read_number), help="Funds to sell."
 )
-@click.option("--opens", metavar="TIME", callback=by_zoned_time, help="2030-01-31T09:00+01:00")
+@click.option("--cash", metavar="AMOUNT", callback=converter(read_number), help="Funds to spend.")
 @click.option(
-    "--closes", metavar="TIME", callback=by_zoned_time, help="Resting orders expire then."
+    "--member",
+    metavar="KEY",
+    callback=convert_key,
+    shell_complete=offer_keys,
+    help="Owner of the funds.",
+)
+@click.option("--opens", metavar="TIME", callback=convert_zoned_time, help="2030-01-31T09:00+01:00")
+@click.option(
+    "--closes", metavar="TIME", callback=convert_zoned_time, help="When resting orders expire."
 )
 @click.option("--clear", metavar="TERMS", help="Drop any of funds,opens,closes.")
 @click.option("--pending", metavar="ID", help="A listing that `members` shows.")
-async def list_a_market(session: SessionState, symbol: str, **options: Any) -> Answer:
-    """Approve that a market is traded, or has other terms.
+async def list_market(session: SessionState, symbol: str, **options: Any) -> Answer:
+    """Approve the listing of a market, or a change of its terms.
 
-    Once enough witnesses have typed the same, it takes effect, and no peer has to stop. An existing
-    market keeps whatever you leave out. Funds are totals, not additions.
+    It takes effect without a restart once a quorum of witnesses has run the same command. An
+    existing market keeps the terms that you omit. Funds are totals, not increments.
 
     \b
     list BTC-USD tick 0.01          finer units
-    list R1 quantity 5 cash 500     funds of each member that has none by name
-    list R1 member bob cash 800     bob's funds; his quantity stays
+    list R1 quantity 5 cash 500     default funds of each member
+    list R1 member bob cash 800     bob's funds; the quantity is unchanged
     list R1 closes 2030-01-31T09:45Z
-    list R1 clear funds             no limit any more
+    list R1 clear funds             removes the limits
     """
     listing = read_listing(session.peer, symbol, ListOptions(**options))
     return await approve_listing(session.peer, listing)
 
 
 @click.command(cls=Command)
-@a_market
+@market_argument
 async def halt(session: SessionState, market: str) -> Answer:
-    """Approve that a market is halted.
+    """Approve a trading halt in a market.
 
-    Once enough witnesses have typed the same, its resting orders expire and new ones are rejected.
-    The halt replaces its hours.
+    Once a quorum of witnesses has run the same command, resting orders expire and new ones are
+    rejected. The halt replaces the market's trading hours.
     """
     return await approve_listing(session.peer, gb.ListMarket(gb.Market(market, closes=gb.HALTED)))
 
 
 @click.command(cls=Command)
-@a_market
+@market_argument
 async def reopen(session: SessionState, market: str) -> Answer:
-    """Approve that a halted or closed market opens, without hours.
+    """Approve reopening a halted or closed market, with no closing time.
 
     `list SYMBOL closes TIME` reopens it until that time instead.
     """
@@ -144,10 +149,10 @@ async def reopen(session: SessionState, market: str) -> Answer:
 
 @click.command(cls=Command)
 async def upgrade(session: SessionState) -> Answer:
-    """Approve that the upgrade from 0.3 is activated now.
+    """Approve activating the upgrade from 0.3 now.
 
-    It starts the ledger, and lets `list` take effect. Peers that still run 0.3 then receive no more
-    seals until they are upgraded. `status` shows who they are, without approving anything.
+    Activation starts the ledger, and lets `list` take effect. Peers that still run 0.3 then receive
+    no more seals until they are upgraded. `status` lists them, without approving anything.
     """
     return await approve_upgrade(session.peer)
 
@@ -155,9 +160,9 @@ async def upgrade(session: SessionState) -> Answer:
 @click.command(cls=Command)
 @click.argument("file")
 async def network(session: SessionState, file: str) -> Answer:
-    """Write a network file for a newcomer.
+    """Write a network file for a new peer.
 
-    It also names the markets that were listed since the original file, which works just as well.
+    The file includes the markets that were listed after the genesis. The original file also works.
     """
     genesis = session.peer.genesis
     genesis.save(file)
@@ -169,13 +174,13 @@ async def network(session: SessionState, file: str) -> Answer:
 
 
 @click.command(cls=Command)
-@a_key
+@key_argument
 @click.argument("name", metavar="NAME")
 async def name(session: SessionState, key: gb.PeerId, name: str) -> Answer:
-    """Call a member by a name, at this peer only.
+    """Assign a name to a member, at this peer only.
 
-    For members who were admitted later: the network file names only the first ones. The names are
-    kept beside the store.
+    Use it for members admitted after the genesis, whom the network file does not name. The names
+    are saved in STORE.names.
     """
-    give_name(session.peer, session.store, key, name)
+    assign_name(session.peer, session.store, key, name)
     return Answer([Line(f"{key.hex()} is {name}")], {"peer_id": key.hex(), "name": name})

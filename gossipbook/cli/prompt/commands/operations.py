@@ -6,46 +6,46 @@ import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, table
 from gossipbook.cli.prompt.arguments import Command
 from gossipbook.cli.prompt.state import SessionState
-from gossipbook.cli.prompt.status import tell_status
+from gossipbook.cli.prompt.status import answer_status
 from gossipbook.services.health import problems, warnings
 from gossipbook.services.json_fields import link_fields, peer_fields
 
 
 @click.command(cls=Command)
 async def news(session: SessionState) -> Answer:
-    """The news since the last `news`, for pipes.
+    """Show the notifications since the last `news`; useful in scripts.
 
-    At a terminal the same lines appear by themselves.
+    At a terminal they are printed as they occur.
     """
     return session.news.take()
 
 
 @click.command(cls=Command)
 async def peers(session: SessionState) -> Answer:
-    """The links of this peer.
+    """List the links of this peer.
 
-    phi tells how suspicious a link's silence is: at 3 the link is given up. `ahead` counts entries
-    that the other peer has and this one lacks, `behind` those that the other may lack. "via
-    ann" is a tunnel to a witness, which ann relays.
+    phi is the failure detector's suspicion level: at 3 the link is closed. `ahead` counts entries
+    that the other peer has and this one lacks, `behind` those that the other may lack. "via ann" is
+    a tunnel to a witness, which ann relays.
     """
     rows, fields = [], []
     heads = "peer", "address", "link", ">for", ">phi", ">round trip", ">clock", ">ahead", ">behind"
     for link in session.peer.links():
-        back, offset = link.round_trip_s, link.clock_offset_s
-        trip = None if back is None else f"{back * 1000:.1f} ms"
+        round_trip_s, offset = link.round_trip_s, link.clock_offset_s
+        trip = None if round_trip_s is None else f"{round_trip_s * 1000:.1f} ms"
         clock = None if offset is None else f"{offset * 1000:+.0f} ms"
-        origin, age = "dialled" if link.dialled else "came in", duration(link.since_s)
+        origin, age = "dialled" if link.dialled else "accepted", duration(link.since_s)
         if link.via is not None:
             origin = f"via {session.names.peer(link.via)}"
-        what = (session.names.peer(link.peer_id), link.address, origin, age, f"{link.phi:.1f}")
-        rows.append((*what, trip, clock, link.entries_ahead, link.entries_behind))
+        cells = (session.names.peer(link.peer_id), link.address, origin, age, f"{link.phi:.1f}")
+        rows.append((*cells, trip, clock, link.entries_ahead, link.entries_behind))
         fields.append(link_fields(session.peer, link))
     none = [Line("no links; `join HOST:PORT` dials a peer")]
     return Answer(table(heads, rows) if rows else none, {"peers": fields})
 
 
 def duration(seconds: float) -> str:
-    """In the largest unit that fits twice: 42 s, 3 min, 5 h, 2 d."""
+    """Format a duration in the largest unit that fits twice: 42 s, 3 min, 5 h, 2 d."""
     for unit, size_s in (("d", 86_400), ("h", 3_600), ("min", 60)):
         if seconds >= 2 * size_s:
             return f"{seconds // size_s:.0f} {unit}"
@@ -57,7 +57,7 @@ def duration(seconds: float) -> str:
 async def join(session: SessionState, addresses: tuple[str, ...]) -> Answer:
     """Dial these peers, now and whenever the link is lost.
 
-    --join does the same at the start. `peers` shows whether they are linked.
+    The peer's join option does the same at startup. `peers` shows whether they are linked.
     """
     for address in addresses:
         session.peer.join(address)
@@ -67,17 +67,17 @@ async def join(session: SessionState, addresses: tuple[str, ...]) -> Answer:
 
 @click.command(cls=Command)
 async def status(session: SessionState) -> Answer:
-    """This peer in numbers."""
-    return tell_status(session.peer, session.store, open_orders=len(session.open_orders()))
+    """Show this peer's state and counters."""
+    return answer_status(session.peer, session.store, open_orders=len(session.open_orders()))
 
 
 @click.command(cls=Command)
 async def health(session: SessionState) -> Answer:
-    """Fail if this peer is not well, and say why.
+    """Fail, with the reason, if this peer is unhealthy.
 
-    It is well if it can sign, has caught up, and trades become final. Otherwise it usually waits
-    for others: a restart does not help. Peers that must upgrade, and gaps in the ledger, are
-    printed as warnings.
+    A peer is healthy if it can sign, has caught up, and trades become final. An unhealthy peer is
+    usually waiting for other peers, so a restart does not help. Peers that must upgrade, and gaps
+    in the ledger, are printed as warnings.
     """
     warned = warnings(session.peer)
     if found := problems(session.peer):
@@ -88,10 +88,10 @@ async def health(session: SessionState) -> Answer:
 
 @click.command(cls=Command)
 async def whoami(session: SessionState) -> Answer:
-    """Own id, address and network."""
+    """Show this peer's id, address and network."""
     peer = session.peer
     fields = peer_fields(peer)
     heads = ("peer", "", "address", "network", "")
-    told = fields | {"address": peer.address or "none: this peer only dials others"}
-    pairs = zip(heads, told.values(), strict=True)
+    shown = fields | {"address": peer.address or "none: this peer only dials others"}
+    pairs = zip(heads, shown.values(), strict=True)
     return Answer([Line(f"{head:<7}  {value}") for head, value in pairs if value], fields)

@@ -15,22 +15,22 @@ from gossipbook.cli.common.terms import (
 from gossipbook.cli.prompt.arguments import (
     COUNT,
     Command,
-    by,
-    by_key,
-    by_time,
+    convert_key,
+    convert_time,
+    converter,
     find_market,
     find_order,
     in_market,
     offer_keys,
     offer_markets,
-    offer_more,
+    offer_optional,
     offer_orders,
 )
-from gossipbook.cli.prompt.ledger_page import tell_ledger
+from gossipbook.cli.prompt.ledger_page import answer_ledger
 from gossipbook.cli.prompt.members import (
     find_key,
     known_keys,
-    require_not_ended,
+    require_not_retired,
 )
 from gossipbook.cli.prompt.positions import answer_fills, answer_position
 from gossipbook.cli.prompt.state import SessionState
@@ -38,16 +38,18 @@ from gossipbook.services.json_fields import market_fields, pick
 
 
 @click.command(cls=Command)
-@click.argument("market", required=False, callback=by(find_market), shell_complete=offer_markets)
+@click.argument(
+    "market", required=False, callback=converter(find_market), shell_complete=offer_markets
+)
 async def market(session: SessionState, market: str | None) -> Answer:
-    """Trade in this market from now on; without one, say which it is."""
+    """Select the current market, or show it."""
     session.market = market or session.market
     return Answer([Line(f"trading in {session.market}")], {"market": session.market})
 
 
 @click.command(cls=Command)
 async def markets(session: SessionState) -> Answer:
-    """All markets: units, best prices, trades."""
+    """List all markets with their units, best prices and trade counts."""
     heads = ("", "market", ">tick", ">lot", ">best bid", ">best ask", ">trades", ">own open")
     has_terms = any(market.has_terms for market in session.peer.genesis.markets)
     rows, fields = [], []
@@ -69,9 +71,11 @@ async def markets(session: SessionState) -> Answer:
 
 
 @click.command(cls=Command)
-@click.argument("market", required=False, callback=by(find_market), shell_complete=offer_markets)
+@click.argument(
+    "market", required=False, callback=converter(find_market), shell_complete=offer_markets
+)
 async def terms(session: SessionState, market: str | None) -> Answer:
-    """A market's hours and funds, and whether it is open."""
+    """Show a market's trading hours and funds, and whether it is open."""
     return answer_terms(session.peer, market or session.market)
 
 
@@ -79,10 +83,10 @@ async def terms(session: SessionState, market: str | None) -> Answer:
 @click.argument("who", metavar="[KEY|all]", required=False, shell_complete=offer_keys)
 @in_market
 async def funds(session: SessionState, who: str | None, market: str | None) -> Answer:
-    """Available funds: what you can still sell and spend.
+    """Show available funds: how much you can still sell and spend.
 
-    That is your funds, plus what trades brought, minus what they took and what open orders reserve.
-    `funds bob` shows a member's, and `funds all` everybody's.
+    These are your allotted funds, adjusted for trades, minus the amounts that open orders reserve.
+    `funds bob` shows one member's, and `funds all` every member's.
     """
     peer = session.peer
     if who is not None and who.lower() == "all":
@@ -90,26 +94,26 @@ async def funds(session: SessionState, who: str | None, market: str | None) -> A
         keys = peer.membership.members or {*known_keys(peer), *named}
         return answer_funds(peer, [key for key in keys if not peer.replica.is_closed(key)], market)
     key = peer.peer_id if who is None else find_key(peer, who)
-    require_not_ended(peer, key)
+    require_not_retired(peer, key)
     return answer_funds(peer, [key], market)
 
 
 @click.command(cls=Command)
-@click.argument("depth", type=COUNT, default=10, shell_complete=offer_more)
+@click.argument("depth", type=COUNT, default=10, shell_complete=offer_optional)
 @in_market
 async def book(session: SessionState, depth: int, market: str | None) -> Answer:
-    """Bids and asks, best prices in the middle.
+    """Show bids and asks, with the best prices in the middle.
 
-    DEPTH is how many prices of each side are shown: 10 unless said.
+    DEPTH is the number of price levels per side, 10 by default.
     """
     symbol = market or session.market
     own = session.open_orders(symbol)
     bids, asks = session.peer.depth(symbol, depth)
     rows: list[tuple[object, ...]] = []
     for level in (*asks[::-1], *bids):
-        here = [order.order_id for order in own if order.price == level.price]
-        yours = " ".join(map(session.names.order, here[:5]))
-        more = f" and {len(here) - 5} more" if len(here) > 5 else ""
+        at_level = [order.order_id for order in own if order.price == level.price]
+        yours = " ".join(map(session.names.order, at_level[:5]))
+        more = f" and {len(at_level) - 5} more" if len(at_level) > 5 else ""
         bid, ask = (level.quantity, "") if level in bids else ("", level.quantity)
         rows.append((bid, level.price, ask, level.orders, yours + more))
     tones: list[Tone] = ["bad" if row[2] else "good" for row in rows]
@@ -121,16 +125,16 @@ async def book(session: SessionState, depth: int, market: str | None) -> Answer:
 
 
 @click.command(cls=Command)
-@click.argument("which", type=click.Choice(["all"]), required=False, shell_complete=offer_more)
-@click.argument("count", type=COUNT, default=100, shell_complete=offer_more)
+@click.argument("which", type=click.Choice(["all"]), required=False, shell_complete=offer_optional)
+@click.argument("count", type=COUNT, default=100, shell_complete=offer_optional)
 @in_market
 async def orders(
     session: SessionState, which: str | None, count: int, market: str | None
 ) -> Answer:
-    """Own open orders; with `all`, the closed ones, too.
+    """List own open orders; with `all`, closed ones too.
 
     `orders all` shows the newest 100, or COUNT. An order's number is that of its entry in this
-    key's log: it is the same after a restart. Orders that ended long ago are forgotten.
+    key's log, so it survives a restart. Orders that closed long ago are pruned.
     """
     heads = ("id", "market", "side", ">price", ">remaining", ">filled", "state")
     names, none, total = session.names, "no open orders (`orders all` shows closed ones)", {}
@@ -143,70 +147,78 @@ async def orders(
     rows = []
     for order in shown:
         price = "market" if order.price is None else order.price
-        what = (names.order(order.order_id), order.order_id.market, order.side, price)
-        rows.append((*what, order.remaining, order.filled, order.outcome)[: None if total else -1])
+        cells = (names.order(order.order_id), order.order_id.market, order.side, price)
+        rows.append((*cells, order.remaining, order.filled, order.outcome)[: None if total else -1])
     lines = table(heads if total else heads[:-1], rows) if rows else [Line(none, "dim")]
     if total.get("total", 0) > len(shown):
         lines.insert(0, Line(f"the newest {len(shown):,} of {total['total']:,} orders"))
-    fields = [names.tell_order(order.order_id)[1] for order in shown]
+    fields = [names.describe_order(order.order_id)[1] for order in shown]
     return Answer(lines, {"orders": fields, **total})
 
 
 @click.command(cls=Command)
-@click.argument("order_id", metavar="ID", callback=by(find_order), shell_complete=offer_orders)
+@click.argument(
+    "order_id", metavar="ID", callback=converter(find_order), shell_complete=offer_orders
+)
 async def order(session: SessionState, order_id: gb.OrderId) -> Answer:
-    """One order, own or not, with its whole id."""
+    """Show any member's order, with its full id."""
     if session.peer.order(order_id) is None:
         raise gb.UsageError(f"this peer holds no order {session.names.order(order_id)} (yet)")
-    line, fields = session.names.tell_order(order_id)
+    line, fields = session.names.describe_order(order_id)
     return Answer([line, Line(f"id: {order_id}", "dim")], {"order": fields})
 
 
 @click.command(cls=Command)
-@click.argument("count", type=COUNT, default=10, shell_complete=offer_more)
+@click.argument("count", type=COUNT, default=10, shell_complete=offer_optional)
 @in_market
 async def trades(session: SessionState, count: int, market: str | None) -> Answer:
-    """The latest trades, newest last.
+    """List the latest trades, newest last.
 
-    COUNT is 10 unless said. The time is the taker's, as it was signed. Until it is final a trade
-    may be busted, if an earlier order comes in late (see the threat model).
+    COUNT is 10 by default. The time is the taker's signed timestamp. Until a trade is final, it may
+    be busted (rolled back) if an earlier order arrives late; see the threat model.
     """
     names, symbol = session.names, market or session.market
     trades, total = session.peer.trades(symbol, last=count), session.trade_count(symbol)
     rows, fields = [], []
     for trade in trades:
-        did = "buys from" if trade.taker_side == "buy" else "sells to"
+        verb = "buys from" if trade.taker_side == "buy" else "sells to"
         taker, maker = names.order(trade.taker), names.order(trade.maker)
-        what = trade.price, trade.quantity, taker, did, maker, "final" if trade.final else ""
-        rows.append((f"{trade.time:%Y-%m-%d %H:%M:%S}", *what))
-        fields.append(names.tell_trade(trade)[1])
+        cells = trade.price, trade.quantity, taker, verb, maker, "final" if trade.final else ""
+        rows.append((f"{trade.time:%Y-%m-%d %H:%M:%S}", *cells))
+        fields.append(names.describe_trade(trade)[1])
     shown = f"{len(rows):,} of " if total > len(rows) else ""
-    tones: list[Tone] = ["good" if told["own_side"] else "plain" for told in fields]
+    tones: list[Tone] = ["good" if row["own_side"] else "plain" for row in fields]
     lines = [Line(f"{symbol}: {shown}{total:,} trade{'s' * (total != 1)}")]
     if trades:
         heads = ("time (UTC)", ">price", ">quantity", "taker", "", "maker", "")
         lines += table(heads, rows, tones)
-    told = {"market": symbol, "total": total, "trades": fields}
-    return Answer(lines if total else [Line(f"{symbol}: no trades yet", "dim")], told)
+    report = {"market": symbol, "total": total, "trades": fields}
+    return Answer(lines if total else [Line(f"{symbol}: no trades yet", "dim")], report)
 
 
 of_member = click.option(
-    "--member", "author", metavar="KEY", callback=by_key, shell_complete=offer_keys
+    "--member", "author", metavar="KEY", callback=convert_key, shell_complete=offer_keys
 )
 
 
 def ledger_page(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a command the parameters that select a page of the ledger."""
+    """Add the parameters that select a page of the ledger to a command."""
     count = click.IntRange(1, 10_000)
     parameters = (
-        click.argument("count", type=count, default=20, shell_complete=offer_more),
+        click.argument("count", type=count, default=20, shell_complete=offer_optional),
         in_market,
         click.option(
-            "--from", "start", metavar="NUMBER", type=click.IntRange(0), help="Of a trade."
+            "--from",
+            "start",
+            metavar="NUMBER",
+            type=click.IntRange(0),
+            help="The first trade's number.",
         ),
         of_member,
-        click.option("--after", metavar="TIME", callback=by_time, help="2026-01-31T12:00, in UTC."),
-        click.option("--before", metavar="TIME", callback=by_time),
+        click.option(
+            "--after", metavar="TIME", callback=convert_time, help="2026-01-31T12:00, in UTC."
+        ),
+        click.option("--before", metavar="TIME", callback=convert_time),
     )
     for parameter in reversed(parameters):
         command = parameter(command)
@@ -214,13 +226,15 @@ def ledger_page(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 @click.command(cls=Command)
-@click.argument("which", type=click.Choice(["final"]), required=False, shell_complete=offer_more)
+@click.argument(
+    "which", type=click.Choice(["final"]), required=False, shell_complete=offer_optional
+)
 @in_market
 @of_member
 async def position(
     session: SessionState, which: str | None, market: str | None, author: gb.PeerId | None
 ) -> Answer:
-    """Your position and cash, in all markets or in one.
+    """Show your position and cash, in all markets or in one.
 
     The position is bought minus sold, and the cash is received minus paid. Tentative trades count,
     unless you write `position final`. `member bob` shows bob's.
@@ -231,7 +245,7 @@ async def position(
 @click.command(cls=Command)
 @ledger_page
 async def fills(session: SessionState, count: int, market: str | None, **filters: Any) -> Answer:
-    """Your final fills from the ledger, oldest first.
+    """List your final fills from the ledger, oldest first.
 
     COUNT is the number of trades, 20 by default. A trade with yourself is two fills. Pages and
     filters work as in `ledger`; `member bob` shows bob's fills.
@@ -246,13 +260,13 @@ async def fills(session: SessionState, count: int, market: str | None, **filters
 @click.command(cls=Command)
 @ledger_page
 async def ledger(session: SessionState, count: int, market: str | None, **filters: Any) -> Answer:
-    """Final trades from the ledger, oldest first.
+    """List final trades from the ledger, oldest first.
 
-    COUNT is 20 unless said. Each market numbers its trades from 0. What this peer lacks is fetched
-    from others. `gossipbook trades STORE` exports the ledger as CSV.
+    COUNT is 20 by default. Each market numbers its trades from 0. Trades that this peer lacks are
+    fetched from other peers. `gossipbook trades STORE` exports the ledger as CSV.
 
     \b
     ledger from 500
     ledger 100 member bob after 2026-01-31
     """
-    return await tell_ledger(session.peer, market or session.market, count, **filters)
+    return await answer_ledger(session.peer, market or session.market, count, **filters)

@@ -16,11 +16,11 @@ from gossipbook.cli.common.terms import (
 from gossipbook.cli.prompt.arguments import (
     COUNT,
     Command,
-    by,
+    converter,
     find_open_order,
     find_order,
     in_market,
-    offer_more,
+    offer_optional,
     offer_orders,
     read_duration,
     read_number,
@@ -29,25 +29,29 @@ from gossipbook.cli.prompt.arguments import (
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.services.json_fields import Fields
 
-MOST_AT_ONCE = 256  # commands that one submit takes
-TRADES_SEARCHED = 10_000  # for those of a command that was applied a moment ago
-TYPE = click.Choice([*list(BY_NAME)[1:], "gtc"])  # gtc last: nobody needs to write it
+MAX_BATCH_SIZE = 256  # commands per submit
+TRADES_SEARCHED = 10_000  # recent trades to search for the fills of a new command
+TYPE = click.Choice([*list(BY_NAME)[1:], "gtc"])  # gtc is the default, so it comes last
 MARKET_ORDER = click.Choice(["market"])
 
-for_a_while = click.option(
-    "--for", "expires", metavar="TIME", callback=by(read_duration), help="When it ends: 10m."
+with_expiry = click.option(
+    "--for",
+    "expires",
+    metavar="TIME",
+    callback=converter(read_duration),
+    help="Expiry, such as 10m.",
 )
 with_id = click.option(
-    "--id", "client_id", metavar="NUMBER", type=COUNT, help="So that it can be repeated."
+    "--id", "client_id", metavar="NUMBER", type=COUNT, help="Idempotency key, for safe retries."
 )
 
 
 @click.command(cls=Command)
-@click.argument("amount", callback=by(read_number))
+@click.argument("amount", callback=converter(read_number))
 @click.argument("price", metavar="PRICE|market", shell_complete=MARKET_ORDER.shell_complete)
-@click.argument("kind", type=TYPE, required=False, shell_complete=offer_more)
+@click.argument("kind", type=TYPE, required=False, shell_complete=offer_optional)
 @in_market
-@for_a_while
+@with_expiry
 @with_id
 async def buy(
     session: SessionState,
@@ -58,32 +62,36 @@ async def buy(
     expires: timedelta | None,
     client_id: int | None,
 ) -> Answer:
-    """Place an order; `sell` is written like `buy`.
+    """Place an order; `buy` and `sell` take the same arguments.
 
     The amount comes first: 100 50 is 100 at 50 each, or better.
 
     \b
     {order_types}
     buy 100 market      takes whatever prices the book offers; never rests
-    buy 100 50 for 10m  ends after ten minutes, even if your peer is gone
-    buy 100 50 id 7     written again, it places nothing twice
+    buy 100 50 for 10m  expires in ten minutes, even if your peer is offline
+    buy 100 50 id 7     is idempotent: a retry places no second order
 
-    There is no short form without a price: a forgotten price is no market order. An id is a number
-    that rises from line to line.
+    The price is required, so that omitting it never places a market order. Each new id must be
+    greater than the previous one.
     """
     side: gb.Side = "buy" if session.verb == "buy" else "sell"
     symbol = market or session.market
     if price.lower() != "market":
-        how: Fields = {"price": read_number(session, price), "quantity": amount, "expires": expires}
-        how |= BY_NAME[kind or "gtc"].arguments
-        return await submit(session, gb.LimitOrder(symbol, side, **how), client_id)
+        terms: Fields = {
+            "price": read_number(session, price),
+            "quantity": amount,
+            "expires": expires,
+        }
+        terms |= BY_NAME[kind or "gtc"].arguments
+        return await submit(session, gb.LimitOrder(symbol, side, **terms), client_id)
     if word := kind or (expires and "for"):
         raise gb.UsageError(f"a market order takes no {word}: it never rests in the book")
     return await submit(session, gb.MarketOrder(symbol, side, quantity=amount), client_id)
 
 
 def explain_order_types(text: str) -> str:
-    """The help text with a line for each order type; gtc needs no word."""
+    """Insert a line for each order type into the help text; gtc is the default."""
     lines = [
         f"buy 100 50 {'' if name == 'gtc' else name:<7}  {order_type.meaning}"
         for name, order_type in BY_NAME.items()
@@ -98,10 +106,10 @@ buy.help = explain_order_types(str(buy.help))
 @click.argument("orders", metavar="ID...|all", nargs=-1, required=True, shell_complete=offer_orders)
 @in_market
 async def cancel(session: SessionState, orders: tuple[str, ...], market: str | None) -> Answer:
-    """Take back what remains of own orders.
+    """Cancel the remainder of own orders.
 
-    ID is the number that an order got (#3 or 3), or a whole order id. `cancel all` means all own
-    open orders, in all markets or in one.
+    ID is an order's number (#3 or 3), or its full id. `cancel all` cancels all own open orders, in
+    all markets or in one.
     """
     if [word.lower() for word in orders] == ["all"]:
         order_ids = sorted(
@@ -112,14 +120,14 @@ async def cancel(session: SessionState, orders: tuple[str, ...], market: str | N
         found: dict[gb.OrderId, None] = {}
         for word in dict.fromkeys(orders):
             found[find_open_order(session, word)] = None
-            if len(found) % MOST_AT_ONCE == 0:
-                await trio.sleep(0)  # a line may name thousands, and the peer has links
+            if len(found) % MAX_BATCH_SIZE == 0:
+                await trio.sleep(0)  # a line may list thousands; let the links run
         order_ids, shown = list(found), set(found)
     else:
-        raise gb.UsageError("an order has its market; write `in` only after `cancel all`")
-    told = []
-    for start in range(0, len(order_ids), MOST_AT_ONCE):
-        batch = order_ids[start : start + MOST_AT_ONCE]
+        raise gb.UsageError("an order id implies its market; write `in` only after `cancel all`")
+    results = []
+    for start in range(0, len(order_ids), MAX_BATCH_SIZE):
+        batch = order_ids[start : start + MAX_BATCH_SIZE]
         async with session.news.answering:
             cancels = [gb.CancelOrder(order_id) for order_id in batch]
             try:
@@ -131,31 +139,39 @@ async def cancel(session: SessionState, orders: tuple[str, ...], market: str | N
                     f"{start:,} of {len(order_ids):,} cancellations were submitted, then the next "
                     f"failed: {error}; `orders` lists what is still open"
                 ) from error
-            told += [session.names.tell_order(order_id) for order_id in batch if order_id in shown]
+            results += [
+                session.names.describe_order(order_id) for order_id in batch if order_id in shown
+            ]
             session.news.note_answered(receipts)
-    lines = [line for line, _ in told] or [Line("no open orders to cancel")]
-    return Answer(lines, {"orders": [fields for _, fields in told]})
+    lines = [line for line, _ in results] or [Line("no open orders to cancel")]
+    return Answer(lines, {"orders": [fields for _, fields in results]})
 
 
 @click.command(cls=Command)
-@click.argument("order_id", metavar="ID", callback=by(find_order), shell_complete=offer_orders)
-@click.option("--price", metavar="PRICE", callback=by(read_number))
-@click.option("--quantity", metavar="AMOUNT", callback=by(read_number), help="The new remainder.")
-@click.option("--reduce", "reduce_by", metavar="AMOUNT", callback=by(read_number), help="Less by.")
-@for_a_while
+@click.argument(
+    "order_id", metavar="ID", callback=converter(find_order), shell_complete=offer_orders
+)
+@click.option("--price", metavar="PRICE", callback=converter(read_number))
+@click.option(
+    "--quantity", metavar="AMOUNT", callback=converter(read_number), help="The new remainder."
+)
+@click.option(
+    "--reduce", "reduce_by", metavar="AMOUNT", callback=converter(read_number), help="A reduction."
+)
+@with_expiry
 @with_id
 async def replace(
     session: SessionState, order_id: gb.OrderId, client_id: int | None, **changes: Any
 ) -> Answer:
-    """Change an own open order; it keeps its number.
+    """Amend an own open order; it keeps its number.
 
-    Less at the same price keeps the place in the queue; anything else loses it.
+    A smaller quantity at the same price keeps time priority; a new price or more quantity loses it.
 
     \b
     replace 3 price 51
     replace 3 quantity 20
     replace 3 price 51 reduce 5
-    replace 3 for 10m           ends ten minutes from now
+    replace 3 for 10m           expires ten minutes from now
     """
     # The first attempt of a repeated line may itself have closed the order.
     if client_id is None or await is_unused(session.peer, client_id):
@@ -172,26 +188,26 @@ async def is_unused(peer: gb.Peer, client_id: int) -> bool:
 
 
 async def submit(session: SessionState, command: gb.Command, client_id: int | None) -> Answer:
-    """Submit a command that may trade at once, and tell the result."""
+    """Submit a command, and report its immediate trades and the order's state."""
     peer, names = session.peer, session.names
     async with session.news.answering:
         receipt = await peer.submit(command, client_id=client_id)
-        line, fields = names.tell_order(receipt.order_id)
+        line, fields = names.describe_order(receipt.order_id)
         outcome, details = peer.outcome(receipt.command_id), Fields()
         session.news.note_answered([receipt])
     latest = peer.trades(receipt.order_id.market, last=TRADES_SEARCHED)
     own = [trade for trade in latest if trade.command_id == receipt.command_id]
-    trades = [names.tell_trade(trade) for trade in own]
+    trades = [names.describe_trade(trade) for trade in own]
     lines = [*(line for line, _ in trades), line]
     if isinstance(outcome, gb.Rejected):
-        more, details = explain_rejection(peer, receipt.order_id.market, outcome.reason)
+        suffix, details = explain_rejection(peer, receipt.order_id.market, outcome.reason)
         if isinstance(command, gb.ReplaceOrder):
-            lines.append(Line(f"the replacement was {outcome}{more}", "bad"))
+            lines.append(Line(f"the replacement was {outcome}{suffix}", "bad"))
             details["rejected"] = outcome.reason
         else:
-            lines[-1] = line._replace(text=line.text + more)
+            lines[-1] = line._replace(text=line.text + suffix)
     if not peer.caught_up:
-        text = "this may change: orders that others hold are not here yet (`wait caught-up`)"
+        text = "this may change: this peer may still lack earlier orders (`wait caught-up`)"
         lines.append(Line(text, "bad"))
-    told = [trade_fields for _, trade_fields in trades]
-    return Answer(lines, {"caught_up": peer.caught_up, "order": fields, "trades": told, **details})
+    fills = [trade_fields for _, trade_fields in trades]
+    return Answer(lines, {"caught_up": peer.caught_up, "order": fields, "trades": fills, **details})

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 import trio
-from cli.desks import ALICE, BOB, CAROL, GENESIS, MARKETS, MEMBERS, SHORT_WAY, desk, linked
+from cli.desks import ALICE, BOB, CAROL, FAST_LINK, GENESIS, MARKETS, MEMBERS, desk, linked
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -13,7 +13,7 @@ from gossipbook.cli.prompt.commands.operations import duration
 pytestmark = virtual_time
 
 
-async def test_status_whoami_and_peers_say_how_it_stands() -> None:
+async def test_status_whoami_and_peers_report_peer_state() -> None:
     async with linked(ALICE, BOB) as (alice, _):
         await alice.do("buy 1 5")
         await trio.sleep(3)
@@ -29,7 +29,7 @@ async def test_status_whoami_and_peers_say_how_it_stands() -> None:
 
 
 async def test_health_fails_with_the_reason_until_a_peer_is_linked() -> None:
-    network = gb.MemoryNetwork(link=SHORT_WAY)
+    network = gb.MemoryNetwork(link=FAST_LINK)
     async with (
         desk(ALICE, transport=network.transport("alice"), alone=True) as alice,
         desk(BOB, transport=network.transport("bob"), bootstrap=["nobody"]) as bob,
@@ -39,24 +39,24 @@ async def test_health_fails_with_the_reason_until_a_peer_is_linked() -> None:
                 await bob.do(line)
         status = (await bob.do("status")).fields
         assert (status["can_sign"], status["caught_up"]) == (False, False)
-        assert (await bob.says("join alice"))[0].startswith("dialling alice;")
-        assert await bob.says("wait caught-up") == ["caught up"]
-        assert await bob.says("health") == await alice.says("health") == ["well"]
+        assert (await bob.output("join alice"))[0].startswith("dialling alice;")
+        assert await bob.output("wait caught-up") == ["caught up"]
+        assert await bob.output("health") == await alice.output("health") == ["well"]
 
 
 @pytest.mark.parametrize(
     ("seconds", "words"),
     [(0.4, "0 s"), (119, "119 s"), (120, "2 min"), (7200, "2 h"), (2e5, "2 d")],
 )
-async def test_durations(seconds: float, words: str) -> None:
+async def test_duration_uses_largest_unit_that_fits_twice(seconds: float, words: str) -> None:
     assert duration(seconds) == words
 
 
 # ------------------------------------------------------------------ news
 
 
-async def test_a_trade_that_was_forgotten_meanwhile_is_not_called_busted() -> None:
-    """Alice was cut off before it was final, and goes on from a checkpoint."""
+async def test_trade_skipped_by_state_sync_is_not_reported_as_busted() -> None:
+    """Alice is partitioned before the trade is final, and later restores a checkpoint."""
     network = gb.MemoryNetwork(link=gb.Link((0.05, 0.05)))
     genesis = gb.Genesis(
         "majority", MARKETS, members=MEMBERS, quorum="majority", checkpoint_every=10
@@ -73,36 +73,38 @@ async def test_a_trade_that_was_forgotten_meanwhile_is_not_called_busted() -> No
             await carol.do("buy 1 1")
             await trio.sleep(0.2)
         network.heal()
-        alice.told.clear()
+        alice.notices.clear()
         await alice.do("wait equal within 120")
         await trio.sleep(1)
-        told, outcome = alice.heard("busted", "order", "trade", "unknown")
-        assert outcome == "while away: #2 buy 1.0 at 50.0 in BTC-USD: filled"
-        assert told.startswith("#2 bought 1.0 at 50.0 from bob in BTC-USD: this peer was away too")
+        unconfirmed, outcome = alice.notice_texts("busted", "order", "trade", "unknown")
+        assert outcome == "while offline: #2 buy 1.0 at 50.0 in BTC-USD: filled"
+        assert unconfirmed.startswith(
+            "#2 bought 1.0 at 50.0 from bob in BTC-USD: unconfirmed, as this"
+        )
 
 
-async def test_news_wait_until_the_answer_is_out() -> None:
-    """Even if a submit takes long, its answer is noted before the news are sorted."""
+async def test_notices_wait_for_the_running_command() -> None:
+    """A slow submit's answer is recorded before its events are turned into notices."""
     async with desk(ALICE) as alice:
         await alice.do("sell 2 50")
-        for is_told in (True, False):
+        for is_answered in (True, False):
             async with alice.session.news.answering:
                 receipt = await alice.peer.submit(
                     gb.LimitOrder("BTC-USD", "buy", price=50, quantity=1)
                 )
                 await trio.sleep(1)
-                assert alice.heard() == []
-                if is_told:
+                assert alice.notice_texts() == []
+                if is_answered:
                     alice.session.news.note_answered([receipt])
             await trio.sleep(1)
-        assert alice.heard() == ["#3 bought 1.0 at 50.0 with your own #1; filled"]
+        assert alice.notice_texts() == ["#3 bought 1.0 at 50.0 with your own #1; filled"]
 
 
-async def test_the_history_is_no_news() -> None:
+async def test_stored_history_produces_no_notices() -> None:
     store = gb.MemoryStore()
     async with desk(ALICE, store=store) as alice:
         await alice.do("sell 1 50")
         await alice.do("buy 1 50")
     async with desk(ALICE, store=store) as again:
         await trio.sleep(5)
-        assert again.told == []
+        assert again.notices == []

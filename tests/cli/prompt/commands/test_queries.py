@@ -9,21 +9,21 @@ from support.virtual_time import virtual_time
 pytestmark = virtual_time
 
 
-async def test_markets_are_named_in_any_case_and_one_is_current() -> None:
+async def test_market_command_selects_current_market_ignoring_case() -> None:
     async with desk(ALICE) as alice:
-        assert await alice.says("market") == ["trading in BTC-USD"]
-        assert await alice.says("market ETH-USD") == ["trading in eth-usd"]
+        assert await alice.output("market") == ["trading in BTC-USD"]
+        assert await alice.output("market ETH-USD") == ["trading in eth-usd"]
         await alice.do("buy 1 5")
         assert (await alice.do("book")).fields["market"] == "eth-usd"
         rows = (await alice.do("markets")).fields
         assert rows["current"] == "eth-usd"
-        assert [(one["best_bid"], one["own_open"]) for one in rows["markets"]] == [
+        assert [(row["best_bid"], row["own_open"]) for row in rows["markets"]] == [
             (None, 0),
             ("5", 1),
         ]
 
 
-async def test_the_book_is_a_ladder_with_own_orders_beside_it() -> None:
+async def test_book_shows_price_ladder_with_own_orders() -> None:
     async with linked(ALICE, BOB) as (alice, bob):
         for line in ("buy 2 49", "buy 3 49", "buy 15 48", "sell 1 101"):
             await alice.do(line)
@@ -41,14 +41,14 @@ async def test_the_book_is_a_ladder_with_own_orders_beside_it() -> None:
         assert [line.tone for line in answer.lines[2:]] == ["bad", "bad", "good", "good"]
         assert answer.fields["asks"][0] == {"price": "51.0", "quantity": "7.0", "orders": 1}
         assert answer.fields["root"] == alice.peer.book("BTC-USD").root.hex()
-        assert (await alice.says("book 1"))[1:3] == [
+        assert (await alice.output("book 1"))[1:3] == [
             "bid  price  ask  orders  yours",
             "      51.0  7.0       1",
         ]
-        assert await alice.says("book in eth-usd") == ["eth-usd: the book is empty"]
+        assert await alice.output("book in eth-usd") == ["eth-usd: the book is empty"]
 
 
-async def test_trades_are_dated_and_named() -> None:
+async def test_trades_shows_times_and_order_names() -> None:
     async with desk(ALICE, clock=lambda: 3_661.5 + trio.current_time() * 0) as alice:
         await alice.do("sell 4 49.5")
         await alice.do("buy 1 50")
@@ -64,13 +64,13 @@ async def test_trades_are_dated_and_named() -> None:
         assert (fields["own_side"], fields["price"]) == ("buy", "49.5")
 
 
-async def test_closed_orders_say_what_became_of_them_and_how_many_there_are() -> None:
+async def test_orders_all_shows_outcomes_and_total_count() -> None:
     async with desk(ALICE) as alice:
-        assert await alice.says("orders") == ["no open orders (`orders all` shows closed ones)"]
-        assert await alice.says("orders all") == ["no orders are known"]
+        assert await alice.output("orders") == ["no open orders (`orders all` shows closed ones)"]
+        assert await alice.output("orders all") == ["no orders are known"]
         for line in ("buy 1 50", "sell 1 50"):
             await alice.do(line)
-        assert await alice.says("orders all 1") == [
+        assert await alice.output("orders all 1") == [
             "the newest 1 of 2 orders",
             "id  market   side  price  remaining  filled  state",
             "#2  BTC-USD  sell   50.0        0.0     1.0  filled",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 import trio
-from cli.desks import ALICE, BOB, SHORT_WAY, desk, linked
+from cli.desks import ALICE, BOB, FAST_LINK, desk, linked
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -13,7 +13,7 @@ from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 pytestmark = virtual_time
 
 
-async def test_waiting_ends_as_soon_as_it_is_so() -> None:
+async def test_wait_returns_as_soon_as_condition_holds() -> None:
     async with linked(ALICE, BOB) as (alice, bob), trio.open_nursery() as nursery:
         await alice.do("sell 1 50")
 
@@ -23,27 +23,27 @@ async def test_waiting_ends_as_soon_as_it_is_so() -> None:
 
         nursery.start_soon(buy_later)
         began_s = trio.current_time()
-        assert (await alice.says("wait closed 1"))[0].endswith("filled")
+        assert (await alice.output("wait closed 1"))[0].endswith("filled")
         assert 7 <= trio.current_time() - began_s < 7.5
-        assert await alice.says("wait equal") == ["1 of 1 linked peers have the same entries as we"]
-        assert await alice.says("wait peers 1") == ["1 of 1 peers"]
+        assert await alice.output("wait equal") == ["1 of 1 linked peers have the same entries"]
+        assert await alice.output("wait peers 1") == ["1 of 1 peers"]
 
 
-async def test_waiting_in_vain_fails_and_says_how_far_it_came() -> None:
+async def test_wait_timeout_reports_current_state() -> None:
     async with desk(ALICE) as alice:
         began_s = trio.current_time()
-        with pytest.raises(gb.UsageError, match="not within 5 s: 0 of 2 peers"):
+        with pytest.raises(gb.UsageError, match="timed out after 5 s: 0 of 2 peers"):
             await alice.do("wait peers 2 within 5")
         assert trio.current_time() - began_s == pytest.approx(5)
-        with pytest.raises(gb.UsageError, match="not within 1 s: no peer is linked"):
+        with pytest.raises(gb.UsageError, match="timed out after 1 s: no peer is linked"):
             await alice.do("wait equal within 1")
         await alice.do("wait seconds 60")
         assert trio.current_time() - began_s == pytest.approx(66)
 
 
-async def test_books_are_not_equal_while_this_peer_has_not_caught_up() -> None:
-    """Its clock is late: it holds the other's order, and shows it in no book."""
-    network = gb.MemoryNetwork(link=SHORT_WAY)
+async def test_wait_equal_requires_catch_up() -> None:
+    """Alice's clock is behind, so she has bob's entry but holds it back."""
+    network = gb.MemoryNetwork(link=FAST_LINK)
     late = {"clock": lambda: VIRTUAL_EPOCH_S + trio.current_time() - 120, "bootstrap": ["bob"]}
     async with (
         desk(BOB, transport=network.transport("bob"), alone=True) as bob,
