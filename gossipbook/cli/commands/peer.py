@@ -84,7 +84,9 @@ log = logging.getLogger("gossipbook.peer")
 @click.option("--serve", is_flag=True, help="No prompt: run until SIGTERM or Ctrl-C.")
 @click.option("--json", "as_json", is_flag=True, help="Answer each command with one JSON object.")
 @click.option("--bot", type=click.Choice(["random"]), help="Submit random orders automatically.")
-@click.option("--rate", type=click.FloatRange(0.01, 10_000), help="Bot orders per second (5).")
+@click.option(
+    "--rate", type=click.FloatRange(0.01, 10_000), help="Bot orders per second. Default: 5."
+)
 @click.option("--bot-seed", type=int, help="Seed for reproducible --bot orders.")
 @click.option("--metrics", metavar="HOST:PORT", help="Serve Prometheus metrics at this address.")
 @click.option("--web", metavar="HOST:PORT", help="Serve the web page and HTTP API at this address.")

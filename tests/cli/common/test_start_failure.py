@@ -106,7 +106,7 @@ def test_unavailable_multicast_gives_one_line_error_and_no_ready_notification(
         raise error
 
     monkeypatch.setattr(lan, "Zeroconf", refuse)
-    assert_fails(start("--lan"), 2, f"no multicast ({error})")
+    assert_fails(start("--lan"), 2, f"multicast is not available on this machine ({error})")
     assert notified == []
 
 
