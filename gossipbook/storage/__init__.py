@@ -1,1 +1,1 @@
-"""Stores keep a peer's logs between two runs: in an SQLite file, or in memory."""
+"""Storage: persists a peer's logs across restarts, in an SQLite file or in memory."""

@@ -1,8 +1,9 @@
-"""A network that has to go on under other terms, made from the stores of peers that are stopped.
+"""Offline continuation: restarts a network from a new genesis, using the stores of stopped peers.
 
-This is the way if too few witnesses remember how they voted: the others say their last word, and
-one peer makes the next network (``docs/operations/recovery.md``). As long as enough witnesses vote,
-they list a market without a stop (``ListMarket``).
+This is the recovery path when too few witnesses still have their voting state: they each give their
+last word (signed final vote state), and one peer creates the next network
+(``docs/operations/recovery.md``). While a quorum votes, markets can be listed without a restart
+(``ListMarket``).
 """
 
 import os
@@ -25,13 +26,13 @@ from gossipbook.util.disk import sync_descriptor, sync_folder
 
 
 def last_word(store: str | os.PathLike[str], keypair: Keypair) -> str:
-    """End a witness's part in its network. Returns its last word: one line, for the peer that makes
-    the next network.
+    """Retire a witness from its network, and return its last word: its signed final vote state, as
+    one line for the peer that creates the next network.
 
-    ``store`` is the file of the witness, whose peer is stopped. It never votes in that network
-    again, and may still trade there. Calling it again returns the same.
+    ``store`` is the store file of the witness, whose peer must be stopped. The witness never votes
+    in that network again, but may still trade there. The call is idempotent.
 
-    Raises UsageError if it is no witness or has lost its votes or if the store is damaged, and
+    Raises UsageError if the peer is not a witness, has lost its votes or has a corrupt store, and
     StoreError.
     """
     with _opened(store) as (file, stored, genesis):
@@ -54,47 +55,50 @@ def continue_network(
     *,
     accept_loss: bool = False,
 ) -> Genesis:
-    """Make the network that goes on from the last state of the one in ``store``, and its file.
+    """Create the network that continues from the final state in ``store``, and write its network
+    file.
 
-    - ``store``: the file of a peer that is stopped. It becomes that peer's store in the next
-      network, and what it held is kept beside it.
-    - ``terms``: markets, members and witnesses; without it they stay as they are. Each old market
-      must be there, with a tick and a lot size that divide the old ones. Funds and hours that
-      it omits are dropped.
+    - ``store``: the store file of a stopped peer. It becomes that peer's store in the next network;
+      its previous content is kept in a copy next to it.
+    - ``terms``: markets, members and witnesses; unchanged by default. Every existing market must be
+      included, with a tick and a lot size that divide the old ones. Funds and hours that it omits
+      are dropped.
     - ``words``: the ``last_word`` of other witnesses.
-    - ``accept_loss``: go on with fewer words than needed. The latest final trades may be lost.
+    - ``accept_loss``: continue with fewer last words than needed. The latest final trades may be
+      lost.
 
-    Start this peer first, as the others fetch the state from it. They start with the network file
-    and the stores that they have.
+    Start this peer first, because the others fetch the state from it. They start with the new
+    network file and their existing stores.
 
-    Raises UsageError if terms or words do not suffice, with what would, and StoreError. Calling it
-    again, also after a crash, makes the same network.
+    Raises UsageError, which states what is missing, if the terms or last words are insufficient,
+    and StoreError. Repeating the call, even after a crash, creates the same network.
     """
-    said = [LastWord.parse(word) for word in words]
+    last_words = [LastWord.parse(word) for word in words]
     with _opened(store) as (file, stored, genesis):
-        if _is_done(genesis, stored, terms, said):
+        if _is_already_continued(genesis, stored, terms, last_words):
             following = None
-            made = genesis if terms is None else genesis.named_like(terms)
+            next_genesis = genesis if terms is None else genesis.named_like(terms)
         else:
             following = continue_store(
-                genesis, stored, file.peer_id, terms, said, accept_loss=accept_loss
+                genesis, stored, file.peer_id, terms, last_words, accept_loss=accept_loss
             )
-            made = following.genesis
-        written = _write_beside(made, Path(network_file))
+            next_genesis = following.genesis
+        temporary = _write_temporary(next_genesis, Path(network_file))
         if following is not None:
             file.append(Write(votes_from=_after_last_word(genesis, stored, file.peer_id)))
             with closing(LedgerFile(ledger_path(file.path))) as ledger:
                 ledger.put(following.blocks)
             file.go_on(following.genesis, following.write)
         # Last, so that the file never describes a network that has not begun.
-        os.replace(written, network_file)
-        sync_folder(written.parent)
-    return made
+        os.replace(temporary, network_file)
+        sync_folder(temporary.parent)
+    return next_genesis
 
 
 def _after_last_word(genesis: Genesis, stored: StoredState, owner: PeerId) -> int:
-    """Return the ``votes_from`` that ends the owner's voting. Lost votes stay lost, so that a
-    second attempt after a crash does not count a last word of the owner."""
+    """Return the ``votes_from`` value that ends the owner's voting. Lost votes stay marked as lost,
+    so that a retry after a crash does not count a last word of the owner.
+    """
     try:
         last_word_in(genesis, stored, owner)
     except UsageError:
@@ -102,10 +106,10 @@ def _after_last_word(genesis: Genesis, stored: StoredState, owner: PeerId) -> in
     return SAID
 
 
-def _is_done(
+def _is_already_continued(
     genesis: Genesis, stored: StoredState, terms: Genesis | None, words: Sequence[LastWord]
 ) -> bool:
-    """Whether the store is already in the network that these terms and words make."""
+    """Return whether the store is already in the network that these terms and words create."""
     before = genesis.continues
     if before is None:
         return False
@@ -117,27 +121,28 @@ def _is_done(
     return is_new and not stored.seals
 
 
-def _write_beside(genesis: Genesis, path: Path) -> Path:
-    """Write the network file under a temporary name, and return that. Raises UsageError if ``path``
-    has another network."""
+def _write_temporary(genesis: Genesis, path: Path) -> Path:
+    """Write the network file under a temporary name, and return that path. Raises UsageError if
+    ``path`` holds another network.
+    """
     if path.exists():
-        there = Genesis.load(path)
-        if there.network_id != genesis.network_id:
+        existing = Genesis.load(path)
+        if existing.network_id != genesis.network_id:
             raise UsageError(
                 f"{os.fspath(path)!r} has another network; name another file, or move that one away"
             )
-        genesis = there  # with the names of its members
-    written = Path(f"{path}.new")
-    written.unlink(missing_ok=True)
-    genesis.save(written)
-    with open(written, "rb+") as file:
+        genesis = existing  # keeps the members' names
+    temporary = Path(f"{path}.new")
+    temporary.unlink(missing_ok=True)
+    genesis.save(temporary)
+    with open(temporary, "rb+") as file:
         sync_descriptor(file.fileno())
-    return written
+    return temporary
 
 
 @contextmanager
 def _opened(store: str | os.PathLike[str]) -> Iterator[tuple[LogFile, StoredState, Genesis]]:
-    """An undamaged store that no peer has open. Errors of the disk become a StoreError."""
+    """Open an intact store that no peer is using. Disk errors are raised as StoreError."""
     path = absolute(Path(store))
     if not path.is_file():
         raise StoreError(f"there is no store at {os.fspath(store)}")
@@ -147,10 +152,10 @@ def _opened(store: str | os.PathLike[str]) -> Iterator[tuple[LogFile, StoredStat
             # Repairing here would let a second attempt run on what is left of the store.
             if damage := file.read().damage:
                 raise UsageError(
-                    f"the store is damaged ({damage[0]}); start its peer once, so that it repairs "
+                    f"the store is corrupt ({damage[0]}); start its peer once, so that it repairs "
                     f"{os.fspath(store)} and fetches what is missing, or use the store of another "
                     "peer"
                 )
             yield file, file.load(), genesis
     except (sqlite3.Error, OSError) as error:
-        raise StoreError(f"{path} cannot be written: {error}; see to the disk") from error
+        raise StoreError(f"{path} cannot be written: {error}; check the disk") from error

@@ -1,12 +1,11 @@
-"""The interface of stores: a store keeps a peer's entries, and never claims one that a crash may
-lose.
+"""The store interface: durable, atomic writes of a peer's entries and votes.
 
-Users make a ``Store`` and hand it to ``open_peer``. Opening it binds it to a network and a key,
-reads what it holds, and gives an ``OpenStore``, to which one task writes, one transaction after
-another. When ``write`` returns, everything in it survives a crash; when it raises
-``WriteRolledBack``, nothing of it is there. After an unclear error the store looks before it
-answers; if it cannot look, it raises ``WriteUndecided``. ``tests/storage/suite.py`` tests all
-promises; every store passes it.
+Users create a ``Store`` and pass it to ``open_peer``. Opening it binds it to a network and a key,
+loads its content, and yields an ``OpenStore``, to which a single task writes one transaction at a
+time. When ``write`` returns, the whole write survives a crash; when it raises ``WriteRolledBack``,
+none of it was stored. After an ambiguous error the store determines the outcome before it answers,
+and raises ``WriteUndecided`` if it cannot. Every store passes the conformance suite in
+``tests/storage/suite.py``.
 """
 
 from collections.abc import Sequence
@@ -35,13 +34,14 @@ class LedgerStore(Protocol):
 
 
 class OpenStore(Protocol):
-    """A store in use by one peer. It may have three more members:
+    """A store in use by one peer. It may have three optional members:
 
     - ``ledger``: a ``LedgerStore``. Without it, the peer keeps the ledger in bounded memory, and
       fetches it from other peers after each start.
-    - ``genesis``: the peer's present network, which may continue the one given to ``open``.
-    - ``async go_on(genesis, write)``: replace the logs with this write, with which that network
-      begins; raise as ``write``. It is needed only if witnesses that run 0.3 have listed a market.
+    - ``genesis``: the peer's current network, which may continue the one given to ``open``.
+    - ``async go_on(genesis, write)``: switch to that network, replacing the logs with its initial
+      write; raises like ``write``. It is needed only if witnesses that run 0.3 have listed a
+      market.
     """
 
     @property
@@ -49,21 +49,22 @@ class OpenStore(Protocol):
         """The content of the store when it was opened."""
 
     async def write(self, write: Write) -> None:
-        """Write all of this, or nothing.
+        """Persist the write atomically.
 
-        Raises WriteRolledBack, and WriteUndecided if the outcome is unknown for now: then call
-        ``was_written`` before anything else. It can be cancelled only before it writes anything.
+        Raises WriteRolledBack, or WriteUndecided if the outcome is not yet known: then call
+        ``was_written`` before anything else. Cancellation takes effect only before anything is
+        written.
         """
 
     async def was_written(self, entries: Sequence[Entry]) -> bool:
-        """Whether the write with these entries, which raised WriteUndecided, stands for good.
+        """Return whether the write of these entries, which raised WriteUndecided, is durable.
 
-        Raises WriteUndecided if that is still unknown.
+        Raises WriteUndecided if the outcome is still unknown.
         """
 
 
 class Store(Protocol):
-    """A place for one peer's logs. One peer at a time may have it open."""
+    """Storage for one peer's logs. Only one peer at a time may have it open."""
 
     def open(self, genesis: Genesis, peer_id: PeerId) -> AbstractAsyncContextManager[OpenStore]:
-        """Open it, until the end of the block. Raises StoreError."""
+        """Open the store for the duration of the block. Raises StoreError."""

@@ -1,4 +1,4 @@
-"""The members' names from the network file, remembered beside a store in ``STORE.members``.
+"""A cache of the members' names from the network file, in the file ``STORE.members``.
 
 A store holds the genesis without names, and commands that read a stopped peer's files are not given
 the network file. Each line has a key in hex and a name. Every start with a named genesis restores
@@ -19,24 +19,26 @@ _LINE = re.compile(r"^([0-9a-f]{64}) ([A-Za-z0-9_.-]{1,32})\n", re.MULTILINE)
 log = logging.getLogger("gossipbook.storage")
 
 
-def remember_names(store: Path, names: Mapping[PeerId, str]) -> None:
-    """Add these names to the file. The caller has locked the store. A failure is logged."""
+def save_names(store: Path, names: Mapping[PeerId, str]) -> None:
+    """Add names to the store's name cache. The caller holds the store's lock. A failure is only
+    logged.
+    """
     known = remembered_names(store)
     if (merged := renamed(known, names)) == known:
         return
     path = _path(store)
-    unfinished = Path(f"{path}.new")
+    temporary = Path(f"{path}.new")
     try:
-        unfinished.write_text("".join(f"{key.hex()} {merged[key]}\n" for key in merged), "ascii")
-        os.replace(unfinished, path)
+        temporary.write_text("".join(f"{key.hex()} {merged[key]}\n" for key in merged), "ascii")
+        os.replace(temporary, path)
     except OSError as error:
         log.warning("%s cannot be written, so exports may lack members' names: %s", path, error)
         with suppress(OSError):
-            unfinished.unlink()
+            temporary.unlink()
 
 
 def remembered_names(store: Path) -> dict[PeerId, str]:
-    """Return the names by key, without corrupt lines; none if the file cannot be read."""
+    """Return the cached names by key, skipping corrupt lines; empty if the file is unreadable."""
     try:
         text = _path(store).read_text("ascii", errors="replace")
     except OSError:
@@ -45,7 +47,7 @@ def remembered_names(store: Path) -> dict[PeerId, str]:
 
 
 def renamed(old: Mapping[PeerId, str], new: Mapping[PeerId, str]) -> dict[PeerId, str]:
-    """Return the new names, and the old names of other keys unless a new one takes them."""
+    """Merge two name tables. An old name is dropped if the new table reuses its key or its name."""
     taken = {name.lower() for name in new.values()}
     return {**{key: name for key, name in old.items() if name.lower() not in taken}, **new}
 

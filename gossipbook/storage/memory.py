@@ -1,8 +1,8 @@
-"""A store that lives as long as the process: for tests, demonstrations and peers that need no past.
+"""The in-memory store, for tests, demos and peers that need no persistence.
 
-``MemoryStore`` outlives the peer that wrote to it, so that a peer can be crashed and started again
-inside one process. ``copy`` is a backup, and opening a backup under the same key is the mistake
-that forks a log; tests make it on purpose. ``failing`` is a full disk, ``write_s`` a slow one.
+A ``MemoryStore`` outlives the peer that wrote to it, so a peer can crash and restart within one
+process. ``copy`` makes a backup; tests restore one on purpose, since running a stale backup under
+the same key can fork a log. ``failing`` simulates a full disk, and ``write_s`` a slow one.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class MemoryStore:
         return len(self._kept.entries)
 
     def copy(self) -> MemoryStore:
-        """A backup, as of now."""
+        """Return an independent backup of the current content."""
         backup = MemoryStore(write_s=self.write_s)
         backup._kept, backup._ledger = self._kept.copy(), self._ledger.copy()
         backup._genesis, backup._peer_id = self._genesis, self._peer_id
@@ -52,16 +52,19 @@ class MemoryStore:
 
     @asynccontextmanager
     async def open(self, genesis: Genesis, peer_id: PeerId) -> AsyncIterator[OpenMemoryStore]:
-        """Use it for one peer, until the end of the block: in the network that it was made for, or
-        in the one that went on from there. Raises StoreError."""
+        """Open the store for one peer for the duration of the block, in its original network or in
+        a continuation of it. Raises StoreError.
+        """
         if self._open:
             raise StoreError(f"{self!r} is in use by another peer; give each peer its own store")
         genesis = genesis.origin
-        held = self._genesis or genesis
-        if (self._peer_id or peer_id) != peer_id or not is_same_market(held, genesis):
-            raise StoreError(_not_the_owner(held, self._peer_id, genesis, peer_id))
-        if genesis.follows(held.network_id):
-            following = follow(held, self._kept, peer_id, genesis)
+        stored_genesis = self._genesis or genesis
+        if (self._peer_id or peer_id) != peer_id or not is_same_market(stored_genesis, genesis):
+            raise StoreError(
+                _owner_mismatch_message(stored_genesis, self._peer_id, genesis, peer_id)
+            )
+        if genesis.follows(stored_genesis.network_id):
+            following = follow(stored_genesis, self._kept, peer_id, genesis)
             self._ledger.add(following.blocks)
             self._begin(genesis, following.write)
         self._genesis, self._peer_id, self._open = self._genesis or genesis, peer_id, True
@@ -85,17 +88,17 @@ class OpenMemoryStore:
 
     @property
     def genesis(self) -> Genesis:
-        """The network whose logs it holds."""
+        """The network to which the stored logs belong."""
         assert self._store._genesis is not None, "an open store belongs to a network"
         return self._store._genesis
 
     async def write(self, write: Write) -> None:
-        """Write this, after the store's delay."""
+        """Store the write, after the simulated disk delay."""
         await self._wait_for_disk()
         self._store._kept.add(write)
 
     async def go_on(self, genesis: Genesis, write: Write) -> None:
-        """Begin the next network with this write."""
+        """Switch to the next network, replacing the logs with its initial write."""
         await self._wait_for_disk()
         self._store._begin(genesis, write)
         self.stored = self._store._kept.copy()
@@ -103,20 +106,22 @@ class OpenMemoryStore:
     async def _wait_for_disk(self) -> None:
         await trio.sleep(self._store.write_s)
         if self._store.failing:
-            raise WriteRolledBack("this memory store was told to fail; set failing = False")
+            raise WriteRolledBack(
+                "this memory store is set to fail every write; set failing = False"
+            )
 
     async def was_written(self, entries: Sequence[Entry]) -> bool:
-        """Whether these are kept; a memory store always knows."""
+        """Return whether all these entries are stored. Never raises WriteUndecided."""
         await trio.lowlevel.checkpoint()
         return all(entry in self._store._kept.entries for entry in entries)
 
 
-def _not_the_owner(
-    held: Genesis, owner_id: PeerId | None, genesis: Genesis, peer_id: PeerId
+def _owner_mismatch_message(
+    stored_genesis: Genesis, owner_id: PeerId | None, genesis: Genesis, peer_id: PeerId
 ) -> str:
     if owner_id is None or owner_id == peer_id:
         return (
-            f"the store holds logs of network {held.network_id.hex()[:16]}, not of "
+            f"the store holds logs of network {stored_genesis.network_id.hex()[:16]}, not of "
             f"{genesis.name!r} ({genesis.network_id.hex()[:16]}); open it with the genesis it was "
             "made with"
         )

@@ -7,12 +7,13 @@ import trio
 from gossipbook.ledger.tree import LedgerBlock
 
 MAX_BYTES = 64 << 20
-"""About two million trades."""
+"""The default capacity: about two million trades."""
 
 
 class MemoryLedger:
-    """Keeps up to ``max_bytes`` of blocks. Beyond that the oldest are dropped, and a reader gets
-    them from other peers."""
+    """An in-memory ledger of at most ``max_bytes``. Beyond that the oldest blocks are evicted, and
+    readers fetch them from other peers.
+    """
 
     def __init__(self, max_bytes: int = MAX_BYTES) -> None:
         self.max_bytes = max_bytes
@@ -20,7 +21,7 @@ class MemoryLedger:
         self._size_bytes = 0
 
     def copy(self) -> "MemoryLedger":
-        """Return a backup."""
+        """Return an independent copy of the ledger."""
         backup = MemoryLedger(self.max_bytes)
         backup.add(list(self._blocks.values()))
         return backup
@@ -40,7 +41,7 @@ class MemoryLedger:
                 self._remove(block.id)
 
     def add(self, blocks: Sequence[LedgerBlock]) -> None:
-        """Add these blocks at once."""
+        """Add blocks synchronously, and evict the oldest if the ledger is over capacity."""
         for block in blocks:
             self._remove(block.id)
             self._blocks[block.id] = block

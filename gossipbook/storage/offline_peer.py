@@ -1,9 +1,9 @@
-"""Reads the store of a peer that does not run.
+"""Read-only access to the store of a stopped peer.
 
-The store is locked and copied, and the copy is read: opening an SQLite file can change it, and
-damage must stay as it was found. ``open_ledger`` spares the copy if opening changes nothing.
+The store is locked and read through a copy, because opening an SQLite file can change it, and
+corruption must stay as it was found. ``open_ledger`` skips the copy if opening changes nothing.
 
-An archive is read from the earliest checkpoint from which it replays without a gap to its end.
+An archive is read from the earliest checkpoint from which it replays to its end without a gap.
 """
 
 import os
@@ -36,15 +36,14 @@ from gossipbook.storage.sqlite.reader import owner_of
 
 
 class StoredPeer(PeerView):
-    """A peer that does not run: the content of its store (`loaded`), and the books that follow from
-    it."""
+    """A stopped peer: the content of its store (`loaded`), and the books derived from it."""
 
     def __init__(self, genesis: Genesis, peer_id: PeerId, loaded: StoredState) -> None:
         self._genesis = genesis.origin
         self._peer_id = peer_id
         self.loaded = loaded
         self.archive_damage: list[str] = []
-        """The part of ``loaded.damage`` that lies in the archive, where a peer does not look."""
+        """The problems in ``loaded.damage`` that concern the archive, which a peer never reads."""
         self.unread_entries = 0
         """The number of archived entries before the checkpoint with which ``loaded`` begins."""
         self.before_gaps: list[StoredPeer] = []
@@ -60,22 +59,23 @@ class StoredPeer(PeerView):
 
     @property
     def replica(self) -> Replica:
-        """The replica that the peer has after it has opened the store."""
+        """The replica that the peer would restore from this store."""
         return self._restored
 
     @property
     def witnesses(self) -> tuple[WitnessStatus, ...]:
-        """Empty: a store does not know who votes now."""
+        """Always empty: a store has no live status of witnesses."""
         return ()
 
     @property
     def stall(self) -> None:
-        """None: a store does not know who votes now."""
+        """Always None: a stall can be detected only by a running peer."""
 
     @property
     def finality(self) -> Finality | None:
-        """The finality of its history, with no witness linked; None in a network without
-        witnesses."""
+        """The finality of the stored history, with no witness connected; None in a network without
+        witnesses.
+        """
         if not self.genesis.witnesses:
             return None
         membership = self.membership
@@ -90,9 +90,9 @@ class StoredPeer(PeerView):
 
     @property
     def checkpoint(self) -> str | None:
-        """The latest checkpoint that the store has signatures for; None before the first."""
-        vouched = self.loaded.vouched
-        return max(vouched).name(self.genesis.network_id) if vouched else None
+        """The latest certified checkpoint in the store; None before the first."""
+        certificates = self.loaded.vouched
+        return max(certificates).name(self.genesis.network_id) if certificates else None
 
     @cached_property
     def _restored(self) -> Replica:
@@ -109,7 +109,7 @@ class StoredPeer(PeerView):
         return int(time() * 1000)
 
     def peers(self) -> list[PeerId]:
-        """Empty: it has no links."""
+        """Return an empty list: a stopped peer has no links."""
         return []
 
 
@@ -122,16 +122,16 @@ class StoredLedger:
 
     def load(self, reference: Reference) -> bytes | None:
         """Return a verified block; None if it is absent or corrupt. Raises StoreError."""
-        if (made := self.peer.replica.unwritten.get(reference.id)) is not None:
-            return made.data
+        if (unwritten_block := self.peer.replica.unwritten.get(reference.id)) is not None:
+            return unwritten_block.data
         data = self.file.get(reference.id)
         return data if data is not None and block_id(data) == reference.id else None
 
 
 def read_store(path: str | Path) -> StoredPeer:
-    """Read the peer in a store, and change nothing there.
+    """Load a stopped peer from its store, without changing the store.
 
-    Raises StoreError if the file is missing, in use, or no store.
+    Raises StoreError if the file is missing, in use, or not a store.
     """
     with open_whole_store(path) as (peer, _):
         return peer
@@ -174,7 +174,9 @@ def _with_archive(recent: StoredPeer, file: LogFile, path: Path) -> StoredPeer:
         if not reached < start.number < beginning.number:
             continue
         candidate = StoredPeer(recent._genesis, recent.peer_id, file.read_from(start))
-        damage += [what for what in candidate.loaded.damage if what not in recent.loaded.damage]
+        damage += [
+            problem for problem in candidate.loaded.damage if problem not in recent.loaded.damage
+        ]
         reached = candidate.replica.sealed.number
         if reached >= beginning.number:
             peer = candidate
@@ -243,7 +245,7 @@ def _sealed_part(peer: StoredPeer) -> StoredPeer:
 @contextmanager
 def _opened_copy(path: Path) -> Iterator[tuple[LogFile, Genesis]]:
     """Lock a store, and open a temporary copy of it."""
-    held = lock(path)
+    lock_file = lock(path)
     try:
         with _temporary_folder(path.parent) as folder:
             copy = absolute(Path(folder, "store"))
@@ -257,18 +259,18 @@ def _opened_copy(path: Path) -> Iterator[tuple[LogFile, Genesis]]:
             except StoreError as error:
                 raise StoreError(str(error).replace(str(copy), str(path))) from error
     finally:
-        unlock(held)
+        unlock(lock_file)
 
 
 @contextmanager
 def _opened_unchanged(path: Path) -> Iterator[tuple[LogFile, Genesis]]:
-    """Lock a store and open it; a copy of it, if SQLite would recover or repair the file."""
-    held = lock(path)
+    """Lock and open a store. Open a copy instead if SQLite would recover or repair the file."""
+    lock_file = lock(path)
     try:
         is_clean = not Path(f"{path}-wal").exists() and header_versions(path) == WAL_VERSIONS
         owner = owner_of(path) if is_clean and os.access(path, os.W_OK) else None
     finally:
-        unlock(held)
+        unlock(lock_file)
     if owner is None:
         with _opened_copy(path) as opened:
             yield opened
@@ -279,7 +281,7 @@ def _opened_unchanged(path: Path) -> Iterator[tuple[LogFile, Genesis]]:
 
 @contextmanager
 def _ledger_file(store: Path) -> Iterator[LedgerFile]:
-    """Open the ledger of a locked store; a copy of it, if SQLite would roll back a write."""
+    """Open the ledger of a locked store. Open a copy instead if SQLite would roll back a write."""
     path = ledger_path(store)
     with ExitStack() as stack:
         if path.exists() and Path(f"{path}-journal").exists():
@@ -290,9 +292,11 @@ def _ledger_file(store: Path) -> Iterator[LedgerFile]:
         yield stack.enter_context(closing(LedgerFile(path, repairs=False)))
 
 
-def _temporary_folder(beside: Path) -> TemporaryDirectory[str]:
-    """A folder for a copy; containers may have none for temporary files."""
+def _temporary_folder(fallback: Path) -> TemporaryDirectory[str]:
+    """Create a temporary folder, in ``fallback`` if the system has no place for one, as in some
+    containers.
+    """
     try:
         return TemporaryDirectory(prefix="gossipbook-")
     except FileNotFoundError:
-        return TemporaryDirectory(prefix="gossipbook-", dir=beside)
+        return TemporaryDirectory(prefix="gossipbook-", dir=fallback)

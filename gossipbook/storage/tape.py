@@ -1,19 +1,19 @@
-"""A tape: the entries of a network in merge order, in one file.
+"""Tapes: a network's entries in merge order, exported to one file.
 
-A tape holds the genesis and every entry that counts, with its signature, and at its end the number
-of entries and the book root that the recorder had. In a network with witnesses it holds each seal
-with its certificate and the entries that it covers, and then the entries that are not sealed yet.
-If the recorder had dropped the past, the tape begins with a checkpoint. So any reader can check
-every signature, certificate and chain, and come to the same trades and root (``gossipbook
-replay``). It is read one frame at a time; a tape of any length fits::
+A tape holds the genesis and every effective entry with its signature, and ends with the entry count
+and the recorder's book root. In a network with witnesses, each seal comes with its certificate and
+the entries that it covers; unsealed entries follow. If the recorder had pruned history, the tape
+starts with a checkpoint. Any reader can thus verify every signature, certificate and hash chain,
+and reproduce the trades and the root (``gossipbook replay``). A tape is read one frame at a time,
+so its length is unlimited::
 
     "gossipbook tape 2\\n"  frame(genesis)  frame(checkpoint, or nothing)
-        frame([seal, certificate]) frame(run) frame(run) ...    as often as there are seals
-        frame(run) frame(run) ...                               what is not sealed
+        frame([seal, certificate]) frame(run) frame(run) ...    once per seal
+        frame(run) frame(run) ...                               unsealed entries
     frame([entries, book root])
 
     "gossipbook tape 3\\n"  begins a tape that holds an upgrade seal or an extended checkpoint
-    frame(x) = length of x in 4 bytes, big end first, and x
+    frame(x) = length of x in 4 bytes, big-endian, then x
     run      = consecutive entries of one author, as on the wire
 """
 
@@ -44,7 +44,7 @@ from gossipbook.replica.membership import Membership, Replace, approvals_in
 
 MAGIC = b"gossipbook tape 3\n"
 MAGIC_BEFORE_UPGRADE = b"gossipbook tape 2\n"
-"""Written if the tape has nothing that 0.3 cannot read."""
+"""The header of a tape that release 0.3 can read."""
 MAX_GENESIS_BYTES = 16 * 1024 * 1024
 MAX_CHECKPOINT_BYTES = MAX_CHUNKS * CHUNK_BYTES
 RUN_ENTRIES = 64
@@ -60,7 +60,7 @@ class TapeEnd(NamedTuple):
 
 
 def is_tape(file: BinaryIO) -> bool:
-    """Whether the file begins as a tape does; leaves it at its beginning."""
+    """Return whether the file starts with a tape header, and rewind it."""
     begin = file.read(len(MAGIC))
     file.seek(0)
     return begin in (MAGIC, MAGIC_BEFORE_UPGRADE)
@@ -75,8 +75,9 @@ def write_tape(
     checkpoint: Checkpoint | None = None,
     book_root: bytes,
 ) -> int:
-    """Write entries, given in merge order, and the seals that cover them. Returns the number of
-    entries. ``checkpoint``: the state before the first of them."""
+    """Write a tape of entries, given in merge order, and the seals that cover them. Return the
+    number of entries. ``checkpoint`` is the state before the first entry.
+    """
     finals = list(seals)
     is_upgraded = (checkpoint is not None and checkpoint.extension is not None) or any(
         isinstance(final.seal, UpgradeSeal) for final in finals
@@ -98,31 +99,31 @@ def write_tape(
 
 
 class TapeSeal(NamedTuple):
-    """A seal on a tape, and the witnesses that could make it final."""
+    """A seal on a tape, with the witness set and quorum against which it is verified."""
 
     seal: Seal
     certificate: tuple[Vote, ...]
     witnesses: tuple[PeerId, ...]
     quorum: int
     closed: tuple[PeerId, ...]
-    """The authors whose logs it closes."""
+    """The authors whose logs this seal closes."""
     has_new_witnesses: bool
     membership: Membership
-    """The members and witnesses after it."""
+    """The members and witnesses after this seal."""
     replaced: tuple[Replace, ...]
 
     def is_certified(self, network_id: bytes) -> bool:
-        """Whether a quorum signed it."""
+        """Return whether a quorum of the witnesses signed the seal."""
         final = FinalSeal(self.seal, self.certificate)
         return final.is_certified(self.witnesses, self.quorum, network_id)
 
 
 class TapeReader:
-    """Reads a tape, once; ``end`` is set after the last entry. ``checkpoint`` is the state with
-    which the tape begins.
+    """A single-pass reader of a tape. ``checkpoint`` is the initial state, and ``end`` is set after
+    the last entry.
 
-    Everything but signatures is checked: form, chains, order, and that each seal covers exactly the
-    entries behind it. Raises StoreError, naming the place.
+    It checks everything except signatures: encoding, hash chains, order, and that each seal covers
+    exactly the entries that follow it. Raises StoreError with the byte offset of a problem.
     """
 
     def __init__(self, file: BinaryIO) -> None:
@@ -136,9 +137,9 @@ class TapeReader:
             self.checkpoint.check(self.genesis)
             state = self.checkpoint.state(self.genesis)
         except (UsageError, RemoteError) as error:
-            raise StoreError(f"the tape's beginning cannot be read: {error}") from error
+            raise StoreError(f"the tape's genesis or checkpoint cannot be read: {error}") from error
         self.end: TapeEnd | None = None
-        self._at = 0  # where the latest frame begins
+        self._frame_offset = 0  # of the latest frame
         self._heads = dict(self.checkpoint.begins)
         self._latest = _BEFORE_ALL
         self._count = 0
@@ -146,71 +147,72 @@ class TapeReader:
         self._closed = {author for author, _, is_closed in state.logs if is_closed}
         self._latest_seal = self.checkpoint.number, state.seal_id
         self.not_before_ms = 0
-        """The earliest time at which the entry that was just read counts as given, for orders that
-        expire."""
+        """A lower bound on the effective time of the entry just read, used for order expiry."""
         self.is_sealed = True
         """Whether a seal covers the entry that was just read. Once False, it stays so."""
         self.has_estate: Callable[[PeerId], bool] = lambda _: False
-        """Whether a key has funds to pass on. Whoever matches the entries sets it; it does not
-        affect who may write or decide."""
+        """Whether a key has funds that a replacement key would inherit. The code that matches the
+        entries sets this callback; it does not affect who may write or vote.
+        """
 
     def entries(self) -> Iterator[Entry]:
-        """The entries in merge order, with their merge keys."""
+        """Yield the entries in merge order, with their merge keys set."""
         return (item for item in self.read() if isinstance(item, Entry))
 
     def read(self) -> Iterator[Entry | TapeSeal]:
-        """The entries in merge order, with their merge keys, and each seal after the entries that
-        it covers."""
+        """Yield the entries in merge order, with their merge keys set, and each seal after the
+        entries that it covers.
+        """
         number, parent = self._latest_seal
         item = self._next()
         while isinstance(item, FinalSeal):
             seal = item.seal
             if (seal.number, seal.parent) != (number + 1, parent) or not self.genesis.witnesses:
-                raise self._damage(f"seal {seal.number} does not follow seal {number}")
+                raise self._corruption(f"seal {seal.number} does not follow seal {number}")
             approved: list[Entry] = []
             self.not_before_ms = seal.not_before_ms
             for entry in self._covered(seal):
                 yield entry
                 if entry.kind == KIND_APPROVAL:
                     approved.append(entry)
-            yield self._take(item, approved)
+            yield self._apply_seal(item, approved)
             number, parent = seal.number, seal.id
             item = self._next()
         self._latest = _BEFORE_ALL
         self.not_before_ms, self.is_sealed = 0, False
         while isinstance(item, list):
             for entry in item:
-                self._connect(entry)
+                self._link_entry(entry)
                 yield entry
             item = self._next()
         if not isinstance(item, TapeEnd):
-            raise self._damage("there is a seal behind what is not sealed")
+            raise self._corruption("a seal follows unsealed entries")
         if item.entries != self._count or self._file.read(1):
             raise StoreError(
-                f"the tape's last frame counts {item.entries} entries and {self._count} came "
-                "before it, or something follows it"
+                f"the tape's last frame counts {item.entries} entries, but {self._count} were read "
+                "or extra data follows that frame"
             )
         self.end = item
 
     def _covered(self, seal: Seal) -> Iterator[Entry]:
-        """The entries that a seal covers: each log up to the head that it names."""
+        """Yield the entries that a seal covers: each log up to its sealed head."""
         missing = {author: (length, head_id) for author, length, head_id in seal.logs}
         self._latest = _BEFORE_ALL
         while missing:
             run = self._next()
             if not isinstance(run, list):
-                raise self._damage(f"entries are missing that seal {seal.number} covers")
+                raise self._corruption(f"entries covered by seal {seal.number} are missing")
             for entry in run:
                 length, head_id = missing.get(entry.author, (0, NO_ENTRY))
                 if entry.seq >= length or (entry.seq + 1 == length and entry.id != head_id):
-                    raise self._damage(f"{entry!r} is not what seal {seal.number} covers")
-                self._connect(entry)
+                    raise self._corruption(f"{entry!r} is not covered by seal {seal.number}")
+                self._link_entry(entry)
                 if entry.id == head_id:
                     del missing[entry.author]
                 yield entry
 
-    def _take(self, final: FinalSeal, approved: list[Entry]) -> TapeSeal:
-        """Update members and witnesses after a seal has been read, with the approvals in it."""
+    def _apply_seal(self, final: FinalSeal, approved: list[Entry]) -> TapeSeal:
+        """Apply a seal's fork proofs and approvals to the membership."""
         before, network_id = self._membership, self.genesis.network_id
         closed = [ForkProof.decode(proof, network_id).author for proof in final.seal.proofs]
         self._closed.update(closed)
@@ -232,8 +234,8 @@ class TapeReader:
         )
 
     def _next(self) -> list[Entry] | FinalSeal | TapeEnd:
-        """The content of the next frame."""
-        self._at = self._file.tell()
+        """Read and decode the next frame."""
+        self._frame_offset = self._file.tell()
         frame = self._frame(MAX_RUN_BYTES)
         network_id = self.genesis.network_id
         try:
@@ -244,9 +246,9 @@ class TapeReader:
                     return FinalSeal(Seal.decode(seal, network_id), unpack_votes(certificate))
             return list(decode_run(frame, network_id))
         except RemoteError as error:
-            raise self._damage(str(error)) from error
+            raise self._corruption(str(error)) from error
 
-    def _connect(self, entry: Entry) -> None:
+    def _link_entry(self, entry: Entry) -> None:
         length, head, latest_hlc = self._heads.get(entry.author, LogBegin())
         effective = max(entry.hlc, latest_hlc + 1)
         key = (effective, entry.author, entry.seq)
@@ -257,17 +259,17 @@ class TapeReader:
         elif entry.author in self._closed:
             problem = "a seal has closed its author's log"
         elif (entry.seq, entry.prev) != (length, head):
-            problem = f"it does not continue its author's log of {length} entries"
+            problem = f"the entry does not continue its author's log of {length} entries"
         elif key <= self._latest:
-            problem = "it stands after an entry that it comes before in merge order"
+            problem = "the entry is out of merge order"
         if problem:
-            raise self._damage(f"entry {short(entry.author)}:{entry.seq}: {problem}")
+            raise self._corruption(f"entry {short(entry.author)}:{entry.seq}: {problem}")
         entry.merge_key = self._latest = key
         self._heads[entry.author] = LogBegin(length + 1, entry.id, effective)
         self._count += 1
 
-    def _damage(self, what: str) -> StoreError:
-        return StoreError(f"the tape is damaged at byte {self._at}: {what}")
+    def _corruption(self, problem: str) -> StoreError:
+        return StoreError(f"the tape is corrupt at byte {self._frame_offset}: {problem}")
 
     def _frame(self, limit: int) -> bytes:
         head = self._file.read(4)
@@ -275,7 +277,7 @@ class TapeReader:
         data = self._file.read(size) if len(head) == 4 and size <= limit else b""
         if len(head) < 4 or size > limit or len(data) < size:
             at = self._file.tell()
-            raise StoreError(f"the tape breaks off or is damaged at byte {at}: record it again")
+            raise StoreError(f"the tape is truncated or corrupt at byte {at}: record it again")
         return data
 
 
@@ -289,7 +291,7 @@ def _write_entries(file: BinaryIO, entries: Iterable[Entry]) -> int:
 
 
 def _runs(entries: Iterable[Entry]) -> Iterator[list[Entry]]:
-    """Runs of at most RUN_ENTRIES that fit into a frame."""
+    """Split entries into runs of at most RUN_ENTRIES that each fit into a frame."""
     run: list[Entry] = []
     size_bytes = 0
     for entry in entries:

@@ -1,4 +1,4 @@
-"""Matches a tape's entries as a peer would, in memory that does not grow with the tape."""
+"""Tape replay: matches a tape's entries as a peer would, in bounded memory."""
 
 from collections.abc import Callable
 from functools import partial
@@ -13,10 +13,11 @@ from gossipbook.storage.tape import TapeReader, TapeSeal
 
 
 class TapeMarkets:
-    """The markets of a tape, as far as it has been read.
+    """The state of all markets at the current position of a tape.
 
-    ``past_orders(index)`` keeps the closed orders of one market. ``on_trades`` receives all trades,
-    in batches of one market each; with ``final_only``, those that a seal covers.
+    ``past_orders(index)`` returns the storage for one market's closed orders. ``on_trades``
+    receives the trades in batches of one market each; with ``final_only``, only those that a seal
+    covers.
     """
 
     def __init__(
@@ -36,8 +37,8 @@ class TapeMarkets:
         self._final_counts: list[int] | None = None  # by market, once the unsealed tail has begun
         for begin in tape.checkpoint.market_parts:
             self._open(begin)
-        self._stretch = self._new_stretch()
-        self._length = 0  # of the entries that the next seal covers, as a stretch counts them
+        self._interval = self._new_interval()
+        self._length = 0  # the weight of the next seal's entries in the checkpoint interval
         self._approvals: list[Entry] = []
         tape.has_estate = lambda key: any(market.has_own_endowment(key) for market in self.markets)
 
@@ -55,18 +56,18 @@ class TapeMarkets:
                 self.markets[index].apply(key, instruction, entry.time_ms, self._tape.not_before_ms)
 
     def seal(self, sealed: TapeSeal) -> None:
-        """Take the seal that covers the entries since the last."""
+        """Apply the seal that covers the entries since the previous seal."""
         table, quorum = self._table, sealed.membership.quorum
         for market in self.markets if sealed.closed else ():
             market.close(sealed.closed, sealed.seal.time_ms)
         may_revise = table.advance(sealed.seal, self._approvals, sealed.membership, sealed.replaced)
-        is_over = self._stretch.add([self._length] if self._length else [])
-        is_certain = is_over or sealed.has_new_witnesses
+        is_interval_full = self._interval.add([self._length] if self._length else [])
+        needs_checkpoint = is_interval_full or sealed.has_new_witnesses
         self._length, self._approvals = 0, []
         self._open_listed()
-        if may_revise or is_certain:
+        if may_revise or needs_checkpoint:
             is_revised = table.revise(quorum, lambda index: self.markets[index].carried())
-            if is_revised or is_certain:
+            if is_revised or needs_checkpoint:
                 self._checkpoint()
 
     def finish(self) -> list[MarketDigest]:
@@ -83,7 +84,7 @@ class TapeMarkets:
         return 0 if finals is None else self.markets[index].totals.trades - finals[index]
 
     def _deliver(self, index: int, trades: list[Trade]) -> None:
-        """Pass on a batch, which ends with the market's latest trade."""
+        """Pass a batch, which ends with the market's latest trade, to ``on_trades``."""
         assert self._on_trades is not None
         left_out = self._tentative_in(index) if self._final_only else 0
         self._on_trades(trades[: max(0, len(trades) - left_out)])
@@ -95,7 +96,7 @@ class TapeMarkets:
             if self._table.changes(market.market):
                 market.revise(latest, self._table.carry_over(market.carried(), market.market))
         self._table.on_checkpoint()
-        self._stretch = self._new_stretch()
+        self._interval = self._new_interval()
 
     def _open_listed(self) -> None:
         while len(self.markets) < len(self._table.genesis.markets):
@@ -107,6 +108,6 @@ class TapeMarkets:
         on_trades = None if self._on_trades is None else partial(self._deliver, index)
         self.markets.append(StreamingMarket(market, past, on_trades, begin=begin))
 
-    def _new_stretch(self) -> Stretch:
+    def _new_interval(self) -> Stretch:
         resting = sum(market.resting_count for market in self.markets)
         return Stretch(self._tape.genesis.checkpoint_every, resting)

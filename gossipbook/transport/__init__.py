@@ -1,1 +1,1 @@
-"""Transports carry frames from one peer to another: TLS, and a network in memory."""
+"""Transports: carry frames between peers, over TLS or an in-memory network."""

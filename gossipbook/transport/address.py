@@ -1,7 +1,7 @@
-"""Addresses as people write them: HOST:PORT, with [brackets] around an IPv6 address.
+"""Network addresses of the form HOST:PORT, with [brackets] around an IPv6 address.
 
-Also: the scope to which an address is confined, whether to believe the address that a peer claims
-for itself, and the source that a connection counts for. No name server is asked.
+This module parses addresses, classifies their scope, validates the address that a peer advertises,
+and groups remote hosts for rate limiting. It never uses DNS.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from typing import NamedTuple
 from gossipbook.errors import UsageError
 from gossipbook.gossip.interface import LOOPBACK, MAX_ADDRESS_BYTES, PUBLIC
 
-_ODD_ADDRESS = re.compile(r"(0[xX][0-9a-fA-F]+|[0-9]+)(\.(0[xX][0-9a-fA-F]+|[0-9]+))*")
-"""Text that resolvers read as an address in an old or odd form: "127.1", "2130706433", "0x7f.1"."""
+_LEGACY_IPV4 = re.compile(r"(0[xX][0-9a-fA-F]+|[0-9]+)(\.(0[xX][0-9a-fA-F]+|[0-9]+))*")
+"""Legacy IPv4 notations that resolvers accept: "127.1", "2130706433", "0x7f.1"."""
 
 _SCOPES = {
     ip_network("10.0.0.0/8"): "private",  # RFC 1918
@@ -39,69 +39,71 @@ class HostPort(NamedTuple):
 
     @property
     def is_wildcard(self) -> bool:
-        """Whether it means all addresses of this machine, or all IPv4 ones: a peer can listen
-        there, but not be dialled."""
+        """Whether the host stands for all local addresses, or all IPv4 ones. A peer can listen at
+        such an address, but cannot be dialled there.
+        """
         number = number_in(self.host)
         return not self.host or (number is not None and number.is_unspecified)
 
 
 def parse(text: object, *, port_zero: bool = False) -> HostPort:
-    """The address in a text. ``port_zero``: allow port 0, which means any free port.
+    """Parse "HOST:PORT". With ``port_zero``, allow port 0, which means any free port.
 
     Raises UsageError.
     """
     if not isinstance(text, str):
-        raise UsageError(f"address {text!r}; give text, such as '203.0.113.5:7000'")
+        raise UsageError(f"invalid address {text!r}; give text, such as '203.0.113.5:7000'")
     host, colon, port_text = text.rpartition(":")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
-        is_sound = isinstance(number_in(host), IPv6Address)
+        is_valid_host = isinstance(number_in(host), IPv6Address)
     else:
-        is_sound = ":" not in host and not any(
+        is_valid_host = ":" not in host and not any(
             ord(char) < 33 or char.isspace() or char in "[]/@" for char in host
         )
     is_port = port_text.isascii() and port_text.isdigit() and len(port_text) <= 5
-    is_unicode = not re.search(r"[\ud800-\udfff]", text)  # as bytes of argv that are not UTF-8
+    # Surrogates stand for non-UTF-8 bytes in argv.
+    is_unicode = not re.search(r"[\ud800-\udfff]", text)
     fits = is_unicode and len(text.encode()) <= MAX_ADDRESS_BYTES
-    if not (colon and is_sound and is_port and fits):
+    if not (colon and is_valid_host and is_port and fits):
         raise UsageError(
             f"address {text[:200]!r} is not HOST:PORT; write it like '203.0.113.5:7000', "
             "'example.org:7000' or '[2001:db8::5]:7000'"
         )
     port = int(port_text)
     if not (0 if port_zero else 1) <= port <= 65_535:
-        raise UsageError(f"address {text!r}: the port {port} is not one of 1 to 65535")
+        raise UsageError(f"address {text!r}: the port {port} is outside 1 to 65535")
     return HostPort(host, port)
 
 
 def believed(claim: bytes, seen_host: str) -> bytes | None:
-    """The address at which to dial a peer that claims ``claim`` and connects from ``seen_host``.
+    """Return the dial address of a peer that advertises ``claim`` and connects from ``seen_host``.
 
-    A claim without a host (":7000") means ``seen_host``, and so does a private host of a peer that
-    connects from the Internet: its router may forward the port. The result is None if the claim is
-    no address, or a loopback address and the peer is on another machine.
+    ``seen_host`` replaces a missing host (":7000"), and also a private host if the peer connects
+    from the Internet, since its router may forward the port. Return None if the claim is malformed,
+    or is a loopback address of another machine.
     """
     try:
-        named = parse(claim.decode())
+        parsed = parse(claim.decode())
     except (UsageError, UnicodeDecodeError):
         return None
-    if named.is_wildcard:
-        named = HostPort(seen_host, named.port)
-    elif is_loopback(named.host) and not is_loopback(seen_host):
+    if parsed.is_wildcard:
+        parsed = HostPort(seen_host, parsed.port)
+    elif is_loopback(parsed.host) and not is_loopback(seen_host):
         return None
-    elif scope_of_host(named.host) != PUBLIC == scope_of_host(seen_host):
-        named = HostPort(seen_host, named.port)
-    return str(named).encode()
+    elif scope_of_host(parsed.host) != PUBLIC == scope_of_host(seen_host):
+        parsed = HostPort(seen_host, parsed.port)
+    return str(parsed).encode()
 
 
 @lru_cache(maxsize=4_096)
 def scope_of(address: bytes) -> str:
-    """Return the scope of "HOST:PORT". An invalid address cannot be dialled anywhere."""
+    """Return the scope of "HOST:PORT". An invalid address counts as public."""
     try:
-        named = parse(address.decode())
+        parsed = parse(address.decode())
     except (UsageError, UnicodeDecodeError):
         return PUBLIC
-    return LOOPBACK if named.is_wildcard else scope_of_host(named.host)
+    return LOOPBACK if parsed.is_wildcard else scope_of_host(parsed.host)
 
 
 def scope_of_host(host: str) -> str:
@@ -117,8 +119,9 @@ def scope_of_host(host: str) -> str:
 
 
 def source_of(host: str) -> str:
-    """The source that a connection counts for: its IPv4 address, or the first 64 bits of its IPv6
-    address, since one user can choose the other 64."""
+    """Return a host's key for rate limiting: its IPv4 address, or the /64 prefix of its IPv6
+    address, since one user controls the other 64 bits.
+    """
     address = number_in(host.partition("%")[0])
     if not isinstance(address, IPv6Address):
         return host
@@ -128,7 +131,7 @@ def source_of(host: str) -> str:
 
 
 def number_in(host: str) -> IPv4Address | IPv6Address | None:
-    """The host as an IP address; None if it is a name."""
+    """Return the host as an IP address, or None if it is a name."""
     try:
         return ip_address(host)
     except ValueError:
@@ -136,11 +139,11 @@ def number_in(host: str) -> IPv4Address | IPv6Address | None:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether the host means this machine only, also in the odd forms that resolvers read."""
+    """Return whether the host is a loopback address. Every legacy IPv4 notation counts as one."""
     host = host.rstrip(".")
     address = number_in(host.partition("%")[0])
     if address is None:
-        return host.lower() == "localhost" or _ODD_ADDRESS.fullmatch(host) is not None
+        return host.lower() == "localhost" or _LEGACY_IPV4.fullmatch(host) is not None
     if isinstance(address, IPv6Address) and address.ipv4_mapped is not None:
         return address.ipv4_mapped.is_loopback
     return address.is_loopback

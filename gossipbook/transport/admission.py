@@ -1,10 +1,11 @@
-"""Limits on unauthenticated connections: how many there are, and how fast one source may open more.
+"""Admission control: limits the number and the rate of unauthenticated incoming connections.
 
-A connection is unauthenticated until both sides have proven who they are. Each costs memory and a
-TLS handshake. When there are too many, the oldest one of the source that has most is closed: an
-honest handshake takes milliseconds, so holding connections open cannot keep honest peers out.
+A connection is unauthenticated until both sides have proven their identity. Each costs memory and a
+TLS handshake. At the limit, the oldest connection of the source with the most connections is
+closed. An honest handshake takes milliseconds, so holding connections open cannot lock honest peers
+out.
 
-Connections that we dial ourselves are not counted here.
+Outgoing connections are not counted.
 """
 
 from __future__ import annotations
@@ -17,16 +18,17 @@ from gossipbook.util.limits import TokenBucket, drop_oldest
 MAX_UNAUTHENTICATED = 128
 MAX_UNAUTHENTICATED_PER_SOURCE = 32
 CONNECTIONS_PER_S = 10
-"""From one source, on average. A handshake costs about 1 ms of processor time; in an open network
-any key can authenticate and send one large frame that breaks a rule, which costs some 50 ms."""
-CONNECTIONS_AT_ONCE = 60
-CONNECTIONS_PER_S_IN_ALL = 100
-CONNECTIONS_AT_ONCE_IN_ALL = 300
-"""From all sources together: an attacker with very many addresses gets a tenth of a processor."""
+"""The sustained rate per source. A handshake costs about 1 ms of CPU time; in an open network any
+key can authenticate and send one large invalid frame, which costs about 50 ms.
+"""
+CONNECTION_BURST = 60
+TOTAL_CONNECTIONS_PER_S = 100
+TOTAL_CONNECTION_BURST = 300
+"""The limits for all sources together: an attacker with many addresses gets a tenth of a CPU."""
 VIOLATION_PENALTY = 10
-"""The connections that a source loses for each link on which it broke a rule."""
+"""The number of connections deducted from a source's budget for each protocol violation."""
 MAX_SOURCES = 4_096
-"""Sources whose rate is remembered; beyond, the one that connected longest ago is forgotten."""
+"""The number of sources whose rate is tracked; the least recently seen one is evicted."""
 
 
 @dataclass(eq=False, slots=True)
@@ -44,31 +46,31 @@ class Admission:
         self._open: dict[str, dict[Unauthenticated, None]] = {}  # by source, oldest first
         self._count = 0
         self._rates: dict[str, TokenBucket] = {}  # by source
-        self._rate_in_all = TokenBucket(CONNECTIONS_PER_S_IN_ALL, CONNECTIONS_AT_ONCE_IN_ALL)
+        self._total_rate = TokenBucket(TOTAL_CONNECTIONS_PER_S, TOTAL_CONNECTION_BURST)
 
     def __len__(self) -> int:
         return self._count
 
     def may_connect(self, source: str, now_s: float) -> bool:
-        """Whether the source may open another connection; counts it if so."""
+        """Return whether the rate limits allow a connection from the source, and count it if so."""
         now_us = now_s * 1e6
         rate = self._rate_of(source)
-        if rate.is_empty(now_us) or not self._rate_in_all.take(1, now_us):
+        if rate.is_empty(now_us) or not self._total_rate.take(1, now_us):
             return False
         return rate.take(1, now_us)
 
     def penalize(self, source: str, now_s: float) -> None:
-        """Let a source that broke a rule on a link connect less often for a while."""
+        """Reduce a source's connection budget after a protocol violation."""
         self._rate_of(source).penalize(VIOLATION_PENALTY, now_s * 1e6)
 
     def _rate_of(self, source: str) -> TokenBucket:
-        rate = self._rates.pop(source, None) or TokenBucket(CONNECTIONS_PER_S, CONNECTIONS_AT_ONCE)
-        self._rates[source] = rate  # now it is the youngest
+        rate = self._rates.pop(source, None) or TokenBucket(CONNECTIONS_PER_S, CONNECTION_BURST)
+        self._rates[source] = rate  # now the most recently used
         drop_oldest(self._rates, MAX_SOURCES)
         return rate
 
     def add(self, source: str, close: Callable[[], None]) -> Unauthenticated:
-        """Count another connection. If there are too many, an older one is closed."""
+        """Register an unauthenticated connection. At the limit, close an older one."""
         connection = Unauthenticated(source, close)
         if len(self._open.get(source, ())) >= MAX_UNAUTHENTICATED_PER_SOURCE:
             self._close_oldest(source)
@@ -79,8 +81,7 @@ class Admission:
         return connection
 
     def remove(self, connection: Unauthenticated) -> None:
-        """Stop counting a connection that is authenticated or closed. Calling it again does
-        nothing."""
+        """Unregister a connection that is authenticated or closed. Idempotent."""
         of_source = self._open.get(connection.source)
         if of_source is not None and connection in of_source:
             del of_source[connection]

@@ -1,9 +1,9 @@
-"""TLS contexts for links: listeners have a new self-signed certificate, and diallers accept any.
+"""TLS contexts for links: a listener has a new self-signed certificate, and a dialler accepts any.
 
-The certificate names no peer; `handshake` binds the peers' own signatures to it. It is made at
-every start and never kept. OpenSSL reads the key from a file only, so there is one for a moment: on
-Linux in memory, elsewhere a temporary one that only its owner may read. There are no session
-tickets: a resumed session would show no certificate to bind to.
+The certificate identifies no peer; `handshake` binds the peers' own signatures to it. It is
+generated at every start and never persisted. OpenSSL reads keys only from files, so the key is
+briefly in one: an in-memory file on Linux, elsewhere a temporary file that only its owner can read.
+Session tickets are disabled, because a resumed session has no certificate to bind to.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class ListenerContext(NamedTuple):
 
 
 def listener_context() -> ListenerContext:
-    """A context with a new key and certificate."""
+    """Return a TLS 1.3 server context with a new key and self-signed certificate."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "gossipbook")])
     now = datetime.now(UTC)
@@ -60,7 +60,9 @@ def listener_context() -> ListenerContext:
 
 
 def dialler_context() -> ssl.SSLContext:
-    """A context that accepts any certificate; the handshake after it proves which peer is there."""
+    """Return a TLS 1.3 client context that accepts any certificate. The peer is authenticated
+    afterwards, by `handshake`.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = False
@@ -69,7 +71,7 @@ def dialler_context() -> ssl.SSLContext:
 
 
 def _load(context: ssl.SSLContext, pem: bytes) -> None:
-    """Hand key and certificate to OpenSSL, in memory if this system has such files."""
+    """Load key and certificate into the context, through an in-memory file if possible."""
     try:
         with os.fdopen(os.memfd_create("gossipbook"), "wb") as file:
             file.write(pem)

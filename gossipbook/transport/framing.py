@@ -1,8 +1,7 @@
-"""Frames in a stream of bytes: four bytes of length, then the frame.
+"""Framing: each frame in a byte stream has a four-byte length prefix.
 
-The reader takes pieces of the stream, cut anywhere, and returns whole frames. It never holds more
-than one unfinished frame of the greatest size allowed, and refuses a longer one at its first four
-bytes.
+The reader accepts the stream in arbitrary pieces and returns complete frames. It buffers at most
+one incomplete frame of the maximum size, and rejects a longer one as soon as its prefix arrives.
 """
 
 from __future__ import annotations
@@ -17,13 +16,13 @@ HEAD_BYTES = _LENGTH.size
 
 
 def framed(frames: Iterable[bytes]) -> bytes:
-    """The frames as they stand in the stream."""
+    """Return the frames concatenated, each with its length prefix."""
     pack = _LENGTH.pack
     return b"".join([part for frame in frames for part in (pack(len(frame)), frame)])
 
 
 class FrameReader:
-    """Takes the frames out of one stream. ``limit_bytes`` may be raised between two frames."""
+    """An incremental frame parser for one stream. ``limit_bytes`` may be raised between frames."""
 
     def __init__(self, limit_bytes: int) -> None:
         self.limit_bytes = limit_bytes
@@ -31,7 +30,7 @@ class FrameReader:
 
     @property
     def is_inside(self) -> bool:
-        """Whether it holds bytes: a part of a frame, or frames that were not taken yet."""
+        """Whether any bytes are buffered: a partial frame, or frames not yet returned."""
         return bool(self._buffer)
 
     def feed(self, data: bytes | bytearray) -> None:
@@ -39,7 +38,7 @@ class FrameReader:
         self._buffer += data
 
     def next_frame(self) -> bytes | None:
-        """The next frame, if it is whole. Raises ProtocolViolation for one that is too long."""
+        """Return the next complete frame, or None. Raises ProtocolViolation if it is too long."""
         end = self._end_of_frame(0)
         if end is None:
             return None
@@ -48,7 +47,7 @@ class FrameReader:
         return frame
 
     def all_frames(self) -> list[bytes]:
-        """All whole frames, in order. Raises ProtocolViolation if one of them is too long."""
+        """Return all complete frames, in order. Raises ProtocolViolation if one is too long."""
         frames: list[bytes] = []
         start = 0
         while (end := self._end_of_frame(start)) is not None:

@@ -1,22 +1,21 @@
-"""Two hellos and two signatures prove which peer is at the other end of a TLS connection.
+"""The link handshake: mutual authentication of two peers over a TLS connection.
 
-TLS keeps out listeners, and proves nothing about the other end: certificates are made afresh at
-every start and signed by nobody. So each side proves with its peer key who it is:
+TLS prevents eavesdropping but authenticates nobody, since certificates are self-signed and new at
+every start. Each side therefore proves its identity with its peer key:
 
     dialler                                         listener
        | -- hello: network, id, nonce, address ------> |   network and membership checked
-       | <------ hello: the same of the other side --- |   (or a refusal that says why)
+       | <------ hello: the same fields -------------- |   (or a refusal with its reason)
        | <------------------- proof: a signature ----- |
        | -- proof: a signature ----------------------> |
 
-Both sign the same things: the hash of the listener's certificate, both hellos as they went over the
-wire, and which of the two they are. So a signature is good for this TLS connection, this pair of
-peers and this pair of nonces only. An attacker in between has another certificate: what it relays,
-reflects or replays was signed for another connection. Either side signs only when the other one
-belongs to the network.
+Each side signs the hash of the listener's certificate, the bytes of both hellos, and its own role.
+A signature is thus valid only for this TLS connection, this pair of peers and this pair of nonces.
+A man in the middle has another certificate, so whatever it relays, reflects or replays was signed
+for another connection. Each side signs only after checking that the other belongs to the network.
 
-Source of the shape: the SIGMA protocols (Krawczyk, CRYPTO 2003), with the key exchange left to TLS.
-This module sends nothing; ``tls.py`` does.
+The design follows the SIGMA protocols (Krawczyk, CRYPTO 2003), with the key exchange left to TLS.
+This module does no I/O; ``tls.py`` does.
 """
 
 from __future__ import annotations
@@ -42,10 +41,10 @@ from gossipbook.transport.framing import framed
 MAX_FRAME_BYTES: Final = 1_024
 NONCE_BYTES: Final = 32
 PROCESS_BYTES: Final = 8
-"""The first bytes of a nonce, which are the same in all hellos of one process."""
+"""The length of the nonce prefix that is the same in all hellos of one process."""
 MAX_VERSIONS: Final = 16
 LEG: Final = (1_000,)
-"""As the versions of a hello: the dialler wants no link, but a tunnel to the ``expected`` peer."""
+"""The ``versions`` of a hello that requests a tunnel to the ``expected`` peer instead of a link."""
 
 DIALLER: Final = b"\x00"
 LISTENER: Final = b"\x01"
@@ -58,9 +57,10 @@ WRONG_NETWORK, NOT_A_MEMBER, NO_COMMON_VERSION = 0, 1, 2
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """The first frame of each side. ``expected`` is the peer that the dialler wants to reach;
-    another may answer. ``address`` is where this side can be dialled (":7000" if it does not know
-    its own host)."""
+    """The first handshake frame of each side. ``expected`` is the peer that the dialler wants to
+    reach, though another may answer. ``address`` is the sender's dial address (":7000" if its host
+    is unknown).
+    """
 
     network_id: bytes
     peer_id: PeerId
@@ -71,7 +71,7 @@ class Hello:
 
     @property
     def process(self) -> bytes:
-        """Tells apart two processes with one key."""
+        """The process id in the nonce, which distinguishes two processes with the same key."""
         return self.nonce[:PROCESS_BYTES]
 
     @property
@@ -80,13 +80,13 @@ class Hello:
         return self.expected if self.versions == LEG else None
 
     def encode(self) -> bytes:
-        """The hello as a frame."""
-        who = self.network_id, self.peer_id, self.nonce
-        return encode([_HELLO, self.versions, *who, self.expected or b"", self.address or b""])
+        """Return the hello as a frame."""
+        identity = self.network_id, self.peer_id, self.nonce
+        return encode([_HELLO, self.versions, *identity, self.expected or b"", self.address or b""])
 
 
 def decode_hello(frame: bytes) -> Hello:
-    """The hello in a frame. Raises EncodingError if it is anything else."""
+    """Decode a hello frame. Raises EncodingError for any other frame."""
     fields = _fields(frame)
     match fields:
         case [0, list(versions), bytes(network_id), bytes(peer_id), bytes(nonce), bytes(expected),
@@ -100,72 +100,74 @@ def decode_hello(frame: bytes) -> Hello:
             numbers = tuple(version for version in versions if type(version) is int)
             if len(numbers) == len(versions):
                 wanted = PeerId(expected) if expected else None
-                who = network_id, PeerId(peer_id), nonce
-                return Hello(*who, wanted, address or None, numbers)
-    raise EncodingError("the first frame is not a hello")
+                identity = network_id, PeerId(peer_id), nonce
+                return Hello(*identity, wanted, address or None, numbers)
+    raise EncodingError("the first handshake frame is not a hello")
 
 
 def encode_proof(signature: bytes) -> bytes:
-    """The frame that carries a signature."""
+    """Return the proof frame that carries a handshake signature."""
     return encode([_PROOF, signature])
 
 
 def decode_proof(frame: bytes) -> bytes:
-    """The signature in a frame. Raises EncodingError."""
+    """Return the signature in a proof frame. Raises EncodingError."""
     match _fields(frame):
         case [1, bytes(signature)] if len(signature) == 64:
             return signature
-    raise EncodingError("the second frame is not a proof")
+    raise EncodingError("the second handshake frame is not a proof")
 
 
 def encode_refusal(reason: int, network_id: bytes) -> bytes:
-    """A listener's frame with the reason why it refuses the dialler."""
+    """Return the frame with which a listener refuses a dialler."""
     return encode([_REFUSAL, reason, network_id])
 
 
 def refusal_in(frame: bytes, genesis: Genesis) -> RemoteError | None:
-    """The refusal in a frame, as an error for the dialler; None if it is none. Its sender has
-    proven nothing."""
+    """Return the error that a refusal frame stands for, or None for any other frame. The sender is
+    unauthenticated.
+    """
     match _fields(frame):
         case [2, int(reason), bytes(network_id)] if len(network_id) == 32:
             if reason == WRONG_NETWORK and network_id != genesis.network_id:
                 return wrong_network(genesis, network_id)
             if reason == NOT_A_MEMBER:
-                return ProtocolViolation("the peer there does not count this one as a member")
+                return ProtocolViolation("the remote peer does not count this one as a member")
             if reason == NO_COMMON_VERSION:
                 return ProtocolViolation(
-                    "the peer there runs another release of gossipbook, which cannot speak with "
-                    "this one: update the older of the two"
+                    "the remote peer runs an incompatible release of gossipbook: update the older "
+                    "of the two"
                 )
-            return ProtocolViolation(f"the peer there refuses this one (reason {reason})")
+            return ProtocolViolation(f"the remote peer refused the connection (reason {reason})")
     return None
 
 
 def check_hello(hello: Hello, genesis: Genesis, *, is_welcome: bool) -> None:
-    """Check that the other side may be linked. ``is_welcome``: whether our peer admits it. Raises
-    WrongNetwork or ProtocolViolation."""
-    reason = _why_not(hello, genesis, is_welcome=is_welcome)
+    """Check the network, versions and membership in a remote hello. ``is_welcome``: whether the
+    local peer admits the sender. Raises WrongNetwork or ProtocolViolation.
+    """
+    reason = _refusal_reason(hello, genesis, is_welcome=is_welcome)
     if reason == WRONG_NETWORK:
         raise wrong_network(genesis, hello.network_id)
     if reason == NO_COMMON_VERSION:
         is_older = max(hello.versions) < min(LINK_VERSIONS)
         raise ProtocolViolation(
-            "it runs an older release of gossipbook, and has to be updated"
+            "the remote peer runs an older release of gossipbook, and has to be updated"
             if is_older
-            else "it runs a later release of gossipbook: update this peer"
+            else "the remote peer runs a later release of gossipbook: update this peer"
         )
     if reason == NOT_A_MEMBER:
         raise ProtocolViolation(f"{short(hello.peer_id)} is not a member of {genesis.name!r}")
 
 
 def refusal_of(hello: Hello, genesis: Genesis, *, is_welcome: bool) -> bytes | None:
-    """The refusal to send if `check_hello` raises; None if it does not."""
-    reason = _why_not(hello, genesis, is_welcome=is_welcome)
+    """Return the refusal frame to send if `check_hello` would raise, else None."""
+    reason = _refusal_reason(hello, genesis, is_welcome=is_welcome)
     return None if reason is None else encode_refusal(reason, genesis.network_id)
 
 
-def _why_not(hello: Hello, genesis: Genesis, *, is_welcome: bool) -> int | None:
-    """The reason for which the other side may not be linked; None if it may."""
+def _refusal_reason(hello: Hello, genesis: Genesis, *, is_welcome: bool) -> int | None:
+    """Return the code of the reason to refuse a hello, or None if it is acceptable."""
     if hello.network_id != genesis.network_id:
         return WRONG_NETWORK
     if not {*hello.versions} & {*LINK_VERSIONS} and hello.tunnel_target is None:
@@ -174,45 +176,43 @@ def _why_not(hello: Hello, genesis: Genesis, *, is_welcome: bool) -> int | None:
 
 
 def wrong_network(genesis: Genesis, other_id: bytes) -> WrongNetwork:
-    """The error that names both networks."""
+    """Return the error for a peer of another network, naming both networks."""
     return WrongNetwork(
         f"the peer at the other end is in network {other_id.hex()[:16]}, this one in "
         f"{genesis.name!r} ({genesis.network_id.hex()[:16]}): open both with the same genesis. If "
         "the network was continued, `network FILE` at the prompt of a peer that trades writes the "
-        "network file of today"
+        "current network file"
     )
 
 
 @dataclass(frozen=True, slots=True)
 class Transcript:
-    """The content that both sides sign: the frames of the hellos, and the listener's
-    certificate."""
+    """The handshake data that both sides sign: both hello frames and the listener's certificate."""
 
     certificate: bytes
     dialler_hello: bytes
     listener_hello: bytes
 
     def signed_by(self, role: bytes) -> bytes:
-        """The bytes that the side with this role signs."""
+        """Return the bytes that the side with this role signs."""
         hellos = framed([self.dialler_hello, self.listener_hello])
         return _DOMAIN + role + sha256(self.certificate).digest() + hellos
 
     def prove(self, role: bytes, keypair: Keypair) -> bytes:
-        """Our signature, for the other side to `check`."""
+        """Return our signature of the transcript, for the other side to `check`."""
         return keypair.sign(self.signed_by(role))
 
     def check(self, role: bytes, peer_id: PeerId, signature: bytes) -> None:
-        """Check that the other side, in this role, has the key that it claims. Raises
-        BadSignature."""
+        """Verify the remote peer's signature of the transcript. Raises BadSignature."""
         if not verify(peer_id, self.signed_by(role), signature):
             raise BadSignature(
-                f"it does not prove that it is {short(peer_id)}: its signature is not for this "
-                "connection; an attacker in between may be relaying it"
+                f"invalid handshake signature for {short(peer_id)}: it does not match this "
+                "connection; a man in the middle may be relaying it"
             )
 
 
 def _fields(frame: bytes) -> Sequence[Item]:
     item = decode(frame, max_size=MAX_FRAME_BYTES)
     if not isinstance(item, list):
-        raise EncodingError("a frame is an array")
+        raise EncodingError("a handshake frame must be an array")
     return item

@@ -1,14 +1,14 @@
-"""The interface of transports: connections to peers whose identity is proven.
+"""The transport interface: authenticated connections between peers.
 
-Users make a ``Transport`` and hand it to ``open_peer``. Opening it binds it to a network and a key
-and gives an ``Endpoint``, which dials others and accepts their connections. A ``Connection``
-carries frames, whole or not at all, and knows the peer at its other end: network, key and
-membership are checked before the connection is returned. Frames may be lost, doubled or late (a
-real network's connections break instead); the protocol above repairs that.
+Users create a ``Transport`` and pass it to ``open_peer``. Opening it binds it to a network and a
+key, and yields an ``Endpoint``, which dials peers and accepts their connections. A ``Connection``
+delivers each frame whole or not at all. The remote peer's network, key and membership are verified
+before the connection is returned. Frames may be lost, duplicated or delayed (on a real network the
+connection breaks instead); the gossip protocol recovers from that.
 
-All waiting here can be cancelled. A cancelled ``send`` may have sent some of its frames, a
-cancelled ``receive`` has lost none, and a cancelled ``dial`` leaves no connection.
-``tests/transport/suite.py`` tests all promises; every transport passes it.
+Every blocking call can be cancelled. A cancelled ``send`` may have sent some of its frames, a
+cancelled ``receive`` loses none, and a cancelled ``dial`` leaves no connection. Every transport
+passes the conformance suite in ``tests/transport/suite.py``.
 """
 
 from collections.abc import Sequence
@@ -21,56 +21,59 @@ from gossipbook.identity import Keypair, PeerId
 
 
 class Connection(Protocol):
-    """Frames to and from one peer.
+    """An authenticated, bidirectional channel of frames to one peer.
 
-    It may have an attribute ``process``: bytes that are the same for all connections to one open
-    transport, and differ from those of any other. They tell apart two processes that use one key.
-    It may have an attribute ``scope``: see ``Endpoint``.
+    Optional attribute ``process``: bytes that identify the remote open transport, the same on all
+    connections to it. They distinguish two processes that use the same key. Optional attribute
+    ``scope``: see ``Endpoint``.
     """
 
     @property
     def peer_id(self) -> PeerId:
-        """The proven id of the peer at the other end."""
+        """The authenticated id of the remote peer."""
 
     @property
     def address(self) -> Address | None:
-        """The address at which the other peer says that it can be dialled, or None."""
+        """The dial address that the remote peer advertises, or None."""
 
     def send_now(self, frames: Sequence[bytes]) -> bool:
-        """Send frames without waiting, and return whether there is room for more.
+        """Send frames without blocking, and return whether there is room for more.
 
-        If there is none, call ``send`` next, with frames or without: it waits for room, or raises
+        After False, call ``send`` next, with or without frames: it waits for room, or raises
         ConnectionLost. Do not call this while another task is in ``send``.
         """
 
     async def send(self, frames: Sequence[bytes]) -> None:
-        """Send frames in this order; returns when there is room for more.
+        """Send frames in order, and return when there is room for more.
 
-        Waits while the other end is slow to read. Raises ConnectionLost. One task at a time.
+        Blocks while the remote peer is slow to read (backpressure). Raises ConnectionLost. Only one
+        task may call it at a time.
         """
 
     async def receive(self) -> Sequence[bytes]:
-        """Frames that have come, at least one, in order of arrival; more may have come, too.
+        """Wait for frames, and return at least one, in order of arrival. More may be pending.
 
-        Raises ConnectionLost if there will be no more, and RemoteError if the other end broke a
-        rule of framing. One task at a time.
+        Raises ConnectionLost at the end of the connection, and RemoteError if the remote peer
+        violates the framing rules. Only one task may call it at a time.
         """
 
     def penalize(self) -> None:
-        """Let the source of the other end connect less often for a while, since it broke a rule."""
+        """Temporarily lower the connection rate allowed from the remote host, after a protocol
+        violation.
+        """
 
     async def aclose(self) -> None:
-        """Close the connection; frames sent before still travel. Calling it again does nothing."""
+        """Close the connection. Frames already sent are still delivered. Idempotent."""
 
 
 class Admits(Protocol):
-    """Decides whether to have links with a peer; the answer changes with the members."""
+    """A callback that returns whether to allow links with a peer, given the current members."""
 
     def __call__(self, peer_id: PeerId, *, dialled: bool) -> bool: ...
 
 
 def admits_members(genesis: Genesis) -> Admits:
-    """Admit the members that the genesis lists, until the peer sets ``Endpoint.admits``."""
+    """Return a callback that admits the genesis members: the default for ``Endpoint.admits``."""
 
     def admits(peer_id: PeerId, *, dialled: bool) -> bool:
         return genesis.is_member(peer_id)
@@ -79,34 +82,36 @@ def admits_members(genesis: Genesis) -> Admits:
 
 
 class Endpoint(Protocol):
-    """A transport that is open, under one key, in one network.
+    """An open transport, bound to one key and one network.
 
-    It may be a ``TunnelEndpoint``, too. It may have a method ``scope_of(address)``, which names the
-    kind of network to which an address is confined, or returns "" for none. Such an address is
+    It may also be a ``TunnelEndpoint``. It may have a method ``scope_of(address)``, which returns
+    the kind of network to which an address is confined, or "" for none. Such an address is
     exchanged only over connections with the same ``scope``, or with the scope "loopback".
     """
 
     admits: Admits
-    """Decides which peers to have links with; set by the peer that uses the endpoint."""
+    """The callback that decides which peers may link; set by the peer that uses the endpoint."""
 
     @property
     def address(self) -> Address | None:
         """The address at which others can dial this peer, or None."""
 
     async def dial(self, address: Address, expected: PeerId | None) -> Connection:
-        """Connect to an address. ``expected`` is the peer that should be there; another may answer.
+        """Connect to an address. ``expected`` is the peer expected there, though another may
+        answer.
 
-        Raises Unreachable, and RemoteError if the peer there belongs to another network or one of
-        the two does not accept the other. It may wait for ever: bring a timeout.
+        Raises Unreachable, or RemoteError if the remote peer belongs to another network or either
+        side refuses the other. It may block forever, so use a timeout.
         """
 
     async def accept(self) -> Connection:
-        """The next connection that another peer dialled."""
+        """Wait for the next authenticated incoming connection, and return it."""
 
 
 class Leg(Protocol):
-    """One half of a tunnel, at its relay: the authenticated witness ``peer_id`` wants
-    ``target``."""
+    """The relay's side of one half of a tunnel: the connection of the authenticated witness
+    ``peer_id``, which wants to reach ``target``.
+    """
 
     @property
     def peer_id(self) -> PeerId: ...
@@ -115,16 +120,16 @@ class Leg(Protocol):
     def target(self) -> PeerId: ...
 
     def begin(self, other: "Leg") -> None:
-        """Signal to the witness that the other one has come."""
+        """Notify this leg's witness that the other witness has connected."""
 
     async def receive(self) -> Sequence[bytes]:
-        """Return opaque pieces for the other leg. Raises ConnectionLost."""
+        """Return the next opaque data to forward to the other leg. Raises ConnectionLost."""
 
     async def send(self, pieces: Sequence[bytes]) -> None:
-        """Send pieces from the other leg; waits for room. Raises ConnectionLost."""
+        """Forward data from the other leg, waiting for room. Raises ConnectionLost."""
 
     def close(self) -> None:
-        """Close it. Calling it again does nothing."""
+        """Close the leg. Idempotent."""
 
 
 @runtime_checkable
@@ -133,23 +138,27 @@ class TunnelEndpoint(Protocol):
 
     async def open_tunnel(self, address: Address, relay: PeerId, target: PeerId) -> Connection:
         """Dial the relay, and wait until ``target`` has done the same. The connection is
-        authenticated end to end. Raises as ``dial``, and may wait for ever, too."""
+        authenticated end to end. Like ``dial``, it raises Unreachable or RemoteError, and may block
+        forever.
+        """
 
     async def accept_leg(self) -> Leg:
         """Return the next leg that a member has opened here. The caller closes it."""
 
 
 class Transport(Protocol):
-    """A way to reach other peers. One value serves one peer at a time, as often as it restarts."""
+    """A factory of endpoints. One instance serves one peer at a time, across any number of
+    restarts.
+    """
 
     def parse_address(self, text: str) -> Address:
-        """The address that ``text`` names, in the form that ``Endpoint.dial`` takes.
+        """Convert ``text`` to the form of address that ``Endpoint.dial`` takes.
 
-        Raises UsageError if no peer could ever have such an address.
+        Raises UsageError if it is not a valid address for this transport.
         """
 
     def open(self, genesis: Genesis, keypair: Keypair) -> AbstractAsyncContextManager[Endpoint]:
-        """Listen, until the end of the block; leaving it closes every connection.
+        """Listen for the duration of the block. Leaving the block closes every connection.
 
         Raises UsageError if the address is not available.
         """

@@ -1,15 +1,14 @@
-"""A model of links: if and when each message arrives, decided by a seed.
+"""A seeded model of network links: whether and when each message arrives.
 
-`LinkModel` gives the arrival times of the messages of one direction of one link: the same for the
-same seed, in integer microseconds, with one draw of 64 bits a message. `Chances` keeps a stream of
-draws for each direction, so that one more message on a link changes nothing on the others.
-`Partition` says which peers do not hear each other. There is no queue: a sender that must bound
-what is under way looks at `busy_until_us`.
+`LinkModel` computes the arrival times in one direction of one link, in integer microseconds, from
+one 64-bit draw per message. `Chances` keeps a separate random stream for each direction, so that an
+extra message on one link does not affect the others. `Partition` defines which peers cannot reach
+each other. There is no queue: a sender that must bound the data in flight checks `busy_until_us`.
 
     send -- wait until the wire is free -- transmit (bandwidth) -- travel (latency) -- arrive
 
-Messages arrive in the order they were sent, as on a TCP stream, except that one hit by `reordering`
-is late on its own and delays no other; so is a duplicate's second copy.
+Messages arrive in sending order, as on a TCP stream. The exceptions are a message hit by
+`reordering` and the second copy of a duplicate, which are late without delaying others.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -25,12 +24,12 @@ from gossipbook.randomness import SeededRandom
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """The quality of a link. Raises UsageError.
+    """The quality of a simulated link. Raises UsageError.
 
-    - `latency`: the least and the greatest travelling time in seconds, with all times between them
-      equally likely; or three or more measured times, of which each message takes one by chance.
-    - `loss`, `duplication`, `reordering`: probabilities a message, from 0 to 1.
-    - `bandwidth`: bytes a second; None for no limit.
+    - `latency`: the minimum and maximum one-way delay in seconds, uniformly distributed; or three
+      or more measured delays, of which each message takes one at random.
+    - `loss`, `duplication`, `reordering`: probabilities per message, from 0 to 1.
+    - `bandwidth`: bytes per second; None for no limit.
     """
 
     latency: Sequence[float] = (0.005, 0.05)
@@ -63,11 +62,12 @@ class Link:
 
 Links: TypeAlias = Link | Callable[[Any, Any], Link]
 """The links of a network: one `Link` for all, or a function of sender and receiver that returns
-one, always an equal one for the same two."""
+one, and always an equal one for the same pair.
+"""
 
 
 def checked_links(links: Links) -> Links:
-    """The links that a user gave, if they have the right type. Raises UsageError."""
+    """Return a user's ``link`` argument after checking its type. Raises UsageError."""
     if not isinstance(links, Link) and not callable(links):
         raise UsageError(
             f"link={links!r}; give a gb.Link, or a function of sender and receiver that returns one"
@@ -76,7 +76,7 @@ def checked_links(links: Links) -> Links:
 
 
 def link_between(links: Links, sender: object, receiver: object) -> Link:
-    """The link from `sender` to `receiver`. Raises UsageError."""
+    """Return the link from `sender` to `receiver`. Raises UsageError."""
     if isinstance(links, Link):
         return links
     link = links(sender, receiver)
@@ -86,9 +86,10 @@ def link_between(links: Links, sender: object, receiver: object) -> Link:
 
 
 class Chance:
-    """A random generator of a hundred bytes; a `SeededRandom` takes 2,500, too many for each link.
+    """A random generator of about 100 bytes; a `SeededRandom` takes 2,500, too many for one per
+    link.
 
-    Lehmer's generator with a state of 128 bits, the uppermost of which are drawn.
+    It is Lehmer's generator with a 128-bit state, whose top bits are the output.
     """
 
     __slots__ = ("_state",)
@@ -97,12 +98,12 @@ class Chance:
         self._state = random.bits(128) | 1
 
     def bits(self, count: int) -> int:
-        """An integer of so many random bits, at most 64."""
+        """Return an integer of ``count`` random bits, at most 64."""
         self._state = state = self._state * 0xDA942042E4DD58B5 & _STATE_MASK
         return state >> 128 - count
 
     def between(self, low: int, high: int) -> int:
-        """A number from low to high, both included."""
+        """Return a random integer from ``low`` to ``high``, inclusive."""
         return low + ((high - low + 1) * self.bits(64) >> 64)
 
 
@@ -110,23 +111,22 @@ _STATE_MASK: Final = (1 << 128) - 1
 
 
 class Chances:
-    """A `Chance` for each name, fixed by the seed and the name: draws from one change nothing for
-    the others."""
+    """Independent random streams, each determined by the seed and its name."""
 
     def __init__(self, random: SeededRandom) -> None:
         self._random = random
         self._streams: dict[tuple[int | str | bytes, ...], Chance] = {}
 
     def of(self, *name: int | str | bytes) -> Chance:
-        """The stream with this name, such as a sender and a receiver; always the same object."""
-        chance = self._streams.get(name)
-        if chance is None:
-            chance = self._streams[name] = Chance(self._random.child(repr(name)))
-        return chance
+        """Return the stream with this name, such as (sender, receiver); created on first use."""
+        stream = self._streams.get(name)
+        if stream is None:
+            stream = self._streams[name] = Chance(self._random.child(repr(name)))
+        return stream
 
 
 def trip_us(link: Link, random: SeededRandom | Chance) -> int:
-    """A travelling time by chance, for a trip that carries no message."""
+    """Return a random one-way delay of the link, without sending a message."""
     trips_us = link._trips_us
     if len(trips_us) == 2:
         return random.between(*trips_us)
@@ -135,17 +135,17 @@ def trip_us(link: Link, random: SeededRandom | Chance) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Partition:
-    """Peers hear those with whom they share a group; peers in no group form one of their own.
+    """A network partition: peers reach only those with which they share a group.
 
-    A peer in several groups is a bridge between them. `one_way`: what peers in no group send still
-    reaches everybody.
+    Peers in no group form a group of their own. A peer in several groups bridges them. With
+    `one_way`, messages from peers in no group still reach everyone.
     """
 
     groups: tuple[frozenset[Any], ...] = ()
     one_way: bool = False
 
     def cuts(self, sender: object, receiver: object) -> bool:
-        """Whether messages from `sender` to `receiver` are lost."""
+        """Return whether the partition drops messages from `sender` to `receiver`."""
         if not self.groups:
             return False
         is_sender_in = is_receiver_in = False
@@ -168,7 +168,7 @@ NO_PARTITION: Final = Partition()
 
 
 class LinkModel:
-    """One direction of a link: when each message arrives."""
+    """The arrival times of messages in one direction of a link."""
 
     def __init__(self, link: Link, random: SeededRandom | Chance) -> None:
         trips_us = link._trips_us
@@ -177,28 +177,31 @@ class LinkModel:
         self._measured_us: Final = trips_us if len(trips_us) > 2 else None
         self._latency_low_us: Final = low_us
         self._latency_span_us: Final = high_us - low_us
-        self._reach_us: Final = high_us - low_us or low_us  # a fixed latency stands for its span
+        # The span, or the latency if it is fixed.
+        self._delay_scale_us: Final = high_us - low_us or low_us
         self._loss_parts: Final = _parts_per_65536(link.loss)
         self._duplication_parts: Final = _parts_per_65536(link.duplication)
         self._reordering_parts: Final = _parts_per_65536(link.reordering)
         self._bytes_per_s: Final = None if link.bandwidth is None else max(1, round(link.bandwidth))
         self._last_arrival_us = 0
         self.busy_until_us = 0
-        """The time at which the wire is free again; not in the future if the bandwidth has no
-        limit."""
+        """The time at which the wire is free again; never in the future with unlimited bandwidth.
+        """
 
     def successor(self, link: Link) -> "LinkModel":
-        """The same direction with another link: messages under way stay ahead of later ones."""
+        """Return this direction's model for a new link. Messages in flight stay ahead of later
+        ones.
+        """
         model = LinkModel(link, self._random)
         model._last_arrival_us = self._last_arrival_us
         model.busy_until_us = self.busy_until_us
         return model
 
     def arrivals(self, size_bytes: int, now_us: int) -> tuple[int, ...]:
-        """The times, in microseconds, at which a message sent now arrives, earliest first.
+        """Return the arrival times, in microseconds and in order, of a message sent now.
 
-        Empty if it is lost; two times if it is duplicated. If two messages arrive at one time, the
-        one sent first comes first.
+        There is none if it is lost, and two if it is duplicated. Messages with equal arrival times
+        are delivered in sending order.
         """
         draw = self._random.bits(64)
         sent_us = now_us
@@ -206,7 +209,7 @@ class LinkModel:
             transmission_us = -(-size_bytes * 1_000_000 // self._bytes_per_s)
             sent_us = max(now_us, self.busy_until_us) + transmission_us
             self.busy_until_us = sent_us
-        if draw & 0xFFFF < self._loss_parts:  # lost on the way: the wire was busy all the same
+        if draw & 0xFFFF < self._loss_parts:  # a lost message still occupied the wire
             return ()
         if self._measured_us is None:
             latency_us = self._latency_low_us + self._latency_span_us * (draw >> 48) // 0xFFFF
@@ -214,13 +217,14 @@ class LinkModel:
             latency_us = self._measured_us[(draw >> 48) * len(self._measured_us) >> 16]
         arrival_us = sent_us + latency_us
         if (reordering := draw >> 32 & 0xFFFF) < self._reordering_parts:
-            # Below the limit the draw is still even: it also says how late, up to 4 x the span.
-            arrival_us += 4 * self._reach_us * (reordering + 1) // self._reordering_parts
+            # Below the threshold the draw is still uniform, so it also gives the extra delay, up to
+            # 4 x the span.
+            arrival_us += 4 * self._delay_scale_us * (reordering + 1) // self._reordering_parts
         else:
             arrival_us = max(arrival_us, self._last_arrival_us)
             self._last_arrival_us = arrival_us
         if (duplication := draw >> 16 & 0xFFFF) < self._duplication_parts:
-            copy_us = self._reach_us * (duplication + 1) // self._duplication_parts
+            copy_us = self._delay_scale_us * (duplication + 1) // self._duplication_parts
             return arrival_us, arrival_us + copy_us
         return (arrival_us,)
 
@@ -229,14 +233,16 @@ _LONGEST_S: Final = 1_000_000
 
 
 def _parts_per_65536(probability: float) -> int:
-    """The nearest integer, but 0 and 65536 only for never and always."""
+    """Scale a probability to 65,536 and round it. Only exactly 0 and 1 give 0 and 65,536."""
     if probability in (0, 1):
         return int(probability) * 65_536
     return min(max(round(probability * 65_536), 1), 65_535)
 
 
 def _times(latency: object) -> tuple[float, ...]:
-    """Two are a range, and keep their order; more are measured, and ascend. Raises UsageError."""
+    """Validate a latency: a range of two times, or more measured times, which are returned sorted.
+    Raises UsageError.
+    """
     given = tuple(latency) if isinstance(latency, Iterable) else ()
     times = [time for time in map(_number, given) if time is not None]
     if len(times) > 2:
@@ -250,7 +256,7 @@ def _times(latency: object) -> tuple[float, ...]:
 
 
 def _number(value: object) -> float | None:
-    """The value as an int or float; None if it is no finite number. NumPy's numbers are some."""
+    """Return a finite real number, NumPy's included, as an int or float; otherwise None."""
     if isinstance(value, bool) or not isinstance(value, Real):
         return None
     if isinstance(value, Integral):

@@ -1,18 +1,16 @@
-"""A network in one process: peers that reach each other without sockets, over links from a seed.
+"""The in-memory transport: peers in one process connect without sockets, over seeded links.
 
-``MemoryNetwork`` hands out transports by address. Latency, loss, duplication, reordering and
-bandwidth come from the ``LinkModel`` that the simulator uses, too, and a partition may cut a group
-off. Time is trio's: under ``trio.testing.MockClock`` nothing sleeps for real, and no worker threads
-are used, so autojump works.
+``MemoryNetwork`` creates transports by address. Latency, loss, duplication, reordering and
+bandwidth come from the same ``LinkModel`` as in the simulator, and the network can be partitioned.
+It uses trio's clock and no threads, so ``trio.testing.MockClock`` with autojump works.
 
-Each direction of a connection is a pipe: a heap of frames by arrival time, which its reader
-empties. The unread bytes are bounded; beyond the limit the sender waits. Closing travels like a
-frame: it may be late, lost or cut off, as when a cable is pulled, and then the other end notices
-only the silence.
+Each direction of a connection is a pipe: a heap of frames ordered by arrival time. The unread bytes
+are bounded; beyond the limit the sender blocks. A close travels like a frame, so it can be delayed,
+lost or blocked by a partition; the other end then sees only silence.
 
-A tunnel is two such connections to a relay, which copies the frames from one to the other.
+A tunnel is two such connections to a relay, which forwards frames between them.
 
-    send --> LinkModel --> heap of (arrival, frame) --time comes--> receive
+    send --> LinkModel --> heap of (arrival, frame) --at arrival time--> receive
 """
 
 from __future__ import annotations
@@ -47,7 +45,7 @@ from gossipbook.transport.link_model import (
 )
 
 UNREAD_LIMIT_BYTES = 4 * 1024 * 1024
-"""The most that may be under way in one direction of a connection; beyond it the sender waits."""
+"""The limit on unread bytes in one direction of a connection; beyond it the sender blocks."""
 
 ACCEPT_LIMIT = 64
 """Connections that may wait to be accepted; further dials are refused."""
@@ -60,8 +58,7 @@ INSTANT = Link(latency=(0, 0))
 
 @dataclass(slots=True)
 class NetworkCounters:
-    """Counts of what happened on a memory network; tests assert with them that faults had an
-    effect."""
+    """Traffic counters of a memory network. Tests use them to check that faults had an effect."""
 
     connections: int = 0
     messages: int = 0
@@ -78,14 +75,14 @@ class Addressed(Protocol):
 
 
 class MemoryNetwork:
-    """Transports for peers in one process.
+    """An in-memory network that provides transports for peers in one process.
 
     - ``link``: the `Link` of every connection, or a function ``link(sender, receiver)`` of two
-      addresses that returns one for this direction, always the same for the same two. Without it,
-      messages take no time and none is lost.
-    - ``seed``: decides the chances.
+      addresses that returns the link for that direction, always the same for the same pair. By
+      default, messages take no time and none is lost.
+    - ``seed``: the seed of all random draws.
 
-    Not for use from several threads or several trio runs.
+    Do not use it from several threads or several trio runs.
     """
 
     def __init__(self, *, seed: int = 0, link: Links | None = None) -> None:
@@ -103,8 +100,9 @@ class MemoryNetwork:
         return f"<MemoryNetwork of {len(self._endpoints)} open transports, {self.link}>"
 
     def transport(self, address: str | None = None, *, dialable: bool = True) -> MemoryTransport:
-        """A transport whose peer others dial at ``address``; by default "peer-0", then "peer-1" and
-        so on. With ``dialable=False`` it is behind NAT: see ``set_dialable``."""
+        """Return a transport at ``address``, by default "peer-0", "peer-1" and so on. With
+        ``dialable=False`` it is behind NAT: see ``set_dialable``.
+        """
         if address is None:
             address = f"peer-{self._named_count}"
             self._named_count += 1
@@ -114,8 +112,9 @@ class MemoryNetwork:
         return transport
 
     def set_dialable(self, peer: str | Addressed, dialable: bool) -> None:
-        """Put a peer behind NAT, or open its port. Behind NAT it can dial, but dials to it are
-        never answered. Its open connections stay."""
+        """Put a peer behind NAT, or make it dialable again. Behind NAT it can dial, but dials to it
+        are never answered. Its open connections are unaffected.
+        """
         address = _address_of(peer).encode()
         if dialable:
             self._undialable.discard(address)
@@ -128,33 +127,34 @@ class MemoryNetwork:
         *more: Iterable[str | Addressed],
         one_way: bool = False,
     ) -> None:
-        """Cut the network into groups that do not hear each other; replaces the partition before. A
-        group holds addresses, or peers or transports that have one.
+        """Partition the network into groups that cannot reach each other, replacing any earlier
+        partition. A group holds addresses, or peers or transports that have one.
 
-        Peers in no group form one of their own: ``partition(["alice"])`` cuts her from all others.
-        A peer in several groups is a bridge between them. ``one_way``: what the groups send is
-        lost, what peers in no group send still reaches everybody.
+        Peers in no group form a group of their own, so ``partition(["alice"])`` isolates Alice. A
+        peer in several groups bridges them. With ``one_way``, messages from peers in no group still
+        reach everyone.
         """
         groups = []
         for given in (group, *more):
             if isinstance(given, str) or not isinstance(given, Iterable):
                 raise UsageError(f"partition({given!r}): give lists of addresses: [{given!r}]")
-            groups.append(frozenset([_address_of(one).encode() for one in given]))
+            groups.append(frozenset([_address_of(peer).encode() for peer in given]))
         self._partition = Partition(tuple(groups), one_way)
 
     def heal(self) -> None:
-        """End the partition; without one, nothing happens."""
+        """Remove the partition, if there is one."""
         self._partition = NO_PARTITION
 
     def set_link(self, link: Links) -> None:
-        """Change the link of every connection, open ones included. A function gives it for each, as
-        for ``MemoryNetwork(link=...)``."""
+        """Change the link of every connection, including open ones. ``link`` is as for
+        ``MemoryNetwork(link=...)``.
+        """
         self.link = checked_links(link)
         for pipe in self._pipes:
             pipe.model = pipe.model.successor(self._link(pipe.sender, pipe.receiver))
 
     def is_cut(self, sender: Address, receiver: Address) -> bool:
-        """Whether the partition cuts ``receiver`` off from ``sender``."""
+        """Return whether the partition drops messages from ``sender`` to ``receiver``."""
         return self._partition.cuts(sender, receiver)
 
     def _link(self, sender: Address, receiver: Address) -> Link:
@@ -173,9 +173,13 @@ class MemoryTransport:
         return f"<MemoryTransport {self.address!r}>"
 
     def parse_address(self, text: str) -> Address:
-        """Any name as an address on this network. Raises UsageError if it is empty or too long."""
+        """Return a name as an address on this network. Raises UsageError if it is empty or too
+        long.
+        """
         if not isinstance(text, str) or not 1 <= len(text.encode()) <= MAX_ADDRESS_BYTES:
-            raise UsageError(f"address {text!r}; give a name of 1 to {MAX_ADDRESS_BYTES} bytes")
+            raise UsageError(
+                f"invalid address {text!r}; give a name of 1 to {MAX_ADDRESS_BYTES} bytes"
+            )
         return text.encode()
 
     @asynccontextmanager
@@ -215,10 +219,12 @@ class MemoryEndpoint:
         self._connections: dict[MemoryConnection, None] = {}
 
     async def dial(self, address: Address, expected: PeerId | None) -> MemoryConnection:
-        """Connect; takes about three trips, as TCP, TLS and two hellos do."""
+        """Connect to an address. This takes three one-way delays, to model TCP, TLS and the
+        handshake.
+        """
         target = await self._reach(address)
         if target._dialled.statistics().current_buffer_used >= ACCEPT_LIMIT:
-            raise Unreachable("too many connections wait to be accepted there")
+            raise Unreachable("too many connections wait to be accepted by the remote peer")
         near, far = self._connect(target)
         target._dialled.send_nowait(far)
         return near
@@ -245,17 +251,18 @@ class MemoryEndpoint:
         return target
 
     async def accept(self) -> MemoryConnection:
-        """The next connection that another peer dialled."""
+        """Wait for the next incoming connection, and return it."""
         return await self._accepting.receive()
 
     async def open_tunnel(
         self, address: Address, relay: PeerId, target: PeerId
     ) -> MemoryConnection:
-        """Wait at the relay for ``target``. The handshake with it takes three trips on both
-        hops."""
+        """Wait at the relay for ``target``. The handshake with it takes three one-way delays on
+        each hop.
+        """
         there = await self._reach(address)
         if there._peer_id != relay or there._legs.statistics().current_buffer_used >= ACCEPT_LIMIT:
-            raise Unreachable(f"{short(relay)} takes no tunnel at {shown(address)!r}")
+            raise Unreachable(f"{short(relay)} accepts no tunnel at {shown(address)!r}")
         near, far = self._connect(there)
         leg = _Leg(self, far, target)
         there._legs.send_nowait(leg)
@@ -294,7 +301,7 @@ class MemoryConnection:
     """One end of a connection between two endpoints."""
 
     _endpoint: MemoryEndpoint
-    _theirs: Hello
+    _remote_hello: Hello
     address: Address | None
     _outgoing: _Pipe
     _incoming: _Pipe
@@ -302,8 +309,8 @@ class MemoryConnection:
 
     def __post_init__(self) -> None:
         self._endpoint._connections[self] = None
-        self.peer_id = self._theirs.peer_id
-        self.process = self._theirs.process
+        self.peer_id = self._remote_hello.peer_id
+        self.process = self._remote_hello.process
 
     def __repr__(self) -> str:
         return f"<MemoryConnection to {short(self.peer_id)}>"
@@ -318,7 +325,7 @@ class MemoryConnection:
         return not self._outgoing.is_full
 
     async def send(self, frames: Sequence[bytes]) -> None:
-        """Send frames; waits while too many bytes are under way."""
+        """Send frames, blocking while too many bytes are in flight."""
         await self._wait_for_room()
         for frame in frames:
             if not self.send_now([frame]):
@@ -329,17 +336,19 @@ class MemoryConnection:
         while not self._closed and self._outgoing.is_full:
             await self._outgoing.writers.park()
         if self._closed:
-            raise ConnectionLost("this end was closed")
+            raise ConnectionLost("the connection was closed locally")
 
     async def receive(self) -> Sequence[bytes]:
-        """The frames that have arrived."""
+        """Wait for frames, and return all that have arrived."""
         frames = await self._incoming.take()
         if self._closed or not frames:
-            raise ConnectionLost("this end was closed" if self._closed else "the other end closed")
+            raise ConnectionLost(
+                "the connection was closed locally" if self._closed else "the other end closed"
+            )
         return frames
 
     def penalize(self) -> None:
-        """Do nothing: in one process any peer may connect as often as it likes."""
+        """Do nothing: an in-memory network has no connection rate limit."""
 
     async def aclose(self) -> None:
         """Close both directions."""
@@ -347,7 +356,7 @@ class MemoryConnection:
         await trio.lowlevel.checkpoint()
 
     def close(self) -> None:
-        """Close both directions, at once; what was sent before still travels."""
+        """Close both directions at once. Frames already sent are still delivered."""
         if not self._closed:
             self._closed = True
             self._endpoint._connections.pop(self, None)
@@ -357,7 +366,7 @@ class MemoryConnection:
 
 
 class _Leg:
-    """One half of a tunnel: ``connection`` is the relay's end of it."""
+    """One half of a tunnel; ``connection`` is the relay's end."""
 
     def __init__(
         self, endpoint: MemoryEndpoint, connection: MemoryConnection, target: PeerId
@@ -381,18 +390,18 @@ class _Leg:
 
 
 class _Pipe:
-    """One direction of a connection: the frames under way, by time of arrival."""
+    """One direction of a connection: the frames in flight, ordered by arrival time."""
 
     def __init__(self, network: MemoryNetwork, sender: Address, receiver: Address) -> None:
         self._network = network
         self.sender = sender
         self.receiver = receiver
-        chance = network._chances.of(sender, receiver)
-        self.model = LinkModel(network._link(sender, receiver), chance)
+        stream = network._chances.of(sender, receiver)
+        self.model = LinkModel(network._link(sender, receiver), stream)
         self._arriving: list[tuple[int, int, bytes]] = []  # (time, serial, frame)
         self._serial = 0
         self._unread_bytes = 0
-        self._end_us: float = inf  # when the reader learns that no more will come
+        self._end_us: float = inf  # when the close arrives at the reader
         self._abandoned = False  # the reader has closed
         self._reader = trio.lowlevel.ParkingLot()
         self.writers = trio.lowlevel.ParkingLot()
@@ -400,7 +409,7 @@ class _Pipe:
         network._pipes.add(self)
 
     def put(self, frame: bytes) -> bool:
-        """Send a frame. Returns False if the reader has closed, and a reset comes back."""
+        """Send a frame. Return False if the reader has closed and answers with a reset."""
         counters, now_us = self._network.counters, _now_us()
         counters.messages += 1
         counters.message_bytes += len(frame)
@@ -421,11 +430,11 @@ class _Pipe:
 
     @property
     def is_full(self) -> bool:
-        """Whether too many bytes are under way for one more frame."""
+        """Whether the unread bytes exceed the limit, so that the sender must wait."""
         return self._unread_bytes > UNREAD_LIMIT_BYTES and not self._abandoned
 
     async def take(self) -> list[bytes]:
-        """The frames that have arrived, at least one; none when no more will come."""
+        """Wait for frames, and return all that have arrived; none at the end of the stream."""
         if self._next_us() <= _now_us():
             await trio.lowlevel.checkpoint()  # more may come while other tasks run
         while True:
@@ -433,15 +442,14 @@ class _Pipe:
             frames = self._arrived(now_us)
             if frames or self._end_us <= now_us or self._abandoned:
                 return frames
-            if self._next_us() == inf:  # most waits need no scope, which is slow
+            if self._next_us() == inf:  # avoid the cost of a cancel scope in the common case
                 await self._reader.park()
             else:
                 with trio.CancelScope(deadline=self._next_us() / 1e6):
                     await self._reader.park()
 
     def end(self) -> None:
-        """End this direction: no more frames follow. The reader learns it after a trip, unless the
-        message is lost."""
+        """Send the end-of-stream signal, which is delayed or lost like a frame."""
         if self._network.is_cut(self.sender, self.receiver):
             return
         for at_us in self.model.arrivals(CLOSE_BYTES, _now_us())[:1]:
@@ -449,7 +457,7 @@ class _Pipe:
             self._reader.unpark_all()
 
     def abandon(self) -> None:
-        """Stop reading, and drop the frames under way."""
+        """Stop reading, and drop the frames in flight."""
         self._abandoned = True
         self._arriving.clear()
         self._reader.unpark_all()
@@ -472,10 +480,10 @@ class _Pipe:
         return frames
 
 
-def _address_of(one: str | Addressed) -> str:
-    address = one if isinstance(one, str) else getattr(one, "address", None)
+def _address_of(peer: str | Addressed) -> str:
+    address = peer if isinstance(peer, str) else getattr(peer, "address", None)
     if not isinstance(address, str):
-        raise UsageError(f"{one!r} has no address on this network")
+        raise UsageError(f"{peer!r} has no address on this network")
     return address
 
 

@@ -1,4 +1,4 @@
-"""Log lines about connections that never became links, each with its reason, at a limited rate."""
+"""Rate-limited logging of refused incoming connections."""
 
 from __future__ import annotations
 
@@ -14,8 +14,9 @@ LINES_PER_S = 1
 
 
 class RefusalLog:
-    """Logs up to `LINES_AT_ONCE` lines at INFO, then one a second with the number of those left
-    out; these are logged at DEBUG."""
+    """A log of refusals at INFO: a burst of `LINES_AT_ONCE` lines, then one per second with a count
+    of the suppressed ones, which are logged at DEBUG.
+    """
 
     def __init__(self) -> None:
         self._lines = TokenBucket(LINES_PER_S, LINES_AT_ONCE)
@@ -24,8 +25,8 @@ class RefusalLog:
         """Log that a connection from ``source`` was refused."""
         extra = {"source": source, "reason": reason}
         if self._lines.take(1, monotonic() * 1e6):
-            left_out, self._lines.refused_count = self._lines.refused_count, 0
-            more = f" ({left_out:,} more before it, not shown)" if left_out else ""
+            suppressed, self._lines.refused_count = self._lines.refused_count, 0
+            more = f" ({suppressed:,} more before it, not shown)" if suppressed else ""
             log.info("refused a connection from %s: %s%s", source, reason, more, extra=extra)
         else:
             log.debug("refused a connection from %s: %s", source, reason, extra=extra)

@@ -1,22 +1,22 @@
-"""Links between machines: TLS 1.3 over TCP, and a handshake that proves who is at the other end.
+"""The TLS transport: TLS 1.3 over TCP, with a handshake that authenticates both peers.
 
-Users make a ``TlsTransport``. An open one listens (unless it only dials), limits connections
-(``admission``), has both sides prove their identity (``handshake``), and carries frames
+Users create a ``TlsTransport``. Once open, it listens (unless it only dials), limits incoming
+connections (``admission``), authenticates both sides (``handshake``), and carries frames
 (``framing``)::
 
-    TCP --> admission --> TLS --> hellos and proofs --> accept() gives the connection
-            too many:     15 s in all, 1 KiB a frame
+    TCP --> admission --> TLS --> hellos and proofs --> accept() returns the connection
+            too many:     15 s in total, 1 KiB per frame
             closed, with a logged reason
 
-A connection reaches the peer only when the other side is authenticated; before that, a mistake ends
-that one connection. After the handshake a frame may have 256 KiB, and one that has begun must go on
-at a minimum rate. TCP bounds the unread bytes: the sender waits.
+The peer sees a connection only after authentication; an earlier error closes just that connection.
+After the handshake a frame may have up to 256 KiB, and a partial frame must keep arriving at a
+minimum rate. TCP flow control provides backpressure.
 
 For a tunnel, both witnesses authenticate to the relay and drop that TLS session. The relay splices
-their sockets, and they run TLS and the same handshake again, with each other.
+their sockets, and they repeat TLS and the handshake with each other.
 
-Frames leave in pieces of 64 KiB at most, each encrypted at once. If a cancelled ``send`` leaves a
-part of a piece, that goes first next time.
+Frames are encrypted and sent in batches of about 64 KiB. If a cancelled ``send`` leaves part of a
+batch unsent, the next call sends that part first.
 """
 
 from __future__ import annotations
@@ -62,38 +62,38 @@ from gossipbook.transport.tls_stream import TlsStream
 from gossipbook.util.descriptors import close_on_fork
 
 HANDSHAKE_S = 15.0
-"""From the TCP connection to the last proof, which takes two and a half round trips."""
+"""The timeout from the TCP connection to the last proof, which takes 2.5 round trips."""
 
 ACCEPT_LIMIT = 64
-"""Proven connections that may wait for ``accept``; the peer takes them at once."""
+"""The number of authenticated connections that may be queued for ``accept``."""
 
 BACKLOG = 256
 PORT_TRIES = 20
-"""Free ports that are tried until one is free at each address to listen at."""
+"""The number of attempts to find a port that is free at every listening address."""
 
 PIECE_BYTES = 65_536
 FRAME_PATIENCE_S = 10.0
-"""The time that one frame may take, besides a second for each `LEAST_BYTES_PER_S` of it."""
-LEAST_BYTES_PER_S = 2_048
+"""The timeout for receiving one frame, extended by a second for each `MIN_BYTES_PER_S` received."""
+MIN_BYTES_PER_S = 2_048
 
-ASLEEP_S = 1.0
-"""If a deadline is noticed so much late, this process stood still, and not the link."""
+SUSPENDED_S = 1.0
+"""A deadline that is noticed this late means that this process was suspended, not the link slow."""
 
 LINGER_S = 0.25
-"""The time that closing waits for the other side to close, so that the last frames arrive."""
+"""How long closing waits for the remote side to close, so that the last frames are delivered."""
 
 LOST = (trio.BrokenResourceError, trio.ClosedResourceError, OSError, SSLError)
 
 
 class TlsTransport:
-    """Links over the network. One value serves one peer at a time.
+    """The transport for real networks: TLS 1.3 over TCP. One instance serves one peer at a time.
 
-    - ``listen``: where others can dial this peer, "HOST:PORT": "[::]:7000" or ":7000" for all
-      addresses of the machine, "0.0.0.0:7000" for all IPv4 addresses, port 0 for any free port.
-      Without it the peer only dials others.
-    - ``advertise``: the address to tell others, if it is not the one listened at: behind a router
-      or a proxy, or a name. Without it, others dial the address from which the peer connects, if it
-      listens at all addresses.
+    - ``listen``: the "HOST:PORT" to listen at: "[::]:7000" or ":7000" for all addresses of the
+      machine, "0.0.0.0:7000" for all IPv4 addresses, port 0 for any free port. Without it the peer
+      only dials.
+    - ``advertise``: the address to announce, if it differs from ``listen``: that of a router or a
+      proxy, or a host name. Without it, a peer that listens at all addresses is dialled at the
+      address from which it connects.
 
     Raises UsageError for a malformed address.
     """
@@ -113,19 +113,19 @@ class TlsTransport:
         return f"<TlsTransport {self.listen or 'that only dials'}>"
 
     def parse_address(self, text: str) -> Address:
-        """The address in "HOST:PORT". Raises UsageError for anything else."""
+        """Return the normalized address for "HOST:PORT". Raises UsageError for any other text."""
         return str(parse(text)).encode()
 
     @asynccontextmanager
     async def open(self, genesis: Genesis, keypair: Keypair) -> AsyncIterator[TlsEndpoint]:
-        """Listen, until the end of the block. Raises UsageError if the address is not available."""
+        """Listen for the duration of the block. Raises UsageError if the address is unavailable."""
         listeners = [] if self.listen is None else await _listen(self.listen)
-        endpoint = TlsEndpoint(genesis, keypair, self._named(listeners))
+        endpoint = TlsEndpoint(genesis, keypair, self._advertised_address(listeners))
         failure: BaseException | None = None
         async with trio.open_nursery() as nursery:
             for listener in listeners:
                 close_on_fork(listener.socket)
-                nursery.start_soon(endpoint.keep_accepting, listener, nursery)
+                nursery.start_soon(endpoint.accept_loop, listener, nursery)
             try:
                 yield endpoint
             except BaseException as error:  # raised below: the nursery would wrap it in a group
@@ -138,8 +138,8 @@ class TlsTransport:
         if failure is not None:
             raise failure
 
-    def _named(self, listeners: Sequence[trio.SocketListener]) -> HostPort | None:
-        """The address at which others can dial; the system may have chosen the port."""
+    def _advertised_address(self, listeners: Sequence[trio.SocketListener]) -> HostPort | None:
+        """Return the address to advertise, with the port that the system may have chosen."""
         if self.advertise is not None or not listeners:
             return self.advertise
         assert self.listen is not None
@@ -152,7 +152,7 @@ class TlsTransport:
 
 
 async def _listen(where: HostPort) -> list[trio.SocketListener]:
-    """A listener for each address that the host stands for, all with one port."""
+    """Open a listener at each address of the host, all with the same port."""
     everywhere = where.is_wildcard and where.host != "0.0.0.0"
     listen = partial(
         trio.open_tcp_listeners, host=None if everywhere else where.host, backlog=BACKLOG
@@ -170,18 +170,20 @@ async def _listen(where: HostPort) -> list[trio.SocketListener]:
         except (OSError, UnicodeError) as error:
             tries_left -= 1
             if where.port or not tries_left or getattr(error, "errno", 0) != errno.EADDRINUSE:
-                raise UsageError(f"cannot listen at {where}: {_why_not(error, where)}") from error
+                raise UsageError(
+                    f"cannot listen at {where}: {_explain_listen_error(error, where)}"
+                ) from error
 
 
-def _why_not(error: OSError | UnicodeError, where: HostPort) -> str:
-    """The reason why listening failed, and what to do."""
+def _explain_listen_error(error: OSError | UnicodeError, where: HostPort) -> str:
+    """Return the cause of a failure to listen, and its remedy."""
     number = getattr(error, "errno", None)
     if number == errno.EADDRINUSE:
         return "another program listens there; choose another port, or port 0 for any free one"
     if number == errno.EADDRNOTAVAIL:
         return (
-            f"this machine does not have that address; listen at 0.0.0.0:{where.port}, which is "
-            "all that it has, and advertise the address that others dial"
+            f"this machine does not have that address; listen at 0.0.0.0:{where.port} (all IPv4 "
+            "addresses), and advertise the address that others dial"
         )
     return f"{error}; choose another address or port"
 
@@ -189,28 +191,28 @@ def _why_not(error: OSError | UnicodeError, where: HostPort) -> str:
 class TlsEndpoint:
     """An open ``TlsTransport``."""
 
-    def __init__(self, genesis: Genesis, keypair: Keypair, named: HostPort | None) -> None:
-        self.address: Address | None = None if named is None else str(named).encode()
+    def __init__(self, genesis: Genesis, keypair: Keypair, advertised: HostPort | None) -> None:
+        self.address: Address | None = None if advertised is None else str(advertised).encode()
         self.admission = Admission()
         self.refusals = RefusalLog()
         self.admits = admits_members(genesis)
         self._genesis = genesis
         self._keypair = keypair
         self._process = token_bytes(handshake.PROCESS_BYTES)
-        # A peer that listens at all addresses does not know which of them others can reach.
+        # With a wildcard address, advertise only the port: the reachable host is unknown.
         self._claim = self.address
-        if named is not None and named.is_wildcard:
-            self._claim = str(HostPort("", named.port)).encode()
+        if advertised is not None and advertised.is_wildcard:
+            self._claim = str(HostPort("", advertised.port)).encode()
         self._listener: ListenerContext = listener_context()
         self._dialler: SSLContext = dialler_context()
-        self._proven, self._accepting = trio.open_memory_channel[TlsConnection](ACCEPT_LIMIT)
+        self._authenticated, self._accepting = trio.open_memory_channel[TlsConnection](ACCEPT_LIMIT)
         self._legs, self._accepting_legs = trio.open_memory_channel[TlsLeg](ACCEPT_LIMIT)
         self._connections: dict[TlsConnection, None] = {}
 
     scope_of = staticmethod(scope_of)
 
     async def dial(self, address: Address, expected: PeerId | None) -> TlsConnection:
-        """Connect. Raises Unreachable, or RemoteError if one side refuses the other."""
+        """Connect and authenticate. Raises Unreachable, or RemoteError if either side refuses."""
         return await self._dial(address, self._hello(expected))
 
     async def _dial(self, address: Address, hello: Hello) -> TlsConnection:
@@ -223,18 +225,18 @@ class TlsEndpoint:
         connection: TlsConnection | None = None
         try:
             with trio.move_on_after(HANDSHAKE_S):
-                connection = await self._introduce(tls, address, hello)
+                connection = await self._handshake_as_dialler(tls, address, hello)
         except (*LOST, ConnectionLost) as error:
-            raise Unreachable(f"{where} hung up during the handshake") from error
+            raise Unreachable(f"{where} closed the connection during the handshake") from error
         finally:
             if connection is None:
                 tls.close()
         if connection is None:
-            raise Unreachable(f"{where} did not end the handshake within {HANDSHAKE_S:.0f} s")
+            raise Unreachable(f"{where} did not complete the handshake within {HANDSHAKE_S:.0f} s")
         return connection
 
     async def accept(self) -> TlsConnection:
-        """The next authenticated connection that another peer dialled."""
+        """Wait for the next authenticated incoming connection, and return it."""
         return await self._accepting.receive()
 
     # ---------------------------------------------------------------- tunnels
@@ -252,17 +254,21 @@ class TlsEndpoint:
             hello = replace(self._hello(target), address=None)
             if self._keypair.peer_id < target:
                 tls = TlsStream(stream, self._dialler)
-                connection = await self._introduce(tls, None, hello)
+                connection = await self._handshake_as_dialler(tls, None, hello)
             else:
                 tls = TlsStream(stream, self._listener.context, server_side=True)
-                connection = await self._answer(tls, None)
+                connection = await self._handshake_as_listener(tls, None)
             if connection.peer_id != target or connection.tunnel_target is not None:
-                self.forget(connection)
-                raise ProtocolViolation(f"{short(relay)} has joined this peer with another")
+                self.unregister(connection)
+                raise ProtocolViolation(
+                    f"the relay {short(relay)} connected this peer to the wrong peer"
+                )
             connection.is_tunnel, connection.scope, tls = True, PUBLIC, None
             return connection
         except (*LOST, ConnectionLost) as error:
-            raise Unreachable(f"the tunnel to {short(target)} broke in its handshake") from error
+            raise Unreachable(
+                f"the tunnel to {short(target)} broke during the handshake"
+            ) from error
         finally:
             stream.socket.close()  # which does nothing once TLS has taken the socket
             if tls is not None:
@@ -285,12 +291,13 @@ class TlsEndpoint:
 
     # ---------------------------------------------------------------- admission
 
-    async def keep_accepting(self, listener: trio.SocketListener, nursery: trio.Nursery) -> None:
-        """Authenticate each connection in a task of its own."""
+    async def accept_loop(self, listener: trio.SocketListener, nursery: trio.Nursery) -> None:
+        """Accept connections forever, and authenticate each in its own task."""
         while True:
             try:
                 stream = await listener.accept()
-            except OSError as error:  # too many open files, for example: it passes, and links go on
+            # transient, such as too many open files; existing links are unaffected
+            except OSError as error:
                 self.refusals.refused("an unknown address", f"cannot accept: {error}")
                 await trio.sleep(0.1)
                 continue
@@ -298,55 +305,56 @@ class TlsEndpoint:
             if self.admission.may_connect(source_of(host), trio.current_time()):
                 nursery.start_soon(self._authenticate, stream, host)
             else:
-                self.refusals.refused(host, "it connects too often")
+                self.refusals.refused(host, "connection rate limit exceeded")
                 stream.socket.close()
 
     async def _authenticate(self, stream: trio.SocketStream, host: str) -> None:
-        """Authenticate one connection, and hand it over or close it."""
+        """Authenticate one incoming connection, and queue it for ``accept`` or close it."""
         tls = TlsStream(stream, self._listener.context, server_side=True)
-        reason = f"it did not prove who it is within {HANDSHAKE_S:.0f} s"
+        reason = f"the handshake timed out after {HANDSHAKE_S:.0f} s"
         with trio.CancelScope(deadline=trio.current_time() + HANDSHAKE_S) as scope:
             unauthenticated = self.admission.add(source_of(host), scope.cancel)
             try:
-                connection = await self._answer(tls, host)
-                reason = self._hand_over(connection)
+                connection = await self._handshake_as_listener(tls, host)
+                reason = self._enqueue(connection)
             except RemoteError as error:
                 reason = str(error)
             except (*LOST, ConnectionLost):
-                reason = "it hung up, or spoke no TLS 1.3, before it had proven who it is"
+                reason = "the client disconnected before authenticating, or does not use TLS 1.3"
             finally:
                 self.admission.remove(unauthenticated)
                 if reason:
                     tls.close()
         if scope.cancelled_caught and trio.current_time() < scope.deadline:
-            reason = "there were too many unauthenticated connections, and it was the oldest"
+            reason = "evicted as the oldest of too many unauthenticated connections"
         if reason:
             self.refusals.refused(host, reason)
 
-    def _hand_over(self, connection: TlsConnection) -> str:
-        """Give an authenticated connection to ``accept``. Returns the reason if that fails, else an
-        empty text."""
+    def _enqueue(self, connection: TlsConnection) -> str:
+        """Queue an authenticated connection for ``accept`` or ``accept_leg``. Return the reason for
+        refusing it, or "" on success.
+        """
         target = connection.tunnel_target
-        channel = self._proven if target is None else self._legs
+        channel = self._authenticated if target is None else self._legs
         if channel.statistics().current_buffer_used >= ACCEPT_LIMIT:
-            self.forget(connection)
+            self.unregister(connection)
             return "too many connections wait to be accepted"
         if target is None:
-            self._proven.send_nowait(connection)
+            self._authenticated.send_nowait(connection)
         else:
             self._legs.send_nowait(TlsLeg(connection.detach(), connection.peer_id, target))
         return ""
 
     # ---------------------------------------------------------------- hellos and proofs
 
-    async def _introduce(
+    async def _handshake_as_dialler(
         self, tls: TlsStream, address: Address | None, hello: Hello
     ) -> TlsConnection:
-        """The dialler's side."""
+        """Run the dialler's side of the handshake."""
         reader = FrameReader(handshake.MAX_FRAME_BYTES)
         await tls.do_handshake()
         ours = hello.encode()
-        await _say(tls, ours)
+        await _send_frames(tls, ours)
         answer = await _next_frame(tls, reader)
         refusal = handshake.refusal_in(answer, self._genesis)
         if refusal is not None:
@@ -357,11 +365,11 @@ class TlsEndpoint:
         transcript = Transcript(tls.certificate, ours, answer)
         proof = handshake.decode_proof(await _next_frame(tls, reader))
         transcript.check(handshake.LISTENER, theirs.peer_id, proof)
-        await _say(tls, encode_proof(transcript.prove(handshake.DIALLER, self._keypair)))
+        await _send_frames(tls, encode_proof(transcript.prove(handshake.DIALLER, self._keypair)))
         return TlsConnection(self, tls, reader, theirs, address)
 
-    async def _answer(self, tls: TlsStream, host: str | None) -> TlsConnection:
-        """The listener's side. ``host`` is None in a tunnel."""
+    async def _handshake_as_listener(self, tls: TlsStream, host: str | None) -> TlsConnection:
+        """Run the listener's side of the handshake. ``host`` is None in a tunnel."""
         reader = FrameReader(handshake.MAX_FRAME_BYTES)
         await tls.do_handshake()
         theirs_frame = await _next_frame(tls, reader)
@@ -369,13 +377,13 @@ class TlsEndpoint:
         welcome = self.admits(theirs.peer_id, dialled=False)
         refusal = handshake.refusal_of(theirs, self._genesis, is_welcome=welcome)
         if refusal is not None:
-            await _say(tls, refusal)
+            await _send_frames(tls, refusal)
             handshake.check_hello(theirs, self._genesis, is_welcome=welcome)
         hello = self._hello(None)
         ours = (replace(hello, address=None) if host is None else hello).encode()
         transcript = Transcript(self._listener.certificate, theirs_frame, ours)
         ours_proof = transcript.prove(handshake.LISTENER, self._keypair)
-        await _say(tls, ours, encode_proof(ours_proof))
+        await _send_frames(tls, ours, encode_proof(ours_proof))
         proof = handshake.decode_proof(await _next_frame(tls, reader))
         transcript.check(handshake.DIALLER, theirs.peer_id, proof)
         if host is None:
@@ -385,11 +393,11 @@ class TlsEndpoint:
 
     def _hello(self, expected: PeerId | None) -> Hello:
         nonce = self._process + token_bytes(handshake.NONCE_BYTES - handshake.PROCESS_BYTES)
-        who = self._genesis.network_id, self._keypair.peer_id
-        return Hello(*who, nonce, expected, self._claim)
+        identity = self._genesis.network_id, self._keypair.peer_id
+        return Hello(*identity, nonce, expected, self._claim)
 
-    def forget(self, connection: TlsConnection) -> None:
-        """Stop keeping a connection that is closed."""
+    def unregister(self, connection: TlsConnection) -> None:
+        """Stop tracking a connection that is closed or detached."""
         self._connections.pop(connection, None)
 
 
@@ -400,7 +408,7 @@ class TlsConnection:
     _endpoint: TlsEndpoint
     _tls: TlsStream
     _reader: FrameReader
-    _theirs: Hello
+    _remote_hello: Hello
     address: Address | None
     _source: str | None = None  # counted by admission; None if we dialled
     is_tunnel: bool = False
@@ -411,18 +419,18 @@ class TlsConnection:
     def __post_init__(self) -> None:
         self._endpoint._connections[self] = None
         self._reader.limit_bytes = MAX_FRAME_BYTES
-        self.peer_id = self._theirs.peer_id
-        self.process = self._theirs.process
-        self.tunnel_target = self._theirs.tunnel_target
+        self.peer_id = self._remote_hello.peer_id
+        self.process = self._remote_hello.process
+        self.tunnel_target = self._remote_hello.tunnel_target
         self.scope = scope_of_host(self._tls.remote_host)
-        self._patience_s = FRAME_PATIENCE_S  # time left for the unfinished frame
+        self._frame_budget_s = FRAME_PATIENCE_S  # time left for the unfinished frame
 
     def __repr__(self) -> str:
         return f"<TlsConnection to {short(self.peer_id)}>"
 
     def detach(self) -> TlsStream:
-        """End this connection before its first frame, and return its stream."""
-        self._endpoint.forget(self)
+        """Give up this connection before its first frame, and return its stream."""
+        self._endpoint.unregister(self)
         return self._tls
 
     def send_now(self, frames: Sequence[bytes]) -> bool:
@@ -454,14 +462,14 @@ class TlsConnection:
             raise self._lost() from error
 
     async def receive(self) -> Sequence[bytes]:
-        """Frames that have arrived, at least one; more may have arrived, too."""
+        """Wait for frames, and return at least one. More may be pending."""
         while not (frames := [] if self._closed else self._reader.all_frames()):
             self._reader.feed(await self._receive_some())
-        self._patience_s = FRAME_PATIENCE_S  # for the frame that these bytes may have begun
+        self._frame_budget_s = FRAME_PATIENCE_S  # restart for a partial frame that may be buffered
         return frames
 
     async def _receive_some(self) -> bytes:
-        """The next bytes."""
+        """Return the next decrypted bytes. Raises ConnectionLost at the end of the stream."""
         if self._closed:
             raise self._lost()
         self._is_receiving = True
@@ -477,52 +485,54 @@ class TlsConnection:
         return data
 
     async def _receive_more(self) -> bytes:
-        """The next bytes of an unfinished frame, which may take some seconds, and a little more for
-        each byte that comes."""
+        """Return the next bytes of a partial frame within its time budget, which each received byte
+        extends.
+        """
         started_s = trio.current_time()
-        with trio.move_on_after(max(0.0, self._patience_s)) as scope:
+        with trio.move_on_after(max(0.0, self._frame_budget_s)) as scope:
             data = await self._tls.receive_some()
             waited_s = trio.current_time() - started_s
-            earned_s = len(data) / LEAST_BYTES_PER_S
-            self._patience_s = min(FRAME_PATIENCE_S, self._patience_s - waited_s + earned_s)
+            earned_s = len(data) / MIN_BYTES_PER_S
+            self._frame_budget_s = min(FRAME_PATIENCE_S, self._frame_budget_s - waited_s + earned_s)
             return data
-        if trio.current_time() - scope.deadline > ASLEEP_S:
-            self._patience_s = ASLEEP_S  # this process stood still; bytes may be waiting
+        if trio.current_time() - scope.deadline > SUSPENDED_S:
+            self._frame_budget_s = SUSPENDED_S  # this process was suspended; bytes may be waiting
             return await self._receive_more()
         if self.is_tunnel:
-            raise self._lost()  # the relay may be to blame
+            raise self._lost()  # the relay may have caused the delay
         raise ProtocolViolation(
-            f"a frame that came more slowly than {LEAST_BYTES_PER_S:,} bytes a second"
+            f"a frame that came more slowly than {MIN_BYTES_PER_S:,} bytes a second"
         )
 
     def _lost(self) -> ConnectionLost:
         if self._closed:
-            return ConnectionLost("this end was closed")
+            return ConnectionLost("the connection was closed locally")
         return ConnectionLost("the connection broke, or the other end closed")
 
     def penalize(self) -> None:
-        """Let the source of the other end connect less often for a while, if it dialled us."""
+        """Temporarily lower the remote host's connection rate, if the connection is incoming."""
         if self._source is not None:
             self._endpoint.admission.penalize(self._source, trio.current_time())
 
     async def aclose(self) -> None:
-        """Close the connection. Frames sent before arrive first, if the other end reads them
-        soon."""
+        """Close the connection. Frames already sent are delivered if the remote peer reads them
+        within `LINGER_S`.
+        """
         if self._closed:
             await trio.lowlevel.checkpoint()
             return
         self._closed = True
         try:
-            if not self._is_receiving:  # else its closed socket has to wake the reader
+            if not self._is_receiving:  # otherwise close at once, to wake the reading task
                 with trio.move_on_after(LINGER_S), suppress(*LOST, trio.BusyResourceError):
                     await self._tls.hang_up()
         finally:
-            self._endpoint.forget(self)
+            self._endpoint.unregister(self)
             self._tls.close()
 
 
 def _pieces(frames: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
-    """The frames in pieces of `PIECE_BYTES`, or one frame more."""
+    """Group frames into batches that exceed `PIECE_BYTES` by at most one frame."""
     piece: list[bytes] = []
     size = 0
     for frame in frames:
@@ -535,18 +545,18 @@ def _pieces(frames: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
         yield piece
 
 
-async def _say(tls: TlsStream, *frames: bytes) -> None:
-    """Send frames of a handshake."""
+async def _send_frames(tls: TlsStream, *frames: bytes) -> None:
+    """Send handshake frames, and wait until they are flushed."""
     if not tls.send_now(framed(frames)):
         await tls.flush()
 
 
 async def _next_frame(tls: TlsStream, reader: FrameReader) -> bytes:
-    """The next frame of a handshake; what follows it stays in the reader."""
+    """Return the next handshake frame. Any bytes after it stay in the reader."""
     while (frame := reader.next_frame()) is None:
         data = await tls.receive_some()
         if not data:
-            raise ConnectionLost("it hung up during the handshake")
+            raise ConnectionLost("the remote peer disconnected during the handshake")
         reader.feed(data)
     return frame
 
@@ -555,21 +565,21 @@ def _dialable(address: Address) -> HostPort:
     try:
         where = parse(address.decode())
     except (UsageError, UnicodeDecodeError) as error:
-        raise Unreachable(f"nobody can be dialled at {address!r}: {error}") from error
-    # Linux takes a wildcard for the loopback address; elsewhere it is an error.
+        raise Unreachable(f"cannot dial {address!r}: {error}") from error
+    # Linux treats a wildcard as the loopback address; elsewhere dialling it is an error.
     return HostPort("localhost", where.port) if where.is_wildcard else where
 
 
 def _host_of(stream: trio.SocketStream) -> str:
-    """The host from which a connection comes; it may be closed already."""
+    """Return the remote host of a stream, or a placeholder if it is already disconnected."""
     try:
         return str(stream.socket.getpeername()[0])
     except OSError:
-        return "a host that has hung up"
+        return "a disconnected host"
 
 
 def _reason(error: BaseException) -> str:
-    """The innermost reason of a failed connection, in words."""
+    """Return the message of the root cause of a failed connection attempt."""
     while error.__cause__ is not None:
         error = error.__cause__
     if isinstance(error, BaseExceptionGroup):

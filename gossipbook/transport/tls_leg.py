@@ -1,4 +1,4 @@
-"""One leg of a tunnel at its relay: a plain socket, after its witness has been authenticated."""
+"""The relay's side of a TLS tunnel: a plain socket to each authenticated witness."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -13,13 +13,13 @@ from gossipbook.transport.tls_stream import RECEIVE_BYTES, TlsStream
 from gossipbook.util.descriptors import close_on_fork
 
 BEGIN: Final = b"\x01"
-"""The relay's only byte: from here on the other witness speaks."""
+"""The only byte that the relay itself sends. All later bytes come from the other witness."""
 
 _LOST = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
 
 
 class TlsLeg:
-    """The socket of ``peer_id``, who wants a tunnel to ``target``."""
+    """The relay's socket to the witness ``peer_id``, which wants a tunnel to ``target``."""
 
     def __init__(self, tls: TlsStream, peer_id: PeerId, target: PeerId) -> None:
         self.peer_id = peer_id

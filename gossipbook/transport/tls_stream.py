@@ -1,15 +1,15 @@
-"""TLS over one socket: bytes in, bytes out, for one task that reads and one that sends.
+"""A TLS byte stream over one socket, for one reading task and one sending task.
 
-The SSL object works in memory; what it reads and writes goes through the socket here::
+The SSL object works on memory buffers, and this module moves them to and from the socket::
 
-    send_now --> SSL object --> unsent --> socket       flush: when the socket takes no more at once
+    send_now --> SSL object --> unsent --> socket       flush: waits while the socket is full
     receive_some <-- SSL object <------- socket
 
-``trio.SSLStream`` does this for any stream and any number of tasks. For a small frame it takes
-nearly twice the processor time.
+``trio.SSLStream`` does the same for any stream and any number of tasks, but needs nearly twice the
+CPU time for a small frame.
 
-A connection may end without TLS's own goodbye: each frame begins with its length, so a part of one
-is never taken for a whole one.
+A connection may end without a TLS close_notify. Frames are length-prefixed, so a truncated frame is
+never mistaken for a complete one.
 """
 
 import socket
@@ -20,25 +20,27 @@ import trio
 from gossipbook.util.descriptors import close_on_fork
 
 RECORD_BYTES = 16_384
-"""The most that the SSL object returns at once."""
+"""The maximum plaintext size of a TLS record, and thus of one read from the SSL object."""
 
 RECEIVE_BYTES = 65_536
 
 ANSWERS_LIMIT_BYTES = 65_536
-"""TLS answers each request for new keys. An end that leaves more bytes of answers unread, those to
-some 2,400 requests, is hostile."""
+"""The limit on unsent replies to TLS key updates (about 2,400). A remote end that leaves more of
+them unread is treated as hostile.
+"""
 
 
 class TlsStream:
-    """One end of a TLS connection. All its methods raise OSError, SSLError or ClosedResourceError
-    once it is broken."""
+    """One end of a TLS connection. Once it is broken, its methods raise OSError, SSLError or
+    ClosedResourceError.
+    """
 
     def __init__(
         self, stream: trio.SocketStream, context: SSLContext, *, server_side: bool = False
     ) -> None:
-        """Take the socket out of ``stream``, which is closed from now on."""
+        """Take ownership of the socket of ``stream``, which becomes unusable."""
         taken = stream.socket
-        # Named here, since the system cannot tell them once the connection has ended.
+        # Passed explicitly, since the system cannot report them once the connection has ended.
         kind = taken.family, taken.type, taken.proto
         self._socket = socket.socket(*kind, fileno=taken.detach())
         self._socket.setblocking(False)
@@ -57,7 +59,7 @@ class TlsStream:
             raise SSLError("the TLS session is broken") from error
 
     async def do_handshake(self) -> None:
-        """Agree on keys; before that nothing can be sent or received."""
+        """Run the TLS handshake, which must precede sending and receiving."""
         while True:
             try:
                 self._tls.do_handshake()
@@ -65,21 +67,24 @@ class TlsStream:
                 await self.flush()
                 await self._receive()
                 if self._has_ended:
-                    raise trio.BrokenResourceError("it hung up during the handshake") from None
+                    raise trio.BrokenResourceError(
+                        "the remote end closed during the TLS handshake"
+                    ) from None
             else:
                 return await self.flush()
 
     # ---------------------------------------------------------------- sending
 
     def send_now(self, data: bytes) -> bool:
-        """Encrypt and send, and return whether everything has left. If not, call ``flush`` before
-        sending more, or the unsent bytes grow."""
-        if data:  # some versions of Python take an empty write for the end
+        """Encrypt and send without blocking, and return whether everything was sent. If not, call
+        ``flush`` before sending more, or the buffer grows.
+        """
+        if data:  # some Python versions treat an empty write as EOF
             self._tls.write(data)
         return self._send_unsent()
 
     async def flush(self) -> None:
-        """Wait until everything has left. Cancelling it loses nothing: the next call goes on."""
+        """Wait until all buffered bytes are sent. After a cancellation, the next call resumes."""
         while not self._send_unsent():
             await trio.lowlevel.wait_writable(self._socket)
 
@@ -96,8 +101,9 @@ class TlsStream:
     # ---------------------------------------------------------------- receiving
 
     async def receive_some(self) -> bytes:
-        """All bytes that have come; none if the other end has closed or broke a rule of TLS.
-        Cancelling it loses nothing."""
+        """Wait for data, and return all that has arrived; no bytes if the remote end has closed or
+        violated TLS. Cancellation loses no data.
+        """
         while not (data := self._decrypted()) and not self._has_ended:
             await self._receive()
         return data
@@ -112,14 +118,14 @@ class TlsStream:
         self._has_ended = not data
 
     def _decrypted(self) -> bytes:
-        """The content of the records that have come."""
+        """Decrypt and return all complete records received so far."""
         records = []
         try:
             while self._incoming.pending and not self._has_ended:
                 records.append(self._tls.read(RECORD_BYTES))
                 self._has_ended = not records[-1]
         except SSLWantReadError:
-            pass  # the rest of a record is under way
+            pass  # the last record is incomplete
         except SSLError:
             self._has_ended = True
         if self._outgoing.pending and not self._unsent:
@@ -130,8 +136,9 @@ class TlsStream:
     # ---------------------------------------------------------------- closing
 
     async def hang_up(self) -> None:
-        """End our direction, and wait until the other end has read everything and closes, too.
-        Closing with unread bytes would reset the connection and lose bytes under way."""
+        """Half-close the socket, and discard input until the remote end closes too. Closing with
+        unread input would reset the connection and lose data in flight.
+        """
         self._socket.shutdown(socket.SHUT_WR)
         self._has_ended = False  # TLS may have ended, TCP has not
         while not self._has_ended:
@@ -140,7 +147,7 @@ class TlsStream:
 
     @property
     def remote_host(self) -> str:
-        """The address of the other end; empty if it has hung up."""
+        """The remote IP address; empty if the socket is disconnected."""
         try:
             return str(self._socket.getpeername()[0])
         except (OSError, IndexError):

@@ -1,4 +1,4 @@
-"""So that a failing assertion in the suite of every store shows the values that it compared."""
+"""Enables pytest's assertion rewriting in the store conformance suite."""
 
 import pytest
 

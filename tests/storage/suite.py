@@ -1,9 +1,8 @@
-"""The promises of every store.
+"""The conformance suite for stores.
 
-A store joins with a class of its own that derives from ``StoreSuite``: a fixture ``place``, which
-gives a ``Store`` for one and the same place each time it is called, and ``set_failing``, which
-makes every write to it fail, as a full disk does, or work again. The class is marked
-``virtual_time``, or ``real_time`` where a disk is involved.
+To test a store, subclass ``StoreSuite`` and provide the fixture ``place``, a function that returns
+a ``Store`` for the same location at each call, and ``set_failing``, which makes writes fail as on a
+full disk, or succeed again. Mark the class ``virtual_time``, or ``real_time`` if it uses a disk.
 """
 
 from __future__ import annotations
@@ -41,14 +40,14 @@ Place = Callable[[], Store]
 
 
 async def write(place: Place, *writes: Write) -> None:
-    """Open it, write, close it."""
+    """Open the store, apply the writes, and close it."""
     async with place().open(GENESIS, OWNER) as store:
-        for one in writes:
-            await store.write(one)
+        for batch in writes:
+            await store.write(batch)
 
 
-async def kept_at(place: Place) -> StoredState:
-    """The content of a store after opening."""
+async def load_from(place: Place) -> StoredState:
+    """Open the store, and return its content."""
     async with place().open(GENESIS, OWNER) as store:
         return store.stored
 
@@ -67,16 +66,16 @@ async def held(ledger: LedgerStore, blocks: Sequence[LedgerBlock]) -> list[Ledge
     return [block for block in blocks if await ledger.get(block.id) == block.data]
 
 
-def check_entries(kept: StoredState, entries: Sequence[Entry]) -> None:
-    """These are kept, in every field, each author's in their order."""
-    assert [entry.seq for entry in kept.entries if entry.author == OWNER] == list(
+def check_entries(stored: StoredState, entries: Sequence[Entry]) -> None:
+    """Assert that exactly these entries are stored, unaltered and in each author's order."""
+    assert [entry.seq for entry in stored.entries if entry.author == OWNER] == list(
         range(sum(entry.author == OWNER for entry in entries))
     )
-    assert by_author(kept.entries) == by_author(entries)
+    assert by_author(stored.entries) == by_author(entries)
 
 
 def by_author(entries: Sequence[Entry]) -> dict[gb.PeerId, list[tuple[bytes, bytes]]]:
-    """Each entry with its id, its signature and all else that others are sent."""
+    """Return the id and wire encoding of each entry, grouped by author."""
     logs: dict[gb.PeerId, list[tuple[bytes, bytes]]] = {}
     for entry in entries:
         logs.setdefault(entry.author, []).append((entry.id, encode_run([entry])))
@@ -88,7 +87,7 @@ def by_id(proofs: Sequence[ForkProof]) -> list[ForkProof]:
 
 
 class StoreSuite:
-    """A subclass gives the store, and makes it fail."""
+    """The tests that every store must pass. Subclasses provide the store and its failure switch."""
 
     @pytest.fixture
     def place(self) -> Place:
@@ -97,34 +96,34 @@ class StoreSuite:
     def set_failing(self, store: Store, failing: bool) -> None:
         raise NotImplementedError("make writes fail, or work again")
 
-    # ---------------------------------------------------------------- keeping
+    # ---------------------------------------------------------------- persistence
 
-    async def test_a_new_store_is_empty(self, place: Place) -> None:
-        assert await kept_at(place) == StoredState()
+    async def test_new_store_is_empty(self, place: Place) -> None:
+        assert await load_from(place) == StoredState()
 
-    async def test_a_write_is_there_after_reopening(self, place: Place) -> None:
+    async def test_write_survives_reopening(self, place: Place) -> None:
         author, proofs = TestAuthor(2), [proof_against(number) for number in range(2, 6)]
         large = [author.write(hlc=at(step), payload=bytes([step]) * 60_000) for step in range(20)]
         entries = [*written_by(1, 3), *large, *written_by(3, 1_000)]
         await write(place, Write(entries, proofs[:1]))
         for proof in proofs[1:]:
             await write(place, Write(proofs=[proof]))
-        kept = await kept_at(place)
-        check_entries(kept, entries)
-        assert by_id(kept.proofs) == by_id(proofs)
-        for one in kept.proofs:
-            one.check(GENESIS.network_id)
+        stored = await load_from(place)
+        check_entries(stored, entries)
+        assert by_id(stored.proofs) == by_id(proofs)
+        for proof in stored.proofs:
+            proof.check(GENESIS.network_id)
 
-    async def test_each_authors_entries_come_back_in_their_order(self, place: Place) -> None:
-        """Over several writes and several lives; none comes before the one it rests on."""
+    async def test_entries_load_in_log_order(self, place: Place) -> None:
+        """The entries are interleaved across several writes and several restarts."""
         authors = [written_by(number, 6) for number in (1, 2, 3)]
         interleaved = list(itertools.chain.from_iterable(zip(*authors, strict=True)))
         await write(place, Write(interleaved[:7]))
         await write(place, Write(interleaved[7:8]), Write(interleaved[8:13]))
         await write(place, Write(interleaved[13:]))
-        check_entries(await kept_at(place), interleaved)
+        check_entries(await load_from(place), interleaved)
 
-    async def test_the_state_at_opening_does_not_change_with_writes(self, place: Place) -> None:
+    async def test_stored_snapshot_is_unaffected_by_later_writes(self, place: Place) -> None:
         first, second = written_by(1, 2)
         await write(place, Write([first]))
         async with place().open(GENESIS, OWNER) as store:
@@ -132,26 +131,26 @@ class StoreSuite:
             assert [entry.id for entry in store.stored.entries] == [first.id]
             assert (store.stored.proofs, store.stored.clock_high_water) == ([], 0)
 
-    async def test_the_seal_from_which_votes_are_known_is_kept(self, place: Place) -> None:
-        for written, kept in ((0, NEVER), (7, 7), (0, 7), (NEVER, NEVER), (1, 1)):
+    async def test_votes_from_is_persisted(self, place: Place) -> None:
+        for written, stored in ((0, NEVER), (7, 7), (0, 7), (NEVER, NEVER), (1, 1)):
             await write(place, Write(votes_from=written), Write(clock_high_water=at(7)))
-            assert (await kept_at(place)).votes_from == kept
+            assert (await load_from(place)).votes_from == stored
 
-    async def test_peers_are_kept_each_at_its_latest_address(self, place: Place) -> None:
+    async def test_latest_address_of_each_peer_is_persisted(self, place: Place) -> None:
         alice, bob = TestAuthor(2).author, TestAuthor(3).author
         await write(place, Write(peers={alice: b"here", bob: b"there"}))
         await write(place, Write(peers={alice: b"moved"}), Write())
-        assert dict((await kept_at(place)).peers) == {alice: b"moved", bob: b"there"}
+        assert dict((await load_from(place)).peers) == {alice: b"moved", bob: b"there"}
 
-    async def test_the_clock_only_ever_rises(self, place: Place) -> None:
+    async def test_clock_high_water_never_decreases(self, place: Place) -> None:
         highest = (1 << 63) - 1
-        for high_water, kept in ((5, 5), (3, 5), (0, 5), (6, 6), (highest, highest)):
+        for high_water, stored in ((5, 5), (3, 5), (0, 5), (6, 6), (highest, highest)):
             await write(place, Write(clock_high_water=high_water))
-            assert await kept_at(place) == StoredState(clock_high_water=kept)
+            assert await load_from(place) == StoredState(clock_high_water=stored)
 
-    # ---------------------------------------------------------------- all or nothing
+    # ---------------------------------------------------------------- atomicity
 
-    async def test_a_write_that_fails_leaves_nothing(self, place: Place) -> None:
+    async def test_failed_write_stores_nothing(self, place: Place) -> None:
         before = written_by(1, 2)
         await write(place, Write(before))
         store = place()
@@ -160,11 +159,11 @@ class StoreSuite:
             with pytest.raises(WriteRolledBack):
                 await opened.write(Write(written_by(2, 50), [proof_against(3)], at(99)))
             self.set_failing(store, False)
-        kept = await kept_at(place)
-        check_entries(kept, before)
-        assert (kept.proofs, kept.clock_high_water) == ([], 0)
+        stored = await load_from(place)
+        check_entries(stored, before)
+        assert (stored.proofs, stored.clock_high_water) == ([], 0)
 
-    async def test_a_store_that_failed_can_be_written_to_again(self, place: Place) -> None:
+    async def test_write_succeeds_after_earlier_failures(self, place: Place) -> None:
         first, second = written_by(1, 2)
         store = place()
         async with store.open(GENESIS, OWNER) as opened:
@@ -175,14 +174,12 @@ class StoreSuite:
                     await opened.write(Write([second], clock_high_water=at(2)))
             self.set_failing(store, False)
             await opened.write(Write([second], clock_high_water=at(2)))
-        kept = await kept_at(place)
-        check_entries(kept, [first, second])
-        assert kept.clock_high_water == at(2)
+        stored = await load_from(place)
+        check_entries(stored, [first, second])
+        assert stored.clock_high_water == at(2)
 
-    async def test_a_cancelled_write_has_written_nothing_and_any_other_all(
-        self, place: Place
-    ) -> None:
-        """Cancelled after each step of it in turn, until it gets through."""
+    async def test_cancelled_write_is_all_or_nothing(self, place: Place) -> None:
+        """The write is cancelled after each of its steps in turn, until it completes."""
         expected: list[Entry] = []
         proofs: list[ForkProof] = []
         cancelled = 0
@@ -196,24 +193,24 @@ class StoreSuite:
             if not attempt.cancelled:
                 expected += entries
                 proofs.append(proof)
-            kept = await kept_at(place)
-            check_entries(kept, expected)
-            assert by_id(kept.proofs) == by_id(proofs)
+            stored = await load_from(place)
+            check_entries(stored, expected)
+            assert by_id(stored.proofs) == by_id(proofs)
             if not attempt.struck:
                 break
         assert cancelled > 0
 
-    async def test_a_write_begun_before_the_block_is_left_is_whole(self, place: Place) -> None:
-        """A peer that is closed waits for its writes; one that is torn down may not."""
+    async def test_write_is_atomic_when_store_closes_during_it(self, place: Place) -> None:
+        """A peer that closes normally waits for its writes; a cancelled one may not."""
         entries = written_by(1, 5)
         with trio.CancelScope() as scope:
             async with place().open(GENESIS, OWNER) as store, trio.open_nursery() as nursery:
                 nursery.start_soon(store.write, Write(entries))
                 scope.cancel()
-        kept = [entry.id for entry in (await kept_at(place)).entries]
-        assert kept in ([], [entry.id for entry in entries])
+        stored = [entry.id for entry in (await load_from(place)).entries]
+        assert stored in ([], [entry.id for entry in entries])
 
-    async def test_a_store_can_be_asked_whether_a_write_stands(self, place: Place) -> None:
+    async def test_was_written_reports_whether_entries_are_stored(self, place: Place) -> None:
         first, second, third = written_by(1, 3)
         async with place().open(GENESIS, OWNER) as store:
             await store.write(Write([first, second]))
@@ -221,7 +218,7 @@ class StoreSuite:
             assert not await store.was_written([third])
             await store.write(Write([third]))
             assert await store.was_written([third])
-        check_entries(await kept_at(place), [first, second, third])
+        check_entries(await load_from(place), [first, second, third])
 
     # ---------------------------------------------------------------- the ledger
 
@@ -283,9 +280,9 @@ class StoreSuite:
         async with ledger_at(place, NEXT) as ledger:
             assert await ledger.get(block(1).id) == block(1).data
 
-    # ---------------------------------------------------------------- whose it is
+    # ---------------------------------------------------------------- ownership
 
-    async def test_a_second_opener_is_refused_and_changes_nothing(self, place: Place) -> None:
+    async def test_second_open_is_refused_and_changes_nothing(self, place: Place) -> None:
         first, second = written_by(1, 2)
         async with place().open(GENESIS, OWNER) as opened:
             await opened.write(Write([first]))
@@ -296,15 +293,15 @@ class StoreSuite:
             with pytest.raises(StoreError, match="in use"):
                 async with place().open(GENESIS, OWNER):
                     pass
-        check_entries(await kept_at(place), [first, second])
+        check_entries(await load_from(place), [first, second])
 
-    async def test_it_can_be_opened_again_after_an_exception(self, place: Place) -> None:
+    async def test_store_reopens_after_exception(self, place: Place) -> None:
         (entry,) = written_by(1, 1)
         with pytest.raises(ZeroDivisionError):
             async with place().open(GENESIS, OWNER) as store:
                 await store.write(Write([entry]))
                 raise ZeroDivisionError
-        check_entries(await kept_at(place), [entry])
+        check_entries(await load_from(place), [entry])
 
     @pytest.mark.parametrize(
         ("genesis", "peer_id", "names"),
@@ -314,7 +311,7 @@ class StoreSuite:
         ],
         ids=["key", "network"],
     )
-    async def test_another_key_or_network_is_refused_with_both_named(
+    async def test_wrong_key_or_network_error_names_both(
         self, place: Place, genesis: gb.Genesis, peer_id: gb.PeerId, names: list[str]
     ) -> None:
         entries = written_by(1, 1)
@@ -324,11 +321,13 @@ class StoreSuite:
                 pass
         for name in names:
             assert re.search(name, str(refusal.value))
-        check_entries(await kept_at(place), entries)
+        check_entries(await load_from(place), entries)
 
     # ---------------------------------------------------------------- the next network
 
-    async def test_it_goes_on_when_asked_and_is_found_by_the_old_name(self, place: Place) -> None:
+    async def test_store_switched_to_next_network_opens_with_either_genesis(
+        self, place: Place
+    ) -> None:
         await write(place, Write(written_by(1, 3)))
         new = Write(checkpoint=Checkpoint.of(NEXT), is_anew=True, peers={ALICE: b"there"})
         async with place().open(GENESIS, OWNER) as store:
@@ -343,7 +342,9 @@ class StoreSuite:
             async with place().open(ELSEWHERE, OWNER):
                 pass
 
-    async def test_opened_in_the_next_network_it_takes_addresses_along(self, place: Place) -> None:
+    async def test_opening_with_next_genesis_keeps_addresses_and_drops_logs(
+        self, place: Place
+    ) -> None:
         await write(place, Write(written_by(1, 3), peers={ALICE: b"there"}))
         async with place().open(NEXT, OWNER) as store:
             assert store.stored.peers == {ALICE: b"there"}

@@ -1,4 +1,4 @@
-"""`continue_network` can be called again: it makes the same network, or says why not."""
+"""Offline continuation: `continue_network` is idempotent, and corrupt stores are refused."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def stores(tmp_path: Path) -> list[Path]:
     return paths
 
 
-def test_called_again_it_makes_the_same_network_and_its_file(stores: list[Path]) -> None:
+def test_repeated_continue_network_gives_same_network_and_file(stores: list[Path]) -> None:
     word, file = gb.last_word(stores[1], KEYS[1]), stores[0].with_name("next.network")
     made = gb.continue_network(stores[0], file, WITH_SOL, [word])
     file.unlink()
@@ -39,8 +39,8 @@ def test_called_again_it_makes_the_same_network_and_its_file(stores: list[Path])
     assert made.names == gb.Genesis.load(file).names == CLUB.names
 
 
-def test_other_terms_make_another_network_and_no_file_is_lost(stores: list[Path]) -> None:
-    """Each archive is kept, too, although no seal was made in between."""
+def test_other_terms_create_another_network_without_overwriting_files(stores: list[Path]) -> None:
+    """Both archives are kept, although no seal was finalized in between."""
     store, file = stores[0], stores[0].with_name("next.network")
     first = gb.continue_network(store, file, accept_loss=True)
     with pytest.raises(gb.UsageError, match=r"next.network' has another network; name another"):
@@ -55,13 +55,15 @@ def damage(store: Path) -> None:
     tamper(store, "INSERT INTO sealing VALUES (x'01', 2, 1, x'02', x'03')")
 
 
-def test_tools_refuse_a_damaged_store_every_time_and_leave_it_alone(stores: list[Path]) -> None:
+def test_last_word_and_continue_refuse_corrupt_store_without_repairing_it(
+    stores: list[Path],
+) -> None:
     damage(stores[0])
     before = stores[0].read_bytes()
     for _ in range(2):
-        with pytest.raises(gb.UsageError, match="the store is damaged"):
+        with pytest.raises(gb.UsageError, match="the store is corrupt"):
             gb.last_word(stores[0], KEYS[0])
-        with pytest.raises(gb.UsageError, match="the store is damaged"):
+        with pytest.raises(gb.UsageError, match="the store is corrupt"):
             gb.continue_network(stores[0], stores[0].with_name("next"), accept_loss=True)
     assert stores[0].read_bytes() == before
 
@@ -70,7 +72,7 @@ def test_last_word_is_not_repeated_from_a_repaired_store(stores: list[Path]) -> 
     gb.last_word(stores[0], KEYS[0])
     damage(stores[0])
     with closing(LogFile(stores[0], CLUB, KEYS[0].peer_id)) as file:
-        assert file.load().votes_from > NEVER, "it still never votes"
+        assert file.load().votes_from > NEVER, "the witness stays retired"
     with pytest.raises(gb.UsageError, match="has lost its votes"):
         gb.last_word(stores[0], KEYS[0])
     word = gb.last_word(stores[1], KEYS[1])

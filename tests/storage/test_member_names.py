@@ -1,4 +1,4 @@
-"""Opening a store remembers the names in the genesis, for commands that read it later."""
+"""Opening a store caches the names in the genesis, for commands that read the store later."""
 
 from pathlib import Path
 
@@ -7,7 +7,7 @@ from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.storage.member_names import remember_names, remembered_names
+from gossipbook.storage.member_names import remembered_names, save_names
 
 ALICE, BOB, CAROL = (keypair(number).peer_id for number in (1, 2, 3))
 
@@ -18,7 +18,7 @@ async def open_once(store: Path, members: dict[str, gb.PeerId] | list[gb.PeerId]
 
 
 @virtual_time
-async def test_names_follow_the_genesis_and_outlast_one_without_names(tmp_path: Path) -> None:
+async def test_cached_names_are_updated_and_survive_unnamed_genesis(tmp_path: Path) -> None:
     store = tmp_path / "me.db"
     await open_once(store, [ALICE, BOB])
     assert not (tmp_path / "me.db.members").exists()
@@ -30,8 +30,8 @@ async def test_names_follow_the_genesis_and_outlast_one_without_names(tmp_path: 
 
 def test_former_member_keeps_its_name_until_another_key_takes_it(tmp_path: Path) -> None:
     store = tmp_path / "me.db"
-    remember_names(store, {ALICE: "alice", BOB: "bob"})
-    remember_names(store, {CAROL: "Bob"})
+    save_names(store, {ALICE: "alice", BOB: "bob"})
+    save_names(store, {CAROL: "Bob"})
     assert remembered_names(store) == {ALICE: "alice", CAROL: "Bob"}
 
 

@@ -1,11 +1,11 @@
-"""The memory store: the suite of all stores, and its copies, failures and delays."""
+"""The memory store: the conformance suite, backups, simulated failures and delays."""
 
 from __future__ import annotations
 
 import pytest
 import trio
 from reference.authors import GENESIS, TestAuthor
-from storage.suite import NEXT, OWNER, Place, StoreSuite, kept_at, proof_against, written_by
+from storage.suite import NEXT, OWNER, Place, StoreSuite, load_from, proof_against, written_by
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -18,7 +18,7 @@ pytestmark = virtual_time
 
 
 class TestMemoryStore(StoreSuite):
-    """Every promise of a store."""
+    """The conformance suite, without a write delay."""
 
     @pytest.fixture
     def place(self) -> Place:
@@ -31,7 +31,7 @@ class TestMemoryStore(StoreSuite):
 
 
 class TestSlowMemoryStore(TestMemoryStore):
-    """The same where every write takes 10 ms."""
+    """The conformance suite, with a write delay of 10 ms."""
 
     @pytest.fixture
     def place(self) -> Place:
@@ -39,21 +39,21 @@ class TestSlowMemoryStore(TestMemoryStore):
         return lambda: store
 
 
-async def test_a_write_takes_as_long_as_the_store_says() -> None:
+async def test_write_takes_configured_delay() -> None:
     async with gb.MemoryStore(write_s=0.5).open(GENESIS, OWNER) as store:
         before_s = trio.current_time()
         await store.write(Write(written_by(1, 1)))
         assert trio.current_time() - before_s == pytest.approx(0.5)
 
 
-async def test_a_copy_is_a_backup_that_goes_its_own_way() -> None:
+async def test_copy_is_independent_of_original() -> None:
     first, second = written_by(1, 2)
     store = gb.MemoryStore(write_s=0.01)
     async with store.open(GENESIS, OWNER) as opened:
         await opened.write(Write([first], [proof_against(2)], 7))
         backup = store.copy()
         await opened.write(Write([second], [proof_against(3)], 9))
-        kept = await kept_at(lambda: backup)  # while the original is in use
+        kept = await load_from(lambda: backup)  # while the original is in use
     assert (len(store), len(backup), backup.write_s) == (2, 1, 0.01)
     assert [entry.id for entry in kept.entries] == [first.id]
     assert (len(kept.proofs), kept.clock_high_water) == (1, 7)
@@ -62,7 +62,7 @@ async def test_a_copy_is_a_backup_that_goes_its_own_way() -> None:
     assert (len(store), len(backup)) == (2, 5)
 
 
-async def test_a_copy_belongs_to_the_same_peer() -> None:
+async def test_copy_belongs_to_same_peer() -> None:
     store = gb.MemoryStore()
     async with store.open(GENESIS, OWNER):
         pass
@@ -71,7 +71,7 @@ async def test_a_copy_belongs_to_the_same_peer() -> None:
             pass
 
 
-async def test_a_failing_store_fails_after_its_delay() -> None:
+async def test_failing_write_raises_after_delay() -> None:
     store = gb.MemoryStore(write_s=0.5)
 
     async def fill_the_disk() -> None:
@@ -80,13 +80,13 @@ async def test_a_failing_store_fails_after_its_delay() -> None:
 
     async with store.open(GENESIS, OWNER) as opened, trio.open_nursery() as nursery:
         nursery.start_soon(fill_the_disk)
-        with pytest.raises(WriteRolledBack, match="told to fail"):
+        with pytest.raises(WriteRolledBack, match="is set to fail"):
             await opened.write(Write(written_by(1, 1)))
         assert trio.current_time() == pytest.approx(0.5)
     assert len(store) == 0
 
 
-async def test_while_it_fails_it_does_not_go_on() -> None:
+async def test_failing_store_does_not_switch_network() -> None:
     store, entries = gb.MemoryStore(), written_by(1, 3)
     async with store.open(GENESIS, OWNER) as opened:
         await opened.write(Write(entries))

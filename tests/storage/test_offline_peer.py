@@ -1,4 +1,4 @@
-"""A store gives back what was final, on whichever branch it stood."""
+"""A stopped peer restored from its store has the finalized history, even on a fork's branch."""
 
 import pytest
 from reference.authors import START_MS, TestAuthor, at, buy, sell
@@ -23,8 +23,9 @@ WITNESSES = [TestAuthor(number, GENESIS) for number in (1, 2, 3, 4)]
 
 
 def sealed_branch(votes: int = 3) -> tuple[StoredState, list[bytes]]:
-    """A store in which an author's entry 2 stands twice, and a seal took in the one that did not
-    count; and the ids of the log that does."""
+    """Return a store in which an author has forked at entry 2 and a seal covers the branch outside
+    the stored log, and the entry ids of the sealed branch.
+    """
     trunk = TestAuthor(4, GENESIS)
     for step in range(4):
         trunk.write(buy(10 + step), hlc=at(step))
@@ -48,16 +49,16 @@ def sealed_branch(votes: int = 3) -> tuple[StoredState, list[bytes]]:
     ), [entry.id for entry in branch.entries]
 
 
-def test_a_store_gives_the_branch_that_was_sealed() -> None:
+def test_stored_peer_restores_sealed_fork_branch() -> None:
     stored, ids = sealed_branch()
     peer = StoredPeer(GENESIS, KEYS[0], stored)
     assert [final.seal for final in peer.final_seals] == stored.seals
     assert [entry.id for entry in peer.replica.merged_entries()] == ids
-    (trade,) = peer.trades("AAA")  # with the author's own order, which only this branch meets
+    (trade,) = peer.trades("AAA")  # a self-trade that exists only on this branch
     assert trade.price == 11
 
 
-def test_a_peer_that_starts_again_has_the_branch_that_was_sealed() -> None:
+def test_restarted_peer_restores_sealed_fork_branch() -> None:
     stored, ids = sealed_branch()
     keypair = WITNESSES[0].keypair
     protocol = GossipProtocol(GENESIS, keypair, random=SeededRandom(1), stored=stored)
@@ -65,25 +66,25 @@ def test_a_peer_that_starts_again_has_the_branch_that_was_sealed() -> None:
     assert [entry.id for entry in protocol.replica.merged_entries()] == ids
     now = Instant(0, START_MS * 1_000 + 60_000_000)
     written = [output for output in protocol.start(now) if isinstance(output, Persist)]
-    assert protocol._saver._unsaved == [] == written, "what the store holds is written again"
+    assert protocol._saver._unsaved == [] == written, "stored data must not be rewritten"
 
 
 @pytest.mark.parametrize("votes", [0, 2])
-def test_a_seal_without_a_quorum_is_not_taken_for_final(votes: int) -> None:
+def test_seal_without_quorum_is_not_final(votes: int) -> None:
     stored, ids = sealed_branch(votes)
     peer = StoredPeer(GENESIS, KEYS[0], stored)
     assert peer.final_seals == []
     assert [entry.id for entry in peer.replica.merged_entries()] == ids[:2]
 
 
-def test_a_store_gives_the_answers_of_its_peer() -> None:
+def test_stored_peer_matches_running_peer() -> None:
     cluster = cluster_of(5, seed=2, witnesses=4)
     trade(cluster, 40, at=[0, 1, 2, 3, 4])
     cluster.equivocate(3)
     trade(cluster, 40, at=[0, 1, 2, 4])
     cluster.run_for(2)
     cluster.run_until_converged(10)
-    cluster.run_for(1)  # all is written
+    cluster.run_for(1)  # let all writes finish
     running = cluster.peers[0]
     stored = StoredPeer(cluster.genesis, running.peer_id, running.store)
     assert [final.seal for final in stored.final_seals] == [
@@ -92,7 +93,7 @@ def test_a_store_gives_the_answers_of_its_peer() -> None:
     assert stored.root == running.root
     assert stored.trades("ONE", final=True) == running.trades("ONE", final=True) != []
     assert replay(stored)["ONE"].digest().root == running.book("ONE").root
-    told, was = stored.finality, running.finality
-    assert told is not None and was is not None
-    assert (told.seal, told.needed, told.witnesses) == (was.seal, 3, 3)
-    assert (was.needed, was.witnesses, told.present) == (3, 3, 0)
+    offline, live = stored.finality, running.finality
+    assert offline is not None and live is not None
+    assert (offline.seal, offline.needed, offline.witnesses) == (live.seal, 3, 3)
+    assert (live.needed, live.witnesses, offline.present) == (3, 3, 0)

@@ -1,4 +1,4 @@
-"""A tape gives back its entries, and names the place of damage."""
+"""Tapes: round trips, seals, listings, and the detection of corruption."""
 
 import csv
 import io
@@ -45,14 +45,14 @@ def read(data: bytes) -> tuple[list[bytes], TapeReader]:
     return [entry.id for entry in reader.entries()], reader
 
 
-def test_a_tape_gives_back_genesis_entries_and_root_in_merge_order() -> None:
+def test_tape_round_trips_genesis_entries_and_root() -> None:
     ids, reader = read(TAPE)
     assert reader.genesis == GENESIS
     assert ids == [entry.id for entry in ENTRIES]
     assert reader.end is not None and reader.end == (40, ROOT)
 
 
-def test_a_file_that_is_no_tape_is_known_by_its_beginning() -> None:
+def test_non_tape_file_is_rejected_by_header() -> None:
     assert is_tape(io.BytesIO(TAPE)) and not is_tape(io.BytesIO(b'{"case": 1}\n'))
     with pytest.raises(gb.StoreError, match="does not begin"):
         TapeReader(io.BytesIO(b"something else"))
@@ -60,14 +60,14 @@ def test_a_file_that_is_no_tape_is_known_by_its_beginning() -> None:
 
 @settings(max_examples=300)
 @given(length=st.integers(0, len(TAPE) - 1))
-def test_a_tape_that_breaks_off_is_never_read_as_whole(length: int) -> None:
+def test_truncated_tape_raises_store_error(length: int) -> None:
     with pytest.raises(gb.StoreError, match="tape"):
         read(TAPE[:length])
 
 
 @settings(max_examples=500)
 @given(bit=st.integers(8 * len(MAGIC), 8 * len(TAPE) - 1))
-def test_a_flipped_bit_is_an_error_or_shows_in_signature_or_root(bit: int) -> None:
+def test_flipped_bit_raises_or_changes_signature_or_root(bit: int) -> None:
     data = bytearray(TAPE)
     data[bit // 8] ^= 1 << bit % 8
     try:
@@ -77,9 +77,9 @@ def test_a_flipped_bit_is_an_error_or_shows_in_signature_or_root(bit: int) -> No
         assert "tape" in str(error)
         return
     changed = [
-        one
-        for one, was in zip(entries, ENTRIES, strict=True)
-        if (one.id, one.signature) != (was.id, was.signature)
+        entry
+        for entry, original in zip(entries, ENTRIES, strict=True)
+        if (entry.id, entry.signature) != (original.id, original.signature)
     ]  # these fail the check of signatures
     assert changed or reader.genesis != GENESIS or reader.end != (40, ROOT)
 
@@ -88,7 +88,9 @@ def test_a_flipped_bit_is_an_error_or_shows_in_signature_or_root(bit: int) -> No
 
 
 def sealed_network() -> gb.sim.Cluster:
-    """Four witnesses; the fifth peer signed twice and was closed, and the latest is not sealed."""
+    """Return a cluster of four witnesses and a fifth peer whose log was closed for equivocation.
+    The latest entries are unsealed.
+    """
     cluster = cluster_of(5, witnesses=4)
     trade(cluster, 30, at=[0, 1, 2, 3, 4], prices=[100, 101, 105])
     cluster.run_for(1)
@@ -112,7 +114,7 @@ def tape_of(seals: list[FinalSeal]) -> bytes:
     return taped(SEALED, NETWORK.genesis, seals=seals, root=PEER.root)
 
 
-def test_a_tape_with_seals_gives_the_peer_s_root(tmp_path: Path) -> None:
+def test_sealed_tape_replays_to_peer_root(tmp_path: Path) -> None:
     path = tmp_path / "sealed.tape"
     path.write_bytes(tape_of(SEALS))
     assert replay_tape(str(path), check_signatures=True, trades=None, as_json=False)
@@ -122,9 +124,9 @@ def test_each_seal_follows_its_entries_and_unsealed_ones_come_last() -> None:
     reader = TapeReader(io.BytesIO(tape_of(SEALS)))
     items = list(reader.read())
     seals = [item for item in items if isinstance(item, TapeSeal)]
-    assert [(one.seal, one.certificate) for one in seals] == SEALS
-    assert [author for one in seals for author in one.closed] == [NETWORK.peers[4].peer_id]
-    assert all(one.is_certified(NETWORK.genesis.network_id) for one in seals)
+    assert [(sealed.seal, sealed.certificate) for sealed in seals] == SEALS
+    assert [author for sealed in seals for author in sealed.closed] == [NETWORK.peers[4].peer_id]
+    assert all(sealed.is_certified(NETWORK.genesis.network_id) for sealed in seals)
     lengths: dict[gb.PeerId, int] = {}
     for item in items:
         if isinstance(item, TapeSeal):
@@ -135,7 +137,7 @@ def test_each_seal_follows_its_entries_and_unsealed_ones_come_last() -> None:
     assert not isinstance(items[-1], TapeSeal), "the latest entries are not sealed yet"
 
 
-def test_a_seal_without_the_votes_of_a_quorum_is_refused(tmp_path: Path) -> None:
+def test_replay_rejects_seal_without_quorum(tmp_path: Path) -> None:
     (seal, certificate), *later = SEALS
     path = tmp_path / "sealed.tape"
     for votes in (certificate[:2], [*certificate[:2], certificate[0]]):
@@ -155,7 +157,7 @@ MEMBERS = gb.Genesis("members", GENESIS.markets, members=[gb.Keypair.from_seed(b
         (taped([ENTRIES[1], ENTRIES[0], *ENTRIES[2:]]), "merge order"),
         (taped([ENTRIES[0], *ENTRIES[2:]]), "does not continue"),
         (taped(ENTRIES, MEMBERS), "not a member"),
-        (taped(LATE_LAST, NETWORK.genesis, seals=SEALS), "the tape is damaged at byte"),
+        (taped(LATE_LAST, NETWORK.genesis, seals=SEALS), "the tape is corrupt at byte"),
         (tape_of(SEALS[1:]), "seal 2 does not follow seal 0"),
         (tape_of([SEALS[0], *SEALS[2:]]), "seal 3 does not follow seal 1"),
         (tape_of([SEALS[0], SEALS[0], *SEALS[1:]]), "seal 1 does not follow seal 1"),
@@ -165,7 +167,7 @@ MEMBERS = gb.Genesis("members", GENESIS.markets, members=[gb.Keypair.from_seed(b
         *("no first seal", "no second seal", "a doubled seal"),
     ],
 )
-def test_what_no_peer_writes_is_refused_with_the_reason(tape: bytes, words: str) -> None:
+def test_reader_rejects_inconsistent_tape_with_reason(tape: bytes, words: str) -> None:
     with pytest.raises(gb.StoreError, match=words):
         read(tape)
 
@@ -178,7 +180,7 @@ def limit(side: gb.Side, price: str, quantity: str, market: str = "ONE") -> gb.L
 
 
 def replayed(peer: gb.sim.SimulatedPeer, path: Path, *, final_only: bool) -> list[list[str]]:
-    """Tape what the peer holds, replay it to the peer's root, and return the trades."""
+    """Write the peer's history to a tape, check its replay, and return the trades."""
     replica, trades = peer.replica, io.StringIO()
     root, first = peer.root, replica.checkpoints[0]
     with open(path, "wb") as file:

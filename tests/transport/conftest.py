@@ -1,4 +1,4 @@
-"""So that a failing assertion in the suite of every transport shows the values that it compared."""
+"""Enables pytest's assertion rewriting in the transport conformance suite."""
 
 import pytest
 

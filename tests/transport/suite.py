@@ -1,12 +1,12 @@
-"""The promises of every transport.
+"""The conformance suite for transports.
 
-A transport joins with a class of its own that derives from ``TransportSuite`` and a fixture
-``make_transport``: called without an argument it gives a transport at an address of its own, called
-with an address one at that place. The links it makes lose nothing. The class is marked
-``virtual_time``, or ``real_time`` where sockets are involved; then the suite takes some seconds.
+To test a transport, subclass ``TransportSuite`` and provide the fixture ``make_transport``: a
+function that returns a transport at the given address, or at a new one by default. Its links must
+be lossless. Mark the class ``virtual_time``, or ``real_time`` if it uses sockets; the suite then
+takes a few seconds.
 
-Addresses and limits are the transport's own affair; so is how long a closed connection takes to
-be noticed. Tests wait for what they expect, within ``PATIENCE_S``.
+Address formats, limits and the delay before a close is noticed are up to the transport. Tests wait
+up to ``TIMEOUT_S`` for what they expect.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ GENESIS = gb.Genesis("here", [gb.Market("ONE")])
 ELSEWHERE = gb.Genesis("elsewhere", [gb.Market("ONE")])
 CLOSED = gb.Genesis("closed", [gb.Market("ONE")], members=[keypair(1).peer_id, keypair(2).peer_id])
 
-PATIENCE_S = 10
+TIMEOUT_S = 10
 A_MOMENT_S = 0.05
 LARGE_BYTES = 256 * 1024
 MEDIUM_BYTES = 16 * 1024
-"""A frame that whatever is between two peers has room for, several times over."""
-MOST_UNDER_WAY_BYTES = 64 * 1024 * 1024
+"""A frame size of which any transport can buffer several."""
+MAX_IN_FLIGHT_BYTES = 64 * 1024 * 1024
 
 MakeTransport = Callable[..., Transport]
 
@@ -53,7 +53,7 @@ class Pair(NamedTuple):
 async def two_open(
     make_transport: MakeTransport, genesis: gb.Genesis = GENESIS, *numbers: int
 ) -> AsyncIterator[tuple[Endpoint, Endpoint]]:
-    """Endpoints of ``keypair(1)`` and ``keypair(2)``, or of those with other numbers."""
+    """Open two endpoints, by default with ``keypair(1)`` and ``keypair(2)``."""
     first, second = numbers or (1, 2)
     async with (
         make_transport().open(genesis, keypair(first)) as dialler,
@@ -64,19 +64,19 @@ async def two_open(
 
 @asynccontextmanager
 async def pair_of(make_transport: MakeTransport) -> AsyncIterator[Pair]:
-    """``keypair(1)`` has dialled ``keypair(2)``."""
+    """Open two endpoints, and connect the one of ``keypair(1)`` to that of ``keypair(2)``."""
     async with two_open(make_transport) as (dialler, listener):
         yield Pair(dialler, listener, *await connect(dialler, listener))
 
 
 async def connect(dialler: Endpoint, listener: Endpoint) -> tuple[Connection, Connection]:
-    """Both ends of a new connection."""
+    """Dial the listener, and return both ends of the connection."""
     ends: dict[str, Connection] = {}
 
     async def accept() -> None:
         ends["far"] = await listener.accept()
 
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(TIMEOUT_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(accept)
             ends["near"] = await dialler.dial(address_of(listener), None)
@@ -89,9 +89,9 @@ def address_of(endpoint: Endpoint) -> bytes:
 
 
 async def receive_frames(connection: Connection, count: int) -> list[bytes]:
-    """So many frames, or a few more if they come together."""
+    """Receive at least ``count`` frames."""
     frames: list[bytes] = []
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(TIMEOUT_S):
         while len(frames) < count:
             got = await connection.receive()
             assert got, "receive returns one frame at least"
@@ -100,16 +100,16 @@ async def receive_frames(connection: Connection, count: int) -> list[bytes]:
 
 
 async def read_to_the_end(connection: Connection) -> list[bytes]:
-    """The frames that still come before the connection is lost."""
+    """Return all frames that arrive before the connection is lost."""
     frames: list[bytes] = []
-    with trio.fail_after(PATIENCE_S), pytest.raises(ConnectionLost):
+    with trio.fail_after(TIMEOUT_S), pytest.raises(ConnectionLost):
         while True:
             frames += await connection.receive()
     return frames
 
 
 async def expect_no_connection(endpoint: Endpoint) -> None:
-    """Check that for a moment no connection comes, or only one that has hung up already."""
+    """Assert that no connection arrives for a moment, except one that is already closed."""
     connection: Connection | None = None
     with trio.move_on_after(A_MOMENT_S):
         connection = await endpoint.accept()
@@ -122,7 +122,7 @@ def numbered(count: int, size_bytes: int = 8) -> list[bytes]:
 
 
 class TransportSuite:
-    """A subclass makes the transports."""
+    """The tests that every transport must pass. Subclasses provide the transports."""
 
     @pytest.fixture
     def make_transport(self) -> MakeTransport:
@@ -151,7 +151,7 @@ class TransportSuite:
         assert received == sent
 
     async def test_both_directions_carry_frames_at_once(self, pair: Pair) -> None:
-        """More than either direction holds: each end has to read while it sends."""
+        """Each side sends more than can be buffered, so it must read while it sends."""
         there, back = numbered(40, LARGE_BYTES), numbered(41, LARGE_BYTES)
         received: dict[str, list[bytes]] = {}
 
@@ -165,9 +165,7 @@ class TransportSuite:
             nursery.start_soon(receive, "near", pair.near, len(back))
         assert received == {"far": there, "near": back}
 
-    async def test_receive_waits_for_a_frame_and_sending_nothing_sends_none(
-        self, pair: Pair
-    ) -> None:
+    async def test_receive_blocks_and_empty_send_delivers_nothing(self, pair: Pair) -> None:
         await pair.near.send([])
         assert pair.near.send_now([])
         with trio.move_on_after(A_MOMENT_S) as waiting:
@@ -176,8 +174,8 @@ class TransportSuite:
         await pair.near.send([b"now"])
         assert await receive_frames(pair.far, 1) == [b"now"]
 
-    async def test_a_slow_reader_makes_the_sender_wait_and_loses_nothing(self, pair: Pair) -> None:
-        count = MOST_UNDER_WAY_BYTES // MEDIUM_BYTES
+    async def test_slow_reader_applies_backpressure_without_loss(self, pair: Pair) -> None:
+        count = MAX_IN_FLIGHT_BYTES // MEDIUM_BYTES
         sent = 0
 
         async def send_them() -> None:
@@ -186,7 +184,7 @@ class TransportSuite:
                 await pair.near.send([number.to_bytes(MEDIUM_BYTES, "big")])
                 sent += 1
 
-        with trio.fail_after(3 * PATIENCE_S):
+        with trio.fail_after(3 * TIMEOUT_S):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(send_them)
                 seen = -1
@@ -200,11 +198,9 @@ class TransportSuite:
         assert received == numbered(count)
         assert sent == count
 
-    async def test_frames_sent_without_waiting_arrive_and_the_sender_learns_when_it_is_full(
-        self, pair: Pair
-    ) -> None:
+    async def test_send_now_delivers_and_reports_full_buffer(self, pair: Pair) -> None:
         near, far = pair.near, pair.far
-        sent = numbered(MOST_UNDER_WAY_BYTES // MEDIUM_BYTES, MEDIUM_BYTES)
+        sent = numbered(MAX_IN_FLIGHT_BYTES // MEDIUM_BYTES, MEDIUM_BYTES)
         count = 1
         while near.send_now([sent[count - 1]]):
             count += 1
@@ -219,7 +215,7 @@ class TransportSuite:
 
     # ---------------------------------------------------------------- cancelling
 
-    async def test_a_cancelled_receive_loses_no_frame(self, pair: Pair) -> None:
+    async def test_cancelled_receive_loses_no_frame(self, pair: Pair) -> None:
         received: list[bytes] = []
         situations = set()
 
@@ -232,17 +228,15 @@ class TransportSuite:
             if attempt.cancelled:
                 situations.add(attempt.situation)
         await pair.near.send([b"the last"])
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(TIMEOUT_S):
             while received[-1:] != [b"the last"]:
                 received += await pair.far.receive()
         assert received == [*numbered(30), b"the last"]
         assert situations, "some receive was cancelled"
 
-    async def test_a_cancelled_send_has_sent_whole_frames_from_the_first_on(
-        self, pair: Pair
-    ) -> None:
-        """Afterwards the connection may be lost; it carries no halves."""
-        sent = numbered(MOST_UNDER_WAY_BYTES // MEDIUM_BYTES, MEDIUM_BYTES)
+    async def test_cancelled_send_delivers_prefix_of_whole_frames(self, pair: Pair) -> None:
+        """The connection may be lost afterwards, but it delivers no partial frame."""
+        sent = numbered(MAX_IN_FLIGHT_BYTES // MEDIUM_BYTES, MEDIUM_BYTES)
         received: list[bytes] = []
 
         async def receive() -> None:
@@ -255,7 +249,7 @@ class TransportSuite:
         assert sending.cancelled_caught, "nobody reads, so it waits"
         async with trio.open_nursery() as nursery:
             nursery.start_soon(receive)
-            with trio.fail_after(PATIENCE_S):
+            with trio.fail_after(TIMEOUT_S):
                 while not received:
                     await trio.sleep(A_MOMENT_S)
             with contextlib.suppress(ConnectionLost):
@@ -265,9 +259,7 @@ class TransportSuite:
         assert 0 < len(frames) < len(sent)
         assert frames == sent[: len(frames)]
 
-    async def test_a_cancelled_dial_leaves_no_connection(
-        self, make_transport: MakeTransport
-    ) -> None:
+    async def test_cancelled_dial_leaves_no_connection(self, make_transport: MakeTransport) -> None:
         async with two_open(make_transport) as (dialler, listener):
             cancelled = 0
             for step_count in itertools.count():
@@ -275,7 +267,7 @@ class TransportSuite:
                     step_count, lambda: dialler.dial(address_of(listener), None)
                 )
                 if attempt.result is not None:
-                    with trio.fail_after(PATIENCE_S):
+                    with trio.fail_after(TIMEOUT_S):
                         far = await listener.accept()
                     break
                 assert attempt.cancelled, "a dial that is not cancelled gets through"
@@ -287,9 +279,7 @@ class TransportSuite:
 
     # ---------------------------------------------------------------- closing
 
-    async def test_a_closed_connection_ends_after_the_last_frame_and_carries_nothing_more(
-        self, pair: Pair
-    ) -> None:
+    async def test_close_delivers_sent_frames_and_rejects_later_ones(self, pair: Pair) -> None:
         near, far = pair.near, pair.far
         other_near, other_far = await connect(pair.dialler, pair.listener)
         await near.send([b"one", b"two"])
@@ -309,8 +299,8 @@ class TransportSuite:
         await other_near.send([b"still here"])
         assert await receive_frames(other_far, 1) == [b"still here"]
 
-    async def test_closing_wakes_a_receive_that_waits(self, pair: Pair) -> None:
-        with trio.fail_after(PATIENCE_S):
+    async def test_close_wakes_blocked_receive(self, pair: Pair) -> None:
+        with trio.fail_after(TIMEOUT_S):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(read_to_the_end, pair.near)
                 nursery.start_soon(read_to_the_end, pair.far)
@@ -318,24 +308,22 @@ class TransportSuite:
                 await pair.near.aclose()
 
     @pytest.mark.parametrize("end", ["near", "far"])
-    async def test_a_send_that_waits_ends_when_either_end_closes(
-        self, pair: Pair, end: str
-    ) -> None:
-        """It raises or drops its frames; it does not wait for ever."""
+    async def test_blocked_send_ends_when_either_end_closes(self, pair: Pair, end: str) -> None:
+        """The call may raise or drop its frames, but must not block forever."""
 
         async def send_much() -> None:
             with contextlib.suppress(ConnectionLost):
-                for frame in numbered(MOST_UNDER_WAY_BYTES // LARGE_BYTES, LARGE_BYTES):
+                for frame in numbered(MAX_IN_FLIGHT_BYTES // LARGE_BYTES, LARGE_BYTES):
                     await pair.near.send([frame])
             await read_to_the_end(pair.near)
 
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(TIMEOUT_S):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(send_much)
                 await trio.sleep(A_MOMENT_S)
                 await getattr(pair, end).aclose()
 
-    async def test_leaving_the_block_closes_every_connection(
+    async def test_closing_endpoint_closes_every_connection(
         self, make_transport: MakeTransport
     ) -> None:
         async with make_transport().open(GENESIS, keypair(1)) as stays:
@@ -346,54 +334,54 @@ class TransportSuite:
             for far in fars:
                 assert await read_to_the_end(far) == []
 
-    # ---------------------------------------------------------------- who is there
+    # ---------------------------------------------------------------- authentication
 
-    async def test_each_end_knows_the_other_and_where_it_can_be_dialled(self, pair: Pair) -> None:
+    async def test_each_end_has_remote_id_and_address(self, pair: Pair) -> None:
         dialler, listener, near, far = pair
         assert (near.peer_id, near.address) == (keypair(2).peer_id, listener.address)
         assert (far.peer_id, far.address) == (keypair(1).peer_id, dialler.address)
 
-    async def test_two_processes_with_one_key_can_be_told_apart(
+    async def test_process_id_distinguishes_endpoints_with_same_key(
         self, make_transport: MakeTransport, pair: Pair
     ) -> None:
         again, _ = await connect(pair.dialler, pair.listener)
         async with make_transport().open(GENESIS, keypair(2)) as other:
             elsewhere, back = await connect(pair.dialler, other)
-            processes = [getattr(one, "process", b"") for one in (pair.near, again, elsewhere)]
+            processes = [getattr(end, "process", b"") for end in (pair.near, again, elsewhere)]
             assert processes[0] == processes[1] != processes[2] != b""
             assert getattr(back, "process", b"") == getattr(pair.far, "process", b"")
 
-    async def test_a_peer_that_dials_itself_meets_its_own_id(self, pair: Pair) -> None:
+    async def test_dialling_own_address_yields_own_id(self, pair: Pair) -> None:
         near, far = await connect(pair.dialler, pair.dialler)
         assert near.peer_id == far.peer_id == keypair(1).peer_id
 
     @pytest.mark.parametrize("expected", [None, keypair(2).peer_id, keypair(3).peer_id])
-    async def test_the_dialler_learns_which_peer_answers_whichever_it_expected(
+    async def test_dial_reports_actual_peer_regardless_of_expected(
         self, pair: Pair, expected: gb.PeerId | None
     ) -> None:
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(TIMEOUT_S):
             near = await pair.dialler.dial(address_of(pair.listener), expected)
         assert near.peer_id == keypair(2).peer_id
 
-    async def test_a_peer_of_another_network_is_refused_with_both_networks_named(
+    async def test_wrong_network_error_names_both_networks(
         self, make_transport: MakeTransport
     ) -> None:
         async with (
             make_transport().open(GENESIS, keypair(1)) as dialler,
             make_transport().open(ELSEWHERE, keypair(2)) as listener,
         ):
-            with trio.fail_after(PATIENCE_S), pytest.raises(gb.WrongNetwork) as refusal:
+            with trio.fail_after(TIMEOUT_S), pytest.raises(gb.WrongNetwork) as refusal:
                 await dialler.dial(address_of(listener), None)
             for genesis in (GENESIS, ELSEWHERE):
                 assert genesis.network_id.hex()[:16] in str(refusal.value)
             await expect_no_connection(listener)
 
-    async def test_only_members_dial_and_are_dialled_in_a_closed_network(
+    async def test_closed_network_connects_only_members(
         self, make_transport: MakeTransport
     ) -> None:
         for numbers in ((1, 3), (3, 1)):
             async with two_open(make_transport, CLOSED, *numbers) as (dialler, listener):
-                with trio.fail_after(PATIENCE_S), pytest.raises(RemoteError):
+                with trio.fail_after(TIMEOUT_S), pytest.raises(RemoteError):
                     await dialler.dial(address_of(listener), None)
                 await expect_no_connection(listener)
         async with two_open(make_transport, CLOSED) as (dialler, listener):
@@ -403,7 +391,7 @@ class TransportSuite:
 
     # ---------------------------------------------------------------- addresses
 
-    async def test_an_address_is_read_as_it_is_shown(
+    async def test_parse_address_round_trips_and_rejects_invalid_input(
         self, make_transport: MakeTransport, pair: Pair
     ) -> None:
         transport, address = make_transport(), address_of(pair.listener)
@@ -412,7 +400,7 @@ class TransportSuite:
             with pytest.raises(gb.UsageError):
                 transport.parse_address(text)  # type: ignore[arg-type]
 
-    async def test_an_address_is_taken_while_its_peer_is_open_and_can_be_had_again(
+    async def test_address_is_exclusive_while_open_and_reusable_after_close(
         self, make_transport: MakeTransport
     ) -> None:
         async with make_transport().open(GENESIS, keypair(1)) as dialler:
@@ -424,9 +412,9 @@ class TransportSuite:
                         pass
                 near, _ = await connect(dialler, first)
                 assert near.peer_id == keypair(2).peer_id, "the first one is still there"
-            with trio.fail_after(PATIENCE_S), pytest.raises(Unreachable):
+            with trio.fail_after(TIMEOUT_S), pytest.raises(Unreachable):
                 await dialler.dial(address, None)
-            for number in (2, 3, 2):  # the same value, as often as its peer restarts
+            for number in (2, 3, 2):  # one transport serves several restarts
                 async with transport.open(GENESIS, keypair(number)) as again:
                     assert address_of(again) == address
                     near, far = await connect(dialler, again)

@@ -1,4 +1,4 @@
-"""Addresses: their form, their meaning, and the claims that peers make about their own."""
+"""Addresses: parsing, wildcards, advertised addresses and rate-limiting keys."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from gossipbook.transport.address import MAX_ADDRESS_BYTES, HostPort, believed, 
         ("a_b-c.local:7", "a_b-c.local", 7),
     ],
 )
-def test_address_names_host_and_port_and_is_written_back(text: str, host: str, port: int) -> None:
+def test_address_round_trips_through_parse(text: str, host: str, port: int) -> None:
     assert parse(text) == HostPort(host, port)
     assert str(parse(text)) == text
 
@@ -37,7 +37,7 @@ MALFORMED = {
 
 
 @pytest.mark.parametrize("text", [text for texts in MALFORMED.values() for text in texts])
-def test_a_malformed_address_is_refused_with_the_right_form(text: str) -> None:
+def test_malformed_address_error_shows_expected_form(text: str) -> None:
     with pytest.raises(gb.UsageError) as refusal:
         parse(text)
     assert repr(text)[:100] in str(refusal.value)
@@ -45,21 +45,21 @@ def test_a_malformed_address_is_refused_with_the_right_form(text: str) -> None:
 
 
 @pytest.mark.parametrize("value", [7000, None, b"host:7000", ("host", 7000)])
-def test_an_address_that_is_no_text_is_refused(value: object) -> None:
+def test_parse_rejects_non_string(value: object) -> None:
     with pytest.raises(gb.UsageError, match="give text"):
         parse(value)
 
 
-def test_longest_address() -> None:
+def test_parse_accepts_longest_address() -> None:
     host = "x" * (MAX_ADDRESS_BYTES - 5)
     assert parse(host + ":7000").host == host
 
 
-def test_port_zero_is_for_listeners() -> None:
+def test_port_zero_is_accepted_on_request() -> None:
     assert parse("host:0", port_zero=True) == HostPort("host", 0)
 
 
-def test_wildcards_stand_for_all_addresses_of_a_machine() -> None:
+def test_is_wildcard_matches_only_unspecified_hosts() -> None:
     assert all(parse(text).is_wildcard for text in (":1", "0.0.0.0:1", "[::]:1", "[0::0]:1"))
     assert not any(parse(text).is_wildcard for text in ("127.0.0.1:1", "[::1]:1", "a:1"))
 
@@ -84,7 +84,7 @@ def test_wildcards_stand_for_all_addresses_of_a_machine() -> None:
         (b"[::1]:7000", "2001:db8::5", None),
         (b"LOCALHOST:7000", "203.0.113.5", None),
         (b"[::ffff:127.0.0.1]:7000", "203.0.113.5", None),
-        (b"127.1:7000", "203.0.113.5", None),  # resolvers take it for 127.0.0.1, and these, too
+        (b"127.1:7000", "203.0.113.5", None),  # this and the next three are legacy IPv4 notations
         (b"2130706433:7000", "203.0.113.5", None),
         (b"0x7f.1:7000", "203.0.113.5", None),
         (b"0:7000", "203.0.113.5", None),
@@ -94,14 +94,14 @@ def test_wildcards_stand_for_all_addresses_of_a_machine() -> None:
         (b"", "203.0.113.5", None),
     ],
 )
-def test_the_believed_address_depends_on_claim_and_source(
+def test_dial_address_depends_on_claim_and_observed_host(
     claim: bytes, seen: str, expected: bytes | None
 ) -> None:
     assert believed(claim, seen) == expected
 
 
 @given(st.binary(max_size=MAX_ADDRESS_BYTES))
-def test_any_claim_gets_an_answer_that_is_an_address(claim: bytes) -> None:
+def test_arbitrary_claim_never_yields_wildcard_address(claim: bytes) -> None:
     answer = believed(claim, "203.0.113.5")
     if answer is not None:
         assert not parse(answer.decode()).is_wildcard
@@ -118,8 +118,8 @@ def test_any_claim_gets_an_answer_that_is_an_address(claim: bytes) -> None:
         ("2001:db8:1:2::", "2001:db8:1:2::/64"),
         ("fe80::1%eth0", "fe80::/64"),
         ("::ffff:203.0.113.5", "203.0.113.5"),
-        ("a host that has hung up", "a host that has hung up"),
+        ("a disconnected host", "a disconnected host"),
     ],
 )
-def test_source_of_a_host(host: str, source: str) -> None:
+def test_source_is_ipv4_address_or_ipv6_prefix(host: str, source: str) -> None:
     assert source_of(host) == source

@@ -7,13 +7,13 @@ from functools import partial
 import pytest
 
 from gossipbook.transport.admission import (
-    CONNECTIONS_AT_ONCE,
-    CONNECTIONS_AT_ONCE_IN_ALL,
+    CONNECTION_BURST,
     CONNECTIONS_PER_S,
-    CONNECTIONS_PER_S_IN_ALL,
     MAX_SOURCES,
     MAX_UNAUTHENTICATED,
     MAX_UNAUTHENTICATED_PER_SOURCE,
+    TOTAL_CONNECTION_BURST,
+    TOTAL_CONNECTIONS_PER_S,
     VIOLATION_PENALTY,
     Admission,
     Unauthenticated,
@@ -21,7 +21,7 @@ from gossipbook.transport.admission import (
 
 
 class Crowd:
-    """Unauthenticated connections, and which of them were closed, in order."""
+    """An `Admission`, and the names of the connections that it has closed, in order."""
 
     def __init__(self) -> None:
         self.admission = Admission()
@@ -35,10 +35,10 @@ class Crowd:
             self.add(source, f"{source}{number}")
 
 
-# ==================================================================== open at one time
+# ==================================================================== concurrent connections
 
 
-def test_beyond_the_limit_of_a_source_its_oldest_is_closed() -> None:
+def test_per_source_limit_evicts_oldest_connection_of_that_source() -> None:
     crowd = Crowd()
     crowd.add("b", "an older one of another source")
     crowd.fill("a", MAX_UNAUTHENTICATED_PER_SOURCE)
@@ -48,7 +48,7 @@ def test_beyond_the_limit_of_a_source_its_oldest_is_closed() -> None:
     assert len(crowd.admission) == 1 + MAX_UNAUTHENTICATED_PER_SOURCE
 
 
-def test_beyond_the_limit_of_all_the_source_with_most_loses_its_oldest() -> None:
+def test_total_limit_evicts_oldest_connection_of_largest_source() -> None:
     crowd = Crowd()
     crowd.add("honest", "honest")
     sources = MAX_UNAUTHENTICATED // MAX_UNAUTHENTICATED_PER_SOURCE
@@ -62,7 +62,7 @@ def test_beyond_the_limit_of_all_the_source_with_most_loses_its_oldest() -> None
     assert len(crowd.admission) == MAX_UNAUTHENTICATED
 
 
-def test_many_sources_with_one_each_never_exceed_the_limit_of_all() -> None:
+def test_many_sources_never_exceed_total_limit() -> None:
     crowd = Crowd()
     for number in range(3 * MAX_UNAUTHENTICATED):
         crowd.add(str(number))
@@ -70,7 +70,7 @@ def test_many_sources_with_one_each_never_exceed_the_limit_of_all() -> None:
     assert crowd.closed == [str(number) for number in range(2 * MAX_UNAUTHENTICATED)]
 
 
-def test_a_removed_connection_makes_room_once_and_is_not_closed_later() -> None:
+def test_remove_is_idempotent_and_exempts_connection_from_eviction() -> None:
     crowd = Crowd()
     first = crowd.add("a", "first")
     crowd.fill("a", MAX_UNAUTHENTICATED_PER_SOURCE - 1)
@@ -83,62 +83,59 @@ def test_a_removed_connection_makes_room_once_and_is_not_closed_later() -> None:
     assert crowd.closed == ["a0"]
 
 
-# ==================================================================== opened one after another
+# ==================================================================== connection rates
 
 
 def _admitted(
-    admission: Admission, source: str, now_s: float, tries: int = 10 * CONNECTIONS_AT_ONCE
+    admission: Admission, source: str, now_s: float, tries: int = 10 * CONNECTION_BURST
 ) -> int:
     return sum(admission.may_connect(source, now_s) for _ in range(tries))
 
 
-def test_a_source_may_come_so_often_at_once_and_then_at_its_rate() -> None:
+def test_source_gets_burst_and_then_sustained_rate() -> None:
     admission = Admission()
-    assert _admitted(admission, "a", 1_000) == CONNECTIONS_AT_ONCE
+    assert _admitted(admission, "a", 1_000) == CONNECTION_BURST
     assert admission.may_connect("b", 1_000)
     assert _admitted(admission, "a", 1_003) == 3 * CONNECTIONS_PER_S
-    assert _admitted(admission, "a", 1_000_000) == CONNECTIONS_AT_ONCE, "a pause earns no more"
+    assert _admitted(admission, "a", 1_000_000) == CONNECTION_BURST, "a pause earns no more"
 
 
-def test_all_sources_together_may_come_so_often_and_then_at_their_rate() -> None:
+def test_all_sources_share_total_burst_and_rate() -> None:
     admission = Admission()
-    sources = [str(number) for number in range(3 * CONNECTIONS_AT_ONCE_IN_ALL)]
-    assert (
-        sum(admission.may_connect(source, 1_000) for source in sources)
-        == CONNECTIONS_AT_ONCE_IN_ALL
-    )
-    let_in = sum(admission.may_connect(source, 1_002) for source in sources)
-    assert let_in == 2 * CONNECTIONS_PER_S_IN_ALL
+    sources = [str(number) for number in range(3 * TOTAL_CONNECTION_BURST)]
+    assert sum(admission.may_connect(source, 1_000) for source in sources) == TOTAL_CONNECTION_BURST
+    admitted_count = sum(admission.may_connect(source, 1_002) for source in sources)
+    assert admitted_count == 2 * TOTAL_CONNECTIONS_PER_S
 
 
-def test_a_source_that_comes_too_often_takes_nothing_from_the_others() -> None:
+def test_flooding_source_does_not_drain_total_budget() -> None:
     admission = Admission()
-    _admitted(admission, "a", 1_000, tries=100 * CONNECTIONS_AT_ONCE_IN_ALL)
-    sources = [str(number) for number in range(CONNECTIONS_AT_ONCE_IN_ALL - CONNECTIONS_AT_ONCE)]
+    _admitted(admission, "a", 1_000, tries=100 * TOTAL_CONNECTION_BURST)
+    sources = [str(number) for number in range(TOTAL_CONNECTION_BURST - CONNECTION_BURST)]
     assert all(admission.may_connect(source, 1_000) for source in sources)
 
 
-def test_a_refused_connection_costs_the_source_nothing() -> None:
-    """Whoever shares a source with a flood gets in at the rate of the source, in turn with it."""
+def test_refused_connection_consumes_no_budget() -> None:
+    """An honest peer that shares a source with a flood still competes for the full rate."""
     admission = Admission()
     _admitted(admission, "a", 1_000)
-    let_in = sum(admission.may_connect("a", 1_000 + step / 1_000) for step in range(10_000))
-    assert let_in in range(10 * CONNECTIONS_PER_S - 1, 10 * CONNECTIONS_PER_S + 1)
+    admitted_count = sum(admission.may_connect("a", 1_000 + step / 1_000) for step in range(10_000))
+    assert admitted_count in range(10 * CONNECTIONS_PER_S - 1, 10 * CONNECTIONS_PER_S + 1)
 
 
-def test_broken_rules_cost_a_source_connections_but_not_for_ever() -> None:
+def test_penalty_reduces_budget_temporarily() -> None:
     admission = Admission()
     admission.penalize("a", 1_000)
-    assert _admitted(admission, "a", 1_000) == CONNECTIONS_AT_ONCE - VIOLATION_PENALTY
-    assert _admitted(admission, "b", 1_000) == CONNECTIONS_AT_ONCE
+    assert _admitted(admission, "a", 1_000) == CONNECTION_BURST - VIOLATION_PENALTY
+    assert _admitted(admission, "b", 1_000) == CONNECTION_BURST
     for _ in range(1_000):
         admission.penalize("a", 1_000)
     assert not admission.may_connect("a", 1_000)
-    assert admission.may_connect("a", 1_000 + (CONNECTIONS_AT_ONCE + 1) / CONNECTIONS_PER_S)
+    assert admission.may_connect("a", 1_000 + (CONNECTION_BURST + 1) / CONNECTIONS_PER_S)
 
 
 @pytest.mark.parametrize("act", [Admission.may_connect, Admission.penalize])
-def test_sources_are_forgotten_beyond_a_number(act: object) -> None:
+def test_number_of_tracked_sources_is_bounded(act: object) -> None:
     admission = Admission()
     for number in range(2 * MAX_SOURCES):
         admission.may_connect(str(number), 1_000)

@@ -1,4 +1,4 @@
-"""A listener's certificate: new each time, and its key is nowhere afterwards."""
+"""TLS contexts: a listener's certificate is always new, and its key leaves no file behind."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ def without_files_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="this system has no files in memory")
-def test_on_linux_a_listener_needs_no_folder_for_temporary_files(
+def test_listener_needs_no_temporary_folder_with_memfd(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(tempfile, "tempdir", "/nowhere")
     assert listener_context().certificate != listener_context().certificate
 
 
-def test_a_listener_has_a_new_certificate_each_time_and_leaves_no_file(
+def test_listener_has_new_certificate_and_leaves_no_key_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     without_files_in_memory(monkeypatch)
@@ -32,18 +32,18 @@ def test_a_listener_has_a_new_certificate_each_time_and_leaves_no_file(
     modes = []
     load = ssl.SSLContext.load_cert_chain
 
-    def looking(context: ssl.SSLContext, path: str) -> None:
+    def recording(context: ssl.SSLContext, path: str) -> None:
         modes.append(Path(path).stat().st_mode & 0o777)
         load(context, path)
 
-    monkeypatch.setattr(ssl.SSLContext, "load_cert_chain", looking)
+    monkeypatch.setattr(ssl.SSLContext, "load_cert_chain", recording)
     certificates = {listener_context().certificate for _ in range(2)}
     assert len(certificates) == 2
     assert modes == [0o600, 0o600]
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_key_file_is_deleted_where_openssl_does_not_take_it(
+def test_key_file_is_deleted_when_openssl_rejects_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     without_files_in_memory(monkeypatch)
@@ -58,10 +58,10 @@ def test_the_key_file_is_deleted_where_openssl_does_not_take_it(
     assert list(tmp_path.iterdir()) == []
 
 
-def test_both_sides_speak_tls_1_3_and_nothing_older() -> None:
+def test_both_contexts_require_tls_1_3() -> None:
     for context in (listener_context().context, dialler_context()):
         assert context.minimum_version == ssl.TLSVersion.TLSv1_3
 
 
-def test_a_listener_gives_no_session_tickets() -> None:
+def test_listener_issues_no_session_tickets() -> None:
     assert listener_context().context.num_tickets == 0

@@ -1,4 +1,4 @@
-"""Frames in a stream: whole, in order, and never more than was allowed."""
+"""Framing: frames are decoded whole and in order, and their size is limited."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from gossipbook.transport.framing import HEAD_BYTES, FrameReader, framed
 FRAMES = st.lists(st.binary(max_size=40), max_size=12)
 
 
-def test_bytes_of_frames_in_a_stream() -> None:
+def test_framed_prefixes_each_frame_with_its_length() -> None:
     assert framed([b"ab", b"", b"c" * 258]) == (
         b"\x00\x00\x00\x02ab" + b"\x00\x00\x00\x00" + b"\x00\x00\x01\x02" + b"c" * 258
     )
 
 
 @given(FRAMES, st.lists(st.integers(1, 60), min_size=1), st.booleans())
-def test_frames_come_out_as_they_went_in_wherever_the_stream_is_cut(
+def test_frames_round_trip_for_any_chunking(
     frames: list[bytes], sizes: list[int], one_by_one: bool
 ) -> None:
     reader = FrameReader(40)
@@ -41,7 +41,7 @@ def test_frames_come_out_as_they_went_in_wherever_the_stream_is_cut(
     assert reader.all_frames() == []
 
 
-def test_reader_is_inside_from_the_first_byte_of_a_frame_to_its_last() -> None:
+def test_reader_reports_buffered_bytes_until_frame_is_returned() -> None:
     reader = FrameReader(10)
     inside = []
     for byte in framed([b"abc"]):
@@ -51,7 +51,7 @@ def test_reader_is_inside_from_the_first_byte_of_a_frame_to_its_last() -> None:
     assert not reader.is_inside
 
 
-def test_frame_of_the_greatest_size_is_taken() -> None:
+def test_frame_of_maximum_size_is_accepted() -> None:
     reader = FrameReader(10)
     reader.feed(framed([bytes(10), bytes(10)]))
     assert reader.next_frame() == bytes(10)
@@ -59,7 +59,7 @@ def test_frame_of_the_greatest_size_is_taken() -> None:
 
 
 @pytest.mark.parametrize("size", [11, 1 << 16, (1 << 32) - 1])
-def test_longer_frame_is_refused_at_its_first_four_bytes(size: int) -> None:
+def test_oversized_frame_is_rejected_at_its_length_prefix(size: int) -> None:
     for read in (FrameReader.next_frame, FrameReader.all_frames):
         reader = FrameReader(10)
         reader.feed(size.to_bytes(4, "big")[: HEAD_BYTES - 1])
@@ -69,7 +69,7 @@ def test_longer_frame_is_refused_at_its_first_four_bytes(size: int) -> None:
             read(reader)
 
 
-def test_long_frame_is_refused_after_good_ones_too() -> None:
+def test_oversized_frame_is_rejected_after_valid_frames() -> None:
     reader = FrameReader(10)
     reader.feed(framed([b"good", bytes(11)]))
     with pytest.raises(ProtocolViolation):
@@ -77,7 +77,7 @@ def test_long_frame_is_refused_after_good_ones_too() -> None:
 
 
 def test_limit_may_be_raised_between_two_frames() -> None:
-    """The new limit holds for bytes that came with the last frame of the handshake."""
+    """The new limit applies to bytes that arrived with the last handshake frame."""
     reader = FrameReader(4)
     reader.feed(framed([b"last", b"longer"]))
     assert reader.next_frame() == b"last"

@@ -1,4 +1,4 @@
-"""Hellos, proofs and refusals: their bytes, worked out by hand, and when they count."""
+"""Handshake frames: their encoding against explicit byte vectors, and their validation."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ CLOSED = gb.Genesis("closed", [gb.Market("ONE")], members=[ALICE.peer_id, BOB.pe
 NONCE = bytes(range(32))
 HELLO = Hello(OPEN.network_id, ALICE.peer_id, NONCE, BOB.peer_id, b"h:1")
 BYTES_32 = b"\x58\x20"
-"""The head of 32 bytes in CBOR."""
+"""The CBOR header of a 32-byte string."""
 
 
 FIELDS = [0, [4], OPEN.network_id, ALICE.peer_id, NONCE, BOB.peer_id, b"h:1"]
@@ -44,7 +44,7 @@ SIGNATURE = bytes(range(64))
 
 
 @pytest.mark.parametrize(
-    ("frame", "by_hand"),
+    ("frame", "expected_bytes"),
     [
         (
             HELLO.encode(),
@@ -61,8 +61,8 @@ SIGNATURE = bytes(range(64))
     ],
     ids=["hello", "refusal", "proof"],
 )
-def test_bytes_of_a_frame(frame: bytes, by_hand: bytes) -> None:
-    assert frame == by_hand
+def test_handshake_frame_matches_expected_bytes(frame: bytes, expected_bytes: bytes) -> None:
+    assert frame == expected_bytes
 
 
 # ==================================================================== hellos
@@ -77,11 +77,11 @@ def test_bytes_of_a_frame(frame: bytes, by_hand: bytes) -> None:
         replace(HELLO, versions=(2, 1, 7)),
     ],
 )
-def test_a_hello_is_read_back(hello: Hello) -> None:
+def test_hello_round_trips(hello: Hello) -> None:
     assert decode_hello(hello.encode()) == hello
 
 
-def test_the_largest_hello_fits_into_a_frame() -> None:
+def test_largest_hello_fits_in_a_frame() -> None:
     versions = tuple(range((1 << 63) - MAX_VERSIONS, 1 << 63))
     largest = replace(HELLO, address=bytes(128), versions=versions)
     assert len(largest.encode()) <= MAX_FRAME_BYTES
@@ -97,7 +97,7 @@ WRONG = {
     5: [bytes(31), 0],
     6: [bytes(129), []],
 }
-"""By field, values that no hello has."""
+"""Invalid values for each field of a hello, by field index."""
 
 
 @pytest.mark.parametrize(
@@ -112,16 +112,16 @@ WRONG = {
         *(HELLO.encode() + b"\x00", HELLO.encode()[:-1], bytes(MAX_FRAME_BYTES + 1)),
     ],
 )
-def test_a_malformed_hello_is_refused(frame: bytes) -> None:
+def test_malformed_hello_is_rejected(frame: bytes) -> None:
     assert decode_hello(encode(FIELDS)) == HELLO
     with pytest.raises(EncodingError):
         decode_hello(frame)
 
 
-# ==================================================================== who may be linked
+# ==================================================================== admission
 
 
-def test_a_member_of_the_same_network_may_be_linked() -> None:
+def test_member_of_same_network_is_admitted() -> None:
     for genesis, key in ((OPEN, MALLORY), (CLOSED, ALICE), (CLOSED, BOB)):
         hello = Hello(genesis.network_id, key.peer_id, NONCE)
         check_hello(hello, genesis, is_welcome=genesis.is_member(hello.peer_id))
@@ -147,17 +147,17 @@ def test_a_member_of_the_same_network_may_be_linked() -> None:
             Hello(CLOSED.network_id, ALICE.peer_id, NONCE, versions=(1, 2, 3)),
             NO_COMMON_VERSION,
             ProtocolViolation,
-            "it runs an older release of gossipbook, and has to be updated",
+            "the remote peer runs an older release of gossipbook, and has to be updated",
         ),
         (
             Hello(CLOSED.network_id, ALICE.peer_id, NONCE, versions=(5, 6)),
             NO_COMMON_VERSION,
             ProtocolViolation,
-            "it runs a later release of gossipbook: update this peer",
+            "the remote peer runs a later release of gossipbook: update this peer",
         ),
     ],
 )
-def test_a_peer_that_may_not_be_linked_is_told_why(
+def test_inadmissible_hello_gets_refusal_with_reason(
     hello: Hello, reason: int, error: type[RemoteError], match: str
 ) -> None:
     with pytest.raises(error, match=match):
@@ -185,20 +185,22 @@ def test_one_common_version_is_enough() -> None:
         (77, ProtocolViolation, "reason 77"),
     ],
 )
-def test_a_dialler_understands_a_refusal(reason: int, error: type[RemoteError], match: str) -> None:
+def test_refusal_frame_maps_to_matching_error(
+    reason: int, error: type[RemoteError], match: str
+) -> None:
     refusal = refusal_in(encode_refusal(reason, CLOSED.network_id), OPEN)
     assert type(refusal) is error
     with pytest.raises(error, match=match):
         raise refusal
 
 
-def test_a_refusal_that_names_our_own_network_is_not_believed() -> None:
+def test_wrong_network_refusal_naming_own_network_is_a_violation() -> None:
     refusal = refusal_in(encode_refusal(WRONG_NETWORK, OPEN.network_id), OPEN)
     assert type(refusal) is ProtocolViolation
 
 
 @pytest.mark.parametrize("frame", [HELLO.encode(), encode_proof(bytes(64)), encode([2, 0, b"x"])])
-def test_other_frames_are_no_refusals(frame: bytes) -> None:
+def test_other_frames_are_not_refusals(frame: bytes) -> None:
     assert refusal_in(frame, OPEN) is None
 
 
@@ -209,7 +211,7 @@ def test_other_frames_are_no_refusals(frame: bytes) -> None:
     "fields",
     [1, [1], [1, bytes(63)], [1, bytes(65)], [0, bytes(64)], [1, bytes(64), 0], [1, 64]],
 )
-def test_a_malformed_proof_is_refused(fields: object) -> None:
+def test_malformed_proof_is_rejected(fields: object) -> None:
     assert decode_proof(encode_proof(SIGNATURE)) == SIGNATURE
     with pytest.raises(EncodingError):
         decode_proof(encode(fields))  # type: ignore[arg-type]
@@ -218,7 +220,7 @@ def test_a_malformed_proof_is_refused(fields: object) -> None:
 TRANSCRIPT = Transcript(b"certificate", b"a hello", b"another hello")
 
 
-def test_bytes_that_are_signed() -> None:
+def test_signed_transcript_matches_expected_bytes() -> None:
     for role, byte in ((DIALLER, b"\x00"), (LISTENER, b"\x01")):
         assert TRANSCRIPT.signed_by(role) == b"".join(
             (
@@ -239,17 +241,17 @@ def test_bytes_that_are_signed() -> None:
         replace(TRANSCRIPT, dialler_hello=b"a hellp"),
         replace(TRANSCRIPT, listener_hello=b"another hellp"),
         replace(TRANSCRIPT, dialler_hello=b"another hello", listener_hello=b"a hello"),
-        # The same bytes one after the other, cut elsewhere.
+        # The same concatenated bytes, split elsewhere.
         replace(TRANSCRIPT, dialler_hello=b"a helloa", listener_hello=b"nother hello"),
     ],
 )
-def test_a_proof_holds_for_no_other_connection(role: bytes, other: Transcript) -> None:
+def test_proof_is_invalid_for_any_other_transcript(role: bytes, other: Transcript) -> None:
     proof = TRANSCRIPT.prove(role, ALICE)
-    with pytest.raises(BadSignature, match=f"it is {ALICE.peer_id.hex()[:8]}"):
+    with pytest.raises(BadSignature, match=f"signature for {ALICE.peer_id.hex()[:8]}"):
         other.check(role, ALICE.peer_id, proof)
 
 
-def test_a_proof_holds_for_its_role_and_key_only() -> None:
+def test_proof_is_valid_only_for_its_role_and_key() -> None:
     proof = TRANSCRIPT.prove(LISTENER, ALICE)
     TRANSCRIPT.check(LISTENER, ALICE.peer_id, proof)
     for role, key in ((DIALLER, ALICE), (LISTENER, BOB)):
@@ -257,8 +259,8 @@ def test_a_proof_holds_for_its_role_and_key_only() -> None:
             TRANSCRIPT.check(role, key.peer_id, proof)
 
 
-def test_a_key_that_no_peer_can_have_proves_nothing() -> None:
-    """A point of low order: some verifiers accept all-zero signatures under it."""
+def test_low_order_key_cannot_authenticate() -> None:
+    """Some verifiers accept an all-zero signature under a point of low order."""
     for peer_id in (bytes(32), b"\x01" + bytes(31)):
         with pytest.raises(BadSignature):
             TRANSCRIPT.check(DIALLER, gb.PeerId(peer_id), bytes(64))

@@ -1,3 +1,5 @@
+"""The link model: latency, loss, duplication, reordering, bandwidth and partitions."""
+
 from collections import Counter
 from dataclasses import replace
 from fractions import Fraction
@@ -21,7 +23,7 @@ NEVER = 0xFFFF
 
 
 class ScriptedBits:
-    """Stands in for the seeded generator: each message's four 16-bit draws are given."""
+    """A fake random generator that returns the four given 16-bit draws for each message."""
 
     def __init__(self, *draws: dict[str, int]) -> None:
         self._draws = list(draws)
@@ -41,7 +43,7 @@ def scripted(link: Link, *draws: dict[str, int]) -> LinkModel:
     return LinkModel(link, ScriptedBits(*draws))  # type: ignore[arg-type]
 
 
-def test_measured_times_are_drawn_evenly_and_each_can_come() -> None:
+def test_measured_latencies_are_drawn_uniformly() -> None:
     link = Link(latency=[0.3, 0.1, 0.1, 0.2])
     draws = [{"latency": 0xFFFF * part // 8} for part in (0, 1, 3, 5, 7, 8)]
     model = scripted(link, *draws)
@@ -49,7 +51,7 @@ def test_measured_times_are_drawn_evenly_and_each_can_come() -> None:
     assert [at_us % 1_000_000 for at_us in arrivals] == [100_000] * 3 + [200_000] + [300_000] * 2
 
 
-def test_a_trip_takes_a_time_that_the_link_allows() -> None:
+def test_trip_time_is_a_latency_of_the_link() -> None:
     random = SeededRandom(1)
     assert {trip_us(Link(latency=(0.1, 0.1)), random) for _ in range(9)} == {100_000}
     assert {trip_us(Link(latency=(1, 2, 4)), random) for _ in range(99)} == {
@@ -59,7 +61,7 @@ def test_a_trip_takes_a_time_that_the_link_allows() -> None:
     }
 
 
-def test_a_reordered_message_is_late_and_delays_no_other() -> None:
+def test_reordered_message_is_late_and_delays_no_other() -> None:
     link = Link(latency=(0.0, 0.1), reordering=0.5)
     model = scripted(link, {"reordering": 32_767}, {}, {"reordering": 0}, {"reordering": 32_768})
     assert model.arrivals(1, 0) == (400_000,)
@@ -68,19 +70,19 @@ def test_a_reordered_message_is_late_and_delays_no_other() -> None:
     assert model.arrivals(1, 3) == (3,)
 
 
-def test_a_reordered_message_on_a_link_of_fixed_latency_is_late_too() -> None:
+def test_reordering_also_delays_on_fixed_latency_link() -> None:
     model = scripted(Link(latency=(0.05, 0.05), reordering=1), {"reordering": 0xFFFF})
     assert model.arrivals(1, 0) == (250_000,)
 
 
-def test_a_duplicated_message_arrives_twice_and_the_copy_delays_no_other() -> None:
+def test_duplicate_arrives_later_and_delays_no_other() -> None:
     link = Link(latency=(0.0, 0.1), duplication=0.5)
     model = scripted(link, {"duplication": 32_767}, {"duplication": 32_768})
     assert model.arrivals(1, 0) == (0, 100_000)
     assert model.arrivals(1, 5) == (5,)
 
 
-def test_bandwidth_sends_one_message_after_the_other() -> None:
+def test_bandwidth_serializes_messages() -> None:
     model = scripted(Link(latency=(0.01, 0.01), bandwidth=1_000), {}, {}, {}, {})
     assert model.arrivals(500, 0) == (510_000,)
     assert model.arrivals(1, 0) == (511_000,)
@@ -89,7 +91,7 @@ def test_bandwidth_sends_one_message_after_the_other() -> None:
     assert model.arrivals(0, 2_000_000) == (2_011_000,)
 
 
-def test_frozen_arrivals_stay() -> None:
+def test_arrivals_match_frozen_vector() -> None:
     link = Link(loss=0.2, duplication=0.2, reordering=0.2, bandwidth=100_000)
     model = LinkModel(link, SeededRandom(7))
     arrivals = [model.arrivals(100 + number, 1_000 * number) for number in range(12)]
@@ -117,47 +119,47 @@ FROZEN_ARRIVALS = [
     st.lists(st.tuples(st.integers(0, 10_000), st.integers(0, 100_000)), max_size=40),
 )
 @settings(max_examples=100)
-def test_the_same_seed_gives_the_same_arrivals_none_too_early(seed, messages) -> None:
+def test_same_seed_gives_same_arrivals_after_minimum_delay(seed, messages) -> None:
     link = Link(loss=0.1, duplication=0.3, reordering=0.3, bandwidth=50_000)
-    one, other = (LinkModel(link, SeededRandom(seed)) for _ in range(2))
+    model, other = (LinkModel(link, SeededRandom(seed)) for _ in range(2))
     now_us = 0
     for size_bytes, pause_us in messages:
         now_us += pause_us
-        arrivals = one.arrivals(size_bytes, now_us)
+        arrivals = model.arrivals(size_bytes, now_us)
         assert arrivals == other.arrivals(size_bytes, now_us)
         assert list(arrivals) == sorted(arrivals)
         assert all(type(time) is int for time in arrivals)
         assert all(time >= now_us + 5_000 + size_bytes * 20 for time in arrivals)
 
 
-def test_each_name_has_a_stream_of_its_own() -> None:
-    chances, alone = Chances(SeededRandom(1)), Chances(SeededRandom(1))
+def test_named_random_streams_are_independent() -> None:
+    streams, alone = Chances(SeededRandom(1)), Chances(SeededRandom(1))
     draws = []
     for _ in range(5):
-        chances.of(2, 1).bits(64)
-        chances.of(1, "disk").between(1, 9)
-        draws.append(chances.of(1, 2).bits(64))
+        streams.of(2, 1).bits(64)
+        streams.of(1, "disk").between(1, 9)
+        draws.append(streams.of(1, 2).bits(64))
     assert draws == [alone.of(1, 2).bits(64) for _ in range(5)]
     names = [(1, 2), (2, 1), (1, "2"), (1, b"2"), (12,), (1, 2, 3)]
-    assert len({chances.of(*name).bits(64) for name in names}) == len(names)
+    assert len({streams.of(*name).bits(64) for name in names}) == len(names)
     assert Chances(SeededRandom(2)).of(1, 2).bits(64) != draws[0]
 
 
-def test_draws_are_even_along_a_stream_and_across_streams() -> None:
+def test_draws_are_uniform_within_and_across_streams() -> None:
     """A link model reads four numbers of 16 bits from each draw."""
-    chances = Chances(SeededRandom(1))
-    along = [chances.of("one").bits(64) for _ in range(8_000)]
-    across = [chances.of(sender, 0).bits(64) for sender in range(8_000)]
+    streams = Chances(SeededRandom(1))
+    along = [streams.of("one").bits(64) for _ in range(8_000)]
+    across = [streams.of(sender, 0).bits(64) for sender in range(8_000)]
     for draws in (along, across):
         for shift in (0, 16, 32, 48):
             counts = Counter(draw >> shift + 12 & 15 for draw in draws)
-            # 15 degrees of freedom: a sound generator is above 45 once in 13,000 times.
+            # Chi-squared with 15 degrees of freedom exceeds 45 once in 13,000 runs.
             assert sum((counts[part] - 500) ** 2 / 500 for part in range(16)) < 45
-    dice = Counter(chances.of("dice").between(1, 6) for _ in range(6_000))
-    assert sorted(dice) == [1, 2, 3, 4, 5, 6] and min(dice.values()) > 880  # four deviations
+    rolls = Counter(streams.of("dice").between(1, 6) for _ in range(6_000))
+    assert sorted(rolls) == [1, 2, 3, 4, 5, 6] and min(rolls.values()) > 880  # four deviations
 
 
-def test_never_and_always_are_exact_and_the_rarest_is_not_never() -> None:
+def test_probability_rounding_reserves_never_and_always_for_0_and_1() -> None:
     assert scripted(Link(loss=0.0), {"loss": 0}).arrivals(1, 0) == (5_000,)
     assert scripted(Link(loss=1), {"loss": 0xFFFF}).arrivals(1, 0) == ()
     assert scripted(Link(loss=1e-9), {"loss": 0}).arrivals(1, 0) == ()
@@ -189,20 +191,20 @@ def test_never_and_always_are_exact_and_the_rarest_is_not_never() -> None:
         ({"bandwidth": float("inf")}, "bandwidth"),
     ],
 )
-def test_impossible_links_are_refused_by_name(arguments, reason) -> None:
+def test_invalid_link_error_names_the_field(arguments, reason) -> None:
     with pytest.raises(UsageError, match=reason):
         Link(**arguments)
 
 
-def test_links_are_values() -> None:
+def test_links_compare_and_hash_by_value() -> None:
     assert Link(latency=[0.1, 0.2]) == Link(latency=(0.1, 0.2))
     assert Link(latency=[3, 1, 2]) == Link(latency=(1, 2, 3))
     assert hash(Link()) == hash(Link())
     assert replace(Link(latency=[1, 2, 3]), latency=(5, 5)) == Link(latency=(5, 5))
 
 
-def test_numbers_of_other_libraries_become_plain_ones() -> None:
-    """As NumPy's, which call themselves Real, too."""
+def test_link_converts_other_real_types_to_builtin_numbers() -> None:
+    """Fraction stands in for NumPy's numbers, which also register as Real."""
     link = Link(latency=(Fraction(1, 4), Fraction(1)), loss=Fraction(1, 2))  # type: ignore[arg-type]
     assert repr(link) == repr(Link(latency=(0.25, 1.0), loss=0.5))
 
@@ -211,7 +213,7 @@ PEERS = range(6)
 
 
 @given(st.lists(st.frozensets(st.sampled_from(PEERS)), max_size=4), st.booleans())
-def test_peers_hear_those_with_whom_they_share_a_group(
+def test_partition_connects_only_peers_that_share_a_group(
     groups: list[frozenset[int]], one_way: bool
 ) -> None:
     partition = Partition(tuple(groups), one_way)
@@ -219,6 +221,6 @@ def test_peers_hear_those_with_whom_they_share_a_group(
     for sender in PEERS:
         for receiver in PEERS:
             together = any({sender, receiver} <= group for group in (*groups, rest))
-            hears = together or (one_way and sender in rest)
-            assert partition.cuts(sender, receiver) != hears
+            reaches = together or (one_way and sender in rest)
+            assert partition.cuts(sender, receiver) != reaches
             assert not NO_PARTITION.cuts(sender, receiver)

@@ -1,4 +1,4 @@
-"""The memory network: the suite of all transports, and what its links do to frames."""
+"""The memory transport: the conformance suite, link faults, partitions and limits."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ pytestmark = virtual_time
 
 
 class TestMemoryTransport(TransportSuite):
-    """Every promise of a transport, on links that take no time."""
+    """The conformance suite, on links without latency."""
 
     @pytest.fixture
     def make_transport(self) -> MakeTransport:
@@ -45,19 +45,19 @@ class TestMemoryTransport(TransportSuite):
 
 
 class TestMemoryTransportOverSlowLinks(TransportSuite):
-    """The same where every frame, and every close, takes 3 ms."""
+    """The conformance suite, on links that delay every frame and every close by 3 ms."""
 
     @pytest.fixture
     def make_transport(self) -> MakeTransport:
         return gb.MemoryNetwork(link=gb.Link(latency=(0.003, 0.003))).transport
 
 
-# ------------------------------------------------------------------ what links do
+# ------------------------------------------------------------------ link faults
 
 
 @asynccontextmanager
 async def two_on(network: gb.MemoryNetwork) -> AsyncIterator[tuple[Endpoint, Endpoint]]:
-    """Endpoints at the addresses "a" and "b"."""
+    """Open endpoints at the addresses "a" and "b"."""
     async with (
         network.transport("a").open(GENESIS, keypair(1)) as a,
         network.transport("b").open(GENESIS, keypair(2)) as b,
@@ -71,7 +71,9 @@ Arrival = tuple[float, bytes]
 async def arrivals_over(
     link: gb.Link, frames: list[bytes], *, seed: int = 0, gap_s: float = 0.0, within_s: float = 60
 ) -> tuple[list[Arrival], gb.MemoryNetwork]:
-    """Send frames over such a link, one every ``gap_s``; when each arrived, after the start."""
+    """Send one frame every ``gap_s`` over the link. Return the arrivals, timed from the start, and
+    the network.
+    """
     network = gb.MemoryNetwork(seed=seed)
     arrived: list[Arrival] = []
     async with two_on(network) as (a, b):
@@ -94,7 +96,7 @@ async def _note_arrivals(connection: Connection, arrived: list[Arrival], start_s
         arrived += [(round(trio.current_time() - start_s, 6), frame) for frame in frames]
 
 
-async def test_a_frame_travels_as_long_as_the_link_says() -> None:
+async def test_frame_arrives_after_link_latency() -> None:
     arrived, _ = await arrivals_over(gb.Link(latency=(0.25, 0.25)), numbered(3), gap_s=1)
     assert arrived == [(at_s + 0.25, frame) for at_s, frame in enumerate(numbered(3))]
 
@@ -109,7 +111,7 @@ async def test_a_frame_travels_as_long_as_the_link_says() -> None:
     ],
     ids=["lost", "doubled", "overtaken"],
 )
-async def test_frames_suffer_as_often_as_the_link_says(
+async def test_fault_rates_match_link_probabilities(
     link: gb.Link, lost: range, doubled: range, overtaken: range
 ) -> None:
     arrived, network = await arrivals_over(link, numbered(4_000), gap_s=0.001)
@@ -133,7 +135,7 @@ async def test_bandwidth_spaces_frames_out() -> None:
 HARSH = gb.Link(latency=(0.01, 0.2), loss=0.1, duplication=0.1, reordering=0.1, bandwidth=50_000)
 
 
-async def test_the_same_seed_gives_the_same_arrivals() -> None:
+async def test_same_seed_gives_same_arrivals() -> None:
     first, network = await arrivals_over(HARSH, numbered(300), seed=7, gap_s=0.003)
     again, network_again = await arrivals_over(HARSH, numbered(300), seed=7, gap_s=0.003)
     other, _ = await arrivals_over(HARSH, numbered(300), seed=8, gap_s=0.003)
@@ -142,12 +144,12 @@ async def test_the_same_seed_gives_the_same_arrivals() -> None:
     assert first != other
 
 
-def lasting(trip_s: float) -> gb.Link:
+def with_latency(trip_s: float) -> gb.Link:
     return gb.Link(latency=(trip_s, trip_s))
 
 
-async def test_each_direction_can_have_a_link_of_its_own_and_get_a_new_one() -> None:
-    network = gb.MemoryNetwork(link=lambda sender, _: lasting(0.1 if sender == "a" else 0.4))
+async def test_links_can_differ_by_direction_and_be_replaced() -> None:
+    network = gb.MemoryNetwork(link=lambda sender, _: with_latency(0.1 if sender == "a" else 0.4))
 
     async def trips_s(connection: tuple[Connection, Connection]) -> list[float]:
         trips_s = []
@@ -159,20 +161,20 @@ async def test_each_direction_can_have_a_link_of_its_own_and_get_a_new_one() -> 
         return trips_s
 
     async with two_on(network) as (a, b):
-        standing = await connect(a, b)
+        existing = await connect(a, b)
         assert trio.current_time() == pytest.approx(0.3), "three trips: TCP, TLS and two hellos"
-        assert await trips_s(standing) == pytest.approx([0.1, 0.4])
-        network.set_link(lambda sender, _: lasting(1 if sender == "a" else 2))
-        assert await trips_s(standing) == pytest.approx([1, 2])
+        assert await trips_s(existing) == pytest.approx([0.1, 0.4])
+        network.set_link(lambda sender, _: with_latency(1 if sender == "a" else 2))
+        assert await trips_s(existing) == pytest.approx([1, 2])
         assert await trips_s(await connect(a, b)) == pytest.approx([1, 2])
 
 
-async def test_after_a_new_link_no_frame_overtakes_those_under_way() -> None:
-    network = gb.MemoryNetwork(link=lasting(1))
+async def test_link_change_preserves_order_of_frames_in_flight() -> None:
+    network = gb.MemoryNetwork(link=with_latency(1))
     async with two_on(network) as (a, b):
         near, far = await connect(a, b)
         await near.send([b"first"])
-        network.set_link(lasting(0))
+        network.set_link(with_latency(0))
         await near.send([b"second"])
         assert await receive_frames(far, 2) == [b"first", b"second"]
 
@@ -186,7 +188,7 @@ Triangle = tuple[gb.MemoryNetwork, dict[str, Connection]]
 
 @pytest.fixture
 async def triangle() -> AsyncIterator[Triangle]:
-    network = gb.MemoryNetwork(link=lasting(0.1))
+    network = gb.MemoryNetwork(link=with_latency(0.1))
     async with two_on(network) as (a, b), network.transport("c").open(GENESIS, keypair(3)) as c:
         ends = {}
         ends["a>b"], ends["b>a"] = await connect(a, b)
@@ -195,7 +197,7 @@ async def triangle() -> AsyncIterator[Triangle]:
 
 
 @pytest.mark.parametrize(
-    ("groups", "one_way", "heard"),
+    ("groups", "one_way", "delivered"),
     [
         ([["b"]], False, {"a>c", "c>a"}),
         ([["b"]], True, {"a>c", "c>a", "a>b"}),
@@ -204,12 +206,12 @@ async def triangle() -> AsyncIterator[Triangle]:
     ],
     ids=["alone", "one way", "together", "a bridge"],
 )
-async def test_groups_hear_each_other_only_over_a_bridge(
-    triangle: Triangle, groups: list[list[str]], one_way: bool, heard: set[str]
+async def test_partition_delivers_only_within_groups_and_over_bridges(
+    triangle: Triangle, groups: list[list[str]], one_way: bool, delivered: set[str]
 ) -> None:
     network, ends = triangle
 
-    async def heard_now() -> set[str]:
+    async def delivered_now() -> set[str]:
         arrived = set()
         for name, end in ends.items():
             await end.send([b"?"])
@@ -218,17 +220,17 @@ async def test_groups_hear_each_other_only_over_a_bridge(
                 arrived.add(name)
         return arrived
 
-    network.partition(["c"])  # the next one takes its place
+    network.partition(["c"])  # replaced by the next call
     network.partition(
         *[[network.transport(name) for name in group] for group in groups], one_way=one_way
     )
-    assert await heard_now() == heard
-    assert network.counters.messages_cut == 4 - len(heard)
+    assert await delivered_now() == delivered
+    assert network.counters.messages_cut == 4 - len(delivered)
     network.heal()
-    assert await heard_now() == set(ends)
+    assert await delivered_now() == set(ends)
 
 
-async def test_no_frame_crosses_a_partition_however_long_it_lasts(triangle: Triangle) -> None:
+async def test_partition_drops_frames_in_flight_and_new_frames(triangle: Triangle) -> None:
     network, ends = triangle
     await ends["a>b"].send([b"under way"])
     network.partition(["b"])
@@ -243,9 +245,7 @@ async def test_no_frame_crosses_a_partition_however_long_it_lasts(triangle: Tria
 
 
 @pytest.mark.parametrize("cause", ["partition", "loss"])
-async def test_closing_can_be_lost_as_when_a_cable_is_pulled(
-    triangle: Triangle, cause: str
-) -> None:
+async def test_lost_close_goes_unnoticed_until_next_send(triangle: Triangle, cause: str) -> None:
     network, ends = triangle
     if cause == "partition":
         network.partition(["b"])
@@ -253,16 +253,16 @@ async def test_closing_can_be_lost_as_when_a_cable_is_pulled(
         network.set_link(gb.Link(latency=(0, 0), loss=1))
     await ends["a>b"].aclose()
     network.heal()
-    network.set_link(lasting(0.1))
+    network.set_link(with_latency(0.1))
     with trio.move_on_after(100) as waiting:
         await ends["b>a"].receive()
     assert waiting.cancelled_caught
     await ends["b>a"].send([b"are you there?"])
-    assert await read_to_the_end(ends["b>a"]) == [], "nobody is: a reset comes back"
+    assert await read_to_the_end(ends["b>a"]) == [], "the closed end answers with a reset"
 
 
 @pytest.mark.parametrize("one_way", [False, True])
-async def test_a_dial_across_a_partition_is_never_answered(one_way: bool) -> None:
+async def test_dial_across_partition_is_never_answered(one_way: bool) -> None:
     network = gb.MemoryNetwork()
     async with two_on(network) as (a, b):
         network.partition(["b"], one_way=one_way)
@@ -276,18 +276,18 @@ async def test_a_dial_across_a_partition_is_never_answered(one_way: bool) -> Non
 # ------------------------------------------------------------------ addresses and limits
 
 
-async def test_transports_without_a_name_get_one() -> None:
+async def test_unnamed_transports_get_sequential_addresses() -> None:
     network = gb.MemoryNetwork()
     assert [network.transport().address for _ in range(3)] == ["peer-0", "peer-1", "peer-2"]
 
 
 @pytest.mark.parametrize("address", ["", "x" * 129, "é" * 65, 7])
-async def test_an_address_that_cannot_be_is_refused(address: object) -> None:
+async def test_invalid_address_is_rejected(address: object) -> None:
     with pytest.raises(gb.UsageError, match="1 to 128 bytes"):
         gb.MemoryNetwork().transport(address)  # type: ignore[arg-type]
 
 
-async def test_a_name_in_place_of_a_group_is_refused() -> None:
+async def test_partition_rejects_string_in_place_of_group() -> None:
     """``partition("ab")`` would cut off "a" and "b"."""
     with pytest.raises(gb.UsageError, match=r"\['ab'\]"):
         gb.MemoryNetwork().partition("ab")
@@ -295,7 +295,7 @@ async def test_a_name_in_place_of_a_group_is_refused() -> None:
         gb.MemoryNetwork().partition(["ab"], "cd")
 
 
-async def test_an_endpoint_that_accepts_no_connection_is_soon_unreachable() -> None:
+async def test_full_accept_queue_makes_endpoint_unreachable() -> None:
     network = gb.MemoryNetwork()
     async with two_on(network) as (a, b):
         nears = [await a.dial(b"b", None) for _ in range(ACCEPT_LIMIT)]
@@ -303,13 +303,13 @@ async def test_an_endpoint_that_accepts_no_connection_is_soon_unreachable() -> N
             with pytest.raises(Unreachable, match="too many"):
                 await a.dial(b"b", None)
         assert network.counters.connections == len(b._connections) == ACCEPT_LIMIT
-        await nears[0].send([b"patience"])
-        assert await receive_frames(await b.accept(), 1) == [b"patience"]
+        await nears[0].send([b"queued"])
+        assert await receive_frames(await b.accept(), 1) == [b"queued"]
         await a.dial(b"b", None)  # there is room again
 
 
-async def test_closing_travels_as_slowly_as_a_frame() -> None:
-    async with two_on(gb.MemoryNetwork(link=lasting(2))) as (a, b):
+async def test_close_is_delayed_like_a_frame() -> None:
+    async with two_on(gb.MemoryNetwork(link=with_latency(2))) as (a, b):
         near, far = await connect(a, b)
         await near.send([b"last words"])
         await near.aclose()

@@ -1,4 +1,4 @@
-"""Refused connections in the log: each with its reason, but no flood fills a disk."""
+"""The refusal log: each refused connection is logged with its reason, at a limited rate."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from gossipbook.transport.refusal_log import LINES_AT_ONCE, RefusalLog
 
 
-def test_refusals_are_logged_up_to_a_rate_and_then_summed_up(
+def test_refusals_beyond_rate_limit_are_counted_in_next_line(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now_s = 1_000.0
@@ -17,9 +17,9 @@ def test_refusals_are_logged_up_to_a_rate_and_then_summed_up(
     caplog.set_level(logging.INFO, "gossipbook.transport")
     refusals = RefusalLog()
     for _ in range(LINES_AT_ONCE + 1_234):
-        refusals.refused("203.0.113.5", "it broke a rule")
+        refusals.refused("203.0.113.5", "protocol violation")
     assert len(caplog.messages) == LINES_AT_ONCE
-    assert caplog.messages[0] == "refused a connection from 203.0.113.5: it broke a rule"
+    assert caplog.messages[0] == "refused a connection from 203.0.113.5: protocol violation"
     now_s += 1
     refusals.refused("203.0.113.6", "another")
     assert caplog.messages[LINES_AT_ONCE:] == [
@@ -33,5 +33,5 @@ def test_all_refusals_are_logged_at_debug(caplog: pytest.LogCaptureFixture) -> N
     caplog.set_level(logging.DEBUG, "gossipbook.transport")
     refusals = RefusalLog()
     for _ in range(3 * LINES_AT_ONCE):
-        refusals.refused("203.0.113.5", "it broke a rule")
+        refusals.refused("203.0.113.5", "protocol violation")
     assert len(caplog.messages) == 3 * LINES_AT_ONCE

@@ -1,4 +1,4 @@
-"""TLS links over loopback: the suite of all transports, and what only a network has."""
+"""The TLS transport over loopback: the conformance suite, and behaviour specific to sockets."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from support.virtual_time import real_time
 from transport.suite import (
     CLOSED,
     GENESIS,
-    PATIENCE_S,
+    TIMEOUT_S,
     MakeTransport,
     Pair,
     TransportSuite,
@@ -44,7 +44,7 @@ def make(address: str | None = None) -> TlsTransport:
 
 
 class TestTlsTransport(TransportSuite):
-    """Every promise of a transport."""
+    """The conformance suite, over loopback sockets."""
 
     @pytest.fixture
     def make_transport(self) -> MakeTransport:
@@ -72,7 +72,7 @@ def target_of(endpoint: TlsEndpoint, number: int = 1) -> Target:
 
 
 @pytest.mark.parametrize(
-    ("listen", "advertise", "complaint"),
+    ("listen", "advertise", "message"),
     [
         ("nonsense", None, "HOST:PORT"),
         ("127.0.0.1:7000", "0.0.0.0:7000", "cannot be dialled"),
@@ -81,19 +81,19 @@ def target_of(endpoint: TlsEndpoint, number: int = 1) -> Target:
         (7000, None, "give text"),
     ],
 )
-async def test_addresses_that_cannot_be_are_refused(
-    listen: str, advertise: str | None, complaint: str
+async def test_invalid_listen_or_advertise_address_is_rejected(
+    listen: str, advertise: str | None, message: str
 ) -> None:
-    with pytest.raises(gb.UsageError, match=complaint):
+    with pytest.raises(gb.UsageError, match=message):
         TlsTransport(listen, advertise=advertise)
 
 
-async def test_transport_shows_where_it_listens() -> None:
+async def test_repr_shows_listen_address() -> None:
     assert repr(TlsTransport("127.0.0.1:7000")) == "<TlsTransport 127.0.0.1:7000>"
     assert repr(TlsTransport()) == "<TlsTransport that only dials>"
 
 
-async def test_a_peer_that_only_dials_has_no_address_and_links_all_the_same() -> None:
+async def test_dial_only_peer_connects_without_an_address() -> None:
     async with TlsTransport().open(GENESIS, keypair(1)) as dialler:
         assert dialler.address is None
         async with make().open(GENESIS, keypair(2)) as listener:
@@ -103,7 +103,7 @@ async def test_a_peer_that_only_dials_has_no_address_and_links_all_the_same() ->
             assert await receive_frames(far, 1) == [b"hello"]
 
 
-async def test_the_address_that_is_advertised_is_the_one_that_others_learn() -> None:
+async def test_remote_peer_receives_advertised_address() -> None:
     transport = TlsTransport("127.0.0.1:0", advertise="example.org:7000")
     async with transport.open(GENESIS, keypair(1)) as dialler:
         assert dialler.address == b"example.org:7000"
@@ -112,7 +112,7 @@ async def test_the_address_that_is_advertised_is_the_one_that_others_learn() -> 
             assert far.address == b"example.org:7000"
 
 
-async def test_a_peer_that_listens_at_all_addresses_is_dialled_at_the_one_seen() -> None:
+async def test_wildcard_listener_is_dialled_at_its_observed_address() -> None:
     async with (
         TlsTransport("0.0.0.0:0").open(GENESIS, keypair(1)) as everywhere,
         make().open(GENESIS, keypair(2)) as listener,
@@ -120,7 +120,7 @@ async def test_a_peer_that_listens_at_all_addresses_is_dialled_at_the_one_seen()
         port = address_of(everywhere).rpartition(b":")[2]
         _, far = await connect(everywhere, listener)
         assert far.address == b"127.0.0.1:" + port
-        near, _ = await connect(listener, everywhere)  # dialled at the wildcard: this machine
+        near, _ = await connect(listener, everywhere)  # dialling a wildcard reaches localhost
         assert near.peer_id == keypair(1).peer_id
 
 
@@ -139,7 +139,7 @@ needs_ipv6 = pytest.mark.skipif(not has_ipv6(), reason="no IPv6 here")
 @pytest.mark.long
 @needs_ipv6
 @pytest.mark.parametrize("listen", ["[::]:0", ":0"])
-async def test_a_peer_at_all_addresses_answers_over_ipv4_and_ipv6(listen: str) -> None:
+async def test_wildcard_listener_accepts_ipv4_and_ipv6(listen: str) -> None:
     async with (
         TlsTransport(listen).open(GENESIS, keypair(1)) as everywhere,
         make().open(GENESIS, keypair(2)) as dialler,
@@ -153,7 +153,7 @@ async def test_a_peer_at_all_addresses_answers_over_ipv4_and_ipv6(listen: str) -
 
 
 @needs_ipv6
-async def test_a_port_that_is_taken_at_one_of_all_addresses_is_refused() -> None:
+async def test_wildcard_listen_fails_if_port_is_taken_at_one_address() -> None:
     async with TlsTransport("127.0.0.1:0").open(GENESIS, keypair(1)) as first:
         port = address_of(first).decode().rpartition(":")[2]
         with pytest.raises(gb.UsageError, match="another program listens there"):
@@ -162,28 +162,26 @@ async def test_a_port_that_is_taken_at_one_of_all_addresses_is_refused() -> None
 
 
 @needs_ipv6
-async def test_ipv6() -> None:
+async def test_peers_connect_over_ipv6() -> None:
     async with pair_of(lambda: make("[::1]:0")) as (dialler, listener, near, far):
         assert address_of(listener).startswith(b"[::1]:")
         assert (near.address, far.address) == (listener.address, dialler.address)
 
 
 @pytest.mark.parametrize(
-    ("listen", "complaint"),
+    ("listen", "message"),
     [
         ("203.0.113.5:7000", "at 203.0.113.5:7000: this machine does not have that address"),
         ("no.such.invalid:1", "cannot listen at no.such.invalid:1: .*; choose another address"),
     ],
 )
-async def test_an_address_that_is_not_available_is_refused_with_the_reason(
-    listen: str, complaint: str
-) -> None:
-    with pytest.raises(gb.UsageError, match=complaint):
+async def test_unavailable_listen_address_error_gives_reason(listen: str, message: str) -> None:
+    with pytest.raises(gb.UsageError, match=message):
         async with TlsTransport(listen).open(GENESIS, keypair(1)):
             pass
 
 
-async def test_a_port_that_is_taken_is_refused_with_the_remedy() -> None:
+async def test_taken_port_error_gives_remedy() -> None:
     async with make().open(GENESIS, keypair(1)) as first:
         taken = TlsTransport(address_of(first).decode())
         with pytest.raises(gb.UsageError, match=r"another program listens there.*port 0"):
@@ -194,8 +192,8 @@ async def test_a_port_that_is_taken_is_refused_with_the_remedy() -> None:
 # ==================================================================== certificates
 
 
-async def test_no_session_is_ever_resumed() -> None:
-    """A resumed session would show no certificate to bind a proof to."""
+async def test_tls_sessions_are_never_resumed() -> None:
+    """A resumed session has no certificate to which a proof could be bound."""
     context = dialler_context()
     async with make().open(GENESIS, keypair(2)) as listener:
         for _ in range(2):
@@ -206,34 +204,34 @@ async def test_no_session_is_ever_resumed() -> None:
                 assert knock.stream.session is None or not knock.stream.session.has_ticket
 
 
-# ==================================================================== dialling who knows what
+# ==================================================================== misbehaving listeners
 
 
 async def _dial(address: str, genesis: gb.Genesis = GENESIS) -> None:
     async with TlsTransport().open(genesis, keypair(1)) as endpoint:
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(TIMEOUT_S):
             await endpoint.dial(address.encode(), None)
 
 
 @pytest.mark.parametrize("answer", [b"", b"HTTP/1.1 400 Bad Request\r\n\r\n", bytes(2_000)])
-async def test_a_listener_that_speaks_no_tls_is_unreachable(answer: bytes) -> None:
+async def test_non_tls_listener_is_unreachable(answer: bytes) -> None:
     async def serve(stream: trio.abc.Stream) -> None:
         await stream.send_all(answer)
         await stream.receive_some()
         await stream.aclose()
 
     async with answering(serve, tls=False) as address:
-        with pytest.raises(Unreachable, match="hung up during the handshake"):
+        with pytest.raises(Unreachable, match="closed the connection during the handshake"):
             await _dial(address)
 
 
 @pytest.mark.parametrize("speaks_tls", [False, True])
-async def test_a_listener_that_falls_silent_is_unreachable(
+async def test_silent_listener_times_out_as_unreachable(
     speaks_tls: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tls, "HANDSHAKE_S", 0.2)
     async with answering(hung_up, tls=speaks_tls) as address:
-        with pytest.raises(Unreachable, match="did not end the handshake within"):
+        with pytest.raises(Unreachable, match="did not complete the handshake within"):
             await _dial(address)
 
 
@@ -248,31 +246,31 @@ HELLO = hello_of(Target("", GENESIS, keypair(2)))
         (GENESIS, [b""], "inside an item"),
         (GENESIS, [bytes(1_025)], "1,025 bytes where 1,024"),
         (GENESIS, [tls.encode_proof(bytes(64))], "not a hello"),
-        (GENESIS, [HELLO, b"\x00"], "a frame is an array"),
+        (GENESIS, [HELLO, b"\x00"], "frame must be an array"),
         (GENESIS, [HELLO, HELLO], "not a proof"),
-        (GENESIS, [HELLO, tls.encode_proof(bytes(64))], "does not prove"),
+        (GENESIS, [HELLO, tls.encode_proof(bytes(64))], "invalid handshake signature"),
         (CLOSED, [hello_of(OUTSIDER)], "is not a member"),
     ],
 )
-async def test_a_listener_that_speaks_nonsense_is_a_remote_error_and_gets_no_proof(
+async def test_invalid_handshake_raises_remote_error_before_dialler_signs(
     genesis: gb.Genesis, frames: list[bytes], match: str
 ) -> None:
-    heard = []
+    received = []
 
     async def serve(stream: trio.abc.Stream) -> None:
-        heard.append(await stream.receive_some())
+        received.append(await stream.receive_some())
         await stream.send_all(framed(frames))
-        heard.append(await hung_up(stream))
+        received.append(await hung_up(stream))
 
     async with answering(serve) as address:
         with pytest.raises(RemoteError, match=match):
             await _dial(address, genesis)
-        await until(lambda: len(heard) == 2, "the dialler hung up")
-    assert heard[1] == b"", "it said hello, and nothing after it"
+        await until(lambda: len(received) == 2, "the dialler hung up")
+    assert received[1] == b"", "the dialler sent nothing after its hello"
 
 
 @pytest.mark.parametrize("address", ["nonsense", "host:0", "no.such.invalid:1"])
-async def test_an_address_that_cannot_be_dialled_is_unreachable(address: str) -> None:
+async def test_invalid_or_unresolvable_address_is_unreachable(address: str) -> None:
     with pytest.raises(Unreachable):
         await _dial(address)
 
@@ -280,7 +278,7 @@ async def test_an_address_that_cannot_be_dialled_is_unreachable(address: str) ->
 # ==================================================================== frames
 
 
-async def test_a_frame_of_the_greatest_size_arrives_and_a_longer_one_ends_the_connection(
+async def test_maximum_frame_arrives_and_oversized_frame_is_a_violation(
     pair: Pair,
 ) -> None:
     async with trio.open_nursery() as nursery:
@@ -291,13 +289,13 @@ async def test_a_frame_of_the_greatest_size_arrives_and_a_longer_one_ends_the_co
         far = await pair.listener.accept()
         await intruder.stream.send_all((MAX_FRAME_BYTES + 1).to_bytes(4, "big"))
         with (
-            trio.fail_after(PATIENCE_S),
+            trio.fail_after(TIMEOUT_S),
             pytest.raises(ProtocolViolation, match=f"of {MAX_FRAME_BYTES + 1:,} bytes"),
         ):
             await far.receive()
 
 
-async def test_the_last_proof_and_the_first_frame_may_come_together() -> None:
+async def test_first_frames_may_arrive_together_with_last_proof() -> None:
     async with (
         make().open(GENESIS, keypair(2)) as listener,
         knocking(target_of(listener)) as knock,
@@ -305,16 +303,16 @@ async def test_the_last_proof_and_the_first_frame_may_come_together() -> None:
         await knock.say_hello()
         long = bytes(50_000)  # longer than any frame of a handshake
         await knock.say(knock.proof(), b"first", long)
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(TIMEOUT_S):
             far = await listener.accept()
         assert await receive_frames(far, 2) == [b"first", long]
 
 
-async def test_a_frame_that_goes_on_fast_enough_may_take_longer_than_the_patience(
+async def test_frame_above_minimum_rate_may_exceed_frame_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(tls, "FRAME_PATIENCE_S", 0.2)
-    monkeypatch.setattr(tls, "LEAST_BYTES_PER_S", 1_000)
+    monkeypatch.setattr(tls, "MIN_BYTES_PER_S", 1_000)
     async with (
         make().open(GENESIS, keypair(2)) as listener,
         intruding(target_of(listener)) as slow,
@@ -332,10 +330,10 @@ async def test_a_frame_that_goes_on_fast_enough_may_take_longer_than_the_patienc
         assert await receive_frames(far, 1) == [bytes(1_000)]
 
 
-async def test_a_byte_that_comes_at_the_deadline_of_its_frame_is_a_violation(
+async def test_byte_noticed_after_frame_deadline_is_a_violation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The peer was busy with others meanwhile: it sees the byte and the deadline at once."""
+    """The event loop was busy, so it sees the byte and the expired deadline together."""
     monkeypatch.setattr(tls, "FRAME_PATIENCE_S", 0.1)
     async with (
         make().open(GENESIS, keypair(2)) as listener,
@@ -345,7 +343,7 @@ async def test_a_byte_that_comes_at_the_deadline_of_its_frame_is_a_violation(
         far = await listener.accept()
 
         async def receive() -> None:
-            with trio.fail_after(PATIENCE_S), pytest.raises(ProtocolViolation, match="slowly"):
+            with trio.fail_after(TIMEOUT_S), pytest.raises(ProtocolViolation, match="slowly"):
                 await far.receive()
 
         await slow.stream.send_all((1_000).to_bytes(4, "big"))
@@ -355,7 +353,7 @@ async def test_a_byte_that_comes_at_the_deadline_of_its_frame_is_a_violation(
         time.sleep(0.2)
 
 
-async def test_silence_between_frames_is_not_judged(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_idle_time_between_frames_does_not_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tls, "FRAME_PATIENCE_S", 0.05)
     async with pair_of(make) as pair:
         for frame in (b"one", b"two"):
@@ -370,7 +368,7 @@ async def test_aclose_with_unread_input_still_delivers_sent_frames(
     pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Closing the socket at once would reset the connection and discard its send buffer."""
-    monkeypatch.setattr(tls, "LINGER_S", PATIENCE_S)
+    monkeypatch.setattr(tls, "LINGER_S", TIMEOUT_S)
     await pair.far.send([b"never read"])
     frame, sent_count = bytes(16_384), 0
     while pair.near.send_now([frame]):
@@ -383,10 +381,10 @@ async def test_aclose_with_unread_input_still_delivers_sent_frames(
     assert len(received) == sent_count
 
 
-# ==================================================================== the door
+# ==================================================================== admission
 
 
-async def test_connections_that_are_not_accepted_are_closed(
+async def test_connections_beyond_accept_limit_are_closed(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(tls, "ACCEPT_LIMIT", 2)
@@ -407,10 +405,10 @@ async def test_connections_that_are_not_accepted_are_closed(
             assert await receive_frames(far, 1) == [b"still here"]
 
 
-async def test_an_accept_that_fails_is_tried_again(
+async def test_failed_accept_is_retried(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """No descriptors left, say: it passes."""
+    """Errors such as running out of file descriptors are transient."""
     caplog.set_level(logging.INFO, "gossipbook.transport")
     accept = trio.SocketListener.accept
     failures = 0
@@ -429,17 +427,17 @@ async def test_an_accept_that_fails_is_tried_again(
     assert all("Too many open files" in record.message for record in caplog.records)
 
 
-async def test_a_source_with_a_penalty_may_connect_less_often(pair: Pair) -> None:
+async def test_penalized_source_is_rate_limited(pair: Pair) -> None:
     pair.near.penalize()  # dialled by us: no source is penalized
     for _ in range(100):
         pair.far.penalize()
-    with pytest.raises(Unreachable, match="hung up"):
+    with pytest.raises(Unreachable, match="closed the connection"):
         await pair.dialler.dial(address_of(pair.listener), None)
     back, _ = await connect(pair.listener, pair.dialler)
     assert back.peer_id == keypair(1).peer_id
 
 
-async def test_closing_hangs_up_on_unauthenticated_connections() -> None:
+async def test_closing_endpoint_drops_unauthenticated_connections() -> None:
     async with trio.open_nursery() as nursery:
         targets: list[Target] = []
 
@@ -454,5 +452,5 @@ async def test_closing_hangs_up_on_unauthenticated_connections() -> None:
         async with knocking(targets[0]) as knock:
             await knock.say_hello()
             scope.cancel()
-            with trio.fail_after(PATIENCE_S), pytest.raises(ConnectionLost):
+            with trio.fail_after(TIMEOUT_S), pytest.raises(ConnectionLost):
                 await knock.hear()

@@ -1,6 +1,7 @@
-"""The TLS stream against trio's own, which knows nothing of it, over a loopback socket.
+"""`TlsStream` against ``trio.SSLStream`` as an independent implementation, over loopback.
 
-The suite of all transports shows what it shares with them (``test_tls.py``)."""
+``test_tls.py`` runs the transport conformance suite on top of it.
+"""
 
 from __future__ import annotations
 
@@ -22,10 +23,10 @@ from gossipbook.transport.tls_stream import TlsStream
 
 pytestmark = real_time
 
-PATIENCE_S = 10
+TIMEOUT_S = 10
 A_MOMENT_S = 0.05
-MUCH = bytes(range(251)) * 40_000
-"""More than sockets hold: 10 MB."""
+BULK = bytes(range(251)) * 40_000
+"""10 MB, more than socket buffers hold."""
 
 
 class Ends(NamedTuple):
@@ -40,7 +41,7 @@ def role(request: pytest.FixtureRequest) -> str:
 
 @asynccontextmanager
 async def linked(role: str) -> AsyncIterator[Ends]:
-    """Both ends, with the handshake behind them; ours dials or listens."""
+    """Yield both ends of a connection after the TLS handshake. ``role`` is that of our end."""
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     port = listeners[0].socket.getsockname()[1]
     near = await trio.open_tcp_stream("127.0.0.1", port)
@@ -53,7 +54,7 @@ async def linked(role: str) -> AsyncIterator[Ends]:
         ours = TlsStream(far, listener, server_side=True)
         theirs = trio.SSLStream(near, dialler)
     try:
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(TIMEOUT_S):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(ours.do_handshake)
                 nursery.start_soon(theirs.do_handshake)
@@ -70,7 +71,7 @@ async def send(stream: TlsStream, data: bytes) -> None:
 
 
 async def receive(stream: TlsStream, size: int) -> bytes:
-    """So many bytes, or what comes before the end."""
+    """Receive at least ``size`` bytes, or fewer if the stream ends."""
     received = b""
     while len(received) < size and (data := await stream.receive_some()):
         received += data
@@ -84,7 +85,7 @@ async def receive_theirs(ends: Ends, size: int) -> bytes:
     return received
 
 
-async def test_all_that_has_come_is_read_at_once(role: str) -> None:
+async def test_receive_some_returns_all_arrived_data(role: str) -> None:
     async with linked(role) as ends:
         for number in range(100):
             await ends.theirs.send_all(bytes([number]))
@@ -92,7 +93,7 @@ async def test_all_that_has_come_is_read_at_once(role: str) -> None:
         assert await ends.ours.receive_some() == bytes(range(100))
 
 
-async def test_a_cancelled_receive_loses_nothing(role: str) -> None:
+async def test_cancelled_receive_loses_nothing(role: str) -> None:
     async with linked(role) as ends:
         received, cancelled = b"", 0
         for number in range(60):
@@ -108,67 +109,68 @@ async def test_a_cancelled_receive_loses_nothing(role: str) -> None:
 # ==================================================================== keys
 
 
-def ask_for_new_keys(stream: ssl.SSLObject, *, of_both: bool) -> None:
-    """Does the same as ``SSL_key_update``, which Python does not offer. The request leaves with the
-    next bytes that are sent."""
-    # Names its own functions, and those of the library that it is linked with.
+def request_key_update(stream: ssl.SSLObject, *, of_both: bool) -> None:
+    """Call ``SSL_key_update``, which Python does not expose. The request is sent with the next
+    data.
+    """
+    # This handle also resolves the symbols of the OpenSSL library that _ssl links to.
     libssl = ctypes.CDLL(getattr(_ssl, "__file__", None))
     if sys.implementation.name != "cpython" or not hasattr(libssl, "SSL_key_update"):
-        pytest.skip("no way to the functions of OpenSSL here")
-    behind_head_and_socket = id(stream._sslobj) + object.__basicsize__ + 8  # type: ignore[attr-defined]
-    handle = ctypes.c_void_p.from_address(behind_head_and_socket)
+        pytest.skip("OpenSSL's functions are not accessible")
+    handle_address = id(stream._sslobj) + object.__basicsize__ + 8  # type: ignore[attr-defined]
+    handle = ctypes.c_void_p.from_address(handle_address)
     assert libssl.SSL_key_update(handle, int(of_both)) == 1
 
 
 @pytest.mark.parametrize("of_both", [False, True])
-async def test_keys_may_change_at_any_time(role: str, of_both: bool) -> None:
+async def test_key_updates_between_messages_lose_no_data(role: str, of_both: bool) -> None:
     async with linked(role) as ends:
         for number in range(10):
-            ask_for_new_keys(ends.theirs._ssl_object, of_both=of_both)
+            request_key_update(ends.theirs._ssl_object, of_both=of_both)
             await ends.theirs.send_all(bytes([number]))
             assert await ends.ours.receive_some() == bytes([number])
             assert ends.ours.send_now(bytes([number, number]))
             assert await receive_theirs(ends, 2) == bytes([number, number])
 
 
-async def test_new_keys_while_much_is_under_way_both_ways(role: str) -> None:
+async def test_key_updates_during_bidirectional_bulk_transfer_lose_no_data(role: str) -> None:
     async def send_theirs(ends: Ends) -> None:
-        for at in range(0, len(MUCH), 100_000):
-            ask_for_new_keys(ends.theirs._ssl_object, of_both=True)
-            await ends.theirs.send_all(MUCH[at : at + 100_000])
+        for at in range(0, len(BULK), 100_000):
+            request_key_update(ends.theirs._ssl_object, of_both=True)
+            await ends.theirs.send_all(BULK[at : at + 100_000])
 
     async def send_ours(ends: Ends) -> None:
-        for at in range(0, len(MUCH), 100_000):
-            await send(ends.ours, MUCH[at : at + 100_000])
+        for at in range(0, len(BULK), 100_000):
+            await send(ends.ours, BULK[at : at + 100_000])
 
     async def receive_ours(ends: Ends) -> None:
-        assert await receive(ends.ours, len(MUCH)) == MUCH
+        assert await receive(ends.ours, len(BULK)) == BULK
 
     async with linked(role) as ends, trio.open_nursery() as nursery:
         for task in send_theirs, send_ours, receive_ours:
             nursery.start_soon(task, ends)
-        assert await receive_theirs(ends, len(MUCH)) == MUCH
+        assert await receive_theirs(ends, len(BULK)) == BULK
 
 
 @pytest.mark.long
-async def test_an_end_that_asks_for_new_keys_for_ever_and_reads_nothing_is_cut_off(
+async def test_remote_that_never_reads_key_update_replies_is_disconnected(
     role: str,
 ) -> None:
     async with linked(role) as ends:
-        assert not ends.ours.send_now(MUCH), "the answers have to wait"
+        assert not ends.ours.send_now(BULK), "the answers have to wait"
         count = 0
         await ends.theirs.send_all(b".")
         while await ends.ours.receive_some():
-            ask_for_new_keys(ends.theirs._ssl_object, of_both=True)
+            request_key_update(ends.theirs._ssl_object, of_both=True)
             await ends.theirs.send_all(b".")
             count += 1
         assert 1_000 < count < 4_000
 
 
-# ==================================================================== endings
+# ==================================================================== closing
 
 
-async def test_goodbye_in_tls_is_an_end_though_the_socket_stays_open(role: str) -> None:
+async def test_close_notify_ends_stream_while_socket_stays_open(role: str) -> None:
     async with linked(role) as ends:
         await ends.theirs.send_all(b"the last")
         with trio.move_on_after(A_MOMENT_S):
@@ -178,9 +180,7 @@ async def test_goodbye_in_tls_is_an_end_though_the_socket_stays_open(role: str) 
 
 
 @pytest.mark.parametrize("half", [b"", b"\x17", b"\x17\x03\x03\x00\x40" + bytes(20)])
-async def test_a_connection_that_is_cut_off_ends_with_the_last_whole_record(
-    role: str, half: bytes
-) -> None:
+async def test_truncated_stream_ends_at_last_complete_record(role: str, half: bytes) -> None:
     async with linked(role) as ends:
         await ends.theirs.send_all(b"whole")
         if half:
@@ -190,7 +190,7 @@ async def test_a_connection_that_is_cut_off_ends_with_the_last_whole_record(
         assert await ends.ours.receive_some() == b""
 
 
-async def test_a_forged_record_ends_it_and_nothing_after_it_is_read(role: str) -> None:
+async def test_forged_record_ends_stream(role: str) -> None:
     async with linked(role) as ends:
         await ends.theirs.send_all(b"whole")
         await ends.theirs.transport_stream.send_all(b"\x17\x03\x03\x00\x40" + bytes(64))
@@ -200,9 +200,9 @@ async def test_a_forged_record_ends_it_and_nothing_after_it_is_read(role: str) -
         assert await ends.ours.receive_some() == b""
 
 
-async def test_a_reset_is_an_error_to_sender_and_reader(role: str) -> None:
+async def test_connection_reset_raises_in_sender(role: str) -> None:
     async with linked(role) as ends:
-        ends.ours.send_now(MUCH)
+        ends.ours.send_now(BULK)
         await ends.theirs.transport_stream.aclose()  # with something unread
         with pytest.raises(OSError):
             while True:
@@ -210,7 +210,7 @@ async def test_a_reset_is_an_error_to_sender_and_reader(role: str) -> None:
                 ends.ours.send_now(b"more")
 
 
-async def test_hanging_up_lets_the_other_end_read_all_first(role: str) -> None:
+async def test_hang_up_lets_remote_end_read_all_data(role: str) -> None:
     async def read_and_hang_up(ends: Ends) -> None:
         await trio.sleep(A_MOMENT_S)
         assert await receive_theirs(ends, 200_000) == bytes(200_000)

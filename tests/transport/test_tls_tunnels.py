@@ -1,4 +1,4 @@
-"""Tunnels over TLS: what a relay sees, and what it cannot do."""
+"""TLS tunnels: a relay can neither read nor tamper with the traffic that it forwards."""
 
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
@@ -21,7 +21,7 @@ SECRET = b"buy 100 lots of tea"
 
 
 class Relay:
-    """A relay in the hands of a test. ``outcomes`` has each witness's connection or error."""
+    """A relay that the test controls. ``outcomes`` has each witness's connection or error."""
 
     def __init__(self, endpoints, nursery):
         self.endpoints, self.nursery = endpoints, nursery
@@ -46,8 +46,8 @@ class Relay:
         await self._ended[caller].wait()
         return self.outcomes[caller]
 
-    def splice(self, one, other):
-        for source, sink in (one, other), (other, one):
+    def splice(self, first, second):
+        for source, sink in (first, second), (second, first):
             source.begin(sink)
             self.nursery.start_soon(self._copy, source, sink)
 
@@ -137,7 +137,7 @@ async def test_bad_record_right_after_the_hello_fails_the_handshake_only():
 async def test_relay_cannot_join_a_witness_with_another_member():
     async with relaying() as relay:
         relay.splice(await relay.leg(ANN, BEN), await relay.leg(CAT, ANN))
-        assert "joined this peer with another" in str(await relay.outcome(ANN))
+        assert "connected this peer to the wrong peer" in str(await relay.outcome(ANN))
 
 
 async def test_relay_cannot_terminate_tls_in_the_middle():

@@ -1,4 +1,4 @@
-"""The SQLite store: ``store.py`` is its asynchronous interface, ``database.py`` its file."""
+"""The SQLite store: ``store.py`` is the asynchronous interface, ``database.py`` writes the file."""
 
 from gossipbook.storage.sqlite.store import SqliteStore
 

@@ -6,7 +6,7 @@ genesis keeps that checkpoint in a base file, which is a store without logs::
 
     a.db                    seals 59 to 900; a peer starts from the checkpoint at 880
     a.db.base-58-4c8e2d8f   the checkpoint at seal 58 of network 4c8e2d8f...
-    a.db.until-58           a copy of the store from before it began anew
+    a.db.until-58           a copy of the store from before its logs were replaced
 """
 
 import re
@@ -49,7 +49,7 @@ def base_path(store: Path, genesis: Genesis, number: int) -> Path:
 def read_bases(store: Path, genesis: Genesis, peer_id: PeerId) -> list[Checkpoint]:
     """Return the checkpoints in the store's valid base files, oldest first."""
     bases = []
-    for _, path in _beside(store, rf"\.base-(\d+)-{genesis.network_id.hex()[:8]}"):
+    for _, path in _numbered_siblings(store, rf"\.base-(\d+)-{genesis.network_id.hex()[:8]}"):
         with suppress(StoreError, *READ_ERRORS), closing(connect_exclusively(path)) as connection:
             loaded = Reader(connection, path, genesis, peer_id).read_all(WAL_VERSIONS)
             if loaded.checkpoint is not None:
@@ -59,7 +59,7 @@ def read_bases(store: Path, genesis: Genesis, peer_id: PeerId) -> list[Checkpoin
 
 def earlier_copies(store: Path, number: int) -> list[Path]:
     """Return the copies of the store that end at seal ``number`` or before, oldest first."""
-    copies = _beside(store, r"\.until-(\d+)(?:-\d+)?")
+    copies = _numbered_siblings(store, r"\.until-(\d+)(?:-\d+)?")
     return [path for last, path in copies if last <= number and path != store]
 
 
@@ -94,12 +94,14 @@ def _is_contained(copy: Path, connection: sqlite3.Connection) -> bool:
 
 
 def _original(store: Path) -> Path:
-    """Return the store that a file is a copy of: copies share its base files."""
+    """Return the path of the store from which a file was copied. Copies share its base files."""
     return store.parent / _COPY_SUFFIX.sub("", store.name)
 
 
-def _beside(store: Path, suffix: str) -> list[tuple[int, Path]]:
-    """Return the store's files with this suffix, sorted by the number that the pattern captures."""
+def _numbered_siblings(store: Path, suffix: str) -> list[tuple[int, Path]]:
+    """Return the files named like the store plus a suffix pattern, sorted by the number that the
+    pattern captures.
+    """
     pattern = re.compile(re.escape(_original(store).name) + suffix)
     try:
         paths = list(store.parent.iterdir())
@@ -120,11 +122,11 @@ class Survey(NamedTuple):
     """The lowest number of a valid seal or vote; None if none is archived."""
     entry_count: int
     corrupt_count: int
-    """Rows of ``sealing`` whose checksum differs."""
+    """The number of rows of ``sealing`` with a wrong checksum."""
 
 
 def survey(connection: sqlite3.Connection, checkpoint: Checkpoint) -> Survey:
-    """Measure what a store holds before its checkpoint. Reads the whole file."""
+    """Measure the archive (the rows before the checkpoint). Reads the whole file."""
     oldest, corrupt_count = None, 0
     for row in salvage_rows(connection, "sealing"):
         if not is_valid(*row):
@@ -155,11 +157,12 @@ def copy_archive(
     authors: Mapping[PeerId, AuthorRow],
     bases: Sequence[Checkpoint],
 ) -> bool:
-    """Copy the rows before ``checkpoint`` from a damaged file into its replacement, whose logs are
-    ``authors``. Returns whether there are archived entries, and the archive has a gap.
+    """Copy the rows before ``checkpoint`` from a corrupt file into its replacement, whose logs are
+    ``authors``. Return whether the copied archive is non-empty and has a gap.
 
-    Entries are copied unverified: a checksum depends on the entry before, so the valid entries
-    after a corrupt one cannot be told from corrupt ones here. Reading the archive verifies them.
+    Entries are copied unverified: each checksum depends on the previous entry, so valid entries
+    after a corrupt one are indistinguishable from corrupt ones here. Reading the archive verifies
+    them.
     """
     starts = [Checkpoint.of(genesis), *bases]
     owners = _identify_authors(source, genesis, checkpoint, starts)
@@ -171,7 +174,7 @@ def copy_archive(
     ends = _archived_seqs(owners, checkpoint)
     rows = (row for row in salvage_entries(source, ends) if _is_archived(row, ends))
     for row, following in pairwise(chain(rows, [(None, None)])):
-        # A corrupt seq can collide with a valid row, which is the one that its successor follows.
+        # If a corrupt seq collides with a valid row, keep the row that is followed by seq + 1.
         conflict = "REPLACE" if following[:2] == (row[0], row[1] + 1) else "IGNORE"
         target.execute(
             f"INSERT OR {conflict} INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
@@ -215,8 +218,9 @@ def _identify_authors(
     checkpoint: Checkpoint,
     starts: Sequence[Checkpoint],
 ) -> dict[int, PeerId]:
-    """Return the authors by number. One whose row is corrupt is recognized by the checksum of an
-    entry that follows a known head."""
+    """Return the authors by row number. An author whose row is corrupt is identified by the
+    checksum of an entry that follows a known log head.
+    """
     owners = _valid_authors(connection)
     heads: dict[int, list[tuple[PeerId, LogBegin]]] = {}
     for author in checkpoint.begins.keys() - owners.values():

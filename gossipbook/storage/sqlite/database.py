@@ -1,17 +1,16 @@
-"""One peer's logs in one SQLite file: opening, writing, pruning and repair.
+"""The write path of the SQLite store: creates, appends to, prunes and repairs one store file.
 
-``sqlite.py`` calls it from a thread of the store's own, and handles the errors of a failing disk.
-``schema.py`` defines the format, and ``reader.py`` verifies it.
+``store.py`` calls this module from a worker thread, and handles disk errors. ``schema.py`` defines
+the format, and ``reader.py`` verifies it.
 
-Written: write-ahead log, ``synchronous=FULL``, one transaction for everything in a call. Besides
-the entries there is a row per author with the length and head of its log, and one row with the
-clock and the length of our own log, so that a row that vanishes is missed. Each row carries a
-checksum.
+Each write is one transaction, with a write-ahead log and ``synchronous=FULL``. Every row has a
+checksum. To detect missing rows, the file also records the length and head of each author's log,
+and in a separate row the clock and the length of our own log.
 
-A damaged file is copied before anything in it is changed.
+A corrupt file is copied before it is changed.
 
-Everything before the checkpoint is deleted. With ``keep="all"`` it stays, and is read only when the
-whole archive is asked for (``archive.py``). A repair keeps it in either case.
+Rows before the checkpoint are pruned. With ``keep="all"`` they stay as an archive, which is read
+only on request (``archive.py``). A repair preserves the archive with either setting.
 """
 
 import sqlite3
@@ -75,20 +74,20 @@ from gossipbook.storage.sqlite.schema import (
 from gossipbook.util.disk import sync_descriptor
 
 MAX_PEERS = 1_024
-"""The number of addresses that are kept: the latest."""
+"""The number of peer addresses that are persisted; the most recently written ones are kept."""
 
-FORGET_PEERS = (
+PRUNE_PEERS = (
     "DELETE FROM peers WHERE rowid NOT IN (SELECT rowid FROM peers ORDER BY rowid DESC LIMIT ?)"
 )
 
 
 class LogFile:
-    """An open file. One process has it open at a time."""
+    """An open store file, locked against other processes."""
 
     def __init__(
         self, path: Path, genesis: Genesis, peer_id: PeerId, *, keep_all: bool = False
     ) -> None:
-        """Open or create it, and lock it. ``keep_all``: delete nothing. Raises StoreError."""
+        """Lock and open or create the file. ``keep_all`` disables pruning. Raises StoreError."""
         self.path = path = absolute(path)
         self._keep_all = keep_all
         self._genesis = genesis
@@ -98,12 +97,12 @@ class LogFile:
         self._beginning: Checkpoint | None = None
         self._malformed: Exception | None = None
         self.committing = False
-        """Whether an ``append`` failed in its commit: then only the file knows the outcome."""
+        """Whether an ``append`` failed during COMMIT, so that its outcome must be read back."""
         self._lock = lock(path)
         try:
             if not path.exists():
                 self._create_file()
-            self._versions = header_versions(path)  # SQLite mends them when it opens the file
+            self._versions = header_versions(path)  # read first: opening makes SQLite reset them
             self._connection = self._open()
         except BaseException as error:
             unlock(self._lock)
@@ -112,7 +111,7 @@ class LogFile:
             raise
 
     def close(self) -> None:
-        """Close and unlock it."""
+        """Close and unlock the file."""
         with suppress(sqlite3.Error):
             self._connection.close()
         unlock(self._lock)
@@ -121,8 +120,9 @@ class LogFile:
     # ---------------------------------------------------------------- reading
 
     def load(self) -> StoredState:
-        """Read everything that is sound. Damage is reported and cut off, and the damaged file is
-        kept beside."""
+        """Load all valid rows. Report corruption and repair the file, keeping a copy of the corrupt
+        original.
+        """
         loaded = self.read()
         if loaded.damage and loaded.checkpoint is None:
             loaded = self._read_from_base() or loaded
@@ -135,13 +135,16 @@ class LogFile:
             try:
                 self._repair(loaded)
             except (OSError, sqlite3.Error) as error:
-                raise StoreError(f"{self.path} is damaged and cannot be mended: {error}") from error
-        self._raise_version()
+                raise StoreError(
+                    f"{self.path} is corrupt and cannot be repaired: {error}"
+                ) from error
+        self._upgrade_version()
         return loaded
 
     def _read_from_base(self) -> StoredState | None:
-        """Read an archive that has lost its checkpoint from its latest base, if that recovers more
-        of the logs than the read before."""
+        """Read an archive whose checkpoint is lost, starting at its latest base file. Return None
+        unless this recovers more entries than the previous read.
+        """
         bases = read_bases(self.path, self._genesis, self.peer_id)
         if not bases:
             return None
@@ -150,25 +153,27 @@ class LogFile:
         if not loaded.entries or sum(log.length for log in self._authors.values()) <= before:
             return None
         loaded.damage.append(
-            f"the checkpoint with which the logs begin is lost; using checkpoint {bases[-1].number}"
+            f"the starting checkpoint of the logs is lost; using checkpoint {bases[-1].number}"
         )
         return loaded
 
-    def _raise_version(self) -> None:
-        """Mark the file with the present version: earlier ones would take new rows for damage."""
+    def _upgrade_version(self) -> None:
+        """Set the file's format version to the current one, so that older releases refuse the file
+        instead of treating new rows as corrupt.
+        """
         try:
             (version,) = self._connection.execute("PRAGMA user_version").fetchone()
             if version < SCHEMA_VERSION:
                 self._connection.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
         except sqlite3.Error as error:
-            raise StoreError(f"{self.path} cannot be written: {error}; see to the disk") from error
+            raise StoreError(f"{self.path} cannot be written: {error}; check the disk") from error
 
     def read(self) -> StoredState:
-        """Read everything that is sound, and describe the damage; changes nothing in the file."""
+        """Read all valid rows and report corruption, without changing the file."""
         return self._read(None)
 
     def read_from(self, start: Checkpoint) -> StoredState:
-        """Read the archive from an earlier checkpoint on. Call ``load`` again before writing."""
+        """Read the archive, starting at an earlier checkpoint. Call ``load`` before writing."""
         beginning = self._beginning
         loaded = self._read(start)
         self._beginning = beginning
@@ -205,10 +210,10 @@ class LogFile:
         return loaded
 
     def holds(self, entry: Entry, checkpoint: Checkpoint | None = None) -> bool:
-        """Whether exactly this entry is in the file. Raises sqlite3.Error.
+        """Return whether exactly this entry is stored. Raises sqlite3.Error.
 
-        If a checkpoint was written with it, that must be there, too: the entry may have been in the
-        file before, and may have been dropped by the same write.
+        If ``checkpoint`` was part of the same write, it must be stored too: the entry may predate
+        that write, or may have been pruned by it.
         """
         if checkpoint is not None:
             row = self._connection.execute("SELECT checksum FROM beginning").fetchone()
@@ -227,12 +232,15 @@ class LogFile:
     # ---------------------------------------------------------------- writing
 
     def append(self, write: Write) -> None:
-        """Write this in one transaction. Raises sqlite3.Error, OSError and StoreError: then call
-        ``roll_back``, and read the file if that is not certain."""
+        """Commit the write in one transaction.
+
+        Raises sqlite3.Error, OSError or StoreError. The caller must then call ``roll_back``, and
+        read the file again if the outcome is uncertain.
+        """
         execute, insert = self._connection.execute, self._insert
         known: dict[PeerId, AuthorRow] = {} if write.is_anew else self._authors
-        ahead = _ahead(write, known)
-        if (write.is_anew or ahead) and self._keep_all and self._authors:
+        skipped = _skipped_logs(write, known)
+        if (write.is_anew or skipped) and self._keep_all and self._authors:
             self._archive()
         elif self._keep_all and self._replaces_base(write):
             self._save_base()
@@ -240,24 +248,24 @@ class LogFile:
         if write.is_anew:
             execute("DELETE FROM entries")
             execute("DELETE FROM authors")
-        grown, lengths = dict(ahead), {author: of.length for author, of in ahead.items()}
+        updated, lengths = dict(skipped), {author: row.length for author, row in skipped.items()}
         rows = []
         for entry in write.entries:
             if entry.seq < lengths.get(entry.author, 0):
-                continue  # the checkpoint is in its place
-            author = grown.get(entry.author) or _grown(known, entry.author, len(grown))
-            grown[entry.author] = author
+                continue  # already covered by the checkpoint
+            author = updated.get(entry.author) or _editable_row(known, entry.author, len(updated))
+            updated[entry.author] = author
             assert entry.seq == author.length and entry.prev == author.head, (
                 f"{entry!r} does not continue the log on disk, which has {author.length} entries"
             )
             author.length, author.head = entry.seq + 1, entry.id
-            place = author.number, entry.seq, entry.hlc, entry.kind, pack_names(entry.names)
-            rows.append((*place, entry.payload, entry.signature, entry_checksum(entry)))
+            columns = author.number, entry.seq, entry.hlc, entry.kind, pack_names(entry.names)
+            rows.append((*columns, entry.payload, entry.signature, entry_checksum(entry)))
         insert("INSERT INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?)", rows)
         insert(
             "INSERT INTO authors VALUES (?, ?, ?, ?, ?) ON CONFLICT (number) DO UPDATE SET "
             "length = excluded.length, head = excluded.head, checksum = excluded.checksum",
-            [author_row(author) for author in grown.values()],
+            [author_row(author) for author in updated.values()],
         )
         insert(
             "INSERT OR REPLACE INTO proofs VALUES (?, ?, ?)",
@@ -273,14 +281,14 @@ class LogFile:
         )
         insert(
             "INSERT OR REPLACE INTO vouched VALUES (?, ?, ?)",
-            [(of.number, data := of.encode(), checksum_of(data)) for of in write.vouched],
+            [(proof.number, data := proof.encode(), checksum_of(data)) for proof in write.vouched],
         )
         if write.peers:
-            execute(FORGET_PEERS, (MAX_PEERS,))
+            execute(PRUNE_PEERS, (MAX_PEERS,))
         if write.checkpoint is not None:
-            is_whole = self._keep_all and not (write.is_anew or ahead)
-            self._begin_with(write.checkpoint, known | grown, drop=not is_whole)
-        own = grown.get(self.peer_id)
+            keeps_history = self._keep_all and not (write.is_anew or skipped)
+            self._set_checkpoint(write.checkpoint, known | updated, drop=not keeps_history)
+        own = updated.get(self.peer_id)
         meta = MetaRow(
             max(self._meta.clock_high_water, write.clock_high_water),
             max(self._meta.own_length, 0 if own is None else own.length),
@@ -292,19 +300,19 @@ class LogFile:
         self.committing = True
         execute("COMMIT")
         self.committing = False
-        known.update(grown)
+        known.update(updated)
         self._authors, self._meta = known, meta
         self._beginning = write.checkpoint or self._beginning
 
     def _insert(self, statement: str, rows: Sequence[Sequence[Any]]) -> None:
-        """Insert rows, if any: most writes have some for two tables of six."""
+        """Insert rows, skipping the statement if there are none, as is usual for most tables."""
         if rows:
             self._connection.executemany(statement, rows)
 
-    def _begin_with(
+    def _set_checkpoint(
         self, checkpoint: Checkpoint, authors: dict[PeerId, AuthorRow], *, drop: bool
     ) -> None:
-        """Let the logs begin with this checkpoint. ``drop``: delete everything before it."""
+        """Store the checkpoint from which the logs start. With ``drop``, prune all earlier rows."""
         execute, data = self._connection.execute, checkpoint.encode()
         checksum = checksum_of(data)
         execute("INSERT OR REPLACE INTO beginning VALUES (1, ?, ?)", (data, checksum))
@@ -318,21 +326,20 @@ class LogFile:
             execute(
                 f"DELETE FROM sealing WHERE {SEALED_BEFORE}", sealed_before(checkpoint.number + 1)
             )
-            # A corrupt number may belong to a live vote: it stays, for the next start to report.
+            # A row with a corrupt number may be a live vote: keep it for the next start to report.
             rows = execute("SELECT * FROM sealing WHERE number <= ?", (checkpoint.number,))
             pruned = [(row[0],) for row in rows if is_valid(*row)]
             self._connection.executemany("DELETE FROM sealing WHERE id = ?", pruned)
 
     def _latest_seal(self) -> int:
-        """The number of the latest seal, even if a checkpoint has taken its place."""
+        """Return the number of the latest seal, even if a checkpoint has replaced it."""
         latest = max(self._genesis.first_seal, self._beginning.number if self._beginning else 0)
         query = "SELECT * FROM sealing WHERE kind = ? AND number > ?"
         rows = self._connection.execute(query, (SEAL, latest))
         return max((row[2] for row in rows if is_valid(*row)), default=latest)
 
     def roll_back(self) -> bool:
-        """End the transaction after an error, and return whether it is certain that nothing was
-        written."""
+        """Roll back after an error, and return whether it is certain that nothing was written."""
         if self.committing or not self._connection.in_transaction:
             return False
         try:
@@ -342,10 +349,10 @@ class LogFile:
         return True
 
     def _archive(self) -> None:
-        """Copy all that was written to a file beside this one, which is complete or not there.
+        """Atomically copy the whole store to ``STORE.until-N``, where N is the latest seal.
 
-        SQLite copies it: opening and closing the file here would drop the locks that this process
-        has on it, and the next program that reads it would delete the write-ahead log.
+        SQLite makes the copy: opening and closing the file here would drop this process's POSIX
+        locks on it, and the next program to read it would delete the write-ahead log.
         """
         archive = copy_path(self.path, self._connection, self._latest_seal())
         fresh = Path(f"{archive}.new")
@@ -358,7 +365,7 @@ class LogFile:
                 sync_descriptor(file.fileno())
             rename(fresh, archive)
         except BaseException:
-            remove(fresh)  # half a copy is none
+            remove(fresh)
             raise
 
     def _replaces_base(self, write: Write) -> bool:
@@ -368,13 +375,13 @@ class LogFile:
         return 0 < self._beginning.number < write.checkpoint.number and not self.has_archive()
 
     def _save_base(self) -> None:
-        """Copy the checkpoint with which the logs begin to a base file."""
+        """Copy the starting checkpoint of the logs to a base file."""
         assert self._beginning is not None
         fresh = self._write_file(self._genesis, Write(checkpoint=self._beginning, is_anew=True))
         rename(fresh, base_path(self.path, self._genesis, self._beginning.number))
 
     def _write_file(self, genesis: Genesis, write: Write) -> Path:
-        """Create a store that holds this write under a temporary name, and return that."""
+        """Create a store with only this write under a temporary name, and return its path."""
         fresh = Path(f"{self.path}.next")
         remove(fresh)
         with closing(LogFile(fresh, genesis, self.peer_id)) as file:
@@ -384,10 +391,10 @@ class LogFile:
         return fresh
 
     def go_on(self, genesis: Genesis, write: Write) -> None:
-        """Go on in another network: put a file that begins with this write in the place of this
-        one, which is archived and closed. Raises sqlite3.Error, OSError and StoreError.
+        """Switch to the next network: archive and close this file, and replace it with one that
+        holds only this write. Raises sqlite3.Error, OSError or StoreError.
 
-        A crash on the way leaves this file where it is, or the new one complete.
+        After a crash, either the old file or the complete new one is in place.
         """
         fresh = self._write_file(genesis, write)
         self._archive()
@@ -396,8 +403,9 @@ class LogFile:
         rename(fresh, self.path)
 
     def make_durable(self) -> None:
-        """Write everything through to the main file and sync it: after an error in a sync, what can
-        be read need not be on the disk. Raises sqlite3.Error."""
+        """Move the write-ahead log into the main file and sync it. After a failed sync, readable
+        data may not be durable until this succeeds. Raises sqlite3.Error.
+        """
         busy, _, _ = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
         if busy:
             raise sqlite3.OperationalError("the write-ahead log could not be checkpointed")
@@ -405,7 +413,7 @@ class LogFile:
     # ---------------------------------------------------------------- opening
 
     def _open(self) -> sqlite3.Connection:
-        """A connection; if SQLite finds the file malformed, one that reads what can be read."""
+        """Connect to the file, in a tolerant mode for salvage if SQLite finds it malformed."""
         try:
             return connect_exclusively(self.path, check_kind=True)
         except READ_ERRORS as error:
@@ -415,7 +423,7 @@ class LogFile:
             return connect_exclusively(self.path, check_kind=True, malformed=True)
 
     def _create_file(self) -> None:
-        """Create a store. It gets its name only when it is complete."""
+        """Create an empty store under a temporary name, and rename it once it is complete."""
         fresh = Path(f"{self.path}.new")
         remove(fresh)
         self._connection = connect_exclusively(fresh)
@@ -423,8 +431,8 @@ class LogFile:
         self._put_in_place(fresh)
 
     def _put_in_place(self, fresh: Path) -> None:
-        """Close a complete file and make it the store."""
-        self.make_durable()  # closing would do it, but does not say when it fails
+        """Close the complete temporary file, and rename it to the store's path."""
+        self.make_durable()  # closing would do this too, but hides failures
         self._connection.close()
         rename(fresh, self.path)
         self._versions = WAL_VERSIONS
@@ -435,41 +443,41 @@ class LogFile:
         self._connection.execute("INSERT INTO genesis VALUES (?)", (self._genesis.encode(),))
         self._write_meta(NEW_META)
         self._connection.execute("COMMIT")
-        self.make_durable()  # from now on the main file says whose it is
+        self.make_durable()  # the main file now identifies its owner
 
-    # ---------------------------------------------------------------- damage
+    # ---------------------------------------------------------------- repair
 
     def _repair(self, loaded: StoredState) -> None:
-        """Replace the damaged file, which is kept, by a new one with everything that is sound.
+        """Replace the corrupt file with a new one that holds all valid rows, and keep a copy.
 
-        A crash on the way leaves the damaged file where it is, or the new one complete.
+        After a crash, either the corrupt file or the complete new one is in place.
         """
-        damaged, kept = self._connection, None
-        mended = Path(f"{self.path}.mended")
+        corrupt, backup = self._connection, None
+        repaired = Path(f"{self.path}.mended")
         try:
-            remove(mended)
-            self._connection = connect_exclusively(mended)
+            remove(repaired)
+            self._connection = connect_exclusively(repaired)
             self._create()
             self._authors, self._beginning = {}, None
             self.append(loaded.as_write())
             if loaded.checkpoint is not None:
-                self._keep_archive(damaged, loaded.checkpoint)
-            kept = set_aside(self.path, damaged)
-            self._put_in_place(mended)
-        except BaseException:  # the damaged file is where it was: the next start tries again
+                self._keep_archive(corrupt, loaded.checkpoint)
+            backup = set_aside(self.path, corrupt)
+            self._put_in_place(repaired)
+        except BaseException:  # the corrupt file is still in place: the next start retries
             self._connection.close()
-            damaged.close()
-            if kept is not None and mended.exists():
-                remove(kept)
-            remove(mended)
+            corrupt.close()
+            if backup is not None and repaired.exists():
+                remove(backup)
+            remove(repaired)
             raise
-        loaded.damage.append(f"the file was kept as it was found: {kept}")
+        loaded.damage.append(f"the corrupt file was kept as it was found: {backup}")
         self._connection = connect_exclusively(self.path)
         self._malformed = None
 
-    def _keep_archive(self, damaged: sqlite3.Connection, checkpoint: Checkpoint) -> None:
+    def _keep_archive(self, corrupt: sqlite3.Connection, checkpoint: Checkpoint) -> None:
         has_gap = copy_archive(
-            source=damaged,
+            source=corrupt,
             target=self._connection,
             genesis=self._genesis,
             checkpoint=checkpoint,
@@ -477,7 +485,7 @@ class LogFile:
             bases=read_bases(self.path, self._genesis, self.peer_id),
         )
         if has_gap:
-            self._save_base()  # so that what is archived from now on can be replayed
+            self._save_base()  # so that history archived after the gap can be replayed
 
     # ---------------------------------------------------------------- helpers
 
@@ -489,8 +497,8 @@ class LogFile:
         )
 
 
-def _grown(authors: dict[PeerId, AuthorRow], author: PeerId, new_count: int) -> AuthorRow:
-    """A copy of an author's row, or a new one, to be changed before the commit."""
+def _editable_row(authors: dict[PeerId, AuthorRow], author: PeerId, new_count: int) -> AuthorRow:
+    """Return a copy of an author's row, or a new row, to modify before the commit."""
     known = authors.get(author)
     if known is None:
         numbers = [author.number for author in authors.values()]
@@ -498,20 +506,23 @@ def _grown(authors: dict[PeerId, AuthorRow], author: PeerId, new_count: int) -> 
     return AuthorRow(known.number, author, known.length, known.head)
 
 
-def _ahead(write: Write, known: Mapping[PeerId, AuthorRow]) -> dict[PeerId, AuthorRow]:
-    """The logs that go on from the checkpoint in a write, since the entries before it are missing:
-    all logs if the checkpoint came from other peers; some if the disk failed until memory had
-    dropped entries."""
-    ahead: dict[PeerId, AuthorRow] = {}
+def _skipped_logs(write: Write, known: Mapping[PeerId, AuthorRow]) -> dict[PeerId, AuthorRow]:
+    """Return new rows for the logs that skip ahead to the write's checkpoint, because the file
+    lacks earlier entries.
+
+    This affects all logs after a state sync, and some if writes failed until the peer had pruned
+    the entries from memory.
+    """
+    skipped: dict[PeerId, AuthorRow] = {}
     if write.checkpoint is None:
-        return ahead
-    lengths = {author: of.length for author, of in known.items()}
+        return skipped
+    lengths = {author: row.length for author, row in known.items()}
     for entry in write.entries:
         if entry.seq == lengths.get(entry.author, 0):
             lengths[entry.author] = entry.seq + 1
-    free = max((of.number for of in known.values()), default=0) + 1
+    free = max((row.number for row in known.values()), default=0) + 1
     for author, begin in write.checkpoint.begins.items():
         if lengths.get(author, 0) < begin.length:
-            number = known[author].number if author in known else free + len(ahead)
-            ahead[author] = AuthorRow(number, author, begin.length, begin.head_id)
-    return ahead
+            number = known[author].number if author in known else free + len(skipped)
+            skipped[author] = AuthorRow(number, author, begin.length, begin.head_id)
+    return skipped

@@ -23,17 +23,20 @@ from gossipbook.util.disk import sync_descriptor, sync_folder
 
 try:
     import fcntl
-except ImportError:  # Windows: SQLite's own lock has to do
+except ImportError:  # Windows: rely on SQLite's own lock
     fcntl = None  # type: ignore[assignment]
 
 
 READ_ERRORS = (sqlite3.DatabaseError, UnicodeDecodeError)
-"""SQLite quotes a damaged schema in its error, and Python takes that for UTF-8."""
+"""The errors of reading a corrupt file. SQLite quotes a corrupt schema in its error message, which
+Python then fails to decode as UTF-8.
+"""
 
 AUTOCOMMIT: dict[str, Any] = (
     {"autocommit": True} if sys.version_info >= (3, 12) else {"isolation_level": None}
 )
-"""Each statement is a transaction, unless BEGIN says otherwise. A later Python has another default.
+"""Connection options that make each statement a transaction unless BEGIN opens one. They are
+explicit because Python's default will change.
 """
 
 
@@ -47,7 +50,7 @@ TRANSIENT_ERRNOS = (
 TRANSIENT_CODES = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_FULL)
 
 WAL_VERSIONS = b"\x02\x02"
-"""Bytes 18 and 19 of the header: written and read through a write-ahead log."""
+"""Bytes 18 and 19 of an SQLite header (write and read version) in write-ahead log mode."""
 
 
 class _Connection(sqlite3.Connection):
@@ -71,7 +74,7 @@ def _abandon_connections() -> None:
     """Leak the inherited connections of a forked child: finalizing one would close it."""
     for connection in _connections:
         connection.is_inherited = True
-        # A reference from Python would not do: the interpreter drops those when it exits.
+        # A Python reference is not enough: the interpreter drops those when it exits.
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(connection))
     _connections.clear()
 
@@ -83,7 +86,7 @@ if hasattr(os, "register_at_fork"):
 def absolute(path: Path) -> Path:
     """Return the path of a store file, independent of the working directory.
 
-    A symbolic link is followed, since SQLite keeps the write-ahead log beside its target.
+    A symbolic link is followed, since SQLite keeps the write-ahead log next to its target.
     """
     try:
         return Path(os.path.realpath(path)) if path.is_symlink() else path.absolute()
@@ -94,8 +97,9 @@ def absolute(path: Path) -> Path:
 def connect(
     path: Path | Literal["", ":memory:"], *, check_same_thread: bool = True
 ) -> sqlite3.Connection:
-    """A connection that begins no transaction by itself, waits for no lock, needs no folder for
-    temporary files, and syncs for good on macOS, too."""
+    """Open a connection in autocommit mode that does not wait for locks, needs no temporary folder,
+    and syncs durably on macOS too.
+    """
     # SQLite reads a relative name such as "file:a.db" or ":memory:" as a URI or a special name.
     name = path.absolute() if isinstance(path, Path) else path
     connection = _Connection(name, timeout=0, check_same_thread=check_same_thread, **AUTOCOMMIT)
@@ -112,10 +116,10 @@ def connect(
 def connect_exclusively(
     path: Path, *, check_kind: bool = False, malformed: bool = False
 ) -> sqlite3.Connection:
-    """A connection that has the file to itself. Raises sqlite3.Error."""
+    """Open a connection with an exclusive lock and a write-ahead log. Raises sqlite3.Error."""
     connection = connect(path, check_same_thread=False)
     try:
-        connection.text_factory = bytes  # a damaged type byte must not become a decoding error
+        connection.text_factory = bytes  # a corrupt type byte must not become a decoding error
         connection.execute("PRAGMA locking_mode = EXCLUSIVE")
         if malformed:  # lets SQLite read a file with a broken schema or missing pages
             connection.execute("PRAGMA writable_schema = ON")
@@ -123,7 +127,7 @@ def connect_exclusively(
             _check_kind(connection, path)
         (mode,) = connection.execute("PRAGMA journal_mode = WAL").fetchone()
         if mode != b"wal":
-            raise sqlite3.OperationalError("no write-ahead log can be used here")
+            raise sqlite3.OperationalError("SQLite cannot use a write-ahead log at this location")
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("PRAGMA trusted_schema = OFF")
     except BaseException:
@@ -133,28 +137,30 @@ def connect_exclusively(
 
 
 def _check_kind(connection: sqlite3.Connection, path: Path) -> None:
-    """Raises StoreError if the file is not ours, or of an unknown format. Changes nothing."""
+    """Raise StoreError unless the file is a gossipbook store in a supported format."""
     (application,) = connection.execute("PRAGMA application_id").fetchone()
     (version,) = connection.execute("PRAGMA user_version").fetchone()
     if application != APPLICATION_ID:
         if path.stat().st_size < 512:
             raise StoreError(
-                f"{path} is empty. If it was this peer's store, something cut it off: move it "
-                "away and start without; peers give back what they hold"
+                f"{path} is empty. If it was this peer's store, it has been truncated: move it "
+                "away and restart; the peer then fetches its history from other peers"
             )
         raise StoreError(f"{path} is an SQLite database of another program; name another file")
     if not OLDEST_VERSION <= version <= SCHEMA_VERSION:
         raise StoreError(
             f"{path} was written by another version of gossipbook (format {version}, this one "
-            f"knows {OLDEST_VERSION} to {SCHEMA_VERSION}); open it with that version, or start a "
-            "new store"
+            f"supports {OLDEST_VERSION} to {SCHEMA_VERSION}); open it with that version, or start "
+            "a new store"
         )
 
 
 def lock(path: Path) -> FileIO | None:
-    """Keep other peers and tools out, also those that only copy the file. Raises StoreError.
+    """Take the store's lock file, which also excludes tools that only copy the store. Raises
+    StoreError.
 
-    The lock ends with ``unlock`` or with this process: forked children do not inherit it.
+    The lock is released by ``unlock`` or when this process exits. Forked children do not inherit
+    it.
     """
     if fcntl is None:
         return None
@@ -174,18 +180,18 @@ def lock(path: Path) -> FileIO | None:
             f"the store {path} is in use by another peer (process {holder}); stop that one first, "
             "or give this peer a store and a key of its own"
         ) from error
-    with suppress(OSError):  # only for the message above
+    with suppress(OSError):  # the process id is only for the message above
         os.ftruncate(descriptor, 0)
         os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
     return file
 
 
-def unlock(held: FileIO | None) -> None:
+def unlock(lock_file: FileIO | None) -> None:
     """Release the lock that ``lock`` returned."""
-    if held is not None:
+    if lock_file is not None:
         # Closing is not enough while a child that was just forked still shares the descriptor.
-        with held, suppress(OSError):
-            fcntl.flock(held, fcntl.LOCK_UN)
+        with lock_file, suppress(OSError):
+            fcntl.flock(lock_file, fcntl.LOCK_UN)
 
 
 def header_versions(path: Path) -> bytes:
@@ -195,8 +201,9 @@ def header_versions(path: Path) -> bytes:
 
 
 def rename(complete: Path, path: Path) -> None:
-    """Give a complete file its name, for good. Nothing of an older one may be left that SQLite
-    would take for its write-ahead log."""
+    """Rename a complete database durably. First delete any stale write-ahead log at the target,
+    which SQLite would apply to the new file.
+    """
     for suffix in ("-wal", "-shm"):
         Path(f"{path}{suffix}").unlink(missing_ok=True)
     os.replace(complete, path)
@@ -210,7 +217,7 @@ def remove(path: Path) -> None:
 
 
 def set_aside(path: Path, connection: sqlite3.Connection | None = None) -> Path:
-    """Copy a damaged file as it was found, close its connection, and return the copy's path."""
+    """Copy a corrupt file as found, close its connection, and return the copy's path."""
     number = 1
     while Path(f"{path}.damaged-{number}").exists():
         number += 1
@@ -226,7 +233,7 @@ def set_aside(path: Path, connection: sqlite3.Connection | None = None) -> Path:
                         sync_descriptor(file.fileno())
             sync_folder(path.parent)
         except OSError:
-            remove(copy)  # half a copy is none
+            remove(copy)
             raise
         finally:  # before the originals: closing these drops the locks that SQLite has on them
             if connection is not None:
@@ -235,14 +242,15 @@ def set_aside(path: Path, connection: sqlite3.Connection | None = None) -> Path:
 
 
 def cannot_open(path: Path, error: Exception) -> StoreError:
+    """Return the StoreError that explains why opening the store failed."""
     code = getattr(error, "sqlite_errorcode", 0) & 0xFF
     if code in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED):
         return StoreError(f"the store {path} is in use by another process; stop that one first")
     if code in (sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CORRUPT):
         return StoreError(
-            f"{path} is no store of gossipbook, or its very beginning is damaged ({error}). If it "
-            "was this peer's store, move it away (keep it) and start without: peers give back what "
-            "they hold, and nothing is signed before they have"
+            f"{path} is not a gossipbook store, or its header is corrupt ({error}). If it was this "
+            "peer's store, move it away (keep it) and restart: the peer fetches its history from "
+            "other peers, and signs nothing until then"
         )
     return StoreError(f"the store {path} cannot be opened: {error}")
 
@@ -262,6 +270,7 @@ def is_not_a_database(error: Exception) -> bool:
 
 
 def is_damage(error: Exception) -> bool:
+    """Return whether an error means that the file is corrupt, as opposed to a failing disk."""
     if isinstance(error, UnicodeDecodeError):
         return True
     code = getattr(error, "sqlite_errorcode", 0)
@@ -270,5 +279,5 @@ def is_damage(error: Exception) -> bool:
         sqlite3.SQLITE_NOTADB,
         sqlite3.SQLITE_FORMAT,
         sqlite3.SQLITE_TOOBIG,
-        sqlite3.SQLITE_ERROR,  # a table or column that is gone
+        sqlite3.SQLITE_ERROR,  # a missing table or column
     )

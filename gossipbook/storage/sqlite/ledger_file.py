@@ -1,8 +1,8 @@
-"""The ledger on disk: blocks by hash, in the SQLite file ``STORE.ledger``.
+"""The on-disk ledger: blocks by hash, in the SQLite file ``STORE.ledger``.
 
-It is a file of its own so that the store's start-up check and repair do not grow with it, and its
-writes do not delay votes. The store's lock covers it. It belongs to no network, since a block
-counts only if a checkpoint leads to its hash, and so it outlasts ``continue``.
+It is a separate file so that the store's start-up check and repair do not grow with it, and its
+writes do not delay votes. The store's lock covers it. It is not tied to a network, since a block is
+used only if a checkpoint leads to its hash, so it survives a continuation.
 
 The file is created by the first write. At any sign of corruption it is copied to
 ``STORE.ledger.damaged-N``, and replaced by one with every intact block (``ledger_salvage.py``).
@@ -46,7 +46,9 @@ _CONSTANT_HEADER = {
     52: bytes(4),  # no auto-vacuum
     60: LEDGER_VERSION.to_bytes(4, "big") + bytes(4) + APPLICATION_ID.to_bytes(4, "big"),
 }
-"""By offset. With other values SQLite would refuse every write, or overwrite pages in use."""
+"""The required header bytes, by offset. With other values SQLite would refuse every write, or
+overwrite pages in use.
+"""
 
 T = TypeVar("T")
 
@@ -57,7 +59,7 @@ def ledger_path(store: Path) -> Path:
 
 
 class LedgerFile:
-    """Blocking access to a ledger file. With ``repairs=False`` damage is only reported.
+    """Blocking access to a ledger file. With ``repairs=False``, corruption is only reported.
 
     Its methods raise StoreError if the disk fails.
     """
@@ -65,12 +67,12 @@ class LedgerFile:
     def __init__(self, path: Path, *, repairs: bool = True) -> None:
         self.path = path
         self.damage: list[str] = []
-        """What was found damaged, in words."""
+        """Descriptions of the corruption found so far."""
         self._repairs = repairs
         self._connection: sqlite3.Connection | None = None
         self._is_checked = False
-        self._is_expected = False  # whether a missing file is a loss
-        self._copy: Path | None = None  # of the corrupt file, until a repair succeeds
+        self._is_expected = False  # whether a missing file means lost data
+        self._copy: Path | None = None  # the backup of the corrupt file, until a repair succeeds
 
     def close(self) -> None:
         """Close the file. The next call opens it again."""
@@ -80,7 +82,7 @@ class LedgerFile:
             self._connection = None
 
     def expect(self) -> None:
-        """Report it as damage if the file is missing."""
+        """Mark the file as required, so that its absence is reported in ``damage``."""
         self._is_expected = True
         self._exists()
 
@@ -116,7 +118,7 @@ class LedgerFile:
         if row is not None:
             data = row[0] if type(row[0]) is bytes else b""
             if self._repairs and block_id(data) != id:  # the index may lead to another block
-                raise _malformed(f"block {id.hex()[:16]} does not have its hash")
+                raise _malformed(f"block {id.hex()[:16]} does not match its hash")
             return data
         if not self._is_checked:  # a corrupt index hides blocks without any error
             (verdict,) = connection.execute("PRAGMA integrity_check(1)").fetchone()
@@ -193,7 +195,7 @@ class LedgerFile:
 
 
 class SqliteLedger:
-    """A ``LedgerFile`` for a running peer, with a thread of its own."""
+    """Asynchronous access to a ``LedgerFile``, through its own worker thread."""
 
     def __init__(self, file: LedgerFile) -> None:
         self.file = file
@@ -213,7 +215,7 @@ class SqliteLedger:
 
     async def create(self) -> None:
         """Create the file if it is missing. Raises StoreError."""
-        if not os.path.exists(self.file.path):  # or the caller would wait for other calls
+        if not os.path.exists(self.file.path):  # checked here to avoid waiting for the lock
             await self._run(self.file.create)
 
     async def aclose(self) -> None:
@@ -229,7 +231,9 @@ class SqliteLedger:
     async def _run(self, work: Callable[[], T]) -> T:
         async with self._lock:
             if self._is_closed:  # the store's lock no longer covers the file
-                raise StoreError(f"{self.file.path} is closed; use it inside the store's block")
+                raise StoreError(
+                    f"{self.file.path} is closed; use the ledger only while its store is open"
+                )
             self._is_used = True
             return await self._worker.run(work)
 
@@ -280,7 +284,7 @@ def _check_format(connection: sqlite3.Connection, path: Path, *, is_owner: bool)
         raise _malformed("its schema is not that of a ledger")
     (page_count,) = connection.execute("PRAGMA page_count").fetchone()
     if is_owner and page_count * PAGE_BYTES != path.stat().st_size:
-        raise _malformed("its size is not the one in its header")
+        raise _malformed("the file size does not match the header")
 
 
 def _schema_of(connection: sqlite3.Connection) -> list[Any]:

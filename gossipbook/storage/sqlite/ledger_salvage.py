@@ -24,13 +24,14 @@ _ROW_HEADER = re.compile(rb"[\x04-\x06]\x4c([\x01-\x06\x08\x09])([\x80-\xff]{0,2
 _INTEGER_BYTES = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8, 8: 0, 9: 0}
 _TYPE_OF_ONE = 9
 
-_MOST_LOCAL_BYTES = PAGE_BYTES - 35
-_LEAST_LOCAL_BYTES = (PAGE_BYTES - 12) * 32 // 255 - 23
+_MAX_LOCAL_BYTES = PAGE_BYTES - 35
+_MIN_LOCAL_BYTES = (PAGE_BYTES - 12) * 32 // 255 - 23
 
 
 def salvage_blocks(path: Path) -> Iterator[LedgerBlock]:
-    """Yield every intact block in a ledger file. A block may come twice, or after its deletion.
-    Raises OSError."""
+    """Yield every intact block in a ledger file, possibly with duplicates and deleted blocks.
+    Raises OSError.
+    """
     with open(path, "rb") as file:
         number = 1
         while page := _read_page(file, number):
@@ -52,19 +53,20 @@ def _read_block(file: BinaryIO, header: re.Match[bytes]) -> LedgerBlock | None:
     row = _read_row(file, header.string[header.start() :], data_at + data_bytes)
     stored_id, time, data = row[id_at : id_at + 32], row[id_at + 32 : data_at], row[data_at:]
     id = block_id(data)
-    if id[:16] != stored_id[:16] and id[16:] != stored_id[16:]:  # the id may be what is corrupt
+    # The stored id itself may be corrupt.
+    if id[:16] != stored_id[:16] and id[16:] != stored_id[16:]:
         return None
     time_ms = int.from_bytes(time, "big", signed=True) if time else int(time_type == _TYPE_OF_ONE)
     return LedgerBlock(id, time_ms, data)
 
 
 def _read_row(file: BinaryIO, start: bytes, size_bytes: int) -> bytes:
-    """Return the row with which ``start`` begins; less of it if a page is missing."""
-    if size_bytes <= _MOST_LOCAL_BYTES:
+    """Return the row at the beginning of ``start``, truncated if an overflow page is missing."""
+    if size_bytes <= _MAX_LOCAL_BYTES:
         return start[:size_bytes]
-    local_bytes = _LEAST_LOCAL_BYTES + (size_bytes - _LEAST_LOCAL_BYTES) % (PAGE_BYTES - 4)
-    if local_bytes > _MOST_LOCAL_BYTES:
-        local_bytes = _LEAST_LOCAL_BYTES
+    local_bytes = _MIN_LOCAL_BYTES + (size_bytes - _MIN_LOCAL_BYTES) % (PAGE_BYTES - 4)
+    if local_bytes > _MAX_LOCAL_BYTES:
+        local_bytes = _MIN_LOCAL_BYTES
     row, link = start[:local_bytes], start[local_bytes : local_bytes + 4]
     while len(row) < size_bytes and len(page := _read_page(file, int.from_bytes(link, "big"))) > 4:
         row, link = row + page[4:], page[:4]
@@ -72,7 +74,7 @@ def _read_row(file: BinaryIO, start: bytes, size_bytes: int) -> bytes:
 
 
 def _read_page(file: BinaryIO, number: int) -> bytes:
-    """Return the page with this number, counted from 1; nothing if the file has no such page."""
+    """Return the page with this 1-based number, or no bytes if the file has no such page."""
     if not 0 <= (number - 1) * PAGE_BYTES < file.seek(0, 2):
         return b""
     file.seek((number - 1) * PAGE_BYTES)

@@ -1,15 +1,15 @@
 """Store reader: loads and verifies the rows of a store file, and salvages a malformed one.
 
-An entry counts if its checksum holds (over header, payload and signature) and it connects to the
-one before it. Its signature was checked before it was written and is not checked again
-(``gossipbook audit`` does). A damaged log is cut before the damage, and peers send the rest again.
-If our own log is damaged, we still know its least length, and sign nothing until peers have
-returned it.
+An entry is valid if its checksum (over header, payload and signature) matches and it extends the
+previous entry. Signatures were verified before writing and are not verified again (``gossipbook
+audit`` does that). A corrupt log is truncated before the first bad entry, and the rest is fetched
+from peers. If our own log is corrupt, a lower bound on its length is still recorded, and the peer
+signs nothing until it has fetched that much.
 
 Rows before the checkpoint (an archive) are skipped without computing their checksums. Corruption
-must not be able to pass off a live row as one of them:
+cannot disguise a live row as an archived one:
 
-- A skipped entry leaves a gap in its log, or the log ends before its row in ``authors`` says.
+- A skipped entry leaves a gap in its log, or makes it shorter than recorded in ``authors``.
 - A seal or vote is skipped only if its column and its data both give an archived number.
 """
 
@@ -57,7 +57,7 @@ from gossipbook.storage.sqlite.schema import (
 
 
 class OtherNetwork(StoreError):
-    """The file belongs to another network: ``held``, if that can be read."""
+    """The store belongs to another network. ``held`` is that network's genesis, if readable."""
 
     def __init__(self, path: Path, genesis: Genesis, held: Genesis | None) -> None:
         name = "another network" if held is None else repr(held.name)
@@ -89,17 +89,17 @@ class Reader:
 
     def read_all(self, versions: bytes) -> StoredState:
         """Read a file that SQLite can traverse. ``versions``: see ``header_versions``."""
-        loaded = StoredState(damage=self._misbuilt(versions))
+        loaded = StoredState(damage=self._check_structure(versions))
         self._read_meta(loaded)
         self._read_genesis(loaded)
         self._read_beginning(loaded)
         authors = self._connection.execute("SELECT * FROM authors ORDER BY number").fetchall()
         entries = self._entry_rows(authors, loaded.begins)
-        written, cut = self._read_logs(authors, entries, loaded)
+        written, truncated = self._read_logs(authors, entries, loaded)
         for author in written.values():
-            kept = self.authors.get(author.author)
-            length, head = (kept.length, kept.head) if kept else (0, NO_ENTRY)
-            if (length, head) != (author.length, author.head) and author.number not in cut:
+            valid = self.authors.get(author.author)
+            length, head = (valid.length, valid.head) if valid else (0, NO_ENTRY)
+            if (length, head) != (author.length, author.head) and author.number not in truncated:
                 loaded.damage.append(
                     f"log of {short(author.author)}: {length} entries are left of {author.length}"
                 )
@@ -116,7 +116,7 @@ class Reader:
             loaded.checkpoint = self._start if self._start.number else None
             return
         for _, *row in self._connection.execute("SELECT * FROM beginning"):
-            with _report(loaded, "the checkpoint with which the logs begin"):
+            with _report(loaded, "the starting checkpoint of the logs"):
                 checkpoint = Checkpoint.decode(verified(row)[0])
                 checkpoint.check(self._genesis)
                 loaded.checkpoint = checkpoint
@@ -124,8 +124,7 @@ class Reader:
     def _entry_rows(
         self, authors: Sequence[Sequence[Any]], begins: Mapping[PeerId, LogBegin]
     ) -> Iterable[Sequence[Any]]:
-        """All entries after the checkpoint with which the logs begin; an archive holds earlier
-        ones, too."""
+        """Return the rows of all entries after the starting checkpoint, skipping archived ones."""
         firsts = [(row[0], begins[row[1]].length) for row in authors if row[1] in begins]
         self._connection.execute("CREATE TEMP TABLE IF NOT EXISTS firsts (author, seq)")
         self._connection.execute("DELETE FROM firsts")
@@ -135,23 +134,27 @@ class Reader:
             "WHERE entries.seq >= ifnull(firsts.seq, 0) ORDER BY entries.author, entries.seq"
         )
 
-    def _misbuilt(self, versions: bytes) -> list[str]:
-        """Damage to the file around its rows: a cell that vanished from a page, an index that leads
-        nowhere, a header that makes the file read-only. This takes a fiftieth of the time to read
-        all rows."""
+    def _check_structure(self, versions: bytes) -> list[str]:
+        """Return the structural problems of the file, such as a missing cell, a dangling index
+        entry or a read-only header. This takes about 2% of the time needed to read all rows.
+        """
         if versions != WAL_VERSIONS:
-            return [f"the header says format {versions.hex()}, not {WAL_VERSIONS.hex()}"]
+            return [f"the SQLite header has format {versions.hex()}, not {WAL_VERSIONS.hex()}"]
         found = self._connection.execute("SELECT name, sql FROM sqlite_master").fetchall()
         altered = sorted(set(_tables()) - set(found))
         if altered:
-            return [f"the definition of table {altered[0][0].decode()} is damaged"]
+            return [f"the definition of table {altered[0][0].decode()} is corrupt"]
         ((found,),) = self._connection.execute("PRAGMA integrity_check(1)").fetchall()
-        return [] if found == b"ok" else [f"the file is misbuilt: {found.decode(errors='replace')}"]
+        return (
+            []
+            if found == b"ok"
+            else [f"the integrity check failed: {found.decode(errors='replace')}"]
+        )
 
     def _read_meta(self, loaded: StoredState) -> None:
         rows = self._connection.execute("SELECT * FROM meta").fetchall()
         if len(rows) != 1 or not is_valid(*rows[0][1:]):
-            loaded.damage.append("the row that names network, peer and clock is damaged")
+            loaded.damage.append("the meta row (network, peer and clock) is corrupt")
             loaded.own_suspect = True
             return
         _, network_id, peer_id, loaded.clock_high_water, loaded.own_length, *rest = rows[0]
@@ -169,10 +172,10 @@ class Reader:
 
     def _read_genesis(self, loaded: StoredState) -> None:
         if _stored_genesis(self._connection) != self._genesis.encode():
-            loaded.damage.append("the genesis is damaged")
+            loaded.damage.append("the stored genesis is corrupt")
 
     def _held_genesis(self) -> Genesis | None:
-        """The network that the file belongs to, if that can be read."""
+        """Return the genesis stored in the file, or None if it is unreadable."""
         try:
             return Genesis.decode(_stored_genesis(self._connection))
         except (RemoteError, *READ_ERRORS):
@@ -184,42 +187,41 @@ class Reader:
         entries: Iterable[Sequence[Any]],
         loaded: StoredState,
     ) -> tuple[dict[int, AuthorRow], dict[int, None]]:
-        """Read all logs, each up to the first damage. Returns by number the authors as they were
-        written, and the ones whose log was cut."""
+        """Load each log up to its first corrupt entry. Return the recorded author rows by number,
+        and the numbers of the truncated logs.
+        """
         written: dict[int, AuthorRow] = {}
         for row in authors:
             if not is_valid(*row):
-                loaded.damage.append(f"author {row[0]}: its row is damaged, its log is dropped")
+                loaded.damage.append(f"author {row[0]}: its row is corrupt, so its log is dropped")
                 continue
             number, author, length, head, _ = row
             written[number] = AuthorRow(number, PeerId(author), length, EntryId(head))
             if author == self._peer_id:
                 loaded.own_length = max(loaded.own_length, length)
         self.authors = {
-            of.author: AuthorRow(of.number, of.author, begin.length, begin.head_id)
-            for of in written.values()
-            if (begin := loaded.begins.get(of.author)) is not None
+            row.author: AuthorRow(row.number, row.author, begin.length, begin.head_id)
+            for row in written.values()
+            if (begin := loaded.begins.get(row.author)) is not None
         }
-        cut: dict[int, None] = {}
+        truncated: dict[int, None] = {}
         for row in entries:
-            self._read_entry(row, written, cut, loaded)
-        return written, cut
+            self._read_entry(row, written, truncated, loaded)
+        return written, truncated
 
     def _read_entry(
         self,
         row: Sequence[Any],
         written: dict[int, AuthorRow],
-        cut: dict[int, None],
+        truncated: dict[int, None],
         loaded: StoredState,
     ) -> None:
-        """Load the row if it continues its log. A stray row is reported, and costs no other."""
+        """Load an entry row if it extends its log, and report it otherwise."""
         number, seq, *parts, checksum = row
         if number not in written:
-            if number not in cut:
-                loaded.damage.append(
-                    f"there are entries of an author {number!r}, and no such author"
-                )
-            cut[number] = None
+            if number not in truncated:
+                loaded.damage.append(f"entries refer to the unknown author {number!r}")
+            truncated[number] = None
             return
         author = written[number].author
         log = self.authors.setdefault(author, AuthorRow(number, author))
@@ -236,9 +238,9 @@ class Reader:
             except (RemoteError, TypeError, ValueError) as error:
                 problem = f"entry {seq}: {error}"
         if problem:
-            if number not in cut:
+            if number not in truncated:
                 loaded.damage.append(f"log of {short(author)}: {problem}")
-            cut[number] = None
+            truncated[number] = None
             return
         log.length, log.head = log.length + 1, entry.id
         loaded.entries.append(entry)
@@ -259,11 +261,11 @@ class Reader:
             if is_valid(peer_id, address, checksum):
                 loaded.peers[PeerId(peer_id)] = address
             else:
-                loaded.damage.append("the address of a peer is damaged")
+                loaded.damage.append("the address of a peer is corrupt")
 
     def _read_vouched(self, rows: Iterable[Row], loaded: StoredState) -> None:
         for number, *row in rows:
-            with _report(loaded, "the proof of a checkpoint"):
+            with _report(loaded, "a checkpoint certificate"):
                 vouched = Vouched.decode(verified(row)[0])
                 loaded.vouched.append(vouched)
                 if number != vouched.number:  # no checksum covers the key
@@ -292,10 +294,10 @@ class Reader:
                 else:
                     loaded.votes += unpack_votes(data)
 
-    # ---------------------------------------------------------------- damage
+    # ---------------------------------------------------------------- salvage
 
     def salvage(self, error: Exception) -> StoredState:
-        """Read a file that SQLite cannot walk through, as far as its rows can be reached."""
+        """Load the rows that are still reachable in a file that SQLite finds malformed."""
         loaded = StoredState(damage=[f"the file is malformed: {error}"])
         try:
             self._read_meta(loaded)
@@ -334,7 +336,7 @@ def _first_live_seal(loaded: StoredState) -> int:
 
 
 def owner_of(path: Path) -> tuple[Genesis, PeerId]:
-    """The network and the peer that a store names as its own. Raises StoreError."""
+    """Return the genesis and the peer id to which a store belongs. Raises StoreError."""
     try:
         with closing(connect_exclusively(path)) as connection:
             rows = connection.execute("SELECT * FROM meta").fetchall()
@@ -347,18 +349,18 @@ def owner_of(path: Path) -> tuple[Genesis, PeerId]:
             genesis = Genesis.decode(encoded)
             if genesis.network_id == network_id:
                 return genesis, PeerId(peer_id)
-    raise StoreError(f"{path} does not say any more whose it is: the rows that did are damaged")
+    raise StoreError(f"cannot identify the owner of {path}: its meta or genesis row is corrupt")
 
 
 def _stored_genesis(connection: sqlite3.Connection) -> bytes:
-    """The encoded genesis; other bytes if damage changed it, took it away or doubled it."""
+    """Return the encoded genesis. An altered, missing or duplicated row gives other bytes."""
     rows = connection.execute("SELECT encoded FROM genesis").fetchall()
     return b"".join(encoded for (encoded,) in rows if isinstance(encoded, bytes))
 
 
 @cache
 def _tables() -> list[tuple[bytes, bytes]]:
-    """The name and the definition of each table in the schema."""
+    """Return the expected name and SQL definition of each table."""
     with closing(connect(":memory:")) as connection:
         connection.text_factory = bytes
         connection.executescript(SCHEMA)
@@ -367,9 +369,9 @@ def _tables() -> list[tuple[bytes, bytes]]:
 
 
 @contextmanager
-def _report(loaded: StoredState, what: str) -> Iterator[None]:
-    """Note a row that cannot be read as damage to this."""
+def _report(loaded: StoredState, subject: str) -> Iterator[None]:
+    """Catch a row's decoding or checksum error, and record it as corruption of ``subject``."""
     try:
         yield
     except (RemoteError, TypeError) as error:
-        loaded.damage.append(f"{what}: {error}")
+        loaded.damage.append(f"{subject}: {error}")

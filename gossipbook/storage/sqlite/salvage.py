@@ -1,7 +1,7 @@
-"""Salvage: the rows that can still be read from a table that SQLite finds malformed.
+"""Salvage: reads the remaining rows of a table that SQLite finds malformed.
 
-A scan stops at the first damaged page. So a table is scanned from both ends, and the rows between
-two damaged pages are looked up by key. Rows are unverified, and may come more than once.
+A scan stops at the first corrupt page, so a table is scanned from both ends, and the rows between
+two corrupt pages are looked up by key. Rows are unverified, and may be duplicated.
 """
 
 import sqlite3
@@ -56,6 +56,6 @@ def _until_damage(connection: sqlite3.Connection, query: str, *values: int) -> I
 
 
 def _require_damage(error: Exception) -> None:
-    """Re-raise an error of the disk: the rows may be readable later, so none may be given up."""
+    """Re-raise a disk error: the rows may be readable later, so they do not count as lost."""
     if not is_damage(error):
         raise error

@@ -5,8 +5,8 @@
     proofs    author      | fork proof                    | checksum
     peers     peer        | address                       | checksum
     sealing   id          | a seal, a vote, or an entry on another branch that a seal covers
-    vouched   number      | the proof of a checkpoint
-    beginning one row     | the checkpoint with which the logs begin; none if they are whole
+    vouched   number      | a checkpoint certificate
+    beginning one row     | the starting checkpoint of the logs; none if nothing was pruned
     genesis   one row     | the encoded genesis, written once
     meta      one row     | network id, peer, clock, own length, suspect, votes from | checksum
 
@@ -31,16 +31,20 @@ from gossipbook.merkle import hash_bytes
 from gossipbook.replica.stored import NEVER, Write
 
 APPLICATION_ID = 0x67627331
-"""Marks the file as ours, in SQLite's header."""
+"""The value in SQLite's header that identifies a gossipbook store."""
 
 SCHEMA_VERSION = 7
-"""Raised with every change of what is written, so that versions that do not know it refuse the
-file."""
+"""The current format version. Increment it with every format change, so that older releases refuse
+the file.
+"""
 
 OLDEST_VERSION = 4
-"""In files of version 4 nothing stands beside the checkpoint with which the logs begin, and those
-before version 6 belong to no network that continues another. Those before version 7 hold no upgrade
-seal and no extended checkpoint. They are read as they are, and written on in the present format."""
+"""The oldest readable format version. Older files are read as they are, and then extended in the
+current format.
+
+Version 4 has no local metadata in the starting checkpoint, versions before 6 have no continued
+networks, and versions before 7 have no upgrade seals or extended checkpoints.
+"""
 
 SCHEMA = """
 CREATE TABLE genesis (encoded BLOB NOT NULL);
@@ -66,7 +70,7 @@ CREATE TABLE beginning (
 """
 
 ASIDE, SEAL, VOTE = range(3)
-"""Kinds of rows in ``sealing``."""
+"""The kinds of rows in ``sealing``. An aside is a sealed entry on another branch of a fork."""
 
 SEALED_BEFORE = f"""
 number < :first AND CASE kind
@@ -85,6 +89,8 @@ CHECKSUM_BYTES = 16
 
 @dataclass(slots=True)
 class AuthorRow:
+    """A row of ``authors``: an author's number in this file, and the end of its log."""
+
     number: int
     author: PeerId
     length: int = 0
@@ -92,7 +98,7 @@ class AuthorRow:
 
 
 class MetaRow(NamedTuple):
-    """The row about the peer itself; see ``StoredState``."""
+    """The peer's own state in the table ``meta``; ``StoredState`` describes the fields."""
 
     clock_high_water: int
     own_length: int
@@ -118,7 +124,7 @@ def author_row(author: AuthorRow) -> tuple[Any, ...]:
 
 
 def sealing_rows(write: Write) -> list[tuple[bytes, int, int, bytes]]:
-    """(id, kind, number of the seal that it concerns, data)."""
+    """Return the write's rows for ``sealing``, as (id, kind, seal number, data)."""
     latest = max((seal.number for seal in write.seals), default=0)
     votes = [(vote.number, pack_votes([vote])) for vote in write.votes]
     return [
@@ -132,7 +138,7 @@ _VOTE_ROW = b"gossipbook/1 vote row"
 
 
 def entry_checksum(entry: Entry) -> bytes | None:
-    """A checksum over header, payload and signature: the id is a hash over the first two."""
+    """Return a checksum over the signature and the id, which covers header and payload."""
     return checksum_of(entry.id, entry.signature)
 
 
@@ -142,20 +148,20 @@ def is_entry_row(row: Sequence[Any]) -> bool:
 
 
 def verified(row: Sequence[Any]) -> Sequence[Any]:
-    """The row. Raises InvalidEntry if its checksum is not that of the values before it."""
+    """Return the row. Raises InvalidEntry if its checksum does not match its other values."""
     if not is_valid(*row):
         raise InvalidEntry("its checksum differs")
     return row
 
 
 def is_valid(*row: object) -> bool:
-    """Whether the last value is the checksum of those before it."""
+    """Return whether a row's last value is the checksum of its other values."""
     checksum = checksum_of(*row[:-1])
     return checksum is not None and row[-1] == checksum
 
 
 def checksum_of(*fields: object) -> bytes | None:
-    """A checksum over the values of a row; None if damage has made them values that no row has."""
+    """Return the checksum of a row's values, or None if corruption has made them unencodable."""
     try:
         return hash_bytes(b"gossipbook store", encode(fields))[:CHECKSUM_BYTES]  # type: ignore[arg-type]
     except UsageError:

@@ -1,20 +1,20 @@
-"""A peer's logs on disk: when they are written, and what happens when that fails.
+"""The asynchronous SQLite store, and its recovery from failed writes.
 
-``SqliteStore`` names a file. While a peer has it open, a thread of its own reads and writes it
-(``log_file.py``). A write is one transaction, on disk when ``write`` returns.
+While a peer has a ``SqliteStore`` open, a worker thread reads and writes the file
+(``database.py``). Each write is one transaction, and is durable when ``write`` returns.
 
-When a write fails, what matters is whether any of it may be there after a crash::
+After a failed write, the store determines whether the write would survive a crash::
 
-    error before COMMIT --> ROLLBACK -------------------------> rolled back: the seq is free
-    error in COMMIT, or --> close, open, look --- not there --> rolled back
-    in the ROLLBACK                  |    '------ there ------> synced again: it stands
-                                     '----------- no answer --> undecided: look again later
+    error before COMMIT --> ROLLBACK -----------------------> rolled back: the seq is free
+    error in COMMIT, or --> reopen and read --- absent -----> rolled back
+    in the ROLLBACK               |    '------- present ----> synced again: committed
+                                  '------------ unreadable -> undecided: check again later
 
-After an error in a sync, what can be read need not be on the disk, and a later sync does not bring
-it there. So all of it is written to the main file before anything new follows it.
+After a failed sync, readable data may not be on disk, and a later sync does not put it there. The
+write-ahead log is therefore moved into the main file before the next write.
 
-An own entry whose outcome is undecided blocks its seq: it is never signed anew before the file has
-been read.
+An own entry with an undecided outcome blocks its sequence number: no other entry is signed with
+that number until the file has been read.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.stored import StoredState, Write
-from gossipbook.storage.member_names import remember_names
+from gossipbook.storage.member_names import save_names
 from gossipbook.storage.sqlite.database import LogFile
 from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, SqliteLedger, ledger_path
@@ -49,13 +49,13 @@ log = logging.getLogger("gossipbook.storage")
 
 
 class SqliteStore:
-    """The logs of one peer in an SQLite file, which is created if it is missing. The ledger is
-    kept beside it, in ``PATH.ledger``.
+    """A store for one peer's logs in an SQLite file, which is created if it is missing. The ledger
+    is in ``PATH.ledger``.
 
     - ``keep``: "recent" deletes the history that the peer has pruned. "all" keeps everything in the
       file, for tapes and audits, but not in memory.
-    - ``checkpoint``: as for ``open_peer``, if the network goes on with witnesses that the file does
-      not know.
+    - ``checkpoint``: as for ``open_peer``; needed if the network was continued with witnesses that
+      are unknown to this store.
     """
 
     def __init__(
@@ -76,16 +76,16 @@ class SqliteStore:
 
     @asynccontextmanager
     async def open(self, genesis: Genesis, peer_id: PeerId) -> AsyncIterator[OpenSqliteStore]:
-        """Lock, check and read the file; keep it until the end of the block.
+        """Lock, verify and load the file, and keep it open for the duration of the block.
 
-        Raises StoreError if it is in use, is another network's or peer's, was written by a newer
-        version, or cannot be read.
+        Raises StoreError if it is in use, belongs to another network or peer, was written by a
+        newer version, or cannot be read.
         """
         worker = Worker()
         opened = OpenSqliteStore(self, genesis.origin, peer_id, worker)
         try:
             await worker.run(opened.open)
-            await worker.run(partial(remember_names, opened._path, genesis.names))
+            await worker.run(partial(save_names, opened._path, genesis.names))
             yield opened
         finally:
             await opened.ledger.aclose()
@@ -105,19 +105,19 @@ class OpenSqliteStore:
     ) -> None:
         self._path = absolute(store.path)
         self._keep_all = store.keep == "all"
-        self._is_vouched = store.checkpoint is not None
+        self._has_trusted_checkpoint = store.checkpoint is not None
         self.genesis = genesis
         """The network that the file belongs to."""
         self._peer_id = peer_id
         self._file: LogFile | None = None
         self._worker = worker
-        self._begins_with: Checkpoint | None = None  # the checkpoint of the latest write, if any
-        self._is_durable = True  # whether all that can be read is on disk
+        self._written_checkpoint: Checkpoint | None = None  # of the latest write, if any
+        self._is_durable = True  # whether all readable data is on disk
         self.stored = StoredState()
         self.ledger = SqliteLedger(LedgerFile(ledger_path(self._path)))
 
     def open(self) -> None:
-        """Open the file and read it all. Blocks."""
+        """Open and load the file. Blocks."""
         self._file = self._log_file()
         try:
             self.stored = self._file.load()
@@ -125,16 +125,16 @@ class OpenSqliteStore:
             self.close()
             if error.held is None or not is_same_market(error.held, self.genesis):
                 raise
-            damage = self._move(error.held)
+            damage = self._reconcile_network(error.held)
             self.open()
             self.stored.damage[:0] = damage
             return
-        try:  # what a killed process wrote and did not sync can be read, too
+        try:  # a killed process may have left readable data unsynced
             self._file.make_durable()
             prunes_archive = not self._keep_all and self._file.has_archive()
         except sqlite3.Error as error:
-            raise StoreError(f"{self._path} cannot be synced: {error}; see to the disk") from error
-        if _names_blocks(self.stored.checkpoint):
+            raise StoreError(f"{self._path} cannot be synced: {error}; check the disk") from error
+        if _references_blocks(self.stored.checkpoint):
             self.ledger.file.expect()
         if prunes_archive:
             log.warning(
@@ -142,27 +142,36 @@ class OpenSqliteStore:
                 'it, restart with keep="all" (--keep all)',
                 self._path,
             )
-        for what in self.stored.damage:
-            log.warning("%s: %s", self._path, what)
+        for problem in self.stored.damage:
+            log.warning("%s: %s", self._path, problem)
 
-    def _move(self, held: Genesis) -> list[str]:
-        """Handle the file of an earlier or a later network: bring it into ours, or go on in its
-        own. Returns the damage that was repaired in the earlier network's file."""
+    def _reconcile_network(self, held: Genesis) -> list[str]:
+        """Handle a file of an earlier network by migrating it, and one of a later network by
+        adopting its genesis. Return the corruption that was repaired in an earlier network's file.
+        """
         if held.follows(self.genesis.network_id):
             self.genesis = held
             return []
         with closing(LogFile(self._path, held, self._peer_id)) as file:
             stored = file.load()
-            for what in stored.damage:
-                log.warning("%s: %s", self._path, what)
-            moved = follow(held, stored, self._peer_id, self.genesis, is_vouched=self._is_vouched)
+            for problem in stored.damage:
+                log.warning("%s: %s", self._path, problem)
+            moved = follow(
+                held, stored, self._peer_id, self.genesis, is_vouched=self._has_trusted_checkpoint
+            )
             with closing(self.ledger.file) as ledger:
                 ledger.put(moved.blocks)
             try:
                 file.go_on(self.genesis, moved.write)
             except (sqlite3.Error, OSError) as error:
-                raise StoreError(f"{self._path} cannot go on: {error}; see to the disk") from error
-        log.warning("%s goes on in %r; what it held is kept beside it", self._path, held.name)
+                raise StoreError(
+                    f"{self._path} cannot be migrated to the next network: {error}; check the disk"
+                ) from error
+        log.warning(
+            "%s was migrated to the continuation of %r; its previous content is kept in a copy",
+            self._path,
+            held.name,
+        )
         return stored.damage
 
     def _log_file(self) -> LogFile:
@@ -175,24 +184,24 @@ class OpenSqliteStore:
             self._file = None
 
     async def write(self, write: Write) -> None:
-        """Write this; it is on disk when the call returns. Raises WriteRolledBack,
-        WriteUndecided."""
-        if _names_blocks(write.checkpoint):
-            # After state sync: so that the next start does not take the file for deleted.
+        """Persist the write durably. Raises WriteRolledBack or WriteUndecided."""
+        if _references_blocks(write.checkpoint):
+            # After state sync, create the file so that the next start does not report it missing.
             with suppress(StoreError):
                 await self.ledger.create()
         await self._worker.run(partial(self._write, write))
 
     async def was_written(self, entries: Sequence[Entry]) -> bool:
-        """After WriteUndecided: whether the write stands, and is on disk. Raises WriteUndecided."""
-        return await self._worker.run(partial(self._look, entries))
+        """Return whether an undecided write is durable. Raises WriteUndecided if still unknown."""
+        return await self._worker.run(partial(self._check_written, entries))
 
     async def go_on(self, genesis: Genesis, write: Write) -> None:
-        """Begin another network with this write; the old file is archived. Raises WriteRolledBack:
-        then call it again."""
-        await self._worker.run(partial(self._go_on, genesis, write))
+        """Archive the file, and start the next network with this write. Raises WriteRolledBack; the
+        call can then be repeated.
+        """
+        await self._worker.run(partial(self._switch_network, genesis, write))
 
-    def _go_on(self, genesis: Genesis, write: Write) -> None:
+    def _switch_network(self, genesis: Genesis, write: Write) -> None:
         try:
             if self._file is None:
                 self.open()
@@ -210,25 +219,25 @@ class OpenSqliteStore:
         if self._file is None:
             self._reopen()
         assert self._file is not None
-        self._begins_with = write.checkpoint
+        self._written_checkpoint = write.checkpoint
         try:
             self._make_durable()
             self._file.append(write)
         except (sqlite3.Error, OSError, StoreError) as error:
             log.error("%s: a write failed: %s", self._path, error)
             reason = f"{self._path}: {error}; {_remedy(error)}"
-            if not self._file.roll_back() and self._look(write.entries):
+            if not self._file.roll_back() and self._check_written(write.entries):
                 return
             raise WriteRolledBack(reason) from error
 
-    def _look(self, entries: Sequence[Entry]) -> bool:
-        """Open the file anew and see whether the entries are in it."""
+    def _check_written(self, entries: Sequence[Entry]) -> bool:
+        """Reopen the file, and return whether the entries are durably stored."""
         self._reopen()
         assert self._file is not None
         if not entries:
-            return False  # proofs and addresses are written again without harm
+            return False  # repeating a write without entries is harmless
         try:
-            found = self._file.holds(entries[-1], self._begins_with)
+            found = self._file.holds(entries[-1], self._written_checkpoint)
             if found:
                 self._make_durable()
         except sqlite3.Error as error:
@@ -243,23 +252,24 @@ class OpenSqliteStore:
             self._is_durable = True
 
     def _reopen(self) -> None:
-        """Open and read the file anew, without trusting what this process remembers."""
+        """Reopen and reload the file, discarding all cached state. Raises WriteUndecided."""
         self.close()
         self._is_durable = False
         try:
-            if not self._path.exists():  # a new one would know nothing of the old one's seqs
-                raise StoreError("it is gone; put it back")
+            if not self._path.exists():  # a new file would let sequence numbers be reused
+                raise StoreError("the store file is missing; restore it")
             self._file = self._log_file()
-            if damage := self._file.read().damage:  # this process may know more than what is left
-                raise StoreError(f"{damage[0]}; start the peer anew, which mends it")
+            # The replica in memory may be ahead of a repaired file.
+            if damage := self._file.read().damage:
+                raise StoreError(f"{damage[0]}; restart the peer to repair the store")
             self._file.load()
         except (StoreError, OSError, sqlite3.Error) as error:
             self.close()
             raise WriteUndecided(f"{self._path} cannot be opened again: {error}") from error
 
 
-def _names_blocks(checkpoint: Checkpoint | None) -> bool:
-    """Return whether a store that begins with this checkpoint has a ledger file."""
+def _references_blocks(checkpoint: Checkpoint | None) -> bool:
+    """Return whether the checkpoint refers to ledger blocks, so that a ledger file must exist."""
     extension = checkpoint.extension if checkpoint else None
     return extension is not None and any(ledger.roots for ledger in extension.ledgers)
 
@@ -268,4 +278,4 @@ def _remedy(error: Exception) -> str:
     code = getattr(error, "sqlite_errorcode", 0)
     if code == sqlite3.SQLITE_FULL or getattr(error, "errno", 0) == errno.ENOSPC:
         return "make room on the disk and submit again"
-    return "see to the disk and submit again"
+    return "check the disk and submit again"

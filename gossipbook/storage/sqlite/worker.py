@@ -1,7 +1,7 @@
-"""A thread for the blocking calls of a store, one after the other.
+"""The worker thread that runs a store's blocking calls, one at a time.
 
-``trio.to_thread`` serves any number of tasks, and takes nearly twice the processor time to hand
-over one call. An order that comes alone would pay all of that.
+``trio.to_thread`` serves any number of tasks, but needs nearly twice the CPU time per call. An
+order that is not part of a batch would pay that cost in full.
 """
 
 from __future__ import annotations
@@ -24,12 +24,13 @@ T = TypeVar("T")
 
 
 class Worker:
-    """Runs calls in its thread; in virtual time, when nothing may take real time, in the caller's
-    thread."""
+    """A dedicated thread for blocking calls. Under virtual time, calls run in the caller's thread
+    instead.
+    """
 
     def __init__(self) -> None:
         self._jobs: deque[Callable[[], None]] = deque()
-        self._bell: socket.socket | None = None  # rung for every job, and back when it is done
+        self._wakeup: socket.socket | None = None  # one byte per job, and one back when it is done
         self._process_id = os.getpid()
 
     @property
@@ -38,7 +39,9 @@ class Worker:
         return os.getpid() != self._process_id
 
     async def run(self, work: Callable[[], T]) -> T:
-        """The result of ``work``, or what it raises. Once begun it cannot be cancelled."""
+        """Run ``work`` and return its result or raise its error. Once started, it cannot be
+        cancelled.
+        """
         if self.is_inherited:
             raise StoreError(
                 f"this store was opened by process {self._process_id} and cannot be used after a "
@@ -57,33 +60,33 @@ class Worker:
                 errors.append(error)
 
         await trio.lowlevel.checkpoint_if_cancelled()
-        bell = self._bell or self._start()
+        wakeup = self._wakeup or self._start()
         self._jobs.append(job)
-        bell.send(b"\0")
-        while not (results or errors):  # Ctrl-C may have left the job before under way
+        wakeup.send(b"\0")
+        while not (results or errors):  # after Ctrl-C, the previous job may still be running
             try:
-                await trio.lowlevel.wait_readable(bell)
-            except trio.Cancelled:  # what has begun goes on; most waits need no shield
+                await trio.lowlevel.wait_readable(wakeup)
+            except trio.Cancelled:  # a started job must finish; shield only when needed
                 with trio.CancelScope(shield=True):
-                    await trio.lowlevel.wait_readable(bell)
-            bell.recv(1)
+                    await trio.lowlevel.wait_readable(wakeup)
+            wakeup.recv(1)
         if errors:
             raise errors.pop()
         return results[0]
 
     def end(self) -> None:
-        """End the thread after the calls that it was given."""
-        if self._bell is not None:
-            self._bell.close()
+        """Stop the thread once the submitted calls have finished."""
+        if self._wakeup is not None:
+            self._wakeup.close()
 
     def _start(self) -> socket.socket:
-        self._bell, bell = socket.socketpair()
-        close_on_fork(self._bell)  # the thread ends when the last copy of it is closed
-        Thread(target=self._work, args=(bell,), name="gossipbook store", daemon=True).start()
-        return self._bell
+        self._wakeup, wakeup = socket.socketpair()
+        close_on_fork(self._wakeup)  # the thread ends when the last copy of it is closed
+        Thread(target=self._work, args=(wakeup,), name="gossipbook store", daemon=True).start()
+        return self._wakeup
 
-    def _work(self, bell: socket.socket) -> None:
-        with bell, suppress(OSError):  # the store has ended the thread
-            while bell.recv(1):
+    def _work(self, wakeup: socket.socket) -> None:
+        with wakeup, suppress(OSError):  # raised if the store has closed its end
+            while wakeup.recv(1):
                 self._jobs.popleft()()
-                bell.send(b"\0")
+                wakeup.send(b"\0")

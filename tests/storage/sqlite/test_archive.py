@@ -53,7 +53,7 @@ async def place(peer: gb.Peer, trades: int, price: int) -> None:
 def trade(
     store: Path, price: int, *, trades: int = 10, genesis: gb.Genesis = NETWORK, keep: Any = "all"
 ) -> None:
-    """Run the only witness for some trades. Each price has an hour of its own."""
+    """Run the only witness for some trades. Each price uses its own hour of virtual time."""
 
     async def main() -> None:
         async with gb.open_peer(genesis, KEY, store=store, keep=keep, alone=True) as peer:
@@ -151,7 +151,7 @@ def test_repair_keeps_the_rows_between_two_destroyed_pages(
     assert before - rows_in(store) <= held[first] | held[third]
 
 
-def test_archived_entry_with_a_corrupt_seq_costs_no_other_row(store: Path) -> None:
+def test_archived_entry_with_corrupt_seq_loses_no_other_row(store: Path) -> None:
     before = rows_in(store)
     tamper(store, "UPDATE entries SET seq = -1 WHERE seq = 30")
     tamper(store, "UPDATE entries SET seq = 1000 WHERE seq = 31")
@@ -177,7 +177,7 @@ def test_repair_of_the_checkpoint_keeps_the_archive_of_a_continued_network(store
 
 
 @pytest.mark.long
-def test_following_a_continued_network_keeps_a_damaged_archive(store: Path) -> None:
+def test_migration_to_continued_network_preserves_repaired_archive(store: Path) -> None:
     following = continued(Path(shutil.copyfile(store, store.with_name("maker.db"))))
     before = rows_in(store)
     tamper(store, BAD_ADDRESS)
@@ -186,7 +186,7 @@ def test_following_a_continued_network_keeps_a_damaged_archive(store: Path) -> N
         async with gb.SqliteStore(store).open(following, KEY.peer_id) as opened:
             return opened.stored.damage
 
-    assert "the address of a peer is damaged" in trio.run(main)
+    assert "the address of a peer is corrupt" in trio.run(main)
     (copy,) = store.parent.glob("a.db.until-*")
     assert rows_in(copy) == before
 
@@ -228,7 +228,7 @@ def test_first_checkpoint_is_recomputed_or_reported_missing(store: Path) -> None
 
 
 @pytest.mark.long
-def test_archive_spans_a_listing(tmp_path: Path) -> None:
+def test_archive_replays_across_a_market_listing(tmp_path: Path) -> None:
     store = tmp_path / "a.db"
 
     async def main() -> None:
@@ -262,7 +262,7 @@ def test_state_synced_archive_is_recorded_from_its_checkpoint(tmp_path: Path) ->
             late = at_address(network, 2, "b", "a", genesis=NETWORK, store=store, keep="all")
             async with late as archivist:
                 await archivist.wait_until_caught_up()
-                # Until a comparison, new entries are announced, and pruned before they are fetched.
+                # Before the first anti-entropy round, entries are pruned before they are fetched.
                 await trio.sleep(3)
                 await place(peer, 10, 2)
 
@@ -272,7 +272,9 @@ def test_state_synced_archive_is_recorded_from_its_checkpoint(tmp_path: Path) ->
 
 
 @pytest.mark.long
-def test_switching_keep_back_and_forth(store: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_archive_resumes_after_switching_keep_to_recent_and_back(
+    store: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     for price in (2, 4):
         caplog.clear()
         trade(store, price, keep="recent")

@@ -1,19 +1,19 @@
-"""Thousands of random damages to store files: each is refused, reported or harmless.
+"""Random corruption of store files: every case must be refused, reported or harmless.
 
-A bank of stores is filled once, some with a write-ahead log that was not checkpointed. Each trial
-copies one, damages the copy, and opens it. Then one of four things must be so::
+A set of stores is filled once, some with an uncheckpointed write-ahead log. Each trial corrupts a
+copy of one and opens it, with one of four allowed outcomes::
 
-    refused    StoreError, and it names the file
-    reported   ``damage`` says what; what was loaded is the beginning of each log, nothing altered
-    stale      only where the write-ahead log was damaged: what the file held after an earlier
-               commit. SQLite itself drops the tail of such a log, as after a crash; that is why a
-               peer asks others before it signs.
-    harmless   everything is there
+    refused    StoreError, which names the file
+    reported   ``damage`` describes it; a prefix of each log is loaded, and nothing is altered
+    stale      only if the write-ahead log was corrupted: the state after an earlier commit.
+               SQLite drops the tail of such a log, as after a crash, which is why a peer
+               checks its log's length with other peers before it signs.
+    harmless   everything is loaded
 
-and our own log is never taken for shorter than it was: what is missing of it is known, or it is
-suspect. What was lost is then written back, as it would come from peers, together with something
-new for every table; opened once more, the store holds everything. So a damage that lay hidden in
-an index or in the free space of the file is noticed, too.
+Otherwise the loss of own entries must be detected: the true length is known, or the log is suspect.
+The lost data is then written back, as peers would supply it, with a new row for every table, and
+the reopened store must hold everything. This also exposes latent corruption in indexes and free
+space.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ SHARDS = 4
 TRIALS_PER_SHARD = 500
 
 
-# ------------------------------------------------------------------ the bank
+# ------------------------------------------------------------------ the original stores
 
 
 @dataclass(frozen=True)
@@ -121,7 +121,7 @@ BANK: tuple[Callable[[], Commits], ...] = (
 
 @cache
 def original(fill: Callable[[], Commits], checkpointed: bool) -> Original:
-    """A store filled with these commits, proofs and peers between them."""
+    """Return a store filled with these commits, with fork proofs and addresses in between."""
     commits, proofs = fill(), []
     with tempfile.TemporaryDirectory() as folder:
         store = FilledStore(Path(folder) / "store.db")
@@ -156,21 +156,21 @@ def original(fill: Callable[[], Commits], checkpointed: bool) -> Original:
 
 
 class Files:
-    """The bytes of a store, to be damaged; and what was done to them, in words."""
+    """The bytes of a store to corrupt, and a description of each change."""
 
     def __init__(self, original: Original) -> None:
         self.main = bytearray(original.main)
         self.log: bytearray | None = bytearray(original.log)
         self.done: list[str] = []
-        self.log_was_hurt = False
+        self.log_is_corrupted = False
 
     def flip(self, offset: int, bit: int) -> None:
         self.main[offset] ^= 1 << bit
         self.done.append(f"main: byte {offset} of page {offset // PAGE_BYTES + 1}, bit {bit}")
 
-    def hurt_log(self, what: str) -> None:
-        self.done.append(f"write-ahead log: {what}")
-        self.log_was_hurt = True
+    def note_log_change(self, label: str) -> None:
+        self.done.append(f"write-ahead log: {label}")
+        self.log_is_corrupted = True
 
     def put(self, path: Path) -> None:
         path.write_bytes(self.main)
@@ -187,7 +187,7 @@ def flip_a_bit_of_the_header(files: Files, random: SeededRandom) -> None:
     files.flip(random.below(100), random.below(8))
 
 
-def flip_a_bit_where_a_page_says_what_it_holds(files: Files, random: SeededRandom) -> None:
+def flip_a_bit_of_a_page_header(files: Files, random: SeededRandom) -> None:
     page = random.below(len(files.main) // PAGE_BYTES)
     start = 100 if page == 0 else 0
     files.flip(page * PAGE_BYTES + start + random.below(20), random.below(8))
@@ -221,10 +221,10 @@ def zero_a_sector(files: Files, random: SeededRandom) -> None:
 
 
 def swap_two_pages(files: Files, random: SeededRandom) -> None:
-    one, other = random.sample(range(len(files.main) // PAGE_BYTES), 2)
-    a, b = (slice(page * PAGE_BYTES, (page + 1) * PAGE_BYTES) for page in (one, other))
+    first, second = random.sample(range(len(files.main) // PAGE_BYTES), 2)
+    a, b = (slice(page * PAGE_BYTES, (page + 1) * PAGE_BYTES) for page in (first, second))
     files.main[a], files.main[b] = files.main[b], files.main[a]
-    files.done.append(f"main: pages {one + 1} and {other + 1} swapped")
+    files.done.append(f"main: pages {first + 1} and {second + 1} swapped")
 
 
 def garbage_in_a_sector(files: Files, random: SeededRandom) -> None:
@@ -238,22 +238,22 @@ def flip_bits_in_the_log(files: Files, random: SeededRandom) -> None:
     for _ in range(random.choice([1, 1, 2, 8])):
         offset, bit = random.below(len(files.log)), random.below(8)
         files.log[offset] ^= 1 << bit
-        files.hurt_log(f"byte {offset}, bit {bit}")
+        files.note_log_change(f"byte {offset}, bit {bit}")
 
 
 def cut_off_the_log(files: Files, random: SeededRandom) -> None:
     assert files.log
     length = random.below(len(files.log))
     del files.log[length:]
-    files.hurt_log(f"cut to {length} bytes")
+    files.note_log_change(f"cut to {length} bytes")
 
 
 def remove_the_log(files: Files, random: SeededRandom) -> None:
     files.log = None
-    files.hurt_log("removed")
+    files.note_log_change("removed")
 
 
-def hurt_both(files: Files, random: SeededRandom) -> None:
+def corrupt_both(files: Files, random: SeededRandom) -> None:
     random.choice(TO_THE_LOG[:3])(files, random)
     random.choice(TO_THE_MAIN_FILE)(files, random)
 
@@ -264,7 +264,7 @@ TO_THE_MAIN_FILE: tuple[Damage, ...] = (
     flip_bits_anywhere,
     flip_bits_anywhere,
     flip_a_bit_of_the_header,
-    flip_a_bit_where_a_page_says_what_it_holds,
+    flip_a_bit_of_a_page_header,
     flip_a_bit_in_use,
     flip_a_bit_in_use,
     cut_off,
@@ -277,7 +277,7 @@ TO_THE_LOG: tuple[Damage, ...] = (
     flip_bits_in_the_log,
     cut_off_the_log,
     remove_the_log,
-    hurt_both,
+    corrupt_both,
 )
 
 
@@ -285,22 +285,24 @@ TO_THE_LOG: tuple[Damage, ...] = (
 
 
 def run_trial(number: int, folder: Path) -> list[str]:
-    """Damage a store and open it; what came of it. The same number does the same again."""
+    """Corrupt a store and open it, and return the outcomes. ``number`` is the seed."""
     random = SeededRandom(number)
-    one = original(BANK[number % len(BANK)], checkpointed=number // len(BANK) % 2 == 0)
-    files = Files(one)
-    random.choice((*TO_THE_MAIN_FILE, *TO_THE_LOG) if one.log else TO_THE_MAIN_FILE)(files, random)
+    source = original(BANK[number % len(BANK)], checkpointed=number // len(BANK) % 2 == 0)
+    files = Files(source)
+    random.choice((*TO_THE_MAIN_FILE, *TO_THE_LOG) if source.log else TO_THE_MAIN_FILE)(
+        files, random
+    )
     path = folder / f"{number}.db"
     files.put(path)
     try:
-        return list(judge(one, path, may_be_stale=files.log_was_hurt))
+        return list(judge(source, path, may_be_stale=files.log_is_corrupted))
     except BaseException as error:
-        error.add_note(f"trial {number}: {one.name}; {'; '.join(files.done)}")
+        error.add_note(f"trial {number}: {source.name}; {'; '.join(files.done)}")
         raise
 
 
-def judge(one: Original, path: Path, *, may_be_stale: bool) -> Iterator[str]:
-    """Open a damaged store, and write back what it lost. Yields what it was."""
+def judge(source: Original, path: Path, *, may_be_stale: bool) -> Iterator[str]:
+    """Open a corrupt store, write back what it lost, and yield the outcomes."""
     try:
         file = LogFile(path, GENESIS, OWNER)
     except StoreError as error:
@@ -310,50 +312,50 @@ def judge(one: Original, path: Path, *, may_be_stale: bool) -> Iterator[str]:
     with closing(file):
         loaded = file.load()
         found = contents_of(loaded)
-        yield from classify(one, loaded, found, may_be_stale)
-        expected = write_back(one, file, found)
+        yield from classify(source, loaded, found, may_be_stale)
+        expected = write_back(source, file, found)
     check_whole(path, expected)
 
 
 def classify(
-    one: Original, loaded: StoredState, found: Contents, may_be_stale: bool
+    source: Original, loaded: StoredState, found: Contents, may_be_stale: bool
 ) -> Iterator[str]:
-    """The outcome of opening the file. Raises AssertionError if it is no allowed one."""
-    may_be = one.states if may_be_stale else (one.whole,)
+    """Yield the outcomes of opening the file. Raises AssertionError if one is not allowed."""
+    allowed = source.states if may_be_stale else (source.whole,)
     if loaded.damage:
         yield "reported"
-        assert any(found.is_part_of(state) for state in may_be), "something was altered"
-        assert found.clock_high_water in {0, *(state.clock_high_water for state in may_be)}
+        assert any(found.is_part_of(state) for state in allowed), "something was altered"
+        assert found.clock_high_water in {0, *(state.clock_high_water for state in allowed)}
     else:
-        assert found in may_be, "something is missing or altered, and nothing was reported"
-        yield "harmless" if found == one.whole else "stale"
-    if any(found.length(author) < len(log) for author, log in one.whole.logs.items()):
+        assert found in allowed, "something is missing or altered, and nothing was reported"
+        yield "harmless" if found == source.whole else "stale"
+    if any(found.length(author) < len(log) for author, log in source.whole.logs.items()):
         yield "entries lost"
-    if found.length() < one.whole.length():
+    if found.length() < source.whole.length():
         yield "own entries lost"
-        told = loaded.own_suspect or loaded.own_length > found.length()
-        stale = found.length() in {state.length() for state in may_be}
-        assert told or stale, "our own log would be continued from a damaged copy"
+        detected = loaded.own_suspect or loaded.own_length > found.length()
+        stale = found.length() in {state.length() for state in allowed}
+        assert detected or stale, "our own log would be continued from a damaged copy"
 
 
-def write_back(one: Original, file: LogFile, found: Contents) -> Contents:
-    """Entries that peers would give back, and new rows for every table."""
+def write_back(source: Original, file: LogFile, found: Contents) -> Contents:
+    """Write the lost entries and a new row for every table, and return the expected content."""
     lengths = {author: len(log) for author, log in found.logs.items()}
-    missing = [entry for entry in one.entries if entry.seq >= lengths.get(entry.author, 0)]
-    new = [one.next_own, *written_by(50, 1)]
-    proofs = [*one.proofs, proof_against(51)]
-    peers = [*one.whole.peers, peer_at(52)]
+    missing = [entry for entry in source.entries if entry.seq >= lengths.get(entry.author, 0)]
+    new = [source.next_own, *written_by(50, 1)]
+    proofs = [*source.proofs, proof_against(51)]
+    peers = [*source.whole.peers, peer_at(52)]
     more = Write.merged([SEALING, sealing_of(2)])
     write = Write([*missing, *new], proofs, at(2_000), dict(peers), signed=True)
     try:
         file.append(write._replace(asides=more.asides, seals=more.seals, votes=more.votes))
     except sqlite3.Error as error:
         raise AssertionError(f"it opens, but cannot be written to: {error}") from error
-    return one.whole.after(new, proofs, at(2_000), peers, more)
+    return source.whole.after(new, proofs, at(2_000), peers, more)
 
 
 def check_whole(path: Path, expected: Contents) -> None:
-    """Entries that were written back stay, and nothing is suspect any more."""
+    """Check that the reopened store has the expected content, and is no longer suspect."""
     with closing(LogFile(path, GENESIS, OWNER)) as file:
         loaded = file.load()
     assert loaded.damage == []
@@ -378,32 +380,32 @@ AT_LEAST = {
     "entries lost": 90,
     "own entries lost": 60,
 }
-"""The least number of each outcome in a shard, about half of the usual one."""
+"""The minimum count of each outcome in a shard, about half of the typical count."""
 
 
-FAILED_ONCE = (
-    *(624, 692, 1690, 2231, 2510, 3242, 3520, 3775),  # an error that is no UTF-8
-    *(4035, 14113, 19394, 26272, 29680),  # a definition that lets a second row in
-    *(15861, 21853),  # a seq that is nothing
+REGRESSIONS = (
+    *(624, 692, 1690, 2231, 2510, 3242, 3520, 3775),  # an error message that is not UTF-8
+    *(4035, 14113, 19394, 26272, 29680),  # a corrupt table definition that allows a second row
+    *(15861, 21853),  # a NULL seq
 )
-"""Trials that ended otherwise, when there was no remedy for it yet."""
+"""The seeds of trials that once failed."""
 
 
-@pytest.mark.parametrize("number", FAILED_ONCE)
-def test_damage_that_was_once_overlooked_is_noticed(number: int, tmp_path: Path) -> None:
+@pytest.mark.parametrize("number", REGRESSIONS)
+def test_previously_undetected_corruption_is_handled(number: int, tmp_path: Path) -> None:
     assert run_trial(number, tmp_path)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("shard", repeated(range(SHARDS)))
-def test_any_damage_is_refused_reported_or_harmless(shard: int, tmp_path: Path) -> None:
+def test_random_corruption_is_refused_reported_or_harmless(shard: int, tmp_path: Path) -> None:
     outcomes: Counter[str] = Counter()
     for number in range(shard * TRIALS_PER_SHARD, (shard + 1) * TRIALS_PER_SHARD):
         outcomes.update(run_trial(number, tmp_path))
         for path in tmp_path.iterdir():
             path.unlink()
-    rare = {what: outcomes[what] for what, count in AT_LEAST.items() if outcomes[what] < count}
-    assert not rare, f"came too rarely: {rare} of {outcomes}"
+    rare = {label: outcomes[label] for label, count in AT_LEAST.items() if outcomes[label] < count}
+    assert not rare, f"outcomes are too rare: {rare} of {outcomes}"
 
 
 # ------------------------------------------------------------------ single bits

@@ -1,6 +1,7 @@
-"""One store file: its format, who may open it, the effect of damage, and checkpoints.
+"""The store file: format, locking, corruption, repair and checkpoints.
 
-``test_damage.py`` changes bytes at random; here each kind of damage costs exactly what it must.
+``test_damage.py`` corrupts bytes at random; these tests check the exact loss from each kind of
+corruption.
 """
 
 from __future__ import annotations
@@ -66,14 +67,14 @@ def path(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def whole(path: Path) -> Contents:
+def full(path: Path) -> Contents:
     """The content of the store at ``path``: three logs of five entries, two proofs, two peers, and
     the seals and votes of a witness."""
     return filled(path)
 
 
-def reported(loaded: StoredState, *words: str) -> None:
-    """The damage is reported in these words, with the place of the damaged file."""
+def assert_reported(loaded: StoredState, *words: str) -> None:
+    """Assert that the corruption report has these phrases, and names the file's backup."""
     text = "; ".join(loaded.damage)
     for word in words:
         assert word in text, f"{word!r} is not in {text!r}"
@@ -81,22 +82,22 @@ def reported(loaded: StoredState, *words: str) -> None:
     assert kept.rpartition("-")[0].endswith(".damaged") and Path(kept).exists()
 
 
-def in_use(path: Path, *, keep_all: bool = False) -> LogFile:
+def open_file(path: Path, *, keep_all: bool = False) -> LogFile:
     return LogFile(path, GENESIS, OWNER, keep_all=keep_all)
 
 
 def write(path: Path, *writes: Write, keep_all: bool = False) -> None:
-    """Open the store, write, close it."""
-    with closing(in_use(path, keep_all=keep_all)) as file:
+    """Open the store, append the writes, and close it."""
+    with closing(open_file(path, keep_all=keep_all)) as file:
         file.load()
-        for one in writes:
-            file.append(one)
+        for batch in writes:
+            file.append(batch)
 
 
 # ------------------------------------------------------------------ the format
 
 
-def test_each_commit_is_synced_for_good_and_needs_no_folder_for_temporary_files(
+def test_connection_syncs_durably_and_needs_no_temporary_folder(
     path: Path,
 ) -> None:
     expected = {
@@ -107,36 +108,36 @@ def test_each_commit_is_synced_for_good_and_needs_no_folder_for_temporary_files(
         "journal_mode": b"wal",
         "locking_mode": b"exclusive",
     }
-    with closing(in_use(path)) as file:
+    with closing(open_file(path)) as file:
         found = {
             name: file._connection.execute(f"PRAGMA {name}").fetchone()[0] for name in expected
         }
-        # Python 3.12 and newer; a later one will begin transactions unless it is told.
+        # Python 3.12 and newer; a future default will open transactions implicitly.
         assert getattr(file._connection, "autocommit", True) is True
     assert found == expected
 
 
-def summed(*values: object) -> tuple[object, ...]:
-    """A row with its checksum: BLAKE3 over a tag with its length and the canonical CBOR."""
+def with_checksum(*values: object) -> tuple[object, ...]:
+    """Return a row with its checksum: BLAKE3 over a length-prefixed tag and the canonical CBOR."""
     tag = b"gossipbook store"
     return *values, blake3(bytes([len(tag)]) + tag + cbor2.dumps(list(values))).digest()[:16]
 
 
-def test_rows_are_laid_out_as_the_format_says(path: Path, whole: Contents) -> None:
+def test_rows_match_documented_format(path: Path, full: Contents) -> None:
     entry, proof, vouched = written_by(2, 4)[3], proof_against(8), VOUCHED[1].encode()
     (seal,) = SEALING.seals
-    (*_, entry_sum) = summed(entry.id, entry.signature)
+    (*_, entry_sum) = with_checksum(entry.id, entry.signature)
     rows = {
         "entries WHERE author = 2 AND seq = 3": (
             *(2, 3, at(3), 0, b"", entry.payload, entry.signature, entry_sum),
         ),
-        "authors WHERE number = 2": summed(2, OTHER, 5, written_by(2, 5)[4].id),
-        "proofs WHERE rowid = 1": (proof.author, *summed(proof.encode())),
-        "peers WHERE rowid = 1": summed(*peer_at(6, "six:7000")),
-        "sealing WHERE kind = 1": summed(seal.id, 1, 1, seal.encode()),
-        "vouched WHERE number = 2": (2, *summed(vouched)),
+        "authors WHERE number = 2": with_checksum(2, OTHER, 5, written_by(2, 5)[4].id),
+        "proofs WHERE rowid = 1": (proof.author, *with_checksum(proof.encode())),
+        "peers WHERE rowid = 1": with_checksum(*peer_at(6, "six:7000")),
+        "sealing WHERE kind = 1": with_checksum(seal.id, 1, 1, seal.encode()),
+        "vouched WHERE number = 2": (2, *with_checksum(vouched)),
         "genesis": (GENESIS.encode(),),
-        "meta": (1, *summed(GENESIS.network_id, OWNER, at(9), 5, 0, 1 << 62)),
+        "meta": (1, *with_checksum(GENESIS.network_id, OWNER, at(9), 5, 0, 1 << 62)),
     }
     with closing(sqlite3.connect(path)) as connection:
         for where, row in rows.items():
@@ -148,17 +149,20 @@ def test_rows_are_laid_out_as_the_format_says(path: Path, whole: Contents) -> No
     assert header[68:72] == b"gbs1" and header[60:64] == bytes([0, 0, 0, 7])
 
 
-def test_reading_a_sound_file_changes_nothing(path: Path, whole: Contents) -> None:
+def test_loading_intact_file_changes_nothing(path: Path, full: Contents) -> None:
     before = path.read_bytes()
     for _ in range(3):
-        assert contents_of(opened(path)) == whole
+        assert contents_of(opened(path)) == full
     assert path.read_bytes() == before
-    assert sorted(one.name for one in path.parent.iterdir()) == ["peer.db", "peer.db.lock"]
+    assert sorted(file_path.name for file_path in path.parent.iterdir()) == [
+        "peer.db",
+        "peer.db.lock",
+    ]
 
 
-def test_an_entry_that_does_not_continue_its_log_is_never_written(path: Path) -> None:
+def test_append_rejects_entry_that_does_not_extend_its_log(path: Path) -> None:
     log = written_by(2, 5)
-    with closing(in_use(path)) as file:
+    with closing(open_file(path)) as file:
         file.load()
         file.append(Write(log[:2]))
         for wrong in (log[3:4], log[1:2], [log[2], log[4]]):
@@ -170,8 +174,8 @@ def test_an_entry_that_does_not_continue_its_log_is_never_written(path: Path) ->
     assert contents_of(opened(path)) == NOTHING.after(log)
 
 
-def test_a_commit_does_not_write_the_genesis_again(path: Path) -> None:
-    """With 10,000 members it has 340 kB; here it takes three pages, and a commit writes one."""
+def test_commit_does_not_rewrite_genesis(path: Path) -> None:
+    """A genesis of 10,000 members has 340 kB. This one takes three pages; a commit writes one."""
     members = [TestAuthor(number).author for number in range(1, 256)]
     genesis = gb.Genesis("many", GENESIS.markets, members=members)
     with closing(LogFile(path, genesis, OWNER)) as file:
@@ -180,7 +184,7 @@ def test_a_commit_does_not_write_the_genesis_again(path: Path) -> None:
         assert Path(f"{path}-wal").stat().st_size < len(genesis.encode())
 
 
-# ------------------------------------------------------------------ who may open it
+# ------------------------------------------------------------------ locking and file types
 
 
 HOLDER = """
@@ -206,16 +210,16 @@ input()
 """
 
 
-def test_no_other_program_can_open_a_store_in_use_not_even_after_it_was_copied(
-    path: Path, whole: Contents
+def test_store_stays_locked_against_other_processes_after_archiving(
+    path: Path, full: Contents
 ) -> None:
-    """SQLite would have it delete the write-ahead log, and with it what is written next."""
+    """Another SQLite client would delete the write-ahead log, and with it the next writes."""
     command = [sys.executable, "-c", HOLDER.format(path=sys.path), str(path)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         assert holder.stdin is not None and holder.stdout is not None
         assert holder.stdout.readline() == b"copied\n"
         with pytest.raises(StoreError, match=rf"in use by another peer \(process {holder.pid}\)"):
-            in_use(path)
+            open_file(path)
         with (
             closing(sqlite3.connect(path, timeout=0)) as reader,
             pytest.raises(sqlite3.OperationalError, match="locked"),
@@ -230,26 +234,26 @@ def test_no_other_program_can_open_a_store_in_use_not_even_after_it_was_copied(
 
 
 @pytest.mark.parametrize("begin", ["BEGIN IMMEDIATE", "BEGIN EXCLUSIVE"])
-def test_a_store_that_another_program_writes_to_is_in_use(
-    path: Path, whole: Contents, begin: str
+def test_store_locked_by_another_sqlite_client_is_refused(
+    path: Path, full: Contents, begin: str
 ) -> None:
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         connection.execute(begin)
         with pytest.raises(StoreError, match=f"{path} is in use by another process"):
             opened(path)
-    assert contents_of(opened(path)) == whole
+    assert contents_of(opened(path)) == full
 
 
-def test_a_second_opener_is_kept_out_with_and_without_file_locks(
-    path: Path, whole: Contents, monkeypatch: pytest.MonkeyPatch
+def test_second_open_is_refused_with_and_without_flock(
+    path: Path, full: Contents, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with closing(in_use(path)) as file:
+    with closing(open_file(path)) as file:
         file.load()
         with pytest.raises(StoreError, match=f"in use by another peer .process {os.getpid()}"):
-            in_use(path)
+            open_file(path)
         monkeypatch.setattr(files, "fcntl", None)  # as on Windows: SQLite's own lock
         with pytest.raises(StoreError, match="in use by another process"):
-            in_use(path)
+            open_file(path)
         monkeypatch.undo()
 
 
@@ -264,45 +268,45 @@ def of_version(version: int, path: Path) -> None:
     overwrite(path, 60, version.to_bytes(4))
 
 
-OTHER_VERSION = r"another version of gossipbook .*this one knows 4 to 7"
+OTHER_VERSION = r"another version of gossipbook .*this one supports 4 to 7"
 OTHER_FILES: dict[str, tuple[Callable[[Path], object], str]] = {
-    "text": (lambda path: path.write_bytes(b"My diary, " * 1_000), "is no store of gossipbook"),
+    "text": (lambda path: path.write_bytes(b"My diary, " * 1_000), "is not a gossipbook store"),
     "a database": (partial(database, "DELETE"), "database of another program"),
     "a database with a log": (partial(database, "WAL"), "database of another program"),
     "version 3": (partial(of_version, 3), OTHER_VERSION),
     "version 8": (partial(of_version, 8), OTHER_VERSION),
     "version 2^32 - 1": (partial(of_version, (1 << 32) - 1), OTHER_VERSION),
-    # It may be the rest of an old store, whose seqs must not be used again.
+    # This may be a truncated store, whose sequence numbers must not be reused.
     "nothing": (partial(os.truncate, length=0), "is empty"),
     "one byte": (partial(os.truncate, length=1), "peer.db"),
 }
 
 
 @pytest.mark.parametrize("what", OTHER_FILES)
-def test_a_file_that_is_no_store_of_this_version_is_refused_and_left_alone(
-    path: Path, whole: Contents, what: str
+def test_foreign_or_unsupported_file_is_refused_unchanged(
+    path: Path, full: Contents, what: str
 ) -> None:
-    sound = path.read_bytes()
-    spoil, words = OTHER_FILES[what]
-    spoil(path)
+    intact = path.read_bytes()
+    corrupt, words = OTHER_FILES[what]
+    corrupt(path)
     before = path.read_bytes()
     for _ in range(2):
         with pytest.raises(StoreError, match=words) as refusal:
-            in_use(path)
+            open_file(path)
         assert str(path) in str(refusal.value) and path.read_bytes() == before
-    path.write_bytes(sound)
-    of_version(4, path)  # the oldest that is read
-    assert contents_of(opened(path)) == whole, "a refused opening leaves no lock"
+    path.write_bytes(intact)
+    of_version(4, path)  # the oldest supported version
+    assert contents_of(opened(path)) == full, "a refused opening leaves no lock"
 
 
 @pytest.mark.parametrize("name", ["no folder/peer.db", "."])
-def test_a_path_that_cannot_be_a_file_is_named(tmp_path: Path, name: str) -> None:
+def test_unusable_path_is_named_in_error(tmp_path: Path, name: str) -> None:
     with pytest.raises(StoreError, match="cannot be opened") as refusal:
-        in_use(tmp_path / name)
+        open_file(tmp_path / name)
     assert str(tmp_path / name) in str(refusal.value)
 
 
-def test_a_new_store_does_not_read_the_log_of_a_deleted_one(path: Path) -> None:
+def test_new_store_ignores_write_ahead_log_of_deleted_store(path: Path) -> None:
     """A user who deletes the file may leave its write-ahead log behind."""
     store = FilledStore(path)
     store.commit(written_by(1, 3))
@@ -314,10 +318,10 @@ def test_a_new_store_does_not_read_the_log_of_a_deleted_one(path: Path) -> None:
         assert contents_of(opened(path)) == NOTHING
 
 
-# ------------------------------------------------------------------ damage
+# ------------------------------------------------------------------ corruption
 
 
-def numbers_in(contents: Contents) -> dict[str, int]:
+def row_counts(contents: Contents) -> dict[str, int]:
     parts = ("proofs", "peers", "sealing", "vouched")
     entries = sum(map(len, contents.logs.values()))
     return {"entries": entries, **{part: len(getattr(contents, part)) for part in parts}}
@@ -332,110 +336,106 @@ ROWS = [
     ("peers", "rowid = 2", "the address of a peer", {"peers": 1}),
     ("sealing", "rowid = 1", "seal", {"sealing": 3}),
     ("sealing", "rowid = 2", "seal", {"sealing": 3}),
-    ("vouched", "rowid = 1", "the proof of a checkpoint", {"vouched": 1}),
-    ("genesis", "rowid = 1", "the genesis is damaged", {}),
-    ("meta", "one = 1", "the row that names network, peer and clock", {}),
+    ("vouched", "rowid = 1", "a checkpoint certificate", {"vouched": 1}),
+    ("genesis", "rowid = 1", "the stored genesis is corrupt", {}),
+    ("meta", "one = 1", "the meta row", {}),
 ]
-"""Rows, how damage to them is reported, and the number of rows that are left of what it costs."""
+"""Rows to corrupt: table, condition, expected report, and the row counts that change."""
 VALUES = ["NULL", "3.5", "77", "x'80'", "'sell everything'"]
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("table", "where", "words", "left"), ROWS)
-def test_any_other_value_in_a_row_is_harmless_or_reported_and_costs_no_other_row(
-    path: Path, whole: Contents, table: str, where: str, words: str, left: dict[str, int]
+def test_altered_column_is_harmless_or_reported_with_minimal_loss(
+    path: Path, full: Contents, table: str, where: str, words: str, left: dict[str, int]
 ) -> None:
-    sound = path.read_bytes()
+    intact = path.read_bytes()
     with closing(sqlite3.connect(path)) as connection:
         columns = [row[1] for row in connection.execute(f"PRAGMA table_info({table})")]
     checksum = ["", ", checksum = NULL"] if "checksum" in columns else [""]
     noticed = 0
     for column, value, also in itertools.product(columns, VALUES, checksum):
-        path.write_bytes(sound)
+        path.write_bytes(intact)
         change = f"{column} = {value}{also}"
         try:
             tamper(path, f"UPDATE {table} SET {change} WHERE {where}")
         except sqlite3.IntegrityError:
-            continue  # SQLite itself takes no such value there
+            continue  # SQLite rejects this value
         loaded = opened(path)
         found = contents_of(loaded)
-        assert loaded.own_length == 5, "as long as it was"
+        assert loaded.own_length == 5, "the own log's length is still known"
         if any(words in damage for damage in loaded.damage):
             noticed += 1
-            assert found.is_part_of(whole), change
-            assert numbers_in(found) == numbers_in(whole) | left, change
-            assert loaded.own_suspect == (table == "meta"), "no other row says how long our log was"
-            assert loaded.clock_high_water == (0 if table == "meta" else whole.clock_high_water)
+            assert found.is_part_of(full), change
+            assert row_counts(found) == row_counts(full) | left, change
+            assert loaded.own_suspect == (table == "meta"), "only meta can make our log suspect"
+            assert loaded.clock_high_water == (0 if table == "meta" else full.clock_high_water)
         else:
-            assert found == whole and not loaded.own_suspect, change
+            assert found == full and not loaded.own_suspect, change
     assert noticed >= 5
 
 
 @pytest.mark.parametrize("left", range(5))
 @pytest.mark.parametrize("author", [1, 2])
-def test_a_missing_tail_is_noticed(path: Path, whole: Contents, author: int, left: int) -> None:
+def test_missing_log_tail_is_reported(path: Path, full: Contents, author: int, left: int) -> None:
     tamper(path, "DELETE FROM entries WHERE author = ? AND seq >= ?", author, left)
     loaded = opened(path)
-    reported(loaded, f"{left} entries are left of 5")
-    assert numbers_in(contents_of(loaded)) == numbers_in(whole) | {"entries": 10 + left}
-    assert contents_of(loaded).is_part_of(whole) and loaded.own_length == 5
+    assert_reported(loaded, f"{left} entries are left of 5")
+    assert row_counts(contents_of(loaded)) == row_counts(full) | {"entries": 10 + left}
+    assert contents_of(loaded).is_part_of(full) and loaded.own_length == 5
 
 
 ROWS_IN_TABLES = {"entries": "entries", "authors": "entries"} | {
     table: table for table in ("genesis", "meta", "proofs", "peers", "sealing", "vouched")
 }
-"""What is lost with each table. Whose entries they were, only ``authors`` knows."""
+"""The content that is lost with each table. Entries are unusable without ``authors``."""
 
 
 @pytest.mark.parametrize("table", ROWS_IN_TABLES)
-def test_an_unreadable_table_costs_its_rows_and_no_others(
-    path: Path, whole: Contents, table: str
-) -> None:
+def test_unreadable_table_loses_only_its_rows(path: Path, full: Contents, table: str) -> None:
     overwrite(path, root_page(path, table), bytes(PAGE_BYTES))
     loaded = opened(path)
-    reported(loaded, "malformed")
+    assert_reported(loaded, "malformed")
     found = contents_of(loaded)
-    assert found.is_part_of(whole)
+    assert found.is_part_of(full)
     expected = {
         part: 0 if ROWS_IN_TABLES[table] == part else number
-        for part, number in numbers_in(whole).items()
+        for part, number in row_counts(full).items()
     }
-    assert numbers_in(found) == expected
+    assert row_counts(found) == expected
     assert loaded.own_length == 5 and loaded.own_suspect == (table == "meta")
     assert bool(loaded.clock_high_water) == (table != "meta")
 
 
 @pytest.mark.parametrize("table", ["authors", "proofs", "peers", "sealing"])
-def test_a_broken_index_is_noticed_before_it_is_used(
-    path: Path, whole: Contents, table: str
-) -> None:
+def test_corrupt_index_is_detected_at_load(path: Path, full: Contents, table: str) -> None:
     overwrite(path, root_page(path, f"sqlite_autoindex_{table}_1"), bytes(PAGE_BYTES))
     loaded = opened(path)
-    reported(loaded)
-    assert contents_of(loaded) == whole, "the rows are all there"
+    assert_reported(loaded)
+    assert contents_of(loaded) == full, "the rows are all there"
     assert (loaded.own_length, loaded.own_suspect) == (5, False)
 
 
 @pytest.mark.parametrize("table", ["authors", "entries", "proofs", "peers", "sealing", "vouched"])
 @pytest.mark.parametrize("count", [0, 2])
-def test_a_row_that_its_page_lists_twice_or_not_at_all_is_noticed(
-    path: Path, whole: Contents, table: str, count: int
+def test_duplicated_or_dropped_cell_pointer_is_detected(
+    path: Path, full: Contents, table: str, count: int
 ) -> None:
-    """Every row that is left is sound."""
+    """All remaining rows have valid checksums."""
     page = root_page(path, table)
     head = path.read_bytes()[page : page + 12]
     if count:
-        overwrite(path, page + 8, head[10:12])  # the second row's place for the first
+        overwrite(path, page + 8, head[10:12])  # point the first cell at the second row
     else:
         overwrite(path, page + 4, bytes([head[4] - 1]))
     loaded = opened(path)
-    reported(loaded)
-    assert contents_of(loaded).is_part_of(whole) and contents_of(loaded) != whole
+    assert_reported(loaded)
+    assert contents_of(loaded).is_part_of(full) and contents_of(loaded) != full
     assert loaded.own_length == 5
 
 
 @pytest.mark.parametrize("offset", [18, 19])
-def test_a_header_that_denies_the_write_ahead_log_hides_nothing_in_it(
+def test_header_without_wal_flag_loses_no_logged_commit(
     tmp_path: Path, path: Path, offset: int
 ) -> None:
     store = FilledStore(tmp_path / "original.db")
@@ -443,33 +443,33 @@ def test_a_header_that_denies_the_write_ahead_log_hides_nothing_in_it(
     store.file.make_durable()
     store.commit([*written_by(1, 5)[2:], *written_by(2, 200)])
     store.found_after(path)
-    whole = store.close()
+    full = store.close()
     overwrite(path, offset, b"\1")
     loaded = opened(path)
-    reported(loaded, "header")
-    assert contents_of(loaded) == whole and loaded.own_length == 5
+    assert_reported(loaded, "header")
+    assert contents_of(loaded) == full and loaded.own_length == 5
 
 
-def test_the_more_is_left_of_a_file_the_more_entries_are_kept(path: Path) -> None:
+def test_longer_prefix_of_truncated_file_yields_more_entries(path: Path) -> None:
     """Three logs of 99 entries take many pages, author by author."""
     store = FilledStore(path)
     for number in (2, 1, 3):
         store.commit(written_by(number, 99))
-    whole, content = store.close(), path.read_bytes()
+    full, content = store.close(), path.read_bytes()
     kept = []
     for left in range(1, len(content) // PAGE_BYTES):
         path.write_bytes(content[: left * PAGE_BYTES])
         loaded = opened(path)
-        reported(loaded, "malformed")
-        assert contents_of(loaded).is_part_of(whole)
+        assert_reported(loaded, "malformed")
+        assert contents_of(loaded).is_part_of(full)
         assert loaded.own_length == 99 or loaded.own_suspect
         kept.append(len(loaded.entries))
     assert kept == sorted(kept)
     assert kept[0] == 0 and 200 < kept[-1] < 300 and len(kept) > 15
 
 
-def test_after_any_damage_we_do_not_know_how_we_voted(path: Path, whole: Contents) -> None:
-    """Nor at the start after that, when nothing is damaged any more."""
+def test_any_corruption_marks_own_votes_as_lost(path: Path, full: Contents) -> None:
+    """The mark persists at the next start, when the file is intact again."""
     write(path, Write(votes_from=1))
     assert opened(path).votes_from == 1
     tamper(path, "UPDATE peers SET checksum = zeroblob(16)")
@@ -478,23 +478,23 @@ def test_after_any_damage_we_do_not_know_how_we_voted(path: Path, whole: Content
     assert (again.damage, again.votes_from) == ([], NEVER)
 
 
-def test_a_damaged_genesis_is_mended(path: Path, whole: Contents) -> None:
-    """The caller has the genesis; the network id says that it is the same."""
+def test_corrupt_genesis_row_is_repaired(path: Path, full: Contents) -> None:
+    """The caller supplies the genesis, and the stored network id confirms it."""
     elsewhere = gb.Genesis("elsewhere", GENESIS.markets).encode()
     tamper(path, "UPDATE genesis SET encoded = ?", elsewhere)
-    with pytest.raises(StoreError, match="does not say any more whose it is"):
+    with pytest.raises(StoreError, match="cannot identify the owner"):
         reader.owner_of(path)
-    reported(opened(path), "the genesis is damaged")
+    assert_reported(opened(path), "the stored genesis is corrupt")
     assert reader.owner_of(path) == (GENESIS, OWNER)
 
 
-# ------------------------------------------------------------------ what is kept of it
+# ------------------------------------------------------------------ copies of corrupt files
 
 
 CUT = "DELETE FROM entries WHERE author = 2 AND seq = 2"
 
 
-def test_the_file_is_set_aside_as_it_was_found_with_its_log(tmp_path: Path, path: Path) -> None:
+def test_repair_copies_corrupt_file_with_its_write_ahead_log(tmp_path: Path, path: Path) -> None:
     store = FilledStore(tmp_path / "original.db")
     store.commit((), (), 0, [peer_at(6, "six:7000")])
     store.file.make_durable()
@@ -504,25 +504,25 @@ def test_the_file_is_set_aside_as_it_was_found_with_its_log(tmp_path: Path, path
     overwrite(path, path.read_bytes().index(b"six:7000"), b"6")
     main, log = path.read_bytes(), Path(f"{path}-wal").read_bytes()
     loaded = opened(path)
-    reported(loaded, "the address of a peer")
+    assert_reported(loaded, "the address of a peer")
     assert contents_of(loaded) == NOTHING.after(written_by(2, 3))
     assert Path(f"{path}.damaged-1").read_bytes() == main
     assert Path(f"{path}.damaged-1-wal").read_bytes() == log
 
 
-def test_nothing_that_was_set_aside_is_overwritten(path: Path, whole: Contents) -> None:
+def test_repair_never_overwrites_an_earlier_copy(path: Path, full: Contents) -> None:
     found = []
     for seq in (4, 3, 2):
         tamper(path, "DELETE FROM entries WHERE author = 2 AND seq = ?", seq)
         found.append(path.read_bytes())
-        reported(opened(path), f".damaged-{len(found)}")
+        assert_reported(opened(path), f".damaged-{len(found)}")
     assert [Path(f"{path}.damaged-{number}").read_bytes() for number in (1, 2, 3)] == found
 
 
-def test_looking_at_a_damaged_file_changes_nothing(path: Path, whole: Contents) -> None:
+def test_read_leaves_corrupt_file_unchanged(path: Path, full: Contents) -> None:
     tamper(path, CUT)
     before = path.read_bytes()
-    with closing(in_use(path)) as file:
+    with closing(open_file(path)) as file:
         (damage,) = file.read().damage
         assert damage.startswith(f"log of {OTHER.hex()[:8]}: ")
     assert path.read_bytes() == before
@@ -543,10 +543,10 @@ FULL = sqlite3.OperationalError("database or disk is full")
         ("files.os.replace", NO_SPACE),
     ],
 )
-def test_a_damaged_file_that_cannot_be_mended_is_left_as_it_is(
-    path: Path, whole: Contents, monkeypatch: pytest.MonkeyPatch, where: str, error: Exception
+def test_failed_repair_leaves_corrupt_file_unchanged(
+    path: Path, full: Contents, monkeypatch: pytest.MonkeyPatch, where: str, error: Exception
 ) -> None:
-    """And nothing beside it, however often that is tried: the disk is full already."""
+    """Repeated attempts leave no extra files either, since the disk is already full."""
     tamper(path, CUT)
     before = path.read_bytes()
 
@@ -560,10 +560,13 @@ def test_a_damaged_file_that_cannot_be_mended_is_left_as_it_is(
         for _ in range(2):
             with pytest.raises(StoreError) as refusal:
                 opened(path)
-            assert f"{path} is damaged and cannot be mended" in str(refusal.value)
+            assert f"{path} is corrupt and cannot be repaired" in str(refusal.value)
             assert path.read_bytes() == before
-            assert sorted(one.name for one in path.parent.iterdir()) == ["peer.db", "peer.db.lock"]
-    assert contents_of(opened(path)).logs[OWNER] == whole.logs[OWNER]
+            assert sorted(file_path.name for file_path in path.parent.iterdir()) == [
+                "peer.db",
+                "peer.db.lock",
+            ]
+    assert contents_of(opened(path)).logs[OWNER] == full.logs[OWNER]
 
 
 # ------------------------------------------------------------------ our own log
@@ -573,11 +576,11 @@ def lose_own_tail(path: Path, left: int) -> None:
     tamper(path, "DELETE FROM entries WHERE author = 1 AND seq >= ?", left)
 
 
-def test_the_length_of_our_own_log_is_never_forgotten(path: Path, whole: Contents) -> None:
+def test_own_log_length_survives_loss_of_own_entries(path: Path, full: Contents) -> None:
     lose_own_tail(path, 2)
     for _ in range(2):
         assert opened(path).own_length == 5
-    write(path, Write(written_by(1, 4)[2:]))  # a peer gave back a part of it
+    write(path, Write(written_by(1, 4)[2:]))  # a part is fetched from a peer
     assert opened(path).own_length == 5
     lose_own_tail(path, 0)
     loaded = opened(path)
@@ -586,13 +589,13 @@ def test_the_length_of_our_own_log_is_never_forgotten(path: Path, whole: Content
     assert opened(path).own_length == 6
 
 
-def test_a_suspect_log_stays_suspect_until_we_sign_again(path: Path, whole: Contents) -> None:
+def test_own_log_stays_suspect_until_next_signed_write(path: Path, full: Contents) -> None:
     lose_own_tail(path, 3)
     tamper(path, "DELETE FROM meta")
     for _ in range(3):
         assert opened(path).own_suspect
-    given_back = written_by(1, 5)[3:]
-    for entries in (written_by(4, 1), given_back):  # no peer has confirmed that this was all of it
+    refetched = written_by(1, 5)[3:]
+    for entries in (written_by(4, 1), refetched):  # no peer has confirmed that the log is complete
         write(path, Write(entries, [proof_against(8)], peers=dict([peer_at(6)])))
         assert opened(path).own_suspect
     write(path, Write(written_by(1, 6)[5:], signed=True))
@@ -603,135 +606,135 @@ def test_a_suspect_log_stays_suspect_until_we_sign_again(path: Path, whole: Cont
 
 
 CHECKPOINT = checkpoint_after(1, written_by(1, 3), written_by(2, 5))
-"""It covers three entries of ours, the whole log of another, and nothing of the third."""
+"""A checkpoint that covers three own entries, all of the second log, and none of the third."""
 LATER = sealing_of(2)
 
 
 @pytest.fixture
-def begun(path: Path, whole: Contents) -> Contents:
-    """The content of the same store that begins with the checkpoint."""
-    return begin(path, whole)
+def pruned(path: Path, full: Contents) -> Contents:
+    """The content of the store at ``path`` after pruning at ``CHECKPOINT``."""
+    return apply_checkpoint(path, full)
 
 
 @pytest.fixture
-def archive(path: Path, whole: Contents) -> Contents:
-    """The same where everything is kept. What it gives back at a start is the same, too."""
-    return begin(path, whole, keep_all=True)
+def archive(path: Path, full: Contents) -> Contents:
+    """Like ``pruned``, but the store archives the earlier rows. It loads the same content."""
+    return apply_checkpoint(path, full, keep_all=True)
 
 
-def begin(path: Path, whole: Contents, *, keep_all: bool = False) -> Contents:
+def apply_checkpoint(path: Path, full: Contents, *, keep_all: bool = False) -> Contents:
     write(path, LATER, Write(checkpoint=CHECKPOINT), keep_all=keep_all)
-    left = {OWNER: whole.logs[OWNER][3:], THIRD: whole.logs[THIRD]}
+    left = {OWNER: full.logs[OWNER][3:], THIRD: full.logs[THIRD]}
     later = NOTHING.after(sealing=LATER).sealing
-    return Contents(left, whole.proofs, whole.peers, whole.clock_high_water, later, whole.vouched)
+    return Contents(left, full.proofs, full.peers, full.clock_high_water, later, full.vouched)
 
 
 def seqs_in(path: Path) -> list[tuple[int, int, int]]:
-    """The entries that are in the file: number of the author, first seq, and how many."""
+    """Return the stored entries per log, as (author number, first seq, count)."""
     with closing(sqlite3.connect(path)) as connection:
         query = "SELECT author, min(seq), count(*) FROM entries GROUP BY author ORDER BY author"
         return connection.execute(query).fetchall()
 
 
-def test_entries_before_a_checkpoint_are_deleted(path: Path, begun: Contents) -> None:
+def test_entries_before_a_checkpoint_are_deleted(path: Path, pruned: Contents) -> None:
     assert seqs_in(path) == [(1, 3, 2), (3, 0, 5)]
     loaded = opened(path)
     assert (loaded.checkpoint, loaded.damage) == (CHECKPOINT, [])
-    assert contents_of(loaded) == begun
+    assert contents_of(loaded) == pruned
     assert (loaded.own_length, loaded.own_suspect) == (5, False)
     data = cbor2.dumps([1, b"", b"", CHECKPOINT.parts[0], b"", b""])
     with closing(sqlite3.connect(path)) as connection:
         row = connection.execute("SELECT * FROM beginning").fetchall()
         kinds = connection.execute("SELECT kind, number FROM sealing ORDER BY kind").fetchall()
-    assert row == [(1, *summed(data))]
+    assert row == [(1, *with_checksum(data))]
     assert kinds == [(0, 2), (1, 2), (2, 2), (2, 2)]
 
 
-def test_logs_go_on_from_a_checkpoint(path: Path, begun: Contents) -> None:
-    """Also the one of which nothing is left."""
+def test_logs_can_be_extended_after_pruning(path: Path, pruned: Contents) -> None:
+    """This includes a log whose entries were all pruned."""
     more = [entry for number in (1, 2, 3) for entry in written_by(number, 7)[5:]]
-    with closing(in_use(path)) as file:
+    with closing(open_file(path)) as file:
         file.load()
         with pytest.raises(AssertionError, match="does not continue the log on disk, which has 5"):
             file.append(Write(written_by(2, 5)))
         file.roll_back()
         file.append(Write(more))
         assert file.holds(more[2]) and not file.holds(written_by(2, 1)[0])
-    assert contents_of(opened(path)) == begun.after(more)
+    assert contents_of(opened(path)) == pruned.after(more)
     assert seqs_in(path) == [(1, 3, 4), (2, 5, 2), (3, 0, 7)]
 
 
-def test_an_archive_is_read_whole_on_request_until_something_was_deleted(
-    path: Path, whole: Contents, archive: Contents
+def test_archive_is_fully_readable_until_pruned(
+    path: Path, full: Contents, archive: Contents
 ) -> None:
     assert seqs_in(path) == [(1, 0, 5), (2, 0, 5), (3, 0, 5)]
     loaded = opened(path, keep_all=True)
     assert (loaded.checkpoint, loaded.damage) == (CHECKPOINT, [])
     assert contents_of(loaded) == archive
-    everything = whole.after(sealing=LATER)
+    everything = full.after(sealing=LATER)
     for checkpoint, expected in ((None, everything), (CHECKPOINT, archive)):
-        with closing(in_use(path)) as file:
+        with closing(open_file(path)) as file:
             found = file.read()
             if file.survey().oldest_seal == 1:
                 found = file.read_from(Checkpoint.of(GENESIS))
         assert (found.checkpoint, found.damage) == (checkpoint, [])
         assert contents_of(found) == expected
-        write(path, Write(checkpoint=CHECKPOINT))  # deletes
+        write(path, Write(checkpoint=CHECKPOINT))  # prunes
 
 
 BEGINNING_DAMAGE = {
     "an altered value": "UPDATE beginning SET checkpoint = zeroblob(length(checkpoint))",
     "a fraction and no checksum": "UPDATE beginning SET checkpoint = 1.5, checksum = NULL",
-    "a checkpoint that is none": "UPDATE beginning SET checkpoint = x'80', checksum = ?",
+    "an undecodable checkpoint": "UPDATE beginning SET checkpoint = x'80', checksum = ?",
     "no checkpoint": "DELETE FROM beginning",
 }
 
 
 @pytest.mark.parametrize("damage", BEGINNING_DAMAGE)
-@pytest.mark.parametrize("kept", ["begun", "archive"])
-def test_a_damaged_checkpoint_costs_the_logs_that_go_on_from_it_and_an_archive_nothing(
-    path: Path, whole: Contents, damage: str, kept: str, request: pytest.FixtureRequest
+@pytest.mark.parametrize("kept", ["pruned", "archive"])
+def test_corrupt_checkpoint_loses_pruned_logs_but_no_archived_ones(
+    path: Path, full: Contents, damage: str, kept: str, request: pytest.FixtureRequest
 ) -> None:
-    begun: Contents = request.getfixturevalue(kept)
+    pruned: Contents = request.getfixturevalue(kept)
     statement = BEGINNING_DAMAGE[damage]
-    tamper(path, statement, *summed(b"\x80")[1:] * statement.count("?"))
+    tamper(path, statement, *with_checksum(b"\x80")[1:] * statement.count("?"))
     loaded = opened(path, keep_all=kept == "archive")
-    if kept == "begun":
-        reported(loaded, f"log of {OTHER.hex()[:8]}")
-        expected = {THIRD: begun.logs[THIRD]}
+    if kept == "pruned":
+        assert_reported(loaded, f"log of {OTHER.hex()[:8]}")
+        expected = {THIRD: pruned.logs[THIRD]}
     else:
-        expected = whole.logs
+        expected = full.logs
     for again in (loaded, opened(path)):
         assert again.checkpoint is None
         assert contents_of(again).logs == expected
-        assert contents_of(again).sealing >= begun.sealing
+        assert contents_of(again).sealing >= pruned.sealing
         assert (again.own_length, again.own_suspect) == (5, False)
 
 
-@pytest.mark.parametrize("kept", ["begun", "archive"])
-def test_other_damage_leaves_the_checkpoint_and_what_came_after_it(
+@pytest.mark.parametrize("kept", ["pruned", "archive"])
+def test_unrelated_corruption_preserves_checkpoint_and_later_rows(
     path: Path, kept: str, request: pytest.FixtureRequest
 ) -> None:
     expected = request.getfixturevalue(kept)
     overwrite(path, root_page(path, "peers"), bytes(PAGE_BYTES))
     loaded = opened(path, keep_all=kept == "archive")
-    reported(loaded, "malformed")
+    assert_reported(loaded, "malformed")
     for again in (loaded, opened(path)):
         assert again.checkpoint == CHECKPOINT
         assert contents_of(again).logs == expected.logs
         assert contents_of(again).sealing == expected.sealing
-    copies = {one.name.removesuffix("-wal") for one in path.parent.iterdir()}
+    copies = {file_path.name.removesuffix("-wal") for file_path in path.parent.iterdir()}
     assert copies == {"peer.db", "peer.db.lock", "peer.db.damaged-1"}
 
 
-FROM_OTHERS = checkpoint_after(7, *[written_by(number, 8) for number in (1, 2, 4)])
+SYNCED = checkpoint_after(7, *[written_by(number, 8) for number in (1, 2, 4)])
 EARLIER = checkpoint_after(6, written_by(2, 6))
 LATEST = checkpoint_after(8, *[written_by(number, 8) for number in (1, 2, 3)])
 AHEAD = checkpoint_after(7, written_by(1, 3), written_by(2, 8), written_by(4, 2))
 
 
 def entries_of(logs: dict[int, tuple[int, int]]) -> list[Entry]:
-    """Entries by the number of their author: from a seq up to another."""
+    """Return the entries in the given (start, end) seq range of each author number."""
     return [
         entry for number, (start, end) in logs.items() for entry in written_by(number, end)[start:]
     ]
@@ -743,18 +746,18 @@ def entries_of(logs: dict[int, tuple[int, int]]) -> list[Entry]:
     [
         pytest.param(
             [
-                Write(entries_of({2: (8, 9)}), checkpoint=FROM_OTHERS, is_anew=True),
+                Write(entries_of({2: (8, 9)}), checkpoint=SYNCED, is_anew=True),
                 Write(entries_of({4: (8, 9)})),
             ],
             {2: (8, 9), 4: (8, 9)},
             True,
-            id="from others",
+            id="state sync",
         ),
         pytest.param(
-            [Write(written_by(3, 5), checkpoint=FROM_OTHERS, is_anew=True)],
+            [Write(written_by(3, 5), checkpoint=SYNCED, is_anew=True)],
             {3: (0, 5)},
             True,
-            id="from others, with a log that no seal covered",
+            id="state sync, with a log that no seal covered",
         ),
         pytest.param(
             [
@@ -788,35 +791,39 @@ def entries_of(logs: dict[int, tuple[int, int]]) -> list[Entry]:
 )
 def test_logs_begin_with_the_latest_checkpoint(
     path: Path,
-    whole: Contents,
+    full: Contents,
     keep_all: bool,
     writes: list[Write],
     left: dict[int, tuple[int, int]],
     replaced: bool,
 ) -> None:
-    """If it takes the place of entries that an archive lacks, the archive is set aside first."""
+    """If the checkpoint skips entries that an archive lacks, the archive is copied first."""
     write(path, *writes, keep_all=keep_all)
     loaded = opened(path, keep_all=keep_all)
     assert (loaded.checkpoint, loaded.damage) == (writes[0].checkpoint, [])
     found = contents_of(loaded)
     assert found.logs == NOTHING.after(entries_of(left)).logs
-    assert (found.proofs, found.peers, found.sealing) == (whole.proofs, whole.peers, frozenset())
+    assert (found.proofs, found.peers, found.sealing) == (full.proofs, full.peers, frozenset())
     before = path.with_name("peer.db.until-1")
     assert before.exists() == (keep_all and replaced)
     if before.exists():
-        assert contents_of(opened(before)) == whole
+        assert contents_of(opened(before)) == full
 
 
 @pytest.fixture
 def steps(path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """Each sync and each renaming outside SQLite, with the name of the file or the folder."""
+    """A record of each sync and rename outside SQLite, with the name of the file or folder."""
     steps: list[str] = []
     fsync, replace = os.fsync, os.replace
 
     def sync(descriptor: int) -> None:
         synced = os.fstat(descriptor)
         places = [path.parent, *path.parent.iterdir()]
-        steps.extend(f"sync {one.name}" for one in places if os.path.samestat(one.stat(), synced))
+        steps.extend(
+            f"sync {file_path.name}"
+            for file_path in places
+            if os.path.samestat(file_path.stat(), synced)
+        )
         fsync(descriptor)
 
     def rename(old: Path, new: Path) -> None:
@@ -828,11 +835,11 @@ def steps(path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return steps
 
 
-def test_a_copy_is_on_the_disk_before_the_original_changes(
-    path: Path, whole: Contents, steps: list[str]
+def test_copy_is_durable_before_original_changes(
+    path: Path, full: Contents, steps: list[str]
 ) -> None:
     folder, copy = f"sync {path.parent.name}", "peer.db.until-1.new"
-    write(path, Write(checkpoint=FROM_OTHERS, is_anew=True), keep_all=True)
+    write(path, Write(checkpoint=SYNCED, is_anew=True), keep_all=True)
     assert steps == [f"sync {copy}", f"rename {copy}", folder]
     steps.clear()
     tamper(path, "DELETE FROM meta")

@@ -1,4 +1,4 @@
-"""A forked child neither keeps nor releases what its parent has open, and corrupts nothing."""
+"""A forked child neither holds nor releases its parent's locks and sockets."""
 
 import os
 import subprocess
@@ -36,7 +36,7 @@ def fork_idle_child():
 
 
 def start(program: str, path: Path) -> subprocess.Popen[bytes]:
-    """Run a program in a process of its own. Its idle child lives until the block ends."""
+    """Run a program in a new process. Its idle child runs until the block ends."""
     source = PRELUDE.format(search_path=sys.path) + program
     return subprocess.Popen([sys.executable, "-c", source, str(path)], stdin=subprocess.PIPE)
 

@@ -1,4 +1,4 @@
-"""The ledger file under corruption, on a full disk, and while it is closed."""
+"""The ledger file: corruption, a full disk, and closing."""
 
 from __future__ import annotations
 
@@ -41,21 +41,21 @@ def path() -> Iterator[Path]:
 
 
 def held(file: LedgerFile, blocks: list[LedgerBlock] = BLOCKS) -> list[LedgerBlock]:
-    """Return the blocks that the file has. It must never return other bytes."""
+    """Return the blocks that the file holds, and assert that it returns no wrong data."""
     found = {block: file.get(block.id) for block in blocks}
     assert all(data in (None, block.data) for block, data in found.items())
     return [block for block in blocks if found[block] is not None]
 
 
-def names_beside(path: Path) -> list[str]:
+def file_suffixes(path: Path) -> list[str]:
     return sorted(other.name.removeprefix(path.name) for other in path.parent.iterdir())
 
 
-def test_file_is_laid_out_as_the_format_says(path: Path) -> None:
+def test_ledger_file_matches_documented_format(path: Path) -> None:
     header = path.read_bytes()[:100]
     assert (header[60:64], header[68:72]) == (bytes([0, 0, 0, 1]), b"gbl1")
     assert blocks_in(path) == BLOCKS
-    assert names_beside(path) == [""]
+    assert file_suffixes(path) == [""]
 
 
 def test_reading_and_retention_create_no_file(tmp_path: Path) -> None:
@@ -125,7 +125,7 @@ def test_corrupt_header_is_repaired_without_loss(path: Path, at: int, bit: int) 
     assert damage.startswith(f"{path} is corrupt (") and damage.endswith(f"{path}.damaged-1")
     assert Path(f"{path}.damaged-1").read_bytes() == as_found
     assert blocks_in(path) == [*BLOCKS, NEW]
-    assert names_beside(path) == ["", ".damaged-1"]
+    assert file_suffixes(path) == ["", ".damaged-1"]
 
 
 @pytest.mark.parametrize(
@@ -148,7 +148,7 @@ def test_repair_keeps_every_intact_block(
     assert len(file.damage) == 1
 
 
-def test_truncated_file_keeps_the_blocks_before_the_cut(path: Path) -> None:
+def test_truncated_file_keeps_earlier_blocks(path: Path) -> None:
     os.truncate(path, path.read_bytes().index(BLOCKS[-1].data[-20:]))
     with closing(LedgerFile(path)) as file:
         assert held(file)[:9] == BLOCKS[:9] and file.get(BLOCKS[-1].id) is None
@@ -162,7 +162,7 @@ def other_database(path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "spoil",
+    "corrupt",
     [
         partial(os.truncate, length=0),
         lambda path: path.write_bytes(b"diary " * 999),
@@ -170,8 +170,8 @@ def other_database(path: Path) -> None:
     ],
     ids=["empty", "text", "another database"],
 )
-def test_foreign_file_is_kept_and_replaced(path: Path, spoil: Callable[[Path], object]) -> None:
-    spoil(path)
+def test_foreign_file_is_kept_and_replaced(path: Path, corrupt: Callable[[Path], object]) -> None:
+    corrupt(path)
     as_found = path.read_bytes()
     with closing(LedgerFile(path)) as file:
         assert held(file) == []
@@ -180,7 +180,7 @@ def test_foreign_file_is_kept_and_replaced(path: Path, spoil: Callable[[Path], o
     assert blocks_in(path) == [NEW]
 
 
-def test_file_that_is_deleted_while_open_is_reported_and_made_again(path: Path) -> None:
+def test_file_deleted_while_open_is_reported_and_recreated(path: Path) -> None:
     with closing(LedgerFile(path)) as file:
         assert held(file) == BLOCKS
         path.unlink()
@@ -194,10 +194,12 @@ def test_reader_reports_corruption_and_changes_nothing(path: Path) -> None:
     with closing(LedgerFile(path, repairs=False)) as file:
         assert held(file) == []
     assert file.damage == [f"{path} is corrupt (its header is not that of a ledger)"]
-    assert (path.read_bytes(), names_beside(path)) == (as_found, [""])
+    assert (path.read_bytes(), file_suffixes(path)) == (as_found, [""])
 
 
-def test_repair_waits_for_room_on_the_disk(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_repair_is_deferred_until_disk_has_space(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     flip_bit(path, 0)
     with closing(LedgerFile(path)) as file:
         with monkeypatch.context() as full_disk:
@@ -205,7 +207,7 @@ def test_repair_waits_for_room_on_the_disk(path: Path, monkeypatch: pytest.Monke
             for _ in range(2):
                 with pytest.raises(gb.StoreError, match=r"its repair needs [\d,]+ free bytes"):
                     file.get(NEW.id)
-        assert (len(file.damage), names_beside(path)) == (1, [""])
+        assert (len(file.damage), file_suffixes(path)) == (1, [""])
         assert held(file) == BLOCKS
 
 
@@ -222,7 +224,7 @@ def test_failing_repair_makes_one_copy_and_leaves_no_temporary_file(
             for _ in range(2):
                 with pytest.raises(gb.StoreError, match="I/O error"):
                     file.put([NEW])
-        assert names_beside(path) == ["", ".damaged-1"]
+        assert file_suffixes(path) == ["", ".damaged-1"]
         assert held(file) == BLOCKS
 
 

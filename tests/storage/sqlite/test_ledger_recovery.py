@@ -1,4 +1,4 @@
-"""A running peer and its ledger's store: corruption, a full disk, retention and closing."""
+"""Ledger storage in a running peer: corruption, a full disk, retention and closing."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ LOSSY: dict[str, Callable[[Path], object]] = {
 
 
 @pytest.mark.parametrize("kind", [*LOSSLESS, *LOSSY])
-async def test_damaged_ledger_is_reported_and_fetched_again_without_a_reader(
+async def test_corrupt_ledger_is_reported_and_refetched_in_background(
     folder: Path, kind: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     path, network = folder / "member.db.ledger", gb.MemoryNetwork()
@@ -123,7 +123,7 @@ async def test_sole_peer_loses_no_trade_if_its_blocks_are_intact(folder: Path, k
 
 
 @pytest.mark.parametrize(
-    ("spoil", "gap"),
+    ("corrupt", "gap"),
     [
         (partial(flip_in_block, 2), range(10, 15)),
         (partial(flip_in_block, 3), range(20)),  # only block 3 leads to blocks 0 to 2
@@ -131,17 +131,17 @@ async def test_sole_peer_loses_no_trade_if_its_blocks_are_intact(folder: Path, k
     ],
     ids=["leaf", "root", "deleted"],
 )
-async def test_sole_peer_names_the_gap_and_closes_it_once_a_peer_links(
-    folder: Path, spoil: Callable[[Path], object], gap: range
+async def test_isolated_peer_reports_ledger_gap_and_fills_it_once_linked(
+    folder: Path, corrupt: Callable[[Path], object], gap: range
 ) -> None:
     path, network = folder / "witness.db.ledger", gb.MemoryNetwork()
     whole = blocks_in(path)
-    spoil(path)
+    corrupt(path)
     async with witness_at(network, folder / "witness.db", clock=later) as witness:
         with pytest.raises(gb.HistoryForgotten, match=f"lacks trades {gap[0]} to {gap[-1]} "):
             await witness.ledger("TEA")
         assert len(witness.damage) == 1
-        if spoil is not Path.unlink:
+        if corrupt is not Path.unlink:
             assert await numbers(witness, gap.stop) == ALL[gap.stop :]
             assert blocks_in(path) == [block for block in whole if block != whole[gap[-1] // 5]]
         async with member_at(network, folder / "member.db", clock=later):
@@ -178,7 +178,7 @@ async def test_newcomer_that_could_fetch_no_block_reports_no_missing_file(folder
 
 
 class UserStore:
-    """A store with only the members that 0.3 knew, and with this ledger if one is given."""
+    """A store with only the members that existed in 0.3, plus an optional ledger."""
 
     def __init__(self, ledger: object = None) -> None:
         self._memory = gb.MemoryStore()

@@ -16,7 +16,7 @@ def write(path: Path, blocks: list[LedgerBlock]) -> None:
         file.put(blocks)
 
 
-def test_blocks_of_every_size_and_time_are_found() -> None:
+def test_salvage_finds_blocks_of_every_size_and_timestamp() -> None:
     # A row has 38 more bytes. It overflows from 4,062 bytes, and its layout changes at 4,581.
     sizes = [1, 57, 58, *range(4_015, 4_030), *range(4_535, 4_550), *range(8_105, 8_125)]
     blocks = [block(7, size) for size in (*sizes, MAX_BLOCK_BYTES)]

@@ -1,4 +1,4 @@
-"""A store's path names one file, whatever SQLite or the working directory would make of it."""
+"""A store's path always names the same file, despite SQLite's special names, links and chdir."""
 
 from pathlib import Path
 

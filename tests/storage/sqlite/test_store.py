@@ -1,7 +1,7 @@
-"""The SQLite store: the suite of all stores, and what becomes of a write when the disk fails.
+"""The SQLite store: the conformance suite, and the outcome of writes when the disk fails.
 
-Failures are made where SQLite has a hook for it: an authorizer that forbids an insert or a commit,
-a limit on the number of pages. What a real disk does is tried in ``tests/crash``.
+Failures are injected through SQLite's hooks: an authorizer that denies an insert or a commit, and a
+limit on the page count. ``tests/crash`` injects failures into system calls.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from typing import Any
 import pytest
 import trio
 from reference.authors import GENESIS
+from storage.suite import NEXT, Place, StoreSuite, check_entries, load_from
 from support.cancellation import cancelled_after
 from support.store_files import (
     OWNER,
@@ -44,10 +45,6 @@ from gossipbook.storage.sqlite import database
 from gossipbook.storage.sqlite.database import LogFile
 from gossipbook.storage.sqlite.store import OpenSqliteStore
 
-pytest.register_assert_rewrite("storage.suite")
-
-from storage.suite import NEXT, Place, StoreSuite, check_entries, kept_at  # noqa: E402
-
 
 @pytest.fixture
 def tmp_path() -> Iterator[Path]:
@@ -65,10 +62,10 @@ class BreakableStore(gb.SqliteStore):
 
 
 def forbid(store: OpenSqliteStore, action: int | None, detail: str | None = None) -> None:
-    """Have SQLite refuse one kind of statement; None: none any more."""
+    """Make SQLite deny one kind of statement. None allows all statements again."""
 
-    def authorize(asked: int, what: str | None, *_: object) -> int:
-        refused = asked == action and detail in (None, what)
+    def authorize(asked: int, subject: str | None, *_: object) -> int:
+        refused = asked == action and detail in (None, subject)
         return sqlite3.SQLITE_DENY if refused else sqlite3.SQLITE_OK
 
     assert store._file is not None
@@ -87,12 +84,12 @@ class SqliteSuite(StoreSuite):
 
 @real_time
 class TestSqliteStore(SqliteSuite):
-    """Every promise of a store, with worker threads."""
+    """The conformance suite, with a worker thread."""
 
 
 @virtual_time
 class TestSqliteStoreInVirtualTime(SqliteSuite):
-    """The same without."""
+    """The conformance suite in virtual time, without a worker thread."""
 
 
 @pytest.fixture
@@ -109,7 +106,7 @@ def place(path: Path) -> Place:
 
 
 @virtual_time
-async def test_a_full_disk_is_told_with_its_file_and_the_remedy(path: Path, place: Place) -> None:
+async def test_full_disk_error_names_file_and_remedy(path: Path, place: Place) -> None:
     log = written_by(1, 200)
     async with gb.SqliteStore(path).open(GENESIS, OWNER) as store:
         await store.write(Write(log[:2]))
@@ -121,11 +118,11 @@ async def test_a_full_disk_is_told_with_its_file_and_the_remedy(path: Path, plac
         assert str(path) in str(refusal.value)
         store._file._connection.execute(limit.format(1_000_000))
         await store.write(Write(log[2:]))
-    check_entries(await kept_at(place), log)
+    check_entries(await load_from(place), log)
 
 
 @virtual_time
-async def test_a_commit_that_did_not_happen_is_looked_for_and_rolled_back(
+async def test_failed_commit_is_checked_and_raises_write_rolled_back(
     place: Place, path: Path
 ) -> None:
     log = written_by(1, 3)
@@ -133,30 +130,30 @@ async def test_a_commit_that_did_not_happen_is_looked_for_and_rolled_back(
         await store.write(Write(log[:1]))
         before = store._file
         forbid(store, sqlite3.SQLITE_TRANSACTION, "COMMIT")
-        with pytest.raises(WriteRolledBack, match="see to the disk"):
+        with pytest.raises(WriteRolledBack, match="check the disk"):
             await store.write(Write(log[1:], [proof_against(9)], 7))
-        assert store._file is not before, "it looked with nothing of what it remembered"
+        assert store._file is not before, "the file was reopened to check the outcome"
         await store.write(Write(log[1:]))
-    kept = await kept_at(place)
+    kept = await load_from(place)
     check_entries(kept, log)
     assert kept.proofs == []
 
 
 def failing_after(monkeypatch: pytest.MonkeyPatch, *, commit: bool) -> Callable[[], None]:
-    """Every append ends with an error in its commit, which nevertheless took place, or did not.
+    """Make every append fail in COMMIT; ``commit`` selects whether the data is written anyway.
 
-    Returns what makes appends work again.
+    Return a function that removes the fault.
     """
-    whole = LogFile.append
+    real_append = LogFile.append
 
-    def append(self: LogFile, *what: Any, **how: Any) -> None:
+    def append(self: LogFile, *arguments: Any, **options: Any) -> None:
         if commit:
-            whole(self, *what, **how)
+            real_append(self, *arguments, **options)
         self.committing = True
         raise sqlite3.OperationalError("disk I/O error")
 
     monkeypatch.setattr(LogFile, "append", append)
-    return lambda: monkeypatch.setattr(LogFile, "append", whole)
+    return lambda: monkeypatch.setattr(LogFile, "append", real_append)
 
 
 @virtual_time
@@ -165,11 +162,11 @@ def failing_after(monkeypatch: pytest.MonkeyPatch, *, commit: bool) -> Callable[
     [
         (True, "read", StoreError("the disk does not answer")),
         (False, "read", StoreError("the disk does not answer")),
-        # What can be read after a failed sync need not be on the disk.
+        # After a failed sync, readable data may not be on disk.
         (True, "make_durable", sqlite3.OperationalError("disk I/O error")),
     ],
 )
-async def test_a_write_is_undecided_until_the_file_can_be_read_and_synced(
+async def test_write_is_undecided_until_file_can_be_read_and_synced(
     place: Place,
     path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -180,60 +177,60 @@ async def test_a_write_is_undecided_until_the_file_can_be_read_and_synced(
     log = written_by(1, 3)
     async with gb.SqliteStore(path).open(GENESIS, OWNER) as store:
         await store.write(Write(log[:1]))
-        work_again = failing_after(monkeypatch, commit=commit)
+        remove_fault = failing_after(monkeypatch, commit=commit)
         with monkeypatch.context() as broken:
             broken.setattr(LogFile, method, raising(error))
-            with pytest.raises(WriteUndecided, match=str(error)) as told:
+            with pytest.raises(WriteUndecided, match=str(error)) as raised:
                 await store.write(Write(log[1:2]))
-            assert str(path) in str(told.value)
+            assert str(path) in str(raised.value)
             for _ in range(2):
                 with pytest.raises(WriteUndecided):
                     await store.was_written(log[1:2])
-        work_again()
+        remove_fault()
         assert await store.was_written(log[1:2]) == commit
         await store.write(Write(log[1 + commit :]))
-    check_entries(await kept_at(place), log)
+    check_entries(await load_from(place), log)
 
 
 @virtual_time
-async def test_proofs_and_peers_are_just_written_again(
+async def test_failed_commit_without_entries_counts_as_rolled_back(
     place: Place, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After a failed commit it does not matter whether they were written."""
+    """Such a write is idempotent, so its actual outcome does not matter."""
     async with gb.SqliteStore(path).open(GENESIS, OWNER) as store:
         for commit in (True, False):
-            work_again = failing_after(monkeypatch, commit=commit)
+            remove_fault = failing_after(monkeypatch, commit=commit)
             with pytest.raises(WriteRolledBack):
                 await store.write(Write(proofs=[proof_against(8)], clock_high_water=3))
-            work_again()
+            remove_fault()
             await store.write(Write(proofs=[proof_against(8)], clock_high_water=3))
-    assert list((await kept_at(place)).proofs) == [proof_against(8)]
+    assert list((await load_from(place)).proofs) == [proof_against(8)]
 
 
 @virtual_time
 @pytest.mark.parametrize("commit", [True, False])
-async def test_a_checkpoint_is_looked_for_and_not_only_entries_that_were_there_before(
+async def test_outcome_check_requires_the_checkpoint_as_well_as_the_entries(
     place: Place, path: Path, monkeypatch: pytest.MonkeyPatch, commit: bool
 ) -> None:
-    """A peer that goes on from a checkpoint of others writes again what it keeps."""
+    """After a state sync, a peer rewrites entries that the file already had."""
     log = written_by(1, 3)
     checkpoint = checkpoint_after(7, log[:2], written_by(2, 4))
     async with gb.SqliteStore(path).open(GENESIS, OWNER) as store:
         await store.write(Write(log))
         write = Write(log[2:], checkpoint=checkpoint, is_anew=True)
-        work_again = failing_after(monkeypatch, commit=commit)
+        remove_fault = failing_after(monkeypatch, commit=commit)
         if commit:
             await store.write(write)
         else:
             with pytest.raises(WriteRolledBack):
                 await store.write(write)
-        work_again()
-    kept = await kept_at(place)
+        remove_fault()
+    kept = await load_from(place)
     assert (kept.checkpoint, len(kept.entries)) == ((checkpoint, 1) if commit else (None, 3))
 
 
 @virtual_time
-async def test_an_archive_that_cannot_be_set_aside_is_left_as_it_is(
+async def test_failed_archive_copy_rolls_back_the_write(
     place: Place, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log = written_by(1, 3)
@@ -242,56 +239,56 @@ async def test_an_archive_that_cannot_be_set_aside_is_left_as_it_is(
         monkeypatch.setattr(database, "sync_descriptor", no_space)
         with pytest.raises(WriteRolledBack, match="make room on the disk"):
             await store.write(Write(checkpoint=checkpoint_after(7, log), is_anew=True))
-    check_entries(await kept_at(place), log)
+    check_entries(await load_from(place), log)
 
 
-# ------------------------------------------------------------------ a file that changes meanwhile
+# ------------------------------------------------------------------ a file that changes while open
 
 
 @virtual_time
-async def test_a_file_that_is_gone_is_not_replaced_by_a_new_one(
+async def test_missing_file_is_not_recreated_while_running(
     place: Place, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its folder may come back; a new store would give used seqs out again."""
+    """Its folder may reappear, and a new store would reuse sequence numbers."""
     log = written_by(1, 3)
     elsewhere = path.with_name("moved.db")
     async with gb.SqliteStore(path).open(GENESIS, OWNER) as store:
         await store.write(Write(log[:1]))
         assert store._file is not None
         store._file.make_durable()
-        work_again = failing_after(monkeypatch, commit=False)
+        remove_fault = failing_after(monkeypatch, commit=False)
         path.rename(elsewhere)
         with pytest.raises(WriteUndecided, match=str(path)):
             await store.write(Write(log[1:]))
         with pytest.raises(WriteUndecided):
             await store.was_written(log[1:])
         assert not path.exists()
-        work_again()
+        remove_fault()
         elsewhere.rename(path)
         assert not await store.was_written(log[1:])
         await store.write(Write(log[1:]))
-    check_entries(await kept_at(place), log)
+    check_entries(await load_from(place), log)
 
 
 @virtual_time
-async def test_damage_found_while_running_is_mended_at_the_next_start(
+async def test_corruption_found_while_running_is_repaired_at_next_start(
     place: Place, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The running peer knows more than what is left, so it cannot go on writing after it."""
+    """The running replica is ahead of the valid rows, so it cannot append to them."""
     filled(path)
     log = written_by(1, 6)
     async with gb.SqliteStore(path).open(GENESIS, OWNER) as store:
-        work_again = failing_after(monkeypatch, commit=False)
+        remove_fault = failing_after(monkeypatch, commit=False)
         signature = written_by(2, 5)[2].signature
         overwrite(path, path.read_bytes().index(signature), b"\0\0\0\0")
         damaged = path.read_bytes()
         with pytest.raises(WriteUndecided, match="checksum differs"):
             await store.write(Write(log[5:]))
-        work_again()
+        remove_fault()
         with pytest.raises(WriteUndecided):
             await store.write(Write(log[5:]))
         assert path.read_bytes() == damaged
-    kept = await kept_at(place)
+    kept = await load_from(place)
     assert "checksum differs" in kept.damage[0]
     assert len(kept.entries) == 12
 
@@ -300,24 +297,24 @@ async def test_damage_found_while_running_is_mended_at_the_next_start(
 
 
 @virtual_time
-async def test_damage_is_logged_and_handed_on(
+async def test_corruption_is_logged_and_returned_in_stored_state(
     place: Place, path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     filled(path)
     tamper(path, "DELETE FROM entries WHERE author = 1 AND seq >= 3")
     with caplog.at_level(logging.WARNING, "gossipbook.storage"):
-        kept = await kept_at(place)
+        kept = await load_from(place)
     assert (kept.own_length, kept.own_suspect, len(kept.entries)) == (5, False, 13)
     assert len(kept.damage) == 2 and "3 entries are left of 5" in kept.damage[0]
-    for what in kept.damage:
-        assert f"{path}: {what}" in caplog.messages
+    for problem in kept.damage:
+        assert f"{path}: {problem}" in caplog.messages
     tamper(path, "DELETE FROM meta")
-    kept = await kept_at(place)
+    kept = await load_from(place)
     assert kept.damage and kept.own_suspect
 
 
 @virtual_time
-async def test_a_path_may_be_text_or_a_path(path: Path) -> None:
+async def test_store_accepts_str_or_path(path: Path) -> None:
     for given in (str(path), path):
         store = gb.SqliteStore(given)
         assert (store.path, repr(store)) == (path, f"SqliteStore({str(path)!r})")
@@ -326,7 +323,7 @@ async def test_a_path_may_be_text_or_a_path(path: Path) -> None:
 
 
 @real_time
-async def test_the_disk_is_waited_for_in_a_worker_thread(
+async def test_file_operations_run_in_worker_thread(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     threads: dict[str, threading.Thread] = {}
@@ -334,9 +331,9 @@ async def test_the_disk_is_waited_for_in_a_worker_thread(
     def spied(name: str) -> Callable[..., object]:
         method = getattr(LogFile, name)
 
-        def spy(*what: object, **how: object) -> object:
+        def spy(*arguments: object, **options: object) -> object:
             threads[name] = threading.current_thread()
-            return method(*what, **how)
+            return method(*arguments, **options)
 
         return spy
 
@@ -348,8 +345,8 @@ async def test_the_disk_is_waited_for_in_a_worker_thread(
 
 
 @real_time
-async def test_an_opening_that_is_cancelled_leaves_the_store_free(place: Place, path: Path) -> None:
-    """After each step of it in turn."""
+async def test_cancelled_open_releases_the_lock(place: Place, path: Path) -> None:
+    """The call is cancelled after each of its steps in turn."""
     filled(path)
 
     async def open_and_close() -> None:
@@ -361,7 +358,7 @@ async def test_an_opening_that_is_cancelled_leaves_the_store_free(place: Place, 
         attempt = await cancelled_after(step_count, open_and_close)
         assert attempt.error is None
         cancelled += attempt.cancelled
-        assert len((await kept_at(place)).entries) == 15
+        assert len((await load_from(place)).entries) == 15
         if not attempt.struck:
             break
     assert cancelled > 0
@@ -372,7 +369,7 @@ async def test_an_opening_that_is_cancelled_leaves_the_store_free(place: Place, 
 
 @real_time
 @pytest.mark.parametrize("step", ["_archive", "rename"])
-async def test_a_failed_change_to_the_next_network_can_be_repeated(
+async def test_failed_switch_to_next_network_can_be_retried(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     entries, new = written_by(1, 3), Write(checkpoint=Checkpoint.of(NEXT), is_anew=True)
@@ -391,10 +388,10 @@ async def test_a_failed_change_to_the_next_network_can_be_repeated(
 
 
 @real_time
-async def test_a_store_that_cannot_be_synced_keeps_its_place_and_its_log(
+async def test_switch_to_next_network_fails_if_old_file_cannot_be_synced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Putting another file there takes the write-ahead log away, and a crash may come then."""
+    """Replacing the file deletes its write-ahead log, so a crash could lose unsynced commits."""
     path, make_durable = tmp_path / "peer.db", LogFile.make_durable
 
     def fails(file: LogFile) -> None:

@@ -1,4 +1,4 @@
-"""The thread that works for a store."""
+"""The store's worker thread."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from gossipbook.storage.sqlite.worker import Worker
 
 pytestmark = real_time
 
-PATIENCE_S = 10
+TIMEOUT_S = 10
 
 
 @pytest.fixture
@@ -24,7 +24,7 @@ def worker() -> Iterator[Worker]:
     worker.end()
 
 
-async def test_all_jobs_are_done_in_one_other_thread_and_their_results_come_back(
+async def test_jobs_run_in_one_worker_thread_and_return_results(
     worker: Worker,
 ) -> None:
     idents = {await worker.run(get_ident) for _ in range(100)}
@@ -32,13 +32,13 @@ async def test_all_jobs_are_done_in_one_other_thread_and_their_results_come_back
     assert get_ident() not in idents
 
 
-async def test_the_error_of_a_job_is_raised_and_the_next_job_runs(worker: Worker) -> None:
+async def test_job_error_is_raised_and_next_job_runs(worker: Worker) -> None:
     with pytest.raises(ZeroDivisionError):
         await worker.run(lambda: 1 // 0)
     assert await worker.run(lambda: 1) == 1
 
 
-async def test_cancelled_before_it_has_begun_a_job_is_not_done(worker: Worker) -> None:
+async def test_job_cancelled_before_start_does_not_run(worker: Worker) -> None:
     done: list[int] = []
     with trio.CancelScope() as scope:
         scope.cancel()
@@ -46,7 +46,7 @@ async def test_cancelled_before_it_has_begun_a_job_is_not_done(worker: Worker) -
     assert await worker.run(lambda: list(done)) == []
 
 
-async def test_a_job_that_has_begun_is_waited_for(worker: Worker) -> None:
+async def test_started_job_completes_despite_cancellation(worker: Worker) -> None:
     release = Event()
 
     async def cancel_and_release(scope: trio.CancelScope) -> None:
@@ -57,21 +57,21 @@ async def test_a_job_that_has_begun_is_waited_for(worker: Worker) -> None:
     async with trio.open_nursery() as nursery:
         with trio.CancelScope() as scope:
             nursery.start_soon(cancel_and_release, scope)
-            assert await worker.run(lambda: release.wait(PATIENCE_S))
+            assert await worker.run(lambda: release.wait(TIMEOUT_S))
 
 
-async def test_a_job_left_under_way_is_not_taken_for_the_next_one(worker: Worker) -> None:
-    """Ctrl-C ends the waiting for it."""
+async def test_abandoned_job_is_not_mistaken_for_the_next(worker: Worker) -> None:
+    """Ctrl-C can interrupt the wait for a job."""
     assert await worker.run(lambda: "first") == "first"
-    assert worker._bell is not None
+    assert worker._wakeup is not None
     worker._jobs.append(lambda: None)
-    worker._bell.send(b"\0")
+    worker._wakeup.send(b"\0")
     assert await worker.run(lambda: "next") == "next"
 
 
-async def test_the_thread_ends_after_the_last_job(worker: Worker) -> None:
+async def test_end_stops_the_thread(worker: Worker) -> None:
     thread = await worker.run(threading.current_thread)
     worker.end()
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(TIMEOUT_S):
         while thread.is_alive():
             await trio.sleep(0.01)
