@@ -143,7 +143,9 @@ def read_cases(path: str | Path, lines: Sequence[str] | None = None) -> list[Cas
                 raise ValueError('this line is outside a case; begin one with {"op": "case"}')
             else:
                 cases[-1].steps.append((where, line))
-        except (ValueError, RecursionError, ValidationError) as error:
+        except RecursionError:
+            raise UsageError(f"{where}: the JSON is nested too deeply, in {text[:100]}") from None
+        except (ValueError, ValidationError) as error:
             raise UsageError(f"{where}: {error}, in {text[:100]}") from None
     if not cases:
         raise UsageError(f'{path}: there is no {{"op": "case"}} line in this file')

@@ -1,5 +1,6 @@
 """Salvage finds every intact block in a ledger file, whatever else is corrupt."""
 
+import sqlite3
 from contextlib import closing
 from pathlib import Path
 
@@ -7,6 +8,8 @@ from support.store_files import PAGE_BYTES, folder_in_memory
 from support.store_ledgers import block
 
 from gossipbook.ledger.tree import MAX_BLOCK_BYTES, LedgerBlock
+from gossipbook.storage.sqlite import ledger_file
+from gossipbook.storage.sqlite.files import connect
 from gossipbook.storage.sqlite.ledger_file import LedgerFile
 from gossipbook.storage.sqlite.ledger_salvage import salvage_blocks
 
@@ -26,7 +29,15 @@ def test_salvage_finds_blocks_of_every_size_and_timestamp() -> None:
         assert set(salvage_blocks(folder / "ledger")) == set(blocks)
 
 
-def test_erased_page_loses_only_the_blocks_that_have_bytes_in_it() -> None:
+def connect_with_secure_delete(path: Path, **options) -> sqlite3.Connection:
+    """Some builds of SQLite leave stale copies of moved rows, which would mislead ``is_intact``."""
+    connection = connect(path, **options)
+    connection.execute("PRAGMA secure_delete = ON")
+    return connection
+
+
+def test_erased_page_loses_only_the_blocks_that_have_bytes_in_it(monkeypatch) -> None:
+    monkeypatch.setattr(ledger_file, "connect", connect_with_secure_delete)
     blocks = [block(time_ms, size) for time_ms in range(6) for size in (900, 9_000)]
     with folder_in_memory() as folder:
         write(path := folder / "ledger", blocks)
