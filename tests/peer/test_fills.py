@@ -72,7 +72,7 @@ async def test_fills_span_checkpoints_and_raise_once_pruned() -> None:
         while not peer.replica.market("ONE").forgotten_count:
             await peer.submit(limit("sell", 20))
             await trio.sleep(0.5)
-        with pytest.raises(gb.HistoryForgotten, match="leave since= out"):
+        with pytest.raises(gb.HistoryForgotten, match="omit since="):
             peer.fills("ONE", since=2)
         with pytest.raises(gb.UsageError, match="final_position"):
             peer.fills("ONE", since=-1)

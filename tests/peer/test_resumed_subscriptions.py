@@ -102,7 +102,7 @@ async def test_resuming_an_aggregate_from_pruned_history_raises_history_forgotte
             await alice.place([limit("sell"), limit("buy")])
         async with opening(network, tmp_path) as bob:
             assert bob.replica.market("ONE").forgotten_count == 0
-            with pytest.raises(gb.HistoryForgotten, match="begin anew"):
+            with pytest.raises(gb.HistoryForgotten, match="start over"):
                 async with bob.subscribe("ONE", aggregate=candles, final=True, since=since):
                     pass
         network.partition(["two"])
@@ -127,7 +127,7 @@ async def test_since_a_pruned_position_raises_history_forgotten() -> None:
     async with linked_peers(1, genesis=SEALED) as (peer,):
         while not peer.replica.market("ONE").forgotten_count:
             await peer.wait_until_final(await peer.submit(limit()))
-        with pytest.raises(gb.HistoryForgotten, match="begin anew"):
+        with pytest.raises(gb.HistoryForgotten, match="start over"):
             async with peer.subscribe("ONE", since=1):
                 pass
 

@@ -13,6 +13,7 @@ from uuid import uuid4
 
 import pytest
 import trio
+from support.loopback import loopback_only
 from support.scenario import GENESIS
 from support.trio_peers import keypair, until
 from support.virtual_time import real_time
@@ -30,6 +31,7 @@ NETWORK = lan.network_label(GENESIS)
 OWN = [ip_interface(address) for address in ("127.0.0.1/8", "192.168.1.4/24", "172.17.0.1/16")]
 
 
+@loopback_only()
 def has_multicast() -> bool:
     """Return whether multicast works over the loopback interface."""
     try:
@@ -48,6 +50,16 @@ def has_multicast() -> bool:
             return receiver.recv(1) == b"?"
     except OSError:
         return False
+
+
+@pytest.fixture(autouse=True)
+def loopback_is_the_only_interface(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without ``interfaces``, zeroconf would send queries on every network of this machine."""
+
+    def on_loopback(interfaces: object) -> Zeroconf:
+        return Zeroconf(interfaces if isinstance(interfaces, list) else LOOPBACK)
+
+    monkeypatch.setattr(lan, "Zeroconf", on_loopback)
 
 
 needs_multicast = pytest.mark.skipif(

@@ -76,7 +76,7 @@ def test_last_word_is_not_repeated_from_a_repaired_store(stores: list[Path]) -> 
     with pytest.raises(gb.UsageError, match="has lost its votes"):
         gb.last_word(stores[0], KEYS[0])
     word = gb.last_word(stores[1], KEYS[1])
-    with pytest.raises(gb.UsageError, match="1 of 2 are here"):
+    with pytest.raises(gb.UsageError, match="1 of 2 are present"):
         gb.continue_network(stores[0], stores[0].with_name("next"), words=[word])
 
 

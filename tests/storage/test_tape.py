@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from support.scenario import GENESIS, cluster_of, trade
 
 import gossipbook as gb
-from gossipbook.cli.commands.store import replay_tape
+from gossipbook.cli.replay.tape import replay_tape
 from gossipbook.log.entry import Entry
 from gossipbook.log.seal import FinalSeal
 from gossipbook.storage.tape import MAGIC, TapeReader, TapeSeal, is_tape, write_tape

@@ -375,11 +375,9 @@ def test_keep_trades_is_passed_to_the_peer(files: Files, monkeypatch: pytest.Mon
 
 
 def test_guide_documents_every_prompt_command_and_peer_option() -> None:
-    page = (ROOT / "docs/guides/command_line.md").read_text()
+    page = (ROOT / "docs/reference/cli.md").read_text()
     for name in prompt.commands:
-        assert f"`{name}" in page, f"docs/guides/command_line.md lacks {name}"
+        assert f"`{name}" in page, f"docs/reference/cli.md lacks {name}"
     for option in peer.params:
         if option.opts[0].startswith("--"):
-            assert f"`{option.opts[0]}" in page, (
-                f"docs/guides/command_line.md lacks {option.opts[0]}"
-            )
+            assert f"`{option.opts[0]}" in page, f"docs/reference/cli.md lacks {option.opts[0]}"

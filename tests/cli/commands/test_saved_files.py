@@ -76,7 +76,7 @@ def test_member_may_have_the_name_of_an_option(tmp_path: Path) -> None:
 def test_latin_1_and_empty_files_are_refused(tmp_path: Path) -> None:
     path = tmp_path / "m.toml"
     path.write_bytes(f'name = "Börse"\n{MARKET}'.encode("latin-1"))
-    with pytest.raises(gb.UsageError, match=r"byte 10, 0xf6, is no text in UTF-8"):
+    with pytest.raises(gb.UsageError, match=r"byte 10, 0xf6, is not valid UTF-8"):
         read_toml(str(path))
     path.write_bytes(b"\r\n")
     result = CliRunner().invoke(gossipbook, ["replay", str(path)])
@@ -105,7 +105,7 @@ def test_order_table_is_replayed_in_all_dialects(table: str, form: str, tmp_path
 def test_documented_case_passes(tmp_path: Path) -> None:
     page = (Path(__file__).parents[3] / "docs/guides/replaying.md").read_text()
     path = tmp_path / "case.txt"
-    path.write_text(page.split("```text\n")[1].split("```")[0])
+    path.write_text(page.split("```text\n")[2].split("```")[0])
     result = CliRunner().invoke(gossipbook, ["replay", str(path)])
     assert result.exit_code == 0, result.output
 

@@ -118,7 +118,7 @@ def test_audit_locates_corruption_without_modifying_store(
     before = store.read_bytes()
     result = run("audit", store)
     if "meta" in statement:  # the store's owner cannot be identified
-        assert result.exit_code == 2 and "does not say any more whose it is" in result.output
+        assert result.exit_code == 2 and "cannot identify the owner" in result.output
     else:
         assert result.exit_code == 1 and f"{message}" in result.output, result.output
         assert "DAMAGED" in result.output
@@ -151,7 +151,7 @@ def test_audit_detects_forged_signature_with_valid_checksum(
 def test_audit_refuses_file_that_is_not_a_store(tmp_path: Path) -> None:
     (tmp_path / "notes.txt").write_text("not a store" * 100)
     result = run("audit", tmp_path / "notes.txt")
-    assert result.exit_code == 2 and "notes.txt is no store" in result.output
+    assert result.exit_code == 2 and "notes.txt is not a gossipbook store" in result.output
 
 
 def test_replayed_tape_reproduces_trades_and_root(

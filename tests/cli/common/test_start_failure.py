@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
+from support.loopback import loopback_only
 from support.trio_peers import keypair
 
 import gossipbook as gb
@@ -87,7 +88,8 @@ def test_port_in_use_gives_one_line_error_and_no_ready_notification(
 
 @pytest.mark.parametrize("option", LISTENERS)
 def test_invalid_host_gives_one_line_error(start: Start, option: str) -> None:
-    assert_fails(start(option, "a..b:7000"), 2, "a..b")
+    with loopback_only():
+        assert_fails(start(option, "a..b:7000"), 2, "a..b")
 
 
 @pytest.mark.parametrize("option", [*LISTENERS, "--join"])

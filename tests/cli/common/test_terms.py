@@ -96,7 +96,7 @@ async def test_invalid_terms_are_refused_with_remedy_and_not_signed() -> None:
         "list R1 cash -1": "is not a number",
         "list R1 member bob": "`member` needs an amount",
         "list R1 member dave cash 1": "unknown key 'dave'",
-        "list R1 clear hours": "name any of funds, opens, closes",
+        "list R1 clear hours": "use any of funds, opens, closes",
         "list R1 pending 1234": "no listing '1234' of R1 is pending",
         "list R1 pending 1234 cash 5": "remove the other options",
         "halt R2": "its markets are",

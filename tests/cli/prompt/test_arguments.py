@@ -29,7 +29,7 @@ pytestmark = virtual_time
         ("replace 1", "changes nothing; give price, quantity, reduce_by or expires"),
         ("replace 1 51", "unexpected extra argument (51)"),
         ("replace 1 price 5 price 6", "price is given twice"),
-        ("replace 1 quantity 5 reduce 6", "both say the size"),
+        ("replace 1 quantity 5 reduce 6", "both set the size"),
         ("book 0", "0 is not in the range"),
         ("orders some", "'some' is not 'all'"),
         ("wait tea", "'tea' is not one of 'seconds'"),

@@ -80,7 +80,7 @@ async def test_removed_member_loses_its_orders_and_is_notified() -> None:
         assert carol.notice_texts("order") == ["#1 buy 1.0 at 50.0 in BTC-USD: cancelled"]
         with pytest.raises(gb.NotAMember, match="removed the key"):
             await carol.do("buy 1 50")
-        with pytest.raises(gb.UsageError, match="the key ed4928c6 has ended for good"):
+        with pytest.raises(gb.UsageError, match="the key ed4928c6 is permanently retired"):
             await alice.do("admit carol")
 
 
@@ -102,10 +102,10 @@ async def test_replace_key_swaps_lost_key_for_new_one() -> None:
         ("admit ca93ac17", "unknown key 'ca93ac17'"),
         (f"admit {'00' * 32}", "unknown key"),
         ("admit bob", "to admit 8139770e as a witness would change nothing"),
-        (f"remove {DAVE_KEY}", "would change nothing; `membership` shows who writes"),
+        (f"remove {DAVE_KEY}", "would change nothing; `membership` lists the members"),
         (f"replace-key {DAVE_KEY} bob", "would change nothing"),
         ("replace-key bob", "Missing argument 'NEW'"),
-        ("replace-key bob bob", "give another key than the old one"),
+        ("replace-key bob bob", "give a different new key"),
         ("admit bob always", "unexpected extra argument (always); see `help admit`"),
         ("remove bob", "too few witnesses are linked"),
     ],
@@ -122,7 +122,7 @@ async def test_only_witnesses_approve() -> None:
     members = {"alice": ALICE.peer_id, "bob": BOB.peer_id}
     genesis = gb.Genesis("one decides", MARKETS, members=members, witnesses=[ALICE.peer_id])
     async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
-        with pytest.raises(gb.UsageError, match="is no witness: its approval counts for nothing"):
+        with pytest.raises(gb.UsageError, match="is not a witness, so its approval does not count"):
             await bob.do(f"admit {DAVE_KEY}")
         assert await alice.output(f"admit {DAVE_KEY}") == ["approved, and done"]
         assert await alice.output("admit BOB witness force") == ["approved, and done"]

@@ -49,7 +49,7 @@ def test_every_kind_of_line_is_read(read):
     ("line", "message"),
     [
         ("{", "Expecting property name"),
-        ("[" * 100_000, "recursion"),
+        ("[" * 100_000, "nested too deeply"),
         ('{"op": "cancel", "id": 1, "id": 2}', "given twice"),
         ('{"op": "cancel", "id": NaN}', "`$.id`"),
         ('{"op": "limt"}', "'limt' - at `$.op`"),
@@ -78,5 +78,5 @@ def test_file_without_cases_is_refused(read, tmp_path):
     with pytest.raises(UsageError, match=":1: this line is outside a case"):
         read('{"op": "cancel", "id": 1}')
     (tmp_path / "latin.jsonl").write_bytes(b'{"op": "case", "name": "\xe9"}')
-    with pytest.raises(UsageError, match="0xe9, is no text in UTF-8"):
+    with pytest.raises(UsageError, match="0xe9, is not valid UTF-8"):
         read_cases(tmp_path / "latin.jsonl")

@@ -146,7 +146,7 @@ LISTENERS = """
 import socket
 import trio
 import gossipbook as gb
-from gossipbook.cli.commands.ask import listen
+from gossipbook.cli.prompt.control_socket import listen
 
 async def main():
     key = gb.Keypair.generate()
