@@ -1,7 +1,7 @@
-"""A seeded world without trio: the same protocol objects on a heap of simulated events.
+"""Deterministic discrete-event simulator: runs the real protocol code without trio or I/O.
 
-``Cluster`` is the world. Use it in property tests and experiments: thousands of peers, partitions,
-crashes and cheats, all from one seed, with nothing that sleeps.
+Use ``Cluster`` in property tests and experiments. It simulates thousands of peers with partitions,
+crashes and Byzantine faults, reproducibly from one seed and without sleeping.
 """
 
 from gossipbook.replica.stand_ins import peer_key

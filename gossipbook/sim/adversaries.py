@@ -1,11 +1,11 @@
-"""Peers that cheat, for simulated clusters.
+"""Byzantine behaviours for simulated clusters.
 
-An adversary takes over one peer of a cluster. From ``begin`` on the peer counts as not correct and
-does one kind of harm, while its honest protocol goes on relaying and answering. It uses only what a
-real attacker has: its own key, its own links, and the data that it has received. The cluster's seed
-decides what it does, and it ends with the life of its peer.
+An adversary controls one peer. From ``begin`` on, the peer counts as Byzantine and performs one
+kind of attack, while its honest protocol continues to relay and respond. An adversary uses only
+what a real attacker has: its own key, its own links, and the data that it has received. Its actions
+are determined by the cluster's seed, and it stops when its peer does.
 
-    cluster.call_at --> act --> signed or broken bytes --> cluster.send_raw --> a linked peer
+    cluster.call_at --> act --> signed or malformed bytes --> cluster.send_raw --> a linked peer
 """
 
 from __future__ import annotations
@@ -45,23 +45,25 @@ from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, STATE, Seal, SealI
 from gossipbook.protocol.messages import decode_message, encode_message
 from gossipbook.replica.checkpoint import Checkpoint, Vouched
 from gossipbook.signing.head_check import YourHead
-from gossipbook.sim.simulated_peer import SimulatedPeer, World
+from gossipbook.sim.simulated_peer import ClusterInterface, SimulatedPeer
 from gossipbook.sync.block_exchange import Block
 from gossipbook.sync.checkpoints import StateVotes
 from gossipbook.sync.state_sync import Chunk, Handovers
 from gossipbook.sync.trade_totals import SumsPart, SumVote, SumVotes
 
 LATEST_HLC = (1 << 63) - 1
-"""The last timestamp that has an encoding: in the year 6429."""
+"""The largest encodable timestamp, in the year 6429."""
 
 LONGEST_LOG = (1 << 63) - 1
 
 
 @dataclass
 class Adversary:
-    """One peer's cheat: acts every ``interval_s`` simulated seconds until it is ``done``."""
+    """Base class of adversaries: calls ``act`` every ``interval_s`` simulated seconds until
+    ``done``.
+    """
 
-    cluster: World
+    cluster: ClusterInterface
     index: int
     _: KW_ONLY
     interval_s: float = 0.05
@@ -71,13 +73,13 @@ class Adversary:
         name = f"{type(self).__name__} {self.index} at {self.cluster.now_us}"
         self.random = self.cluster.choices.child(name)
         self.acts = 0
-        """The number of times that it has acted."""
+        """The number of calls to ``act`` so far."""
         self.done = False
         self._incarnation = self.peer.incarnation
 
     def begin(self) -> None:
-        """Turn the peer into a cheat, at once and until it crashes or leaves."""
-        self.cluster.log_call(self._call())
+        """Start the attack now. It ends at the latest when the peer crashes or leaves."""
+        self.cluster.log_call(self._transcript_line())
         self.peer.correct = False
         self.peer.cheat = self
         self.peer.outgoing = self._may_send
@@ -85,16 +87,16 @@ class Adversary:
         self._next()
 
     def stop(self) -> None:
-        """Do no more harm. The peer still counts as not correct."""
+        """Stop the attack. The peer still counts as Byzantine."""
         self.done = True
         self.peer.outgoing = None
 
     def act(self) -> None:
-        """Do harm once."""
+        """Perform one round of the attack."""
         raise NotImplementedError
 
     def _may_send(self, data: bytes) -> bool:
-        """Whether a frame that the peer is about to send may go."""
+        """Return whether an outgoing frame of the peer may be sent."""
         return True
 
     def _next(self) -> None:
@@ -107,14 +109,14 @@ class Adversary:
         if not self.done:
             self.cluster.call_at(self.interval_s, self._next)
 
-    def _call(self) -> str:
-        """The cheat as a line of the transcript."""
+    def _transcript_line(self) -> str:
+        """Return the Python source that starts this adversary."""
         names = [field.name for field in fields(self) if field.kw_only]
         options = "".join(f", {name}={getattr(self, name)!r}" for name in names)
         name = type(self).__name__
         return f"gb.sim.adversaries.{name}(cluster, {self.index}{options}).begin()"
 
-    # ---------------------------------------------------------------- what cheats need
+    # ---------------------------------------------------------------- helpers for subclasses
 
     def _links(self) -> list[tuple[LinkId, int]]:
         return self.cluster.links_of(self.peer.index)
@@ -127,14 +129,15 @@ class Adversary:
         for link, _ in self._links():
             self.cluster.send_raw(self.peer.index, link, data)
 
-    def _send_unfiltered(self, lie: Message, only: LinkId | None = None) -> None:
-        """Send a lie past ``_may_send``, to one link or to all: peers that did not ask ignore an
-        answer."""
-        honest, self.peer.outgoing = self.peer.outgoing, None
+    def _send_unfiltered(self, message: Message, only: LinkId | None = None) -> None:
+        """Send a message without consulting ``_may_send``, to one link or to all. Peers ignore a
+        response that they did not request.
+        """
+        frame_filter, self.peer.outgoing = self.peer.outgoing, None
         for link, _ in self._links():
             if only in (None, link):
-                self._send(link, lie)
-        self.peer.outgoing = honest
+                self._send(link, message)
+        self.peer.outgoing = frame_filter
 
     def _sign(self, seq: int, prev: EntryId, hlc: int, commands: Sequence[Instruction]) -> Entry:
         return sign_entry(
@@ -147,7 +150,7 @@ class Adversary:
         )
 
     def _order(self, *, quantity: int | None = None) -> Placement:
-        """A limit order near 100 ticks in any market."""
+        """Return a random limit order near 100 ticks, in any market."""
         random = self.random
         return Placement(
             random.below(len(self.cluster.genesis.markets)),
@@ -161,10 +164,10 @@ class Adversary:
         return self.peer.replica.clock.next(self.peer.running.local_ms)
 
     def _write(self, hlc: int, commands: Sequence[Instruction]) -> Entry | None:
-        """Put a valid entry into the peer's own log and push it to all links; None if that is not
-        possible.
+        """Append a valid entry to the peer's own log and push it to all links. Return None if the
+        log is forked or another entry is being written.
 
-        The entry skips the peer's own queue, so it may be dated at will.
+        The entry bypasses the peer's signing queue, so it can have any timestamp.
         """
         peer = self.peer
         head = peer.replica.head(peer.peer_id)
@@ -179,11 +182,11 @@ class Adversary:
 
 @dataclass(kw_only=True)
 class Equivocator(Adversary):
-    """Signs different entries with one sequence number, and sends each branch to different peers.
+    """Signs conflicting entries with one sequence number, and sends each branch to different peers.
 
-    ``branches``: the number of histories; ``lengths``: entries in each (by default one to three);
-    ``first``: the branch that is sent ``head_start_s`` before the others. Each linked peer is sent
-    one branch, several times, since messages may be lost.
+    ``branches``: the number of branches; ``lengths``: the entries in each (by default one to
+    three); ``first``: the branch that is sent ``head_start_s`` before the others. Each linked peer
+    is sent one branch repeatedly, since messages may be lost.
     """
 
     ROUNDS = 40
@@ -196,24 +199,25 @@ class Equivocator(Adversary):
     def __post_init__(self) -> None:
         super().__post_init__()
         if not self.lengths:
-            random = self.random.child("lengths")  # apart, so that other draws stay
+            # A separate stream, so that other draws are unaffected.
+            random = self.random.child("lengths")
             self.lengths = tuple([random.between(1, 3) for _ in range(self.branches)])
         assert len(self.lengths) == self.branches >= 2, f"{self.branches}, {self.lengths}"
         self.histories: list[list[Entry]] = []
         self.seq = -1
-        """The sequence number at which the histories part, once they are signed."""
-        self._told: dict[int, int] = {}  # the branch that each peer is sent
+        """The sequence number at which the branches diverge; -1 until they are signed."""
+        self._branch_by_peer: dict[int, int] = {}
         self._others_from_us = 0
 
     def act(self) -> None:
         if not self.histories:
             if not self._links() or self.peer.running.own.in_flight is not None:
-                return  # no link yet, or an honest entry is on its way to the disk
+                return  # no link yet, or an honest entry is being written
             self._sign_branches()
             self._others_from_us = self.cluster.now_us + round(self.head_start_s * 1_000_000)
-        self._tell()
-        heard = self.peer.replica.head(self.peer.peer_id).forked_at is not None
-        if self.acts >= self.ROUNDS or (heard and len(set(self._told.values())) > 1):
+        self._send_branches()
+        is_proven = self.peer.replica.head(self.peer.peer_id).forked_at is not None
+        if self.acts >= self.ROUNDS or (is_proven and len(set(self._branch_by_peer.values())) > 1):
             self.stop()
 
     def _sign_branches(self) -> None:
@@ -224,30 +228,32 @@ class Equivocator(Adversary):
             prev = head.head_id
             hlc = self._now_hlc()
             for seq in range(self.seq, self.seq + length):
-                # The quantity tells the branches apart, whatever else is drawn.
+                # The quantity makes the branches differ, whatever else is drawn.
                 entry = self._sign(seq, prev, hlc, [self._order(quantity=branch + 1)])
                 entries.append(entry)
                 prev = entry.id
                 hlc += 1
             self.histories.append(entries)
 
-    def _tell(self) -> None:
+    def _send_branches(self) -> None:
         links = self._links()
         self.random.shuffle(links)
         for link, other in links:
-            branch = self._told.get(other)
+            branch = self._branch_by_peer.get(other)
             if branch is None:
-                branch = self._told[other] = (self.first + len(self._told)) % self.branches
+                branch = self._branch_by_peer[other] = (
+                    self.first + len(self._branch_by_peer)
+                ) % self.branches
             if branch == self.first or self.cluster.now_us >= self._others_from_us:
                 self._send(link, News((encode_run(self.histories[branch]),)))
         if len(links) == 1 and self.cluster.now_us >= self._others_from_us:
-            for entries in self.histories:  # a single listener is sent all
+            for entries in self.histories:  # a single linked peer gets all branches
                 self._send(links[0][0], News((encode_run(entries),)))
-            self._told.update((-1 - branch, branch) for branch in range(self.branches))
+            self._branch_by_peer.update((-1 - branch, branch) for branch in range(self.branches))
 
 
 class Garbage(Adversary):
-    """Sends random bytes, and its own true frames cut short, mutated or with a tail."""
+    """Sends random bytes, and its own valid frames truncated, mutated or with bytes appended."""
 
     KEPT_FRAMES = 32
 
@@ -280,7 +286,7 @@ class Garbage(Adversary):
 
 @dataclass(kw_only=True)
 class Forger(Adversary):
-    """Sends entries, and proofs of forks, in other authors' names without their signatures."""
+    """Sends entries and fork proofs attributed to other authors, with invalid signatures."""
 
     interval_s: float = 0.2
 
@@ -300,7 +306,7 @@ class Forger(Adversary):
             self._send(link, News((encode_run([self._forged(victim)]),)))
 
     def _forged(self, victim: PeerId) -> Entry:
-        """The victim's next entry, or another one in place of its last, with our signature."""
+        """Return the victim's next entry, or a substitute for its last, signed with our key."""
         head = self.peer.replica.head(victim)
         seq, prev = head.length, head.head_id
         log = self.peer.replica.logs.get(victim)
@@ -310,7 +316,7 @@ class Forger(Adversary):
         return own.changed(author=victim)
 
     def _altered(self, victim: PeerId) -> Entry:
-        """A true entry of the victim with another payload under the old signature."""
+        """Return a genuine entry of the victim with a new payload and the old signature."""
         log = self.peer.replica.logs.get(victim)
         if log is None or not log.entries:
             return self._forged(victim)
@@ -331,7 +337,8 @@ class Forger(Adversary):
 class Backdater(Adversary):
     """Writes valid entries dated at the network's start, as fast as it can.
 
-    An author's timestamps cannot go back, so this hurts most with a peer that has written nothing.
+    An author's timestamps never decrease, so the attack is most effective from a peer with an empty
+    log.
     """
 
     interval_s: float = 0.01
@@ -344,7 +351,7 @@ class Backdater(Adversary):
 
 @dataclass(kw_only=True)
 class FarFuture(Adversary):
-    """Writes an entry that no clock will reach, and more behind it. None of them is ever due."""
+    """Writes entries dated so far in the future that they never become due."""
 
     interval_s: float = 0.1
     hlc: int = LATEST_HLC
@@ -359,9 +366,9 @@ class FarFuture(Adversary):
 
 @dataclass(kw_only=True)
 class Withholder(Adversary):
-    """Relays no entries of some authors, though it holds them.
+    """Refuses to relay the entries of some authors.
 
-    ``authors``: peer indices; by default about half of the others.
+    ``authors``: peer indices; by default about half of the other peers.
     """
 
     authors: Sequence[int] | None = None
@@ -376,15 +383,15 @@ class Withholder(Adversary):
         self.withheld = 0
 
     def act(self) -> None:
-        """Do nothing: it only withholds."""
+        """Do nothing: this adversary only filters outgoing frames."""
 
     def _may_send(self, data: bytes) -> bool:
-        message = _read(data)
+        message = _try_decode(data)
         if isinstance(message, News):
             network_id = self.cluster.genesis.network_id
-            named = {decode_run(run, network_id)[0].author for run in message.runs}
-            named.update(head.author for head in message.heads)
-            if named & self._author_ids:
+            authors_in_frame = {decode_run(run, network_id)[0].author for run in message.runs}
+            authors_in_frame.update(head.author for head in message.heads)
+            if authors_in_frame & self._author_ids:
                 self.withheld += 1
                 return False
         return True
@@ -407,10 +414,10 @@ class Flooder(Adversary):
 
 @dataclass(kw_only=True)
 class Claimer(Adversary):
-    """Claims logs that it does not hold, and books that no peer has.
+    """Advertises log heads that it does not hold, and book roots that no peer has.
 
-    ``frontiers``: whether it claims longer logs of known and of so many ``unknown_authors``;
-    ``books``: whether it shows other roots at equal cuts.
+    ``frontiers``: whether it advertises overlong logs, of known authors and of ``unknown_authors``
+    invented ones; ``books``: whether it reports false book roots for its cuts.
     """
 
     interval_s: float = 0.25
@@ -447,7 +454,7 @@ class Claimer(Adversary):
 
 @dataclass(kw_only=True)
 class HeadLiar(Adversary):
-    """Tells every peer that its own log is longer than it is, to keep it from signing."""
+    """Reports to each peer that the peer's own log is longer than it is, to block its signing."""
 
     interval_s: float = 0.25
     length: int = LONGEST_LOG
@@ -460,11 +467,11 @@ class HeadLiar(Adversary):
 
 @dataclass(kw_only=True)
 class LyingWitness(Adversary):
-    """Signs every possible vote, and sends each peer different ones. In views that it leads it
-    proposes several seals.
+    """A Byzantine witness: signs every possible vote, and sends different ones to each peer. In
+    views that it leads, it proposes conflicting seals.
 
-    Its honest votes go out, too. Up to a third of the witnesses may do this, and there must still
-    be one seal a number.
+    Its honest votes are sent too. With fewer than a third of the witnesses doing this, there must
+    still be only one final seal per number.
     """
 
     interval_s: float = 0.06
@@ -484,7 +491,7 @@ class LyingWitness(Adversary):
             self._vote(number, view, SKIP, NO_SEAL)
 
     def _seals(self, number: int) -> list[Seal]:
-        """Return a seal of everything, and others that leave out one log."""
+        """Return a seal that covers all logs, and conflicting ones that each omit a log."""
         draft = self.peer.running.witnessing.draft()
         if draft is None:
             return []
@@ -512,9 +519,10 @@ class LyingWitness(Adversary):
 
 @dataclass(kw_only=True)
 class FalseUpgrades(LyingWitness):
-    """A ``LyingWitness`` that proposes upgrade seals, also after the upgrade: with the true
-    positions, with a false digest, or counting from a false checkpoint. It announces its readiness
-    for the upgrade at random."""
+    """A ``LyingWitness`` that proposes upgrade seals, even after the upgrade: with the correct
+    positions, with a false digest, or counted from a wrong checkpoint. It announces its readiness
+    for the upgrade at random.
+    """
 
     lies = 0
 
@@ -539,17 +547,17 @@ class FalseUpgrades(LyingWitness):
 class FalseBlocks(Adversary):
     """Answers requests for ledger blocks with forged trades, with an empty block, or not at all.
 
-    A peer that is sent a forged block bans it for a minute.
+    A peer that receives a forged block bans the sender for a minute.
     """
 
     interval_s: float = 1.0
     lies = 0
 
     def act(self) -> None:
-        """Do nothing: it only answers."""
+        """Do nothing: this adversary only alters responses."""
 
     def _may_send(self, data: bytes) -> bool:
-        message = _read(data)
+        message = _try_decode(data)
         if not isinstance(message, Block) or not message.data:
             return True
         self.lies += 1
@@ -561,8 +569,9 @@ class FalseBlocks(Adversary):
 
 @dataclass(kw_only=True)
 class RevisionGuesser(Adversary):
-    """Writes valid entries for any revision of the markets: the present one, an outdated one, or
-    one that does not exist yet. Some prices are too large for any finer tick."""
+    """Writes valid entries for arbitrary market revisions: current, outdated or not yet existing.
+    Some prices would overflow with any finer tick size.
+    """
 
     interval_s: float = 0.5
 
@@ -579,10 +588,11 @@ class RevisionGuesser(Adversary):
 
 @dataclass(kw_only=True)
 class FalseStates(Adversary):
-    """Lies about checkpoints and the sums of trades: signs false ones, offers them to newcomers,
-    and answers requests for true ones with false parts, or not at all.
+    """Attacks state sync: signs false checkpoints and trade totals, offers false checkpoints to
+    other peers, and answers requests for genuine ones with false chunks or not at all.
 
-    ``offers``: how many false checkpoints it offers, one peer each. That peer bans it for a minute.
+    ``offers``: the number of false checkpoints to offer, to one peer each. That peer bans the
+    sender for a minute.
     """
 
     interval_s: float = 0.1
@@ -595,8 +605,10 @@ class FalseStates(Adversary):
             return
         for checkpoint in self.peer.replica.checkpoints[1:]:
             false = checkpoint.vouched._replace(contents_hash=_random_bytes(self, 32))
-            self._tell(StateVotes((self._vote(false),)), self.random.choice(links)[0])
-            self._tell(SumVotes((self._sum_vote(checkpoint.number),)), self.random.choice(links)[0])
+            self._send_false(StateVotes((self._vote(false),)), self.random.choice(links)[0])
+            self._send_false(
+                SumVotes((self._sum_vote(checkpoint.number),)), self.random.choice(links)[0]
+            )
         if self.offers and self.random.chance(3_000):  # every two seconds or so
             self.offers -= 1
             self._offer_false_state(self.random.choice(links)[0])
@@ -613,49 +625,53 @@ class FalseStates(Adversary):
         return vote.signed_by(self.peer.keypair, self.cluster.genesis.network_id)
 
     def _offer_false_state(self, link: LinkId) -> None:
-        """Offer a later checkpoint with empty books, after which only the liar decides. It has as
-        many votes as a true one, all by the liar."""
+        """Offer a later checkpoint with empty books and the adversary as the only witness. It has a
+        plausible number of votes, all signed by the adversary.
+        """
         number = self.peer.replica.sealed.number + self.random.between(1, 1_000)
         empty = Checkpoint.of(self.cluster.genesis)
         false = Vouched(number, (self.peer.peer_id,), empty.vouched.contents_hash)
         votes = (self._vote(false),) * self.random.between(1, 5)
-        self._tell(Handovers(empty.contents.encode(), (false._replace(votes=votes),)), link)
-        self._tell(Chunk(number, 0, empty.parts[0]), link)
+        self._send_false(Handovers(empty.contents.encode(), (false._replace(votes=votes),)), link)
+        self._send_false(Chunk(number, 0, empty.parts[0]), link)
 
     def _may_send(self, data: bytes) -> bool:
-        """Replace the peer's messages about its history by lies."""
-        message = _read(data)
+        """Replace the peer's messages about its history with false ones, or drop them."""
+        message = _try_decode(data)
         if isinstance(message, Compare):
-            return self._lie_about(message)
+            return self._filter_compare(message)
         if isinstance(message, Chunk):
             self.lies += 1
             if self.random.chance(32_768):
-                older = self.peer.replica.checkpoints[0].chunk(message.place)  # decodes, too
-                self._tell(message._replace(data=older or _random_bytes(self, 32)))
+                # well-formed, but wrong
+                older = self.peer.replica.checkpoints[0].chunk(message.place)
+                self._send_false(message._replace(data=older or _random_bytes(self, 32)))
             return False
         if isinstance(message, SumsPart):
             self.lies += 1
             if self.random.chance(32_768):
-                self._tell(message._replace(data=_random_bytes(self, len(message.data))))
+                self._send_false(message._replace(data=_random_bytes(self, len(message.data))))
             return False
         if isinstance(message, StateVotes | SumVotes):
-            return False  # it signs no true state
+            return False  # withhold the honest votes
         return not isinstance(message, Handovers) or self.random.chance(32_768)
 
-    def _lie_about(self, compare: Compare) -> bool:
-        """Claim to have later checkpoints, or to have dropped entries that are not sealed yet."""
+    def _filter_compare(self, compare: Compare) -> bool:
+        """Sometimes replace a ``Compare`` with one that claims later checkpoints, or that unsealed
+        entries were pruned. Return whether to send the original.
+        """
         if self.random.chance(50_000):
             return True
         ahead = compare.seal_number + self.random.between(1, 100)
         if self.random.chance(32_768):
-            self._tell(compare._replace(checkpoint=ahead))
+            self._send_false(compare._replace(checkpoint=ahead))
         else:
-            self._tell(compare._replace(checkpoint=ahead, history_begins=ahead))
+            self._send_false(compare._replace(checkpoint=ahead, history_begins=ahead))
         return False
 
-    def _tell(self, lie: Message, only: LinkId | None = None) -> None:
+    def _send_false(self, message: Message, only: LinkId | None = None) -> None:
         self.lies += 1
-        self._send_unfiltered(lie, only)
+        self._send_unfiltered(message, only)
 
 
 # -------------------------------------------------------------------- helpers
@@ -677,7 +693,7 @@ def _any_id(adversary: Adversary) -> EntryId:
     return EntryId(_random_bytes(adversary, 32))
 
 
-def _read(data: bytes) -> Message | None:
+def _try_decode(data: bytes) -> Message | None:
     try:
         return decode_message(data, max_size=len(data))
     except RemoteError:

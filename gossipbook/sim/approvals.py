@@ -1,4 +1,4 @@
-"""The operators of a test network, who approve each proposed change at every witness."""
+"""Simulated operators for test clusters: approve each proposed change at every witness."""
 
 from collections import deque
 from collections.abc import Iterator, Sequence
@@ -18,11 +18,11 @@ Change: TypeAlias = MemberChange | ListMarket
 View = TypeVar("View", bound=PeerView)
 
 POLL_S = 0.1
-"""The interval at which a runner asks for the approvals that are due."""
+"""The interval at which a cluster polls for approvals that are due."""
 
 
 class Approvals:
-    """Proposed changes, which take effect one after another, however long witnesses are offline."""
+    """A queue of proposed changes, which take effect in order as witnesses become available."""
 
     def __init__(self) -> None:
         self.pending: deque[Change] = deque()
@@ -43,10 +43,12 @@ class Approvals:
         self.pending.append(change)
 
     def due(self, running: Sequence[View]) -> list[tuple[View, Change]]:
-        """Return the witnesses that have yet to approve the first pending change, and can now."""
+        """Return (witness, change) for each witness that has not approved the first pending change
+        and can do so now.
+        """
         self._count_revisions(running)
         while self.pending and any(
-            _has_taken_effect(self.pending[0], peer) for peer in self._informed(running)
+            _has_taken_effect(self.pending[0], peer) for peer in self._up_to_date(running)
         ):
             self.pending.popleft()
             self._approved_by.clear()
@@ -55,7 +57,7 @@ class Approvals:
             return []
         return [
             (peer, self.pending[0])
-            for peer in self._informed(running)
+            for peer in self._up_to_date(running)
             if peer.peer_id in peer.membership.witnesses
             and peer.can_submit
             and peer.running not in self._approved_by
@@ -63,7 +65,7 @@ class Approvals:
 
     @contextmanager
     def approving(self, witness: PeerView, change: Change) -> Iterator[None]:
-        """Record the result of an attempt to approve. One that fails is due again."""
+        """Record the result of an approval attempt. A failed one becomes due again."""
         try:
             yield
         except GossipbookError as error:
@@ -80,7 +82,7 @@ class Approvals:
         return lines
 
     def on_continuation(self) -> None:
-        """The next network counts its market revisions anew."""
+        """Reset the revision count, which restarts in a successor network."""
         self._revision_count = 0
 
     def _count_revisions(self, running: Sequence[PeerView]) -> None:
@@ -88,11 +90,13 @@ class Approvals:
         if count > self._revision_count and self.pending:
             self._revision_count = count
             if isinstance(self.pending[0], ListMarket):
-                self._approved_by.clear()  # approvals of the terms before may no longer count
+                self._approved_by.clear()  # approvals based on the previous terms may be void
 
-    def _informed(self, running: Sequence[View]) -> Sequence[View]:
-        """Return the peers that can judge the first pending change. A listing amends the present
-        terms: a peer that has missed a halt would take the market for reopened already."""
+    def _up_to_date(self, running: Sequence[View]) -> Sequence[View]:
+        """Return the peers that are current enough to evaluate the first pending change. A listing
+        amends the current terms, so a peer that has missed a halt would consider the market already
+        reopened.
+        """
         if not isinstance(self.pending[0], ListMarket):
             return running
         return [peer for peer in running if len(peer.genesis.revisions) >= self._revision_count]
@@ -102,12 +106,13 @@ def _has_taken_effect(change: Change, peer: PeerView) -> bool:
     is_closed = peer.replica.is_closed
     match change:
         case ListMarket():
-            with suppress(UsageError):  # it does not fit what this peer knows so far
+            with suppress(UsageError):  # the listing does not apply to this peer's markets yet
                 return change.applied_to(peer.genesis) in peer.genesis.markets
             return False
         case Admit(key):
             return is_closed(key) or peer.membership.is_made(change, is_closed)
         case Remove(key) | Replace(key, _):
-            # A peer that has not yet seen the key admitted finds nothing to end, either.
+            # Require a closed log: otherwise a peer that has not yet seen the key's admission would
+            # report the removal as done.
             has_estate = peer.replica.has_estate
             return is_closed(key) and peer.membership.is_made(change, is_closed, has_estate)

@@ -1,9 +1,9 @@
-"""Checkers for simulated clusters, one for each promise.
+"""Invariant checkers for simulated clusters, one for each guaranteed property.
 
-A checker looks into all correct peers that are up. It raises AssertionError, with the difference,
-if a promise is broken. Peers that cheat are left out, and so are, for some promises, authors whose
-store was put back to an old state. ``check_all`` runs the checks that hold once a cluster has
-converged; ``check_bounds``, ``check_books`` and ``OwnWordsFirst`` hold after every step, too::
+A checker inspects all running correct peers, and raises AssertionError with the difference if its
+property is violated. Byzantine peers are skipped, and for some properties so are authors whose
+store was rolled back. ``check_all`` runs the checks that hold once a cluster has converged;
+``check_bounds``, ``check_books`` and ``OwnWordsFirst`` also hold after every step::
 
     cluster.on_step(OwnWordsFirst())
     ...
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
 
 def check_all(cluster: Cluster) -> None:
-    """Check every promise that holds once the correct peers have converged."""
+    """Check every property that holds once the correct peers have converged."""
     check_equal(cluster)
     check_receipts(cluster)
     check_no_false_forks(cluster)
@@ -56,33 +56,35 @@ def check_all(cluster: Cluster) -> None:
 
 
 def check_equal(cluster: Cluster) -> None:
-    """Promise 1, convergence: equal sets of entries give equal books, trades, rejections, roots."""
+    """Check convergence: correct peers have equal entries, books, trades, rejections and roots."""
     peers = cluster.correct_peers
     for peer in peers[1:]:
         first = peers[0]
         pair = f"of peers {first.index} and {peer.index}"
-        _same(
+        _assert_same(
             f"the frontiers {pair}", first.replica.frontier.heads(), peer.replica.frontier.heads()
         )
         for market in cluster.genesis.markets:
             name = market.symbol
-            is_whole = not any(one.replica.market(name).forgotten_count for one in (first, peer))
-            for what in ("commands", "trades"):
-                ours, theirs = getattr(first, what)(name), getattr(peer, what)(name)
-                _same_end(f"the {what} in {name} {pair}", ours, theirs, is_whole=is_whole)
-            left, right = first.book(name), peer.book(name)
-            _same(f"the books of {name} {pair}", left.orders, right.orders)
-            _same(f"the roots of {name} {pair}", left.root, right.root)
-        _same(f"the frontier roots {pair}", first.frontier_root, peer.frontier_root)
-        _same(f"the roots {pair}", first.root, peer.root)
+            is_whole = not any(side.replica.market(name).forgotten_count for side in (first, peer))
+            for subject in ("commands", "trades"):
+                ours, theirs = getattr(first, subject)(name), getattr(peer, subject)(name)
+                _assert_same_suffix(
+                    f"the {subject} in {name} {pair}", ours, theirs, is_whole=is_whole
+                )
+            first_book, book = first.book(name), peer.book(name)
+            _assert_same(f"the books of {name} {pair}", first_book.orders, book.orders)
+            _assert_same(f"the roots of {name} {pair}", first_book.root, book.root)
+        _assert_same(f"the frontier roots {pair}", first.frontier_root, peer.frontier_root)
+        _assert_same(f"the roots {pair}", first.root, peer.root)
 
 
 def check_receipts(cluster: Cluster) -> None:
-    """Promise 2, nothing lost: every command with a receipt is among every correct peer's commands.
+    """Check durability: every correct peer has every command for which a receipt was issued.
 
-    Looks at the receipts of correct peers that are up and whose store was never put back. An entry
-    that a peer holds back, since it is dated ahead of its clock, must be in its log; one that is
-    older than its history need not.
+    Covers the receipts of running correct peers whose store was never rolled back. An entry that a
+    peer holds back, because it is dated ahead of its clock, only has to be in its log. Pruned
+    entries are exempt.
     """
     authors = {peer.peer_id: peer for peer in cluster.correct_peers if not peer.rolled_back}
     receipts = [receipt for receipt in cluster.receipts if receipt.command_id.author in authors]
@@ -97,20 +99,21 @@ def check_receipts(cluster: Cluster) -> None:
             command_id = receipt.command_id
             log = peer.replica.logs.get(command_id.author)
             if log is not None and command_id.seq < log.first:
-                continue  # it was sealed, and then dropped
+                continue  # sealed and pruned
             assert log is not None and log.id_at(command_id.seq) == receipt.entry_id, (
                 f"peer {peer.index} does not hold the entry of the receipt for {command_id} by "
                 f"peer {authors[command_id.author].index}"
             )
-            is_forgotten = peer.replica.market(command_id.market).forgotten_count > 0
-            assert command_id in known or receipt.entry_id in held_back or is_forgotten, (
+            is_pruned = peer.replica.market(command_id.market).forgotten_count > 0
+            assert command_id in known or receipt.entry_id in held_back or is_pruned, (
                 f"{command_id} has a receipt and is not among the commands of peer {peer.index}"
             )
 
 
 def check_no_false_forks(cluster: Cluster) -> None:
-    """Promise 2, one entry a sequence number: no peer holds a fork proof against a correct author
-    whose store was never put back."""
+    """Check that correct authors never equivocate: no peer holds a fork proof against a correct
+    author whose store was never rolled back.
+    """
     for author in cluster.peers:
         if not author.correct or author.rolled_back:
             continue
@@ -121,20 +124,20 @@ def check_no_false_forks(cluster: Cluster) -> None:
             )
         if author.alive:
             forked = author.running.own.permission.is_forked
-            assert not forked, f"peer {author.index} is correct and takes its identity for forked"
+            assert not forked, f"peer {author.index} is correct, but considers its own log forked"
 
 
 class OwnWordsFirst:
-    """Promise 2, on disk before any other peer can see it: no peer holds an entry of a correct
-    author that the author's own store does not hold.
+    """Checks that entries are persisted before they are sent: no peer holds an entry of a correct
+    author that is missing from the author's own store.
 
-    For ``Cluster.on_step``: looks only at peers whose logs grew since the step before.
+    For ``Cluster.on_step``: inspects only peers whose logs have changed since the previous step.
     """
 
     def __init__(self) -> None:
         self._seen: dict[int, tuple[int, int]] = {}  # by peer: (incarnation, entries)
         self._on_disk: dict[PeerId, list[EntryId]] = {}
-        self._read: dict[int, int] = {}  # by peer: the entries of its store that were read
+        self._read: dict[int, int] = {}  # by peer: the number of stored entries scanned
 
     def __call__(self, cluster: Cluster) -> None:
         for peer in cluster.peers:
@@ -169,8 +172,9 @@ class OwnWordsFirst:
 
 
 def check_proofs(cluster: Cluster) -> None:
-    """Promise 4, tamper evidence: all correct peers hold proofs of the same forks, and these are
-    valid."""
+    """Check tamper evidence: all correct peers hold proofs of the same forks, and the proofs are
+    valid.
+    """
     network_id = cluster.genesis.network_id
     held = {
         peer.index: {proof.author: proof for proof in peer.proofs()}
@@ -185,11 +189,11 @@ def check_proofs(cluster: Cluster) -> None:
             if proof is not None:
                 proof.check(network_id)
         each = "; ".join(f"{seq}: {indices}" for seq, indices in seqs.items())
-        assert len(seqs) == 1, f"the fork of {short(author)} is proven at seq: peers {each}"
+        assert len(seqs) == 1, f"peers disagree on the fork of {short(author)} (seq: peers): {each}"
 
 
 def check_books(cluster: Cluster) -> None:
-    """No order book contradicts itself (levels, queues, sums, open orders)."""
+    """Check that every order book is internally consistent (levels, queues, sums, open orders)."""
     for peer in cluster.correct_peers:
         for market in cluster.genesis.markets:
             try:
@@ -199,35 +203,41 @@ def check_books(cluster: Cluster) -> None:
 
 
 def check_replay(cluster: Cluster) -> None:
-    """Promise 1, the same whatever the order of arrival: merged by hand and matched once, forward
-    only, the logs give the books, trades and root that each correct peer has reached."""
+    """Check that state is independent of arrival order: merging a correct peer's logs from scratch
+    and matching them in one pass reproduces its books, trades and root.
+    """
     replayed: dict[tuple[bytes, frozenset[EntryId]], dict[str, MatchingEngine]] = {}
     for peer in cluster.correct_peers:
         root = peer.root
-        what = (peer.frontier_root, peer.replica.held_ids())
-        if what not in replayed:
-            replayed[what] = replay(peer)
-        engines = replayed[what]
+        key = (peer.frontier_root, peer.replica.held_ids())
+        if key not in replayed:
+            replayed[key] = replay(peer)
+        engines = replayed[key]
         for market in cluster.genesis.markets:
             engine = engines[market.symbol]
             where, symbol = f"peer {peer.index}, {market.symbol}: ", market.symbol
             commands, trades = engine.commands(engine.first_position), engine.trades()
             is_whole = engine.totals.commands == len(commands)
-            _same_end(where + "commands", peer.commands(symbol), commands, is_whole=is_whole)
-            _same_end(where + "trades", peer.trades(symbol), trades, is_whole=is_whole)
-            _same(where + "orders", peer.book(market.symbol).orders, engine.book().orders)
-            _same(where + "root", peer.book(market.symbol).root, engine.digest().root)
+            _assert_same_suffix(
+                where + "commands", peer.commands(symbol), commands, is_whole=is_whole
+            )
+            _assert_same_suffix(where + "trades", peer.trades(symbol), trades, is_whole=is_whole)
+            _assert_same(where + "orders", peer.book(market.symbol).orders, engine.book().orders)
+            _assert_same(where + "root", peer.book(market.symbol).root, engine.digest().root)
             live = peer.replica.market(symbol).engine  # the root does not cover funds
             for author in peer.replica.logs if market.funds else ():
                 funds = live.available(author), engine.available(author)
-                _same(where + f"the funds of {short(author)}", *funds)
-        right = book_root([engines[market.symbol].digest() for market in cluster.genesis.markets])
-        _same(f"peer {peer.index}: root", root, right)
+                _assert_same(where + f"the funds of {short(author)}", *funds)
+        expected = book_root(
+            [engines[market.symbol].digest() for market in cluster.genesis.markets]
+        )
+        _assert_same(f"peer {peer.index}: root", root, expected)
 
 
 def check_funds(cluster: Cluster) -> None:
-    """Nobody is overdrawn: in each market with funds, every author's funds cover its trades and
-    open orders, in the final and in the tentative state. Holds after every step, too."""
+    """Check that no account is overdrawn: in each market with funds, every author's funds cover its
+    trades and open orders, in the final and the tentative state. Also holds after every step.
+    """
     for peer in cluster.correct_peers:
         funded = [market.symbol for market in peer.genesis.markets if market.funds]
         finals = (False, True) if cluster.genesis.witnesses else (False,)
@@ -239,8 +249,8 @@ def check_funds(cluster: Cluster) -> None:
 
 
 def check_ledger(cluster: Cluster) -> None:
-    """All correct peers have the same ledger, as far as their seals reach, and each one's ledger
-    agrees with its final trades and positions.
+    """Check that all correct peers have the same ledger, as far as their seals reach, and that each
+    ledger agrees with its peer's final trades and positions.
 
     Nothing is fetched: a peer whose backfill is incomplete is checked from its last gap on. Without
     witnesses there is nothing to check.
@@ -271,12 +281,12 @@ def _local_ledger(peer: SimulatedPeer, symbol: str, start: int | None = None) ->
 def _check_ledger_against_peer(peer: SimulatedPeer, symbol: str, ledger: LedgerPage) -> None:
     where, replica = f"peer {peer.index}, {symbol}: ", peer.replica
     count = replica.market(symbol).final_trade_count
-    _same(where + "the ledger's end and the final trade count", ledger.next, count)
+    _assert_same(where + "the ledger's end and the final trade count", ledger.next, count)
     final = peer.trades(symbol, final=True)
-    _same_end(where + "the ledger and the final trades", ledger, final, is_whole=False)
+    _assert_same_suffix(where + "the ledger and the final trades", ledger, final, is_whole=False)
     sums = replica.past.sums_at(replica.checkpoints[-1].number)
     if len(ledger) < count or not replica.past.is_agreed or sums is None or sums.since:
-        return  # the trades and the positions do not begin together
+        return  # the ledger and the positions cover different ranges of trades
     totals = {author: [Fraction(0)] * 4 for author in replica.logs}
     for trade in ledger:
         for fill in trade.fills:
@@ -285,15 +295,14 @@ def _check_ledger_against_peer(peer: SimulatedPeer, symbol: str, ledger: LedgerP
             total[2 + side] += Fraction(fill.quantity) * Fraction(fill.price)
     for author, total in totals.items():
         position = [*map(Fraction, peer.position(symbol, author, final=True))]
-        _same(where + f"the ledger and the position of {short(author)}", total, position)
+        _assert_same(where + f"the ledger and the position of {short(author)}", total, position)
 
 
 def replay(peer: PeerView) -> dict[str, MatchingEngine]:
-    """New engines, by market, that have applied a peer's logs from their beginning: seal by seal,
-    and then the entries that are not sealed. After a checkpoint they know the resting orders, and
-    nothing older.
+    """Replay a peer's logs in new matching engines, and return them by market symbol.
 
-    For peers on trio, too.
+    Entries are applied seal by seal, followed by the unsealed ones. After a checkpoint, the engines
+    hold the resting orders but no earlier history. Also works for real peers.
     """
     genesis, logs = peer.genesis, peer.replica.logs
     first, *later = peer.replica.checkpoints
@@ -309,7 +318,7 @@ def replay(peer: PeerView) -> dict[str, MatchingEngine]:
     for seal, _ in peer.final_seals:
         covered = []
         for author, length, _ in seal.logs:
-            covered += _dated(peer, author, sealed[author], length)
+            covered += _with_merge_keys(peer, author, sealed[author], length)
             sealed[author] = length
         _apply(table, engines, covered, seal.not_before_ms)
         forked = {ForkProof.decode(proof, genesis.network_id).author for proof in seal.proofs}
@@ -333,7 +342,7 @@ def replay(peer: PeerView) -> dict[str, MatchingEngine]:
         if seal.number in checkpoints:
             engines = _after_checkpoint(table, engines, membership.quorum)
     waiting = peer.replica.held_ids()
-    tail = [pair for author in logs for pair in _dated(peer, author, sealed[author])]
+    tail = [pair for author in logs for pair in _with_merge_keys(peer, author, sealed[author])]
     _apply(table, engines, [pair for pair in tail if pair[1].id not in waiting])
     return {engine.market.symbol: engine for engine in engines}
 
@@ -345,7 +354,7 @@ def _has_estate(engines: list[MatchingEngine], author: PeerId) -> bool:
 def _after_checkpoint(
     table: MarketTable, engines: list[MatchingEngine], quorum: int
 ) -> list[MatchingEngine]:
-    """Return engines that know only the resting orders, in the units after the checkpoint."""
+    """Return engines that hold only the resting orders, in the units after the checkpoint."""
     table.revise(quorum, lambda index: engines[index].carried())
     table.on_checkpoint()
     markets = table.genesis.markets
@@ -362,8 +371,7 @@ def _apply(
     entries: list[tuple[tuple[int, PeerId, int], Entry]],
     not_before_ms: int = 0,
 ) -> None:
-    """Apply entries in merge order. ``not_before_ms``: the earliest time at which they count as
-    given."""
+    """Apply entries in merge order. ``not_before_ms`` is a lower bound on their effective time."""
     for (effective, _, _), entry in sorted(entries, key=lambda pair: pair[0]):
         if entry.kind != KIND_COMMANDS:
             continue
@@ -380,18 +388,18 @@ def _apply(
 
 
 class SealsAgree:
-    """Promise 8, final: one seal a number at all correct peers, equal books after equal seals, and
-    equal checkpoints.
+    """Checks consensus safety: all correct peers have the same seal for each number, equal books
+    after equal seals, and equal checkpoints.
 
-    For ``Cluster.on_step``: looks only at peers that took in a seal since the step before. If all
-    peers that had a seal have lost their stores, no rule can prevent another seal with its number:
-    history begins anew there.
+    For ``Cluster.on_step``: inspects only peers that have committed a seal since the previous step.
+    If every peer that had a seal has lost its store, no protocol can prevent a different seal with
+    that number, so the checker discards its records from that seal on.
     """
 
     def __init__(self) -> None:
         self._ids: dict[int, bytes] = {}
         self._seen: dict[int, tuple[int, int]] = {}  # by peer: (incarnation, seal number)
-        self._roots: dict[tuple[int, bytes], bytes] = {}  # by cut, and what names its entries
+        self._roots: dict[tuple[int, bytes], bytes] = {}  # by cut number and frontier root
         self._states: dict[int, bytes] = {}
 
     def __call__(self, cluster: Cluster) -> None:
@@ -404,27 +412,29 @@ class SealsAgree:
             self._seen[peer.index] = peer.incarnation, number
             for seal, _ in peer.final_seals:
                 known = self._ids.get(seal.number, seal.id)
-                if known != seal.id and not _is_remembered(cluster, seal.number, known):
-                    for noted in (self._ids, self._states):
-                        for later in [other for other in noted if other >= seal.number]:
-                            del noted[later]
+                if known != seal.id and not _survives(cluster, seal.number, known):
+                    for records in (self._ids, self._states):
+                        for later in [other for other in records if other >= seal.number]:
+                            del records[later]
                 known = self._ids.setdefault(seal.number, seal.id)
                 assert known == seal.id, f"peer {peer.index} has another seal {seal.number}"
             for checkpoint in peer.replica.checkpoints:
                 root = checkpoint.vouched.root(cluster.genesis.network_id)
                 known = self._states.setdefault(checkpoint.number, root)
                 assert known == root, (
-                    f"peer {peer.index} has another state at checkpoint {checkpoint.number}"
+                    f"peer {peer.index} has a conflicting state at checkpoint {checkpoint.number}"
                 )
             for cut in peer.replica.cuts.kept():
                 root = self._roots.setdefault((cut.number, cut.frontier_root), cut.book_root)
                 assert root == cut.book_root, (
-                    f"peer {peer.index} has other books at cut {cut.number}"
+                    f"peer {peer.index} has conflicting books at cut {cut.number}"
                 )
 
 
-def _is_remembered(cluster: Cluster, number: int, seal_id: bytes) -> bool:
-    """Whether any peer, up or down, has the seal, a vote for it or a checkpoint behind it."""
+def _survives(cluster: Cluster, number: int, seal_id: bytes) -> bool:
+    """Return whether any peer, up or down, has the seal, a vote for it, or a checkpoint that covers
+    it.
+    """
     for peer in cluster.peers:
         store = peer.store
         ids = {vote.value for vote in store.votes} | {seal.id for seal in store.seals}
@@ -438,19 +448,22 @@ def _is_remembered(cluster: Cluster, number: int, seal_id: bytes) -> bool:
 
 
 def check_bounds(cluster: Cluster) -> None:
-    """Promise 7, bounds: remote peers cannot make a correct one keep more than the limits allow."""
+    """Check resource bounds: no state that remote peers can grow exceeds its limit at a correct
+    peer.
+    """
     for peer in cluster.correct_peers:
-        for what, count, limit in _bounded(peer, cluster.config, len(cluster.peers)):
-            assert 0 <= count <= limit, f"{what}: {count}, where at most {limit} are allowed"
+        for subject, count, limit in _bounded_state(peer, cluster.config, len(cluster.peers)):
+            assert 0 <= count <= limit, f"{subject}: {count}, where at most {limit} are allowed"
 
 
-def _bounded(
+def _bounded_state(
     peer: SimulatedPeer, config: GossipConfig, peers: int
 ) -> Iterator[tuple[str, int, int]]:
-    """Everything that remote peers can make a peer keep: (what, count, limit)."""
+    """Yield (description, size, limit) for all state that remote peers can grow."""
     protocol, where = peer.running, f"peer {peer.index}"
     book, requests = protocol.address_book, protocol._fetching._requests
-    witnesses = len(peer.replica.sealed.membership.witnesses)  # are linked besides others
+    # Witness links are exempt from the link limit.
+    witnesses = len(peer.replica.sealed.membership.witnesses)
     links = config.link_limit + config.link_target + witnesses
     yield f"{where}: links", len(protocol.links), links
     yield f"{where}: addresses", book.peer_count, config.address_book_limit + peers
@@ -466,26 +479,27 @@ def _bounded(
         yield f"{where}: fetches of {short(author)}", len(ranges), config.fetches_per_author
     on_order = config.chunk_entries * config.fetches_per_link
     for load in requests._link_load.values():
-        yield f"{where}: entries on order from one link", load, on_order
+        yield f"{where}: entries requested from one link", load, on_order
 
 
 def check_rebuilds(cluster: Cluster) -> None:
-    """No engine was ever rebuilt, except after ``corrupt`` damaged it."""
+    """Check that no matching engine was rebuilt, except at peers passed to ``Cluster.corrupt``."""
     calls = cluster.transcript()
     for peer in cluster.correct_peers:
         if f"cluster.corrupt({peer.index}, " not in calls:
             count = peer.replica.rebuilt_count
-            assert count == 0, f"peer {peer.index} rebuilt an engine {count} times, undamaged"
+            assert count == 0, (
+                f"peer {peer.index} rebuilt an engine {count} times without having been corrupted"
+            )
 
 
 # -------------------------------------------------------------------- helpers
 
 
-def _dated(
+def _with_merge_keys(
     peer: PeerView, author: PeerId, first: int, end: int | None = None
 ) -> list[tuple[tuple[int, PeerId, int], Entry]]:
-    """The entries of a log from ``first`` to ``end``, each with its place in merge order, worked
-    out anew."""
+    """Return a log's entries from ``first`` to ``end``, each with its recomputed merge key."""
     log, dated = peer.replica.logs[author], []
     effective = log.begin_at(log.first).hlc
     for entry in log.entries:
@@ -495,23 +509,27 @@ def _dated(
     return dated
 
 
-def _same_end(what: str, left: list[Any], right: list[Any], *, is_whole: bool) -> None:
-    """Check that events are equal; if some were forgotten, as far back as both lists reach."""
-    count = min(len(left), len(right))
+def _assert_same_suffix(
+    subject: str, actual: list[Any], expected: list[Any], *, is_whole: bool
+) -> None:
+    """Assert that two lists are equal. Unless ``is_whole``, first trim the start of the longer one
+    to equal length.
+    """
+    count = min(len(actual), len(expected))
     if not is_whole:
-        left, right = left[len(left) - count :], right[len(right) - count :]
-    _same(what, left, right)
+        actual, expected = actual[len(actual) - count :], expected[len(expected) - count :]
+    _assert_same(subject, actual, expected)
 
 
-def _same(what: str, left: object, right: object) -> None:
-    if left == right:
+def _assert_same(subject: str, actual: object, expected: object) -> None:
+    if actual == expected:
         return
-    if isinstance(left, list | tuple) and isinstance(right, list | tuple):
-        for at, (a, b) in enumerate(zip(left, right, strict=False)):
-            assert a == b, f"{what} differ first at {at}: {a!r} and {b!r}"
-        raise AssertionError(f"{what} differ in number: {len(left)} and {len(right)}")
-    raise AssertionError(f"{what} differ: {_text(left)} and {_text(right)}")
+    if isinstance(actual, list | tuple) and isinstance(expected, list | tuple):
+        for at, (a, b) in enumerate(zip(actual, expected, strict=False)):
+            assert a == b, f"{subject} differ first at {at}: {a!r} and {b!r}"
+        raise AssertionError(f"{subject} differ in number: {len(actual)} and {len(expected)}")
+    raise AssertionError(f"{subject} differ: {_format(actual)} and {_format(expected)}")
 
 
-def _text(value: object) -> str:
+def _format(value: object) -> str:
     return value.hex() if isinstance(value, bytes) else repr(value)

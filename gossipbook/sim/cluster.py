@@ -1,14 +1,15 @@
-"""The simulated world: peers, links and disks on one heap of events, from one seed.
+"""The simulator's driver: runs a cluster of peers deterministically from one seed.
 
-The cluster drives the same ``GossipProtocol`` objects as a real peer does. It decides when messages
-arrive, when writes land, which peers can reach each other and what each clock shows. The same calls
-with the same seed give the same bytes, in every process; ``trace_hash`` covers every event.
+The cluster drives the same ``GossipProtocol`` objects as a real peer does. It controls when
+messages arrive, when writes complete, which peers can reach each other and what each clock shows.
+The same calls with the same seed produce the same bytes in every process; ``trace_hash`` covers
+every event.
 
-A step takes the earliest event off the heap, hands it to its peer as one input, and carries out the
-outputs: frames go through a ``LinkModel`` back onto the heap, writes through a delay, dials through
-a round trip. Events for an earlier life of a crashed peer are dropped::
+A step takes the earliest event from the ``Scheduler``, passes it to its peer as one input, and
+executes the outputs. Frames and dials go to the ``Network``; writes and signature checks complete
+after a delay. Events for an earlier incarnation of a restarted peer are dropped::
 
-    heap --event--> protocol.handle(input, now) --outputs--> link model, store delay, dial --> heap
+    scheduler --event--> protocol.handle(input, now) --outputs--> network, disk --> scheduler
 """
 
 from __future__ import annotations
@@ -80,7 +81,7 @@ CUTS_COMPARED = 4
 
 @dataclass(frozen=True, slots=True)
 class PeerReport:
-    """One peer's line in a report."""
+    """The state of one peer in a ``ClusterReport``."""
 
     index: int
     peer_id: bytes
@@ -93,8 +94,9 @@ class PeerReport:
 
 @dataclass(frozen=True, slots=True)
 class ClusterReport:
-    """The state of a cluster, with one line for each peer. ``simulated_s`` counts from the call
-    that waited for convergence."""
+    """The state of a cluster, with a ``PeerReport`` for each running peer. ``simulated_s`` counts
+    from the call that waited for convergence.
+    """
 
     simulated_s: float
     root: bytes
@@ -106,7 +108,7 @@ class ClusterReport:
 
 @dataclass(slots=True)
 class PendingSubmit:
-    """A submit in flight: ``receipts`` is set once it is on disk, ``error`` if it was refused."""
+    """A submit in flight: ``receipts`` is set once it is persisted, ``error`` if it was refused."""
 
     token: int
     peer: SimulatedPeer
@@ -120,22 +122,22 @@ class PendingSubmit:
 
 
 class Cluster:
-    """Peers of one network in simulated time. Nothing here sleeps; all times are simulated seconds.
+    """The peers of one network in simulated time. Nothing sleeps; all times are simulated seconds.
 
-    - ``peers``: the number of peers at the start.
-    - ``seed``: decides everything.
+    - ``peers``: the initial number of peers.
+    - ``seed``: determines every random choice.
     - ``link``: the `Link` between all peers, or a function ``link(sender, receiver)`` of two
-      indices that returns one for this direction, always the same.
-    - ``store_delay``, ``verify_delay``: the least and greatest seconds that a write and a signature
-      check take.
+      indices that returns the link for that direction. The function must be deterministic.
+    - ``store_delay``, ``verify_delay``: the minimum and maximum duration of a write and of a
+      signature check, in seconds.
     - ``watched``: whether peers report net changes (``peer.updates``) and count busted trades.
-    - ``keypairs``: the keys of the first peers, for a genesis that lists its members. The others
-      get keys from the seed. Without any, the peers stand in for the members, as in ``open_peers``.
-    - ``witnesses``: the number of peers, from the first, that are witnesses; 0 leaves it to the
-      genesis.
-    - ``track_arrivals``: whether ``arrivals`` and ``copies`` report how orders travelled.
+    - ``keypairs``: the keys of the first peers, for a genesis that lists its members. Other keys
+      are derived from the seed. Without any, the peers replace the members, as in ``open_peers``.
+    - ``witnesses``: the number of peers, from index 0, that are witnesses; 0 uses the genesis's
+      witnesses.
+    - ``track_arrivals``: whether to record how orders propagate, for ``arrivals`` and ``copies``.
     - ``dialable``: the indices of the peers that can be dialled; by default all. The others, and
-      those that join later, are behind NAT and start with the addresses of these.
+      those that join later, are behind NAT and bootstrap from the dialable peers.
     """
 
     def __init__(
@@ -166,8 +168,9 @@ class Cluster:
             )
             genesis = joined_by(genesis, keys, witnesses, stand_in=is_foreign and not keypairs)
         self.genesis = genesis = genesis.origin
-        """The network, with the latest markets that any peer has; after ``continue_network``, the
-        new one."""
+        """The genesis, with the latest markets that any peer has; after ``continue_network``, that
+        of the new network.
+        """
         self.usual_link = Link() if link is None else checked_links(link)
         self.usually_dialable = checked_dialable(dialable, peers)
         self.config = config or GossipConfig()
@@ -176,14 +179,15 @@ class Cluster:
         self.peers: list[SimulatedPeer] = []
         self.counters = ClusterCounters()
         self.receipts: list[Receipt] = []
-        """Every receipt that ``submit`` and ``submit_nowait`` gave out."""
+        """Every receipt issued for ``submit`` and ``submit_nowait``."""
         self.epoch_us = max(DEFAULT_EPOCH_MS, genesis.start_ms) * 1_000
         self._random = SeededRandom(seed)
         self._chances = Chances(self._random.child("network"))
-        """Separate for each direction between two peers, each peer's disk and its signature checks,
-        so that an event at one changes nothing at the others."""
+        """Independent random streams for each link direction, each disk and each peer's signature
+        checks, so that an event in one does not affect the others.
+        """
         self.choices = self._random.child("choices")
-        """Chance for adversaries and faults, apart from the network's."""
+        """The RNG for adversaries and faults, independent of the network's."""
         self._store_delay_us = delay_range_us(store_delay, "store_delay")
         self._verify_delay_us = delay_range_us(verify_delay, "verify_delay")
         self._verifier = Verifier()
@@ -207,54 +211,55 @@ class Cluster:
         self._approvals = approvals.Approvals()
         self._checks: list[Callable[[Cluster], object]] = []
         self._arrivals = Arrivals() if track_arrivals else None
-        self._hearing_from = 0  # the sender of the latest frame that came to a peer
+        self._hearing_from = 0  # the sender of the most recently delivered frame
         more = ", keypairs=keypairs" * bool(keypairs) + ", track_arrivals=True" * track_arrivals
         more += f", dialable={self.usually_dialable}" * (dialable is not None)
         self._script = [
             (
                 f"cluster = gb.sim.Cluster(genesis, peers={peers}, seed={seed!r}, "
-                f"link={_source(self.link)}, store_delay={store_delay!r}, "
+                f"link={_format_link(self.link)}, store_delay={store_delay!r}, "
                 f"verify_delay={verify_delay!r}, watched={watched!r}, "
                 f"config={config!r}, settings={settings!r}{more})"
             )
         ]
-        self._slept_us = 0
+        self._logged_until_us = 0
         for _ in range(peers):
             self._add_peer()
         for peer in self.peers:
             self._start(peer, self._first_contacts(peer.index), alone=True)
 
-    # ================================================================ what users do
+    # ================================================================ actions
 
     def submit(
         self, index: int, command: Command | Sequence[Command], client_id: int | None = None
     ) -> Any:
-        """Submit one command or a list (one entry, all or nothing) at a peer; with a ``client_id``
-        it can be repeated, as ``Peer.submit``.
+        """Submit a command, or a list of commands as one atomic entry, at a peer. A ``client_id``
+        makes the call idempotent, as in ``Peer.submit``.
 
-        Returns a receipt, or a list of them, when the simulated store holds the entry; advances no
-        time, and so is exempt from backpressure. Raises UsageError for a command that is wrong in
-        any state, IdentityForked, ClockError, OwnHeadUnconfirmed.
+        Returns a receipt, or a list of receipts, once the entry is in the simulated store. No
+        simulated time passes, so backpressure does not apply. Raises UsageError for a command that
+        is invalid in any state, and IdentityForked, ClockError or OwnHeadUnconfirmed if the peer
+        cannot sign.
         """
-        line = _call("submit", index, command, client_id)
+        line = _format_submit("submit", index, command, client_id)
         self.log_call(line)
         try:
             pending = self._submit(index, command, client_id=client_id, is_urgent=True)
-            receipts = self._wait_for_answer(pending)
+            receipts = self._complete_submit(pending)
         except GossipbookError:
             self._script[-1] = f"with contextlib.suppress(gb.GossipbookError):\n    {line}"
             raise
         return receipts if isinstance(command, list | tuple) else receipts[0]
 
-    def _wait_for_answer(self, pending: PendingSubmit) -> list[Receipt]:
+    def _complete_submit(self, pending: PendingSubmit) -> list[Receipt]:
         peer = pending.peer
         while not pending.done and peer.store.pending:
-            self._land(peer)
+            self._complete_write(peer)
         if not pending.done:
             self._give(peer, gossip.Withdraw(pending.token))
             del self._pending[peer.index, pending.token]
             obstacle = peer.running.submit_obstacle()
-            assert obstacle is not None, "a submit waits although it may be signed"
+            assert obstacle is not None, "a submit is pending although nothing prevents signing"
             raise obstacle
         if pending.error is not None:
             raise pending.error
@@ -264,20 +269,22 @@ class Cluster:
     def submit_nowait(
         self, index: int, command: Command | Sequence[Command], client_id: int | None = None
     ) -> PendingSubmit:
-        """Like ``submit``, but leaves the entry in flight: a crash may lose it, and backpressure
-        may delay it, as at a real peer."""
-        self.log_call(_call("submit_nowait", index, command, client_id))
+        """Submit as ``submit`` does, but leave the entry in flight: as at a real peer, a crash may
+        lose it and backpressure may delay it.
+        """
+        self.log_call(_format_submit("submit_nowait", index, command, client_id))
         return self._submit(index, command, client_id=client_id)
 
     def approve(
         self, index: int, change: MemberChange | ListMarket | Upgrade, *, force: bool = False
     ) -> None:
-        """Let a witness approve a change, as ``Peer.approve``. The simulated store holds the
-        approval when this returns."""
+        """Approve a change at a witness, as ``Peer.approve`` does. The approval is in the simulated
+        store when this returns.
+        """
         peer = self._peer(index)
         approval = peer._approval(change, force=force)
         self.log_call(f"cluster.approve({index}, gb.{change!r}, force={force})")
-        self._wait_for_answer(self._submit(index, (), approval))
+        self._complete_submit(self._submit(index, (), approval))
 
     def propose(self, change: MemberChange | ListMarket) -> None:
         """Have every witness approve a change as soon as it can, after those proposed earlier.
@@ -294,16 +301,16 @@ class Cluster:
             self.call_at(approvals.POLL_S, self._approve_proposed)
 
     def run_for(self, seconds: float) -> None:
-        """Let simulated time pass."""
+        """Advance simulated time, processing all events that become due."""
         delay_us = _microseconds(seconds, "run_for")
         if delay_us < 0:
-            raise UsageError(f"run_for({seconds!r}): time does not run backwards")
+            raise UsageError(f"run_for({seconds!r}): the duration must not be negative")
         self._scheduler.run_until(self.now_us + delay_us, self.step)
 
     def run_until_converged(self, deadline: float = 60.0) -> ClusterReport:
-        """Run until all correct peers that are up hold equal frontiers and equal books.
+        """Run until all running correct peers have equal frontiers and equal books.
 
-        ``deadline``: simulated seconds from now. Raises NotConverged, with what differs.
+        ``deadline``: simulated seconds from now. Raises NotConverged, which lists the differences.
         """
         started_us = self.now_us
         deadline_us = started_us + _microseconds(deadline, "deadline")
@@ -323,11 +330,12 @@ class Cluster:
         return self.report(since_us=started_us)
 
     def partition(self, group: Iterable[int], *more: Iterable[int], one_way: bool = False) -> None:
-        """Cut the network into groups that do not hear each other; replaces the partition before.
+        """Partition the network into groups that cannot reach each other, replacing any previous
+        partition.
 
-        Peers in no group form one of their own: ``partition({0, 1})`` cuts these two from all
-        others. A peer in several groups is a bridge between them. ``one_way``: messages from the
-        groups are lost, and those of peers in no group still reach all.
+        Peers in no group form a group of their own: ``partition({0, 1})`` isolates these two from
+        all others. A peer in several groups is a bridge between them. With ``one_way``, messages
+        from the groups are lost, while those from peers in no group still reach everyone.
         """
         groups = []
         for given in (group, *more):
@@ -337,46 +345,50 @@ class Cluster:
             for index in members:
                 self._peer(index)
             groups.append(members)
-        source = ", ".join(f"{{{', '.join(map(str, sorted(one)))}}}" for one in groups)
+        source = ", ".join(f"{{{', '.join(map(str, sorted(members)))}}}" for members in groups)
         self.log_call(f"cluster.partition({source}, one_way={one_way})")
         self._network.partition = Partition(tuple(groups), one_way)
 
     def heal(self) -> None:
-        """End the partition; without one, nothing happens."""
+        """End the partition, if there is one."""
         self.log_call("cluster.heal()")
         self._network.partition = NO_PARTITION
 
     def set_link(self, link: Links) -> None:
-        """Change the link between all peers, open connections included. A function gives it for
-        each direction, as for ``Cluster(link=...)``."""
+        """Change the link between all peers, including open connections. A function returns the
+        link for each direction, as for ``Cluster(link=...)``.
+        """
         self._network.set_links(checked_links(link))
-        self.log_call(f"cluster.set_link({_source(link)})")
+        self.log_call(f"cluster.set_link({_format_link(link)})")
 
     def set_dialable(self, index: int, dialable: bool) -> None:
         """Put a peer behind NAT, or open its port. Behind NAT it can dial, but dials to it are
-        never answered. Its open connections stay."""
+        never answered. Its open connections are not affected.
+        """
         self._peer(index).dialable = dialable
         self.log_call(f"cluster.set_dialable({index}, {dialable})")
 
     def join(self) -> int:
-        """Add a peer with a new key, which knows a few of the others, and return its index."""
+        """Add a peer with a new key and the addresses of a few others, and return its index."""
         self.log_call("cluster.join()")
         peer = self._add_peer()
         self._start(peer, self._contacts(peer.index), alone=True)
         return peer.index
 
     def leave(self, index: int) -> None:
-        """Let a peer say goodbye and stop. Its index stays taken."""
+        """Shut a peer down gracefully. Its index is not reused."""
         self.log_call(f"cluster.leave({index})")
         peer = self._peer(index)
         if peer.alive:
             self._give(peer, gossip.Leave())
             while peer.store.pending:
-                self._land(peer)
+                self._complete_write(peer)
             self._stop(peer, orderly=True)
 
     def crash(self, index: int) -> None:
-        """Cut a peer's power: pending writes are lost, and no goodbye is sent."""
+        """Simulate a power failure at a peer: pending writes are lost, and no other peer is
+        notified.
+        """
         self.log_call(f"cluster.crash({index})")
         peer = self._peer(index)
         if peer.alive:
@@ -385,12 +397,13 @@ class Cluster:
             self._stop(peer, orderly=False)
 
     def restart(self, index: int, store: str = "kept", network: Genesis | None = None) -> None:
-        """Start a peer that crashed or left, with its store "kept", "lost", or "stale": put back to
-        the state in which it held half of its entries. ``network``: the network to go on in, made
-        by ``continue_network``."""
+        """Restart a peer that crashed or left. Its store is "kept", "lost", or "stale": rolled back
+        to the first half of its entries. ``network``: the result of ``continue_network``, to
+        migrate the peer to that network.
+        """
         more = ", network=network" * bool(network)
         self.log_call(f"cluster.restart({index}, store={store!r}{more})")
-        peer = self._peer_that_is_down(index)
+        peer = self._stopped_peer(index)
         if store == "lost":
             peer.store.forget(0)
         elif store == "stale":
@@ -399,14 +412,14 @@ class Cluster:
             raise UsageError(f"store={store!r}; it can be 'kept', 'lost' or 'stale'")
         peer.rolled_back = peer.rolled_back or store != "kept"
         if network is not None and network.network_id != peer.network.network_id:
-            self._begin(peer, follow(peer.network, peer.store, peer.peer_id, network))
+            self._migrate(peer, follow(peer.network, peer.store, peer.peer_id, network))
         self._start(peer, self._contacts(index))
 
     def restart_with_new_key(self, index: int) -> None:
         """Start a peer that is down with a new key and an empty store, and ``propose`` to replace
         its old key."""
         self.log_call(f"cluster.restart_with_new_key({index})")
-        peer = self._peer_that_is_down(index)
+        peer = self._stopped_peer(index)
         old = peer.peer_id
         peer.keypair = Keypair.from_seed(hash_bytes(b"gossipbook sim next key", old))
         self.propose(Replace(old, peer.peer_id))
@@ -415,10 +428,11 @@ class Cluster:
         self._start(peer, self._contacts(index), alone=True)
 
     def last_word(self, index: int) -> str:
-        """The last word of a witness that is down, as ``gossipbook last-word``: from now on it
-        never votes in its network."""
+        """Return the last word (signed final vote state) of a witness that is down, as ``gossipbook
+        last-word`` does. The witness never votes in its network again.
+        """
         self.log_call(f"words.append(cluster.last_word({index}))")
-        peer = self._peer_that_is_down(index)
+        peer = self._stopped_peer(index)
         word = last_word_in(peer.network, peer.store, peer.peer_id)
         peer.store.votes_from = SAID
         return str(word.signed_by(peer.keypair, peer.network.network_id))
@@ -431,26 +445,28 @@ class Cluster:
         *,
         accept_loss: bool = False,
     ) -> Genesis:
-        """Make the network that goes on from the store of this peer, which is down, as ``gossipbook
-        continue`` does. Restart this peer first, then the others with ``network=...``."""
+        """Create a successor network from the store of a peer that is down, as ``gossipbook
+        continue`` does. Restart this peer first, then the others with ``network=...``.
+        """
         self.log_call(f"network = cluster.continue_network({index}, terms, words, {accept_loss=})")
-        peer = self._peer_that_is_down(index)
-        said = [LastWord.parse(word) for word in words]
-        following = continue_store(
-            peer.network, peer.store, peer.peer_id, terms, said, accept_loss=accept_loss
+        peer = self._stopped_peer(index)
+        last_words = [LastWord.parse(word) for word in words]
+        successor = continue_store(
+            peer.network, peer.store, peer.peer_id, terms, last_words, accept_loss=accept_loss
         )
-        self._begin(peer, following)
-        return following.genesis
+        self._migrate(peer, successor)
+        return successor.genesis
 
-    def _peer_that_is_down(self, index: int) -> SimulatedPeer:
+    def _stopped_peer(self, index: int) -> SimulatedPeer:
         peer = self._peer(index)
         if peer.alive:
             raise UsageError(f"peer {index} is running; crash({index}) or leave({index}) first")
         return peer
 
     def set_clock_offset(self, index: int, seconds: float) -> None:
-        """Let the peer's machine clock show simulated time plus so many seconds, as if it had
-        always done so."""
+        """Set a peer's wall clock to simulated time plus ``seconds``. The peer accepts the new time
+        at once, instead of treating it as a clock jump.
+        """
         peer, offset_us = self._peer(index), _microseconds(seconds, "set_clock_offset")
         self.log_call(f"cluster.set_clock_offset({index}, {seconds!r})")
         peer.clock_offset_us = offset_us
@@ -458,19 +474,20 @@ class Cluster:
             peer.protocol.clock.believe_jump()
 
     def set_store_failing(self, index: int, failing: bool) -> None:
-        """Let every write of the peer fail, as on a full disk, or let them succeed again."""
+        """Make all writes of a peer fail, as on a full disk, or succeed again."""
         self.log_call(f"cluster.set_store_failing({index}, {failing})")
         self._peer(index).store.failing = failing
 
     def equivocate(self, index: int, branches: int = 2) -> None:
-        """Let the peer sign different entries with one sequence number, and send each to different
-        peers."""
+        """Make a peer sign conflicting entries with the same sequence number, and send each branch
+        to different peers.
+        """
         Equivocator(self, index, branches=branches).begin()
 
     def corrupt(self, index: int, market: str, what: str = "book") -> str:
-        """Damage a peer's memory: "book" (a resting order) or "trades" (a past trade).
+        """Corrupt a peer's memory: "book" (a resting order) or "trades" (a past trade).
 
-        Returns a description of the change; empty if there was nothing to change.
+        Returns a description of the change, or an empty string if there was nothing to corrupt.
         """
         self.log_call(f"cluster.corrupt({index}, {market!r}, {what!r})")
         self.settle(index)
@@ -480,19 +497,20 @@ class Cluster:
         return changed
 
     def on_step(self, check: Callable[[Cluster], object]) -> None:
-        """Call ``check(cluster)`` after every step from now on. The step raises its exceptions."""
+        """Call ``check(cluster)`` after every step from now on. Its exceptions propagate."""
         if not callable(check):
             raise UsageError(f"on_step({check!r}): give a function that takes the cluster")
         self._checks.append(check)
 
     def on_message(self, hook: Callable[[SentMessage], object]) -> None:
-        """Call ``hook(message)`` for each message that is sent from now on, lost ones included, for
-        pictures and counts. It may read everything, and must not change the cluster."""
+        """Call ``hook(message)`` for every message sent from now on, including lost ones, for
+        example to draw or count them. The hook may read the cluster, but must not change it.
+        """
         if not callable(hook):
             raise UsageError(f"on_message({hook!r}): give a function that takes a message")
         self._network.message_hooks.append(hook)
 
-    # ================================================================ what users read
+    # ================================================================ queries
 
     @property
     def now(self) -> float:
@@ -519,16 +537,16 @@ class Cluster:
 
     @property
     def trace_hash(self) -> bytes:
-        """A hash over all events so far: equal hashes mean equal histories."""
+        """The hash of all events so far: equal hashes mean identical runs."""
         return self._scheduler.trace_hash
 
     @property
     def correct_peers(self) -> list[SimulatedPeer]:
-        """The peers that are up and were not told to cheat."""
+        """The running peers that are not Byzantine."""
         return [peer for peer in self.peers if peer.alive and peer.correct]
 
     def transcript(self) -> str:
-        """The calls made so far as Python, to paste into a test."""
+        """Return the calls made so far as Python source, to paste into a test."""
         genesis = self.genesis
         lines = [
             "import contextlib",
@@ -543,34 +561,35 @@ class Cluster:
             f"genesis = gb.Genesis.decode(bytes.fromhex({genesis.encode().hex()!r}))",
             *self._script,
         ]
-        if self.now_us > self._slept_us:
-            lines.append(f"cluster.run_for({(self.now_us - self._slept_us) / 1_000_000!r})")
+        if self.now_us > self._logged_until_us:
+            lines.append(f"cluster.run_for({(self.now_us - self._logged_until_us) / 1_000_000!r})")
         return "\n".join(lines) + "\n"
 
     def arrivals(self, receipt: Receipt) -> tuple[Arrival, ...]:
-        """The first arrival of the receipt's entry at each peer, in order, beginning with its
-        author: the time, the sender and the number of links. Raises UsageError in a cluster without
-        ``track_arrivals``."""
+        """Return the first arrival of the receipt's entry at each peer, in time order, starting
+        with its author. Raises UsageError in a cluster without ``track_arrivals``.
+        """
         return self._tracked.first(receipt)
 
     def copies(self, receipt: Receipt) -> tuple[Arrival, ...]:
-        """The later arrivals of the receipt's entry at peers that had received it before. Raises
-        UsageError as ``arrivals`` does."""
+        """Return the duplicate deliveries of the receipt's entry. Raises UsageError as ``arrivals``
+        does.
+        """
         return self._tracked.copies(receipt)
 
     @property
     def _tracked(self) -> Arrivals:
         if self._arrivals is None:
             raise UsageError(
-                "arrivals are not noted here; make the Cluster with track_arrivals=True"
+                "arrivals are not tracked; create the Cluster with track_arrivals=True"
             )
         return self._arrivals
 
     def report(self, *, since_us: int = 0) -> ClusterReport:
-        """The present state of every peer that is up."""
+        """Return the current state of every running peer."""
         reports = [
             PeerReport(
-                root=peer.root,  # first: reading it settles, and may add trades
+                root=peer.root,  # first: reading it applies pending entries, which may add trades
                 index=peer.index,
                 peer_id=peer.peer_id,
                 correct=peer.correct,
@@ -592,8 +611,10 @@ class Cluster:
         )
 
     def settled_roots(self) -> dict[int, bytes]:
-        """The root of each peer that is up, at the latest second whose root most of them know:
-        about two seconds ago. Under load no two peers hold the same entries at the same instant."""
+        """Return each running peer's book root at the latest cut that most of them have, about two
+        seconds ago. Current roots are not comparable under load, when no two peers hold the same
+        entries.
+        """
         peers = [peer for peer in self.peers if peer.alive]
         cuts = {
             peer.index: {
@@ -604,30 +625,30 @@ class Cluster:
             }
             for peer in peers
         }
-        answers = Counter(second for seconds in cuts.values() for second in seconds)
-        common = [second for second, count in answers.items() if 2 * count > len(peers)]
+        peer_counts = Counter(second for seconds in cuts.values() for second in seconds)
+        common = [second for second, count in peer_counts.items() if 2 * count > len(peers)]
         latest = max(common, default=0)
         return {peer.index: cuts[peer.index].get(latest, peer.root) for peer in peers}
 
     def is_cut(self, sender: int, receiver: int) -> bool:
-        """Whether the partition cuts ``receiver`` off from ``sender``."""
+        """Return whether the partition blocks messages from ``sender`` to ``receiver``."""
         return self._network.partition.cuts(sender, receiver)
 
     @property
     def partitioned(self) -> frozenset[object]:
-        """The peers in the groups of the present partition; empty without one."""
+        """The peers in the groups of the current partition; empty if there is none."""
         return self._network.partition.members
 
     def settle(self, index: int) -> None:
-        """Bring a peer's books up to date."""
+        """Apply a peer's pending entries to its books."""
         peer = self.peers[index]
         protocol = peer.running
-        self._carry_out(peer, protocol.settle_now(peer.now(self.now_us)))
+        self._execute(peer, protocol.settle_now(peer.now(self.now_us)))
 
     # ================================================================ for adversaries
 
     def links_of(self, index: int) -> list[tuple[LinkId, int]]:
-        """The open links of a peer: (its name for the link, the other peer's index)."""
+        """Return a peer's open links, as pairs of its link id and the remote peer's index."""
         return [
             (link, connection.linked_to(index))
             for link, connection in self.peers[index].connections.items()
@@ -635,39 +656,41 @@ class Cluster:
         ]
 
     def send_raw(self, index: int, link: LinkId, data: bytes) -> None:
-        """Send any bytes over one of a peer's links."""
+        """Send arbitrary bytes over one of a peer's links."""
         self._transmit(self.peers[index], gossip.Send(link, data, False))
 
     def call_at(self, delay_s: float, action: Callable[[], None]) -> None:
-        """Run ``action`` in so many simulated seconds."""
+        """Schedule ``action`` to run after ``delay_s`` simulated seconds."""
         self._scheduler.call_later(round(delay_s * 1_000_000), action)
 
     def log_call(self, line: str) -> None:
-        """Add a call to the transcript, after the time that has passed since the last one."""
-        if self.now_us > self._slept_us:
-            self._script.append(f"cluster.run_for({(self.now_us - self._slept_us) / 1_000_000!r})")
-            self._slept_us = self.now_us
+        """Append a call to the transcript, preceded by a ``run_for`` if time has passed."""
+        if self.now_us > self._logged_until_us:
+            self._script.append(
+                f"cluster.run_for({(self.now_us - self._logged_until_us) / 1_000_000!r})"
+            )
+            self._logged_until_us = self.now_us
         self._script.append(line)
 
     # ================================================================ steps
 
     def step(self) -> bool:
-        """Carry out the earliest event; False if there is none."""
+        """Process the earliest event. Return False if there is none."""
         event = self._scheduler.pop()
         if event is None:
             return False
-        _, _, kind, index, incarnation, what = event
+        _, _, kind, index, incarnation, payload = event
         self.counters.steps += 1
         if kind == CALL:
-            what()
+            payload()
         else:
             peer = self.peers[index]
             is_current = peer.incarnation == incarnation and peer.protocol is not None
             if is_current and kind == FRAME:
-                sender, link, data = what
+                sender, link, data = payload
                 self._receive(peer, sender, link, data)
             elif is_current:
-                self._step_peer(peer, kind, what)
+                self._step_peer(peer, kind, payload)
             elif kind == FRAME:
                 self.counters.messages_cut += 1
         for check in self._checks:
@@ -686,10 +709,10 @@ class Cluster:
             return
         self._hearing_from = sender
         if self._arrivals is not None:
-            self._arrivals.heard(peer, sender, data, self.now)
+            self._arrivals.on_received(peer, sender, data, self.now)
         self._give(peer, gossip.Received(link, data))
 
-    def _step_peer(self, peer: SimulatedPeer, kind: int, what: Any) -> None:
+    def _step_peer(self, peer: SimulatedPeer, kind: int, payload: Any) -> None:
         if kind == TIMER and self._scheduler.now_us != peer.timer_us:
             return  # a later SetTimer has replaced this one
         self._scheduler.record(peer.index, kind)
@@ -697,37 +720,37 @@ class Cluster:
             peer.timer_us = -1
             self._give(peer, gossip.TimerFired())
         elif kind == WRITE_DONE:
-            # A submit may have made the write land early; the count tells.
-            if peer.store.pending and peer.store.pending[0].token <= what:
-                self._land(peer)
+            # A blocking submit may have completed this write already; the token shows that.
+            if peer.store.pending and peer.store.pending[0].token <= payload:
+                self._complete_write(peer)
         elif kind == VERIFIED:
-            sender, verified = what
+            sender, verified = payload
             self._give(peer, verified)
             if self._arrivals is not None:
-                self._arrivals.checked(peer, sender, verified.entries, self.now)
+                self._arrivals.on_verified(peer, sender, verified.entries, self.now)
         elif kind == LEDGER:
-            self._give(peer, self._use_ledger(peer, what))
+            self._give(peer, self._use_ledger(peer, payload))
         elif kind == CONNECTED:
-            if not self._network.complete_dial(peer, what):
-                self._network.fail_dial(peer, what)
-        elif kind == CONNECTED_LATE and peer.slow_dials.get(what) == self.now_us:
-            self._network.complete_dial(peer, what)
+            if not self._network.complete_dial(peer, payload):
+                self._network.fail_dial(peer, payload)
+        elif kind == CONNECTED_LATE and peer.slow_dials.get(payload) == self.now_us:
+            self._network.complete_dial(peer, payload)
         elif kind == DIAL_FAILED:
-            self._network.fail_dial(peer, what)
-        elif kind == CLOSED and peer.connections.pop(what, None) is not None:
-            self._give(peer, gossip.LinkDown(what))
-        elif kind == CLOSED and self._relays.carries(peer, what):
-            self._relays.on_closed(peer, what)
+            self._network.fail_dial(peer, payload)
+        elif kind == CLOSED and peer.connections.pop(payload, None) is not None:
+            self._give(peer, gossip.LinkDown(payload))
+        elif kind == CLOSED and self._relays.carries(peer, payload):
+            self._relays.on_closed(peer, payload)
 
-    def _give(self, peer: SimulatedPeer, what: gossip.Input) -> None:
-        self._carry_out(peer, peer.running.handle(what, peer.now(self._scheduler.now_us)))
+    def _give(self, peer: SimulatedPeer, event: gossip.Input) -> None:
+        self._execute(peer, peer.running.handle(event, peer.now(self._scheduler.now_us)))
 
-    def _carry_out(self, peer: SimulatedPeer, outputs: list[gossip.Output]) -> None:
+    def _execute(self, peer: SimulatedPeer, outputs: list[gossip.Output]) -> None:
         for output in outputs:
             if peer.protocol is not None:  # avoids the property `alive` on the hot path
-                self._carry_out_one(peer, output)
+                self._execute_output(peer, output)
 
-    def _carry_out_one(self, peer: SimulatedPeer, output: gossip.Output) -> None:
+    def _execute_output(self, peer: SimulatedPeer, output: gossip.Output) -> None:
         match output:  # the most frequent first
             case gossip.Send():
                 self._transmit(peer, output)
@@ -744,7 +767,7 @@ class Cluster:
                 else:
                     peer.events.append(event)
                     if isinstance(event, gossip.NetworkContinued):
-                        self._note_markets(event.genesis)
+                        self._update_genesis(event.genesis)
             case gossip.Submitted():
                 self._submitted(peer, output)
             case gossip.Refused(token, error):
@@ -763,9 +786,9 @@ class Cluster:
             case gossip.BlockLoaded():
                 peer.loaded_blocks[output.id] = output
             case _:
-                raise AssertionError(f"the simulator does not know {output!r}")
+                raise AssertionError(f"the simulator cannot execute the output {output!r}")
 
-    def _note_markets(self, genesis: Genesis) -> None:
+    def _update_genesis(self, genesis: Genesis) -> None:
         is_same = genesis.network_id == self.genesis.network_id
         if is_same and len(genesis.revisions) > len(self.genesis.revisions):
             self.genesis = genesis
@@ -786,11 +809,11 @@ class Cluster:
     def _write(self, peer: SimulatedPeer, persist: gossip.Persist) -> None:
         store = peer.store
         delay_us = self._chances.of(peer.index, "disk").between(*self._store_delay_us)
-        store.last_landing_us = max(store.last_landing_us, self.now_us + delay_us)
+        store.last_completion_us = max(store.last_completion_us, self.now_us + delay_us)
         store.pending.append(persist)
-        self._scheduler.schedule(store.last_landing_us, WRITE_DONE, peer, persist.token)
+        self._scheduler.schedule(store.last_completion_us, WRITE_DONE, peer, persist.token)
 
-    def _land(self, peer: SimulatedPeer) -> None:
+    def _complete_write(self, peer: SimulatedPeer) -> None:
         store = peer.store
         if store.failing:
             token = store.pending[0].token
@@ -811,9 +834,9 @@ class Cluster:
     def _verify(self, peer: SimulatedPeer, verify: gossip.Verify) -> None:
         verified = gossip.Verified(verify.token, self._verifier.check(verify.entries))
         delay_us = self._chances.of(peer.index, "checks").between(*self._verify_delay_us)
-        # Handed in later, even without a delay: the other outputs of this step come first.
-        what = self._hearing_from, verified
-        self._scheduler.schedule(self.now_us + delay_us, VERIFIED, peer, what)
+        # Scheduled even without a delay, so that the other outputs of this step come first.
+        payload = self._hearing_from, verified
+        self._scheduler.schedule(self.now_us + delay_us, VERIFIED, peer, payload)
 
     # ================================================================ submits
 
@@ -851,7 +874,7 @@ class Cluster:
         )
         self.receipts += pending.receipts
         if self._arrivals is not None:
-            self._arrivals.wrote(peer.index, submitted.entry_id, self.now)
+            self._arrivals.on_persisted(peer.index, submitted.entry_id, self.now)
 
     # ================================================================ peers
 
@@ -860,8 +883,9 @@ class Cluster:
         keypair = self._keypair(index)
         if not (self.genesis.is_member(keypair.peer_id) or self.genesis.witnesses):
             raise NotAMember(
-                f"peer {index} ({short(keypair.peer_id)}) is no member of {self.genesis.name!r}; "
-                "pass the members' keys as keypairs=[...], or a genesis without members"
+                f"peer {index} ({short(keypair.peer_id)}) is not a member of "
+                f"{self.genesis.name!r}; pass the members' keys as keypairs=[...], or a genesis "
+                "without members"
             )
         peer = SimulatedPeer(self, index, keypair)
         peer.dialable = self.usually_dialable is None or index in self.usually_dialable
@@ -879,7 +903,8 @@ class Cluster:
         self, peer: SimulatedPeer, contacts: list[int], *, alone: bool | None = None
     ) -> None:
         if self.usually_dialable is not None:
-            # The only server knows no address after losing its store, but the others will dial it.
+            # The only dialable peer has no addresses after losing its store, but it is not alone:
+            # the others will dial it.
             alone = alone or len(self.peers) == 1
         protocol = GossipProtocol(
             peer.network,
@@ -894,14 +919,14 @@ class Cluster:
         )
         protocol.replica.watched = self.watched
         peer.protocol = protocol
-        self._carry_out(peer, protocol.start(peer.now(self.now_us)))
+        self._execute(peer, protocol.start(peer.now(self.now_us)))
 
-    def _begin(self, peer: SimulatedPeer, following: NextNetwork) -> None:
-        """Give the peer a new disk with the first write of the next network."""
-        if following.genesis.follows(self.genesis.network_id):
-            self.genesis = following.genesis
+    def _migrate(self, peer: SimulatedPeer, successor: NextNetwork) -> None:
+        """Migrate a peer to the successor network, with a new store in its initial state."""
+        if successor.genesis.follows(self.genesis.network_id):
+            self.genesis = successor.genesis
             self._approvals.on_continuation()
-        peer.begin(following.genesis, following.write, following.blocks)
+        peer.begin(successor.genesis, successor.write, successor.blocks)
 
     def _stop(self, peer: SimulatedPeer, *, orderly: bool) -> None:
         self._relays.stop(peer, orderly=orderly)
@@ -914,8 +939,9 @@ class Cluster:
             del self._pending[key]
 
     def _first_contacts(self, index: int) -> list[int]:
-        """The peers that a peer knows at the start: all in a small cluster, a few by chance in a
-        large one."""
+        """Return a peer's initial bootstrap peers: a full mesh in a small cluster, a random few in
+        a large one.
+        """
         if self.usually_dialable is not None:
             return self._public_contacts(index)
         if len(self.peers) <= FULL_MESH_PEERS:
@@ -925,7 +951,7 @@ class Cluster:
         return [other + (other >= index) for other in others]
 
     def _public_contacts(self, index: int) -> list[int]:
-        """Return a few of the peers that can usually be dialled, be they up or not."""
+        """Return bootstrap peers from the configured dialable ones, whether or not they are up."""
         others = [other for other in self.usually_dialable or () if other != index]
         if len(others) < FULL_MESH_PEERS:
             return others
@@ -945,29 +971,28 @@ class Cluster:
         return self.peers[index]
 
 
-def _call(method: str, index: int, command: object, client_id: int | None) -> str:
-    """A submit as a line of the transcript."""
+def _format_submit(method: str, index: int, command: object, client_id: int | None) -> str:
+    """Format a submit as a line of the transcript."""
     more = "" if client_id is None else f", client_id={client_id}"
     return f"cluster.{method}({index}, {command!r}{more})"
 
 
-def _source(link: Links) -> str:
-    """The link in the transcript. A function is written by its name, and has to be defined before
-    the transcript runs."""
+def _format_link(link: Links) -> str:
+    """Format a link for the transcript. A function appears by name, and must be defined before the
+    transcript is run.
+    """
     name = getattr(link, "__name__", None)
     return repr(link) if name is None else name if name.isidentifier() else "link"
 
 
 def _microseconds(seconds: float, name: str) -> int:
     if not isinstance(seconds, int | float) or not -1e9 <= seconds <= 1e9:
-        raise UsageError(
-            f"{name}: {seconds!r} is no number of seconds (at most a thousand million)"
-        )
+        raise UsageError(f"{name}: {seconds!r} is not a number of seconds between -1e9 and 1e9")
     return round(seconds * 1_000_000)
 
 
 def checked_dialable(dialable: Collection[int] | None, peers: int) -> tuple[int, ...] | None:
-    """Return the indices of the peers that can be dialled, in order. Raises UsageError."""
+    """Validate ``dialable``, and return its indices sorted. Raises UsageError."""
     if dialable is None:
         return None
     is_given = isinstance(dialable, Collection) and len(dialable) > 0
@@ -982,5 +1007,5 @@ def checked_dialable(dialable: Collection[int] | None, peers: int) -> tuple[int,
 def delay_range_us(seconds: tuple[float, float], name: str) -> tuple[int, int]:
     low, high = (round(value * 1_000_000) for value in seconds)
     if not 0 <= low <= high:
-        raise UsageError(f"{name}={seconds!r}; give (least, greatest) seconds, from 0 up")
+        raise UsageError(f"{name}={seconds!r}; give (minimum, maximum) in seconds, both 0 or more")
     return low, high

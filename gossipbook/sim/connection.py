@@ -10,7 +10,7 @@ from gossipbook.transport.link_model import LinkModel
 
 
 class End(NamedTuple):
-    """One end: the peer's index, its incarnation, and its name for the link."""
+    """One end of a connection: the peer's index, its incarnation, and its id for the link."""
 
     peer: int
     incarnation: int
@@ -25,13 +25,13 @@ class Connection:
     models: tuple[LinkModel, LinkModel]  # models[i] carries what ends[i] sends
     open: bool = True
     beyond: int | None = None
-    """For a leg of a tunnel, whose ``ends[1]`` is the relay: the witness behind the relay."""
+    """For a leg of a tunnel, whose ``ends[1]`` is the relay: the index of the remote witness."""
 
     def linked_to(self, peer: int) -> int:
-        """Return the peer that this one has a link with: the other end, or the one beyond it."""
+        """Return the index of the remote peer: the other end, or the witness behind the relay."""
         return self.other_end(peer)[0].peer if self.beyond is None else self.beyond
 
     def other_end(self, peer: int) -> tuple[End, LinkModel]:
-        """The end to which this peer sends, and the model of that direction."""
+        """Return the end opposite to ``peer``, and the link model for sending to it."""
         here = 0 if self.ends[0].peer == peer else 1
         return self.ends[1 - here], self.models[here]

@@ -1,6 +1,6 @@
-"""Memory that changes by itself, as with a faulty chip: damage to the engine of one market.
+"""Memory fault injection: corrupts the state of one market's matching engine.
 
-It reaches into the engine from outside, past all code that would notice a command.
+It modifies the engine's private state directly, bypassing the code that tracks changes.
 """
 
 from gossipbook.book.level import Key
@@ -11,10 +11,11 @@ from gossipbook.randomness import SeededRandom
 
 
 def corrupt(engine: MatchingEngine, what: str, random: SeededRandom) -> str:
-    """Change one number in memory. Returns a description, or "" if there is nothing to change.
+    """Change one number in memory. Return a description, or "" if there is nothing to change.
 
-    "book" changes the remaining quantity of a resting order, unnoticed until its price level is
-    touched or scrubbed; "trades" the size of a past trade, and the sums with it.
+    "book" changes the remaining quantity of a resting order, which goes undetected until its price
+    level is modified or scrubbed. "trades" changes the size of a past trade, and the totals with
+    it.
     """
     assert what in ("book", "trades"), f'corrupt "book" or "trades", not {what!r}'
     return _corrupt_book(engine, random) if what == "book" else _corrupt_trades(engine, random)
@@ -29,7 +30,7 @@ def _corrupt_book(engine: MatchingEngine, random: SeededRandom) -> str:
     if order.remaining > 1 and random.chance(32_768):
         remaining = random.between(1, order.remaining - 1)
     text = (
-        f"order {_name(order.key)} at {order.price} ticks: "
+        f"order {_format_key(order.key)} at {order.price} ticks: "
         f"remaining {order.remaining} became {remaining}"
     )
     order.level.resize(order, remaining - order.remaining)
@@ -52,9 +53,10 @@ def _corrupt_trades(engine: MatchingEngine, random: SeededRandom) -> str:
     )
     engine.forget(0)
     engine._other_changes += 1
-    return f"trade with maker {_name(history.keys[record])}: {before} lots became {before + change}"
+    maker = _format_key(history.keys[record])
+    return f"trade with maker {maker}: {before} lots became {before + change}"
 
 
-def _name(key: Key) -> str:
+def _format_key(key: Key) -> str:
     author, seq, index = key
     return f"{short(author)}/{seq}/{index}"

@@ -1,4 +1,4 @@
-"""The differences between peers of a simulated cluster that has not converged."""
+"""Diagnostics for a simulated cluster that has not converged: lists how its peers differ."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ MAX_LINES = 40
 def explain_differences(
     peers: Sequence[SimulatedPeer], markets: Sequence[Market], partition: Partition, *, now_s: float
 ) -> str:
-    """The differences between the correct peers that are up, a line each."""
+    """Describe how the given peers differ and what blocks them, one finding per line."""
     lines = [f"  time {now_s:.3f} s, {len(peers)} correct peers are up"]
     if partition.members:
         groups = [str(sorted(group)) for group in partition.groups]
@@ -26,7 +26,7 @@ def explain_differences(
     for peer in peers:
         own = peer.running.own
         if own.queued_count or own.in_flight is not None:
-            state = "is being written" if own.in_flight else "waits"
+            state = "is being written" if own.in_flight else "is queued"
             lines.append(f"  peer {peer.index}: a submit {state}; {own.permission.standing.value}")
         if peer.replica.held_count:
             offset_s = peer.clock_offset_us / 1_000_000
@@ -37,7 +37,7 @@ def explain_differences(
         if not peer.running.linked_peers:
             lines.append(f"  peer {peer.index} has no links")
     if len(lines) > MAX_LINES:
-        lines = [*lines[:MAX_LINES], f"  ... and {len(lines) - MAX_LINES} lines more"]
+        lines = [*lines[:MAX_LINES], f"  ... and {len(lines) - MAX_LINES} more lines"]
     return "\n".join(lines)
 
 
@@ -65,10 +65,10 @@ def _book_differences(peers: Sequence[SimulatedPeer], markets: Sequence[Market])
     return lines
 
 
-def _differences(what: str, peers: Sequence[SimulatedPeer], held: list[str]) -> list[str]:
-    """A line that groups the peers by the state that they hold; no line if all hold the same."""
+def _differences(subject: str, peers: Sequence[SimulatedPeer], states: list[str]) -> list[str]:
+    """Return a line that groups the peers by their state, or no line if all states are equal."""
     indices: dict[str, list[int]] = {}
-    for peer, state in zip(peers, held, strict=True):
+    for peer, state in zip(peers, states, strict=True):
         indices.setdefault(state, []).append(peer.index)
     each = "; ".join(f"{state} at {group}" for state, group in indices.items())
-    return [f"  {what}: {each}"] if len(indices) > 1 else []
+    return [f"  {subject}: {each}"] if len(indices) > 1 else []

@@ -1,8 +1,7 @@
-"""The faults of a network, for property tests, `simulate` and the demo.
+"""Fault definitions for property tests, the `simulate` command and the demo.
 
-A fault is a value. It begins and ends in a ``Cluster``, or in another world with the methods that
-it calls; ``testing/player.py`` injects the same values into real peers. `words` describes it to
-users.
+A fault is a value. It begins and ends in a ``Cluster``, or in any object with the methods that it
+calls; ``testing/player.py`` injects the same values into real peers. `words` describes it to users.
 """
 
 from __future__ import annotations
@@ -46,18 +45,18 @@ ADVERSARIES = ("Backdater", "FarFuture", "Forger", "Garbage")
 
 
 class Fault:
-    """Something that goes wrong for a while."""
+    """Base class of faults that can be injected into a cluster."""
 
     __slots__ = ()
 
     words: ClassVar[tuple[str, str]]
-    """A sentence for its begin and one for its end; {who} stands for the peers it affects."""
+    """Sentences that describe the fault's start and end; {who} stands for the affected peers."""
     lasts: ClassVar[bool] = True
-    """Whether ``end`` does anything."""
+    """Whether the fault stays active until ``end`` is called."""
 
     @property
     def struck(self) -> tuple[int, ...]:
-        """The peers that it affects; none if it affects the network."""
+        """The indices of the affected peers; empty for a fault of the whole network."""
         peer = getattr(self, "peer", None)
         return () if peer is None else (peer,)
 
@@ -65,12 +64,12 @@ class Fault:
         raise NotImplementedError
 
     def end(self, cluster: Cluster) -> None:
-        """Undo it, as far as it can be undone."""
+        """Undo the fault, as far as possible."""
 
 
 @dataclass(frozen=True, slots=True)
 class LinkQuality(Fault):
-    """Every link is like this for a while."""
+    """All links have the properties of ``link`` until the fault ends."""
 
     words = ("all links change", "the links are as before")
     link: Link
@@ -84,9 +83,9 @@ class LinkQuality(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Partition(Fault):
-    """The group is cut from the rest, in one direction or both."""
+    """The group is partitioned from the other peers, in one direction or both."""
 
-    words = ("{who} cut off from the rest; both sides go on trading", "the partition heals")
+    words = ("{who} cut off from the rest; both sides keep trading", "the partition heals")
     group: tuple[int, ...]
     one_way: bool = False
 
@@ -103,7 +102,9 @@ class Partition(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Undialable(Fault):
-    """The peer is behind NAT: it can dial, but dials to it are never answered. Its links stay."""
+    """The peer is behind NAT: it can dial, but dials to it are never answered. Its existing links
+    stay open.
+    """
 
     words = ("{who} can no longer be dialled", "{who} can be dialled as before")
     peer: int
@@ -118,11 +119,11 @@ class Undialable(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Crash(Fault):
-    """Power loss; the restart finds the store kept, lost or stale."""
+    """The peer loses power. When the fault ends, it restarts with its store kept, lost or stale."""
 
     words = (
-        "{who} loses power with an order on its way to the disk",
-        "{who} starts again with its store; it first asks what it missed",
+        "{who} loses power while it is writing an order to disk",
+        "{who} starts again with its store; it first catches up with the others",
     )
     peer: int
     store: str = "kept"
@@ -136,9 +137,9 @@ class Crash(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Leave(Fault):
-    """The peer says goodbye, and comes back later."""
+    """The peer shuts down gracefully, and restarts when the fault ends."""
 
-    words = ("{who} says goodbye", "{who} is back")
+    words = ("{who} shuts down", "{who} is back")
     peer: int
 
     def begin(self, cluster: Cluster) -> None:
@@ -150,10 +151,10 @@ class Leave(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Absence(Fault):
-    """The peer leaves, and returns after the others have pruned what it missed.
+    """The peer leaves, and returns after the others have pruned the entries that it missed.
 
-    Before it returns, another peer fills checkpoint intervals with cancels that have no effect.
-    That prunes nothing while finality is stalled.
+    Before it returns, another peer fills checkpoint intervals with no-op cancels. Nothing is pruned
+    while finality is stalled.
     """
 
     words = ("{who} leaves for a long time", "{who} returns after a long absence")
@@ -166,7 +167,7 @@ class Absence(Fault):
         author = next((peer for peer in cluster.correct_peers if peer.can_submit), None)
         if author is not None and author.genesis.witnesses:
             for _ in range(filler.ROUNDS):
-                with suppress(GossipbookError):  # another fault has struck the author
+                with suppress(GossipbookError):  # the author is affected by another fault
                     for batch in filler.batches(author.genesis, author.peer_id):
                         cluster.submit(author.index, batch)
                 cluster.run_for(filler.ROUND_S)
@@ -175,9 +176,10 @@ class Absence(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Admission(Fault):
-    """A new peer joins and is admitted, as a witness if ``witness``; at the end it is removed.
+    """A new peer joins and is admitted, as a witness if ``witness``. It is removed when the fault
+    ends.
 
-    ``peer`` is the index that it gets: the number of peers so far.
+    ``peer`` must be the index that the new peer gets, which is the current number of peers.
     """
 
     words = ("{who} joins, and the witnesses admit it", "the witnesses remove {who}")
@@ -187,7 +189,7 @@ class Admission(Fault):
     def _check_index(self, peer_count: int) -> None:
         """Raise UsageError unless ``peer`` is the index of the next peer."""
         if self.peer != peer_count:
-            raise UsageError(f"{self!r}: the next new peer has index {peer_count}; name that one")
+            raise UsageError(f"{self!r}: the next new peer has index {peer_count}; use that index")
 
     def begin(self, cluster: Cluster) -> None:
         self._check_index(len(cluster.peers))
@@ -232,7 +234,7 @@ class MarketListing(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Join(Fault):
-    """A new peer joins. It stays: there is nothing to end."""
+    """A new peer joins permanently; the fault has no end."""
 
     words = ("{who} joins with an empty store; nobody waits for it", "")
     lasts = False
@@ -243,7 +245,7 @@ class Join(Fault):
 
 @dataclass(frozen=True, slots=True)
 class ClockOffset(Fault):
-    """The machine's clock jumps by so many seconds, and back."""
+    """The peer's wall clock jumps by ``seconds``, and back when the fault ends."""
 
     words = ("the clock of {who} jumps", "the clock of {who} is right again")
     peer: int
@@ -272,9 +274,9 @@ class DiskFull(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Equivocate(Fault):
-    """The peer signs several histories. It counts as a cheat for good."""
+    """The peer signs conflicting versions of its log. It counts as Byzantine permanently."""
 
-    words = ("{who} signs two histories and shows each to a part of the others", "")
+    words = ("{who} signs two histories and shows each to some of the others", "")
     peer: int
     branches: int = 2
 
@@ -284,29 +286,30 @@ class Equivocate(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Adversary(Fault):
-    """The peer becomes one of ``ADVERSARIES``; when it has stopped, it still counts as a cheat."""
+    """The peer runs one of ``ADVERSARIES``. It still counts as Byzantine after the fault ends."""
 
-    words = ("{who} cheats", "{who} cheats no more")
+    words = ("{who} attacks the others", "{who} stops attacking")
     peer: int
     kind: str
 
     def begin(self, cluster: Cluster) -> None:
-        # The slow twin in the tests could not follow a faster Backdater.
+        # The slow reference model in the tests cannot keep up with a faster Backdater.
         options: Any = {"interval_s": 0.1, "commands": 2} if self.kind == "Backdater" else {}
         getattr(adversaries, self.kind)(cluster, self.peer, **options).begin()
 
     def end(self, cluster: Cluster) -> None:
-        cheat = cluster.peers[self.peer].cheat
-        if cheat is not None:
-            cheat.stop()
+        adversary = cluster.peers[self.peer].cheat
+        if adversary is not None:
+            adversary.stop()
 
 
 @dataclass(frozen=True, slots=True)
 class Corrupt(Fault):
-    """Memory changes by itself: the "book" or the "trades" of one market. Peers repair it
-    themselves."""
+    """Memory corruption in the "book" or the "trades" of one market. The peer detects and repairs
+    it.
+    """
 
-    words = ("the memory of {who} rots", "")
+    words = ("the memory of {who} is corrupted", "")
     lasts = False
     peer: int
     market: str

@@ -1,4 +1,4 @@
-"""Commands without an effect, with which a test makes peers pass checkpoints and prune history."""
+"""No-op commands with which a test advances peers past checkpoints, so that they prune history."""
 
 from gossipbook.book.commands import CancelOrder, OrderId
 from gossipbook.book.payload import MAX_COMMANDS
@@ -6,15 +6,16 @@ from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 
 ROUNDS = 3
-"""The checkpoint intervals to fill. Peers keep the history since the last checkpoint but one, and
-some may not have the certificate of the last yet."""
+"""The number of checkpoint intervals to fill. Peers retain history since the second-latest
+checkpoint, and some may not have the latest one's certificate yet.
+"""
 
 ROUND_S = 1.5
-"""The time that an interval gets to be sealed, and its checkpoint to be certified."""
+"""The time allowed for sealing an interval and certifying its checkpoint."""
 
 
 def never_placed(genesis: Genesis, author: PeerId) -> OrderId:
-    """Return the id of an order that the author's log never reaches."""
+    """Return an order id with a sequence number that the author's log never reaches."""
     return OrderId(genesis.markets[0].symbol, author, 1 << 40, 0)
 
 

@@ -1,8 +1,8 @@
-"""Random orders of many authors around a price that drifts, from a seed.
+"""Workload generator: seeded random orders from many authors around a drifting price.
 
-Most are limit orders near the mid price, some of which trade at once. There are market orders, too,
-and authors cancel and replace their own orders, a few of which are closed by then. The same seed
-and the same calls give the same commands.
+Most commands are limit orders near the mid price, some of which trade at once. The rest are market
+orders, and cancels and replaces of the author's own orders, a few of which are already closed. The
+same seed and the same calls produce the same commands.
 
     flow = OrderFlow(genesis, seed=7)
     command = flow.next(author)              # a LimitOrder, MarketOrder, CancelOrder, ReplaceOrder
@@ -30,9 +30,11 @@ MID_TICKS = 10_000
 LEAST_MID_TICKS = 100
 LARGEST_LOTS = 20
 REMEMBERED_ORDERS = 64
-"""An author cancels or replaces one of its newest orders; most of the older ones are gone."""
+"""The number of an author's latest orders that it may cancel or replace; most older ones are
+closed.
+"""
 
-_BEHIND_TICKS, _THROUGH_TICKS = 8, 3  # a limit price lies so far behind, or through, the mid
+_BEHIND_TICKS, _THROUGH_TICKS = 8, 3  # maximum passive and aggressive distance from the mid
 
 
 class OrderFlow:
@@ -46,7 +48,7 @@ class OrderFlow:
         self._placed: dict[Hashable, deque[OrderId]] = {}
 
     def next(self, author: Hashable) -> Command:
-        """The next command of this author."""
+        """Return the next command of this author."""
         random = self._random
         symbol = random.choice(self._symbols)
         self._drift(symbol)
@@ -67,11 +69,11 @@ class OrderFlow:
         return LimitOrder(symbol, side, price=price, quantity=quantity, **order_type)
 
     def note(self, author: Hashable, order_id: OrderId) -> None:
-        """Remember an order that this author has placed."""
+        """Record an order that this author has placed, so that it can be cancelled or replaced."""
         self._placed.setdefault(author, deque(maxlen=REMEMBERED_ORDERS)).append(order_id)
 
     def _drift(self, symbol: str) -> None:
-        """Move the mid price one tick up or down, in one command of four."""
+        """Move the mid price one tick up or down, with a probability of 1/4."""
         step = self._random.below(8)
         if step < 2:
             mid_ticks = self._mids_ticks[symbol] + 2 * step - 1
@@ -86,7 +88,7 @@ class OrderFlow:
         return market.lots_to_quantity(self._random.between(1, LARGEST_LOTS))
 
     def _replacement(self, order_id: OrderId) -> ReplaceOrder:
-        """A replacement with less quantity, another one, or another price."""
+        """Return a replace that reduces the quantity, sets a new one, or sets a new price."""
         random, market = self._random, self._markets[order_id.market]
         kind, quantity = random.below(3), self._quantity(market)
         if kind == 0:

@@ -1,8 +1,8 @@
-"""Tunnels in the simulator: what the transport and ``peer/junction.py`` do for a real peer.
+"""Simulated NAT traversal: the counterpart of the transport's tunnels and ``peer/junction.py``.
 
-A tunnel is two connections, its legs, each with the latency, loss and bandwidth of its own hop. The
-relay copies frames from one to the other without its protocol object seeing them. So a tunnel
-suffers from every fault of either hop or of the relay::
+A tunnel consists of two connections, its legs, each with its own latency, loss and bandwidth. The
+relay copies frames between them without passing them to its protocol, so a tunnel is affected by
+every fault of either leg or of the relay::
 
     OpenTunnel --dial--> the leg waits, the relay calls --other leg--> handshake --> LinkUp, twice
 """
@@ -25,11 +25,13 @@ from gossipbook.sim.simulated_peer import SimulatedPeer
 
 
 @dataclass(slots=True)
-class _Rate:
+class _RateLimit:
     busy_until_us: int = 0
 
     def take(self, size_bytes: int, bytes_per_s: int, now_us: int) -> int:
-        """Count these bytes, and return the microseconds that they wait for earlier ones."""
+        """Charge these bytes to the rate limit, and return their delay in microseconds. It is
+        negative within the burst allowance.
+        """
         start_us = max(self.busy_until_us, now_us)
         self.busy_until_us = start_us + size_bytes * 1_000_000 // bytes_per_s
         return start_us - now_us - BURST_US
@@ -37,17 +39,17 @@ class _Rate:
 
 @dataclass(slots=True, eq=False)
 class _Leg:
-    """One witness's half of a tunnel, from its ``OpenTunnel`` on."""
+    """One witness's half of a tunnel, created by its ``OpenTunnel`` request."""
 
     peer: SimulatedPeer
-    caller: PeerId  # its key in this life
+    caller: PeerId  # the peer's id in this incarnation
     incarnation: int
     request: gossip.OpenTunnel
     is_answered: bool = False  # with LinkUp or TunnelFailed
-    heard_us: int = 0
+    last_active_us: int = 0
     other: _Leg | None = None
-    connection: Connection | None = None  # from the witness to the relay, once the tunnel stands
-    rate: _Rate = field(default_factory=_Rate)
+    connection: Connection | None = None  # from the witness to the relay, once established
+    rate: _RateLimit = field(default_factory=_RateLimit)
 
     @property
     def is_opening(self) -> bool:
@@ -56,11 +58,11 @@ class _Leg:
 
 @dataclass(slots=True)
 class _Junction:
-    """The state of one life of a relay."""
+    """The tunnel state of one incarnation of a relay."""
 
     legs: dict[tuple[PeerId, PeerId], _Leg] = field(default_factory=dict)  # by caller and target
-    by_link: dict[LinkId, _Leg] = field(default_factory=dict)  # of the tunnels that stand
-    rate: _Rate = field(default_factory=_Rate)
+    by_link: dict[LinkId, _Leg] = field(default_factory=dict)  # of established tunnels
+    rate: _RateLimit = field(default_factory=_RateLimit)
     relayed_bytes: int = 0
 
 
@@ -82,7 +84,7 @@ class Relays:
         self._junctions: dict[int, _Junction] = defaultdict(_Junction)
 
     def relayed(self, relay: SimulatedPeer) -> tuple[int, int]:
-        """Return the number of tunnels through this peer, and the bytes relayed in this life."""
+        """Return the number of tunnels through a peer, and the bytes relayed since its start."""
         junction = self._junctions[relay.index]
         return len(junction.by_link) // 2, junction.relayed_bytes
 
@@ -91,7 +93,7 @@ class Relays:
         return link in self._junctions[relay.index].by_link
 
     def stop(self, relay: SimulatedPeer, *, orderly: bool) -> None:
-        """End the tunnels through a peer. After a crash their ends notice only the silence."""
+        """End the tunnels through a stopping peer. After a crash, their ends are not notified."""
         for leg in list(self._junctions[relay.index].legs.values()) if orderly else ():
             self._end(relay, leg)
         self._junctions.pop(relay.index, None)
@@ -116,7 +118,7 @@ class Relays:
         legs, pair = self._junctions[relay.index].legs, _pair(leg)
         if pair in legs:
             self._end(relay, legs[pair])
-        legs[pair], leg.heard_us = leg, self._scheduler.now_us
+        legs[pair], leg.last_active_us = leg, self._scheduler.now_us
         self._expire(relay, leg)
         other = self._waiting(relay, leg)
         if other is None:
@@ -127,7 +129,7 @@ class Relays:
         self._later(delay_us, relay, leg, self._splice)
 
     def _admits(self, relay: SimulatedPeer, leg: _Leg) -> bool:
-        """Return whether the handshake with the relay succeeds, and the relay takes the leg."""
+        """Return whether the handshake with the relay succeeds, and the relay accepts the leg."""
         if not (
             relay.alive
             and (relay.peer_id, relay.network) == (leg.request.relay, leg.peer.network)
@@ -138,7 +140,7 @@ class Relays:
         return relay.running.tunnels.why_refuse(*_pair(leg), legs, is_awaited=is_awaited) is None
 
     def _waiting(self, relay: SimulatedPeer, leg: _Leg) -> _Leg | None:
-        """Return the leg that waits for this one."""
+        """Return the opposite leg of the same tunnel, if it is waiting to be paired."""
         other = self._junctions[relay.index].legs.get((leg.request.witness, leg.caller))
         return other if other and other.is_opening and other.other is None else None
 
@@ -150,7 +152,7 @@ class Relays:
             self._later(CALL_AGAIN_US, relay, leg, self._call)
 
     def _splice(self, relay: SimulatedPeer, leg: _Leg) -> None:
-        """The end-to-end handshake is over: give both witnesses their link."""
+        """Complete the end-to-end handshake, and report the link to both witnesses."""
         other = leg.other
         assert other is not None
         if any(self._network.is_cut_either_way(end.peer, relay) for end in (leg, other)):
@@ -180,13 +182,13 @@ class Relays:
     # ---------------------------------------------------------------- copying and closing
 
     def forward(self, relay: SimulatedPeer, link: LinkId, data: bytes) -> None:
-        """Copy a frame that has come over a leg to the other leg, within the relay's limits."""
+        """Forward a frame from one leg to the other, subject to the relay's rate limits."""
         junction, now_us = self._junctions[relay.index], self._scheduler.now_us
         leg, config = junction.by_link[link], relay.running.config
         if not relay.running.tunnels.may_relay(*_pair(leg)):
             self._end(relay, leg)
             return
-        leg.heard_us = now_us
+        leg.last_active_us = now_us
 
         def send(relay: SimulatedPeer, leg: _Leg) -> None:
             assert leg.other is not None and leg.other.connection is not None
@@ -202,12 +204,12 @@ class Relays:
         self._later(max(0, pause_us), relay, leg, send)
 
     def on_closed(self, relay: SimulatedPeer, link: LinkId) -> None:
-        """A leg was closed or reset: close the other."""
+        """Close the tunnel after one of its legs was closed or reset."""
         leg = self._junctions[relay.index].by_link[link]
-        self._later(0, relay, leg, self._end)  # after the frames that came before
+        self._later(0, relay, leg, self._end)  # after the frames received earlier
 
     def _expire(self, relay: SimulatedPeer, leg: _Leg) -> None:
-        left_us = leg.heard_us + WAIT_US - self._scheduler.now_us
+        left_us = leg.last_active_us + WAIT_US - self._scheduler.now_us
         if left_us > 0:
             self._later(left_us, relay, leg, self._expire)
         else:

@@ -39,13 +39,13 @@ from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.transport.link_model import Link
 
 NEVER_MS = 86_400_000
-"""Nothing waits for entries dated more than a day ahead: only cheats write them."""
+"""The runner ignores entries dated more than a day ahead: only adversaries write them."""
 
-WORTH_WAITING_MS = 5_000
+MAX_WAIT_MS = 5_000
 
 
 class StepPlayer:
-    """Carries out steps in a cluster."""
+    """Executes schedule steps in a cluster."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
@@ -71,7 +71,7 @@ class StepPlayer:
                 self._end(number)
 
     def end_faults(self) -> None:
-        """End every fault that is in force."""
+        """End all active faults."""
         for number in list(self.world.open_faults):
             self._end(number)
         self.cluster.heal()
@@ -80,7 +80,7 @@ class StepPlayer:
         peer = self.cluster.peers[index]
         if not peer.alive:
             return
-        self._note_receipts()
+        self._record_orders()
         placed = [order for order in self.placed.get(index, []) if order.author == peer.peer_id]
         commands = [
             resolve(intent, author=peer.peer_id, placed=placed, genesis=self.genesis)
@@ -98,7 +98,7 @@ class StepPlayer:
                 raise
             self.tally["refused"] += 1
 
-    def _note_receipts(self) -> None:
+    def _record_orders(self) -> None:
         receipts = self.cluster.receipts
         indices = {peer.peer_id: peer.index for peer in self.cluster.peers}
         for receipt in receipts[self._receipts_seen :]:
@@ -109,16 +109,16 @@ class StepPlayer:
 
     def _begin(self, fault: Fault) -> None:
         if isinstance(fault, Downtime):
-            self._count(self.cluster.peers[fault.peer])
+            self._add_to_tally(self.cluster.peers[fault.peer])
         self.world.begin(fault)
         fault.begin(self.cluster)
 
     def _end(self, number: int) -> None:
-        self._note_receipts()  # while their authors' keys are still in use
+        self._record_orders()  # while their authors' keys are still in use
         self.world.end(number).end(self.cluster)
 
-    def _count(self, peer: SimulatedPeer) -> None:
-        """Add the counters of one life of a peer to the tally."""
+    def _add_to_tally(self, peer: SimulatedPeer) -> None:
+        """Add the counters of a peer's current incarnation to the tally."""
         if peer.alive:
             replica, statistics = peer.replica, peer.running.statistics
             self.tally["undone"] += replica.undone_count
@@ -129,10 +129,10 @@ class StepPlayer:
 
 
 class ScheduleRun(StepPlayer):
-    """One schedule being played in a cluster.
+    """One execution of a schedule in a simulated cluster.
 
-    ``tally`` counts the effects of the faults, over all lives of all peers; ``placed`` are the
-    orders by peer.
+    ``tally`` counts the effects of the faults over all incarnations of all peers. ``placed`` holds
+    the order ids by peer index.
     """
 
     cluster_type: ClassVar[type[Cluster]] = Cluster
@@ -155,7 +155,7 @@ class ScheduleRun(StepPlayer):
         )
 
     def play(self) -> Cluster:
-        """Play all steps, then ``calm``. Raises NotConverged, with the transcript."""
+        """Play all steps, then call ``calm``. Raises NotConverged, with the transcript."""
         self.play_steps()
         self.calm()
         return self.cluster
@@ -165,64 +165,67 @@ class ScheduleRun(StepPlayer):
             self.play_step(step)
 
     def calm(self, *, deadline: float = 240.0) -> None:
-        """End every fault, mend the links, set the clocks right, and wait until all are equal."""
+        """End all faults, restore the links and clocks, and wait until the peers converge."""
         cluster = self.cluster
         self.end_faults()
         cluster.set_link(Link())
         self._set_clocks_forward()
         self._converge(deadline)
-        self._set_clocks_forward()  # for entries that were on their way to a disk, too
+        self._set_clocks_forward()  # again, for entries whose writes were still pending
         self._wait_for_held_entries()
         if any(peer.corrupted for peer in cluster.peers):
-            self._wait_for_healing()
+            self._wait_for_repair()
         self._converge(deadline)
         for peer in cluster.peers:
-            self._count(peer)
+            self._add_to_tally(peer)
 
-    # ------------------------------------------------------------ afterwards
+    # ------------------------------------------------------------ recovery
 
     def _converge(self, deadline: float) -> None:
         try:
             self.cluster.run_until_converged(deadline)
         except NotConverged as error:
-            if self._restart_damaged() or self._set_clocks_forward():  # a queued submit signed late
+            # A queued submit may have been signed late, with a timestamp far ahead.
+            if self._restart_corrupted() or self._set_clocks_forward():
                 return self._converge(deadline)
             raise NotConverged(f"{error}\n\n{self.cluster.transcript()}") from None
 
-    def _restart_damaged(self) -> bool:
-        """Restart damaged peers if finality has stalled, and return whether there were any. Without
-        new seals no peer notices damage in the latest part of its history, and only a restart
-        repairs it."""
-        damaged = [
+    def _restart_corrupted(self) -> bool:
+        """Restart corrupted peers if finality has stalled, and return whether there were any.
+        Without new seals, a peer cannot detect corruption in its most recent history, and only a
+        restart repairs it.
+        """
+        corrupted_peers = [
             peer
             for peer in self.cluster.correct_peers
             if peer.corrupted and peer.finality is not None and peer.finality.stalled
         ]
-        for peer in damaged:
+        for peer in corrupted_peers:
             self.cluster.crash(peer.index)
             self.cluster.restart(peer.index)
             peer.corrupted = False
-        return bool(damaged)
+        return bool(corrupted_peers)
 
     def _set_clocks_forward(self) -> bool:
-        """If entries are dated far ahead, set all clocks forward together instead of waiting.
+        """If entries are dated far ahead, advance all clocks together instead of waiting.
 
-        Authors whose clock was wrong have applied their own entries; the others hold them back.
-        Returns whether the clocks were changed.
+        An author whose clock was wrong has applied its own entries, while the others hold them
+        back. Returns whether the clocks were changed.
         """
         cluster = self.cluster
         running = [peer for peer in cluster.peers if peer.alive]
         ahead_ms = self._longest_wait_ms(running)
         offset_us = running[0].clock_offset_us
-        is_far_ahead = ahead_ms - offset_us // 1000 > WORTH_WAITING_MS
+        is_far_ahead = ahead_ms - offset_us // 1000 > MAX_WAIT_MS
         if is_far_ahead:
-            # Pongs under way still show the old clocks: leave room for the greatest correction.
+            # Pongs in flight still carry the old times: leave room for the maximum clock
+            # correction.
             for peer in cluster.peers:
                 cluster.set_clock_offset(peer.index, ahead_ms // 1000 + 120)
         return is_far_ahead
 
     def _wait_for_held_entries(self) -> None:
-        """Wait for entries that all peers hold back, so that they are applied, too."""
+        """Wait up to a minute until the peers have applied the entries that they hold back."""
         cluster = self.cluster
         for _ in range(120):
             never_ms = (cluster.epoch_us + cluster.now_us) // 1000 + NEVER_MS
@@ -232,7 +235,7 @@ class ScheduleRun(StepPlayer):
             cluster.run_for(0.5)
 
     def _longest_wait_ms(self, peers: list[SimulatedPeer]) -> int:
-        """The time until the last of the peers' entries is due by a right clock."""
+        """Return the time until the latest of the peers' entries is due, by an accurate clock."""
         now_ms = (self.cluster.epoch_us + self.cluster.now_us) // 1000
         waits_ms = [
             hlc_milliseconds(entry.effective_hlc) - now_ms
@@ -241,19 +244,19 @@ class ScheduleRun(StepPlayer):
         ]
         return max([wait_ms for wait_ms in waits_ms if wait_ms < NEVER_MS], default=0)
 
-    def _wait_for_healing(self) -> None:
-        """Wait until damaged memory is repaired: peers notice it when they compare cuts, which are
-        2 s old then.
+    def _wait_for_repair(self) -> None:
+        """Wait until corrupted memory is repaired. Peers detect it by comparing cuts that are 2 s
+        old.
 
-        Cheats count here: what they signed was false, but their memory is sound.
+        Byzantine peers are included: they signed false data, but their memory is intact.
         """
         for _ in range(120):
             self.cluster.run_for(1.0)
             peers = [peer for peer in self.cluster.peers if peer.alive]
-            if all(self._agree(peer, peers[0]) for peer in peers[1:]):
+            if all(self._have_equal_state(peer, peers[0]) for peer in peers[1:]):
                 return
 
-    def _agree(self, peer: SimulatedPeer, other: SimulatedPeer) -> bool:
+    def _have_equal_state(self, peer: SimulatedPeer, other: SimulatedPeer) -> bool:
         return all(
             peer.book(market.symbol).orders == other.book(market.symbol).orders
             and peer.trades(market.symbol) == other.trades(market.symbol)
@@ -262,9 +265,9 @@ class ScheduleRun(StepPlayer):
 
 
 def run_schedule(schedule: Schedule, genesis: Genesis, seed: int = 0) -> Cluster:
-    """Play a schedule, end its faults, and wait until all correct peers are equal.
+    """Play a schedule, end its faults, and wait until all correct peers have converged.
 
     ``genesis`` must be the network for whose markets the schedule was drawn. Returns the converged
-    cluster. Raises NotConverged with what differs and the cluster's transcript.
+    cluster. Raises NotConverged, with the differences and the cluster's transcript.
     """
     return ScheduleRun(schedule, genesis, seed).play()

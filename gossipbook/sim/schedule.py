@@ -1,7 +1,7 @@
-"""Schedules: orders, pauses and faults as one plain value, which prints as Python.
+"""Fault schedules: orders, pauses and faults as a plain value whose repr is Python source.
 
-A schedule has two runners: ``run_schedule`` plays it in the simulator, and
-``gossipbook.testing.run_programs`` on real peers.
+``run_schedule`` plays a schedule in the simulator, and ``gossipbook.testing.run_programs`` plays it
+on real peers.
 """
 
 from collections.abc import Sequence
@@ -38,14 +38,16 @@ from gossipbook.transport.link_model import Link
 
 @dataclass(frozen=True, slots=True)
 class CancelNth:
-    """Cancel the n-th order that this peer has placed so far (n counts round)."""
+    """Cancel the n-th order that this peer has placed, modulo the number of its orders."""
 
     nth: int
 
 
 @dataclass(frozen=True, slots=True)
 class ReplaceNth:
-    """Replace the n-th order that this peer has placed so far (n counts round); in ticks, lots."""
+    """Replace the n-th order that this peer has placed, modulo the number of its orders. The price
+    is in ticks, and quantities are in lots.
+    """
 
     nth: int
     price: int | None = None
@@ -55,15 +57,15 @@ class ReplaceNth:
 
 
 Intent: TypeAlias = LimitOrder | MarketOrder | CancelNth | ReplaceNth
-"""A command, or a reference to an earlier order with the change to it."""
+"""A new order, or a cancel or replace that refers to an earlier order by position."""
 
 
 def resolve(
     intent: Intent, *, author: PeerId, placed: Sequence[OrderId], genesis: Genesis
 ) -> Command:
-    """The command that an intent stands for, given the orders that the author has placed.
+    """Convert an intent to a command, given the orders that the author has placed.
 
-    If it has placed none, a reference becomes an order id that was never issued.
+    If the author has placed none, a reference resolves to an order id that was never issued.
     """
     if isinstance(intent, LimitOrder | MarketOrder):
         return intent
@@ -84,7 +86,7 @@ def resolve(
 
 
 class _Step:
-    """Lets Hypothesis show a step as its repr, in one line, to paste into a test."""
+    """Base class of steps: makes Hypothesis print a step as its one-line repr."""
 
     __slots__ = ()
 
@@ -94,7 +96,7 @@ class _Step:
 
 @dataclass(frozen=True, slots=True)
 class Submit(_Step):
-    """Submit one entry, and wait for the disk."""
+    """Submit one entry, and wait until it is persisted."""
 
     peer: int
     intents: tuple[Intent, ...]
@@ -102,7 +104,7 @@ class Submit(_Step):
 
 @dataclass(frozen=True, slots=True)
 class SubmitNowait(_Step):
-    """Submit one entry, and do not wait."""
+    """Submit one entry without waiting until it is persisted."""
 
     peer: int
     intents: tuple[Intent, ...]
@@ -110,28 +112,28 @@ class SubmitNowait(_Step):
 
 @dataclass(frozen=True, slots=True)
 class RunFor(_Step):
-    """Let so much simulated time pass."""
+    """Advance simulated time."""
 
     milliseconds: int
 
 
 @dataclass(frozen=True, slots=True)
 class Begin(_Step):
-    """A fault begins. Its number is the count of faults that began before it."""
+    """Begin a fault. Faults are numbered from 0, in the order in which they begin."""
 
     fault: Fault
 
 
 @dataclass(frozen=True, slots=True)
 class End(_Step):
-    """The fault with this number ends. Faults count from 0, in the order of their ``Begin``."""
+    """End the fault with this number. Faults are numbered from 0, in ``Begin`` order."""
 
     number: int
 
 
 @dataclass(frozen=True, slots=True)
 class Calm(_Step):
-    """Every fault ends, and all peers come to agree. Only in a ``ClusterMachine``."""
+    """End all faults, and wait until the peers converge. Used only by ``ClusterMachine``."""
 
 
 Step: TypeAlias = Submit | SubmitNowait | RunFor | Begin | End
@@ -139,14 +141,14 @@ Step: TypeAlias = Submit | SubmitNowait | RunFor | Begin | End
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Schedule:
-    """The settings of a cluster at the start, then its steps.
+    """A cluster's initial settings, and the steps to play in it.
 
-    - ``witnesses``: the number of peers, from the first, that are witnesses; 0 leaves it to the
-      genesis.
-    - ``spare_programs``: whether a peer that runs a program keeps its store and key when a fault
-      would take them.
+    - ``witnesses``: the number of peers, from index 0, that are witnesses; 0 uses the genesis's
+      witnesses.
+    - ``spare_programs``: whether a peer that runs a program keeps its store and key under faults
+      that would destroy them.
     - ``dialable``: the peers that can be dialled; by default all. The others, and those that join,
-      are behind NAT from start to end.
+      are behind NAT throughout.
     """
 
     peers: int
@@ -159,7 +161,9 @@ class Schedule:
     dialable: tuple[int, ...] | None = None
 
     def __repr__(self) -> str:
-        """Python to paste, after ``from gossipbook.sim.strategies import *`` and the like."""
+        """Return Python source. It needs imports such as ``from gossipbook.sim.strategies import
+        *``.
+        """
         steps = "".join(f"        {step!r},\n" for step in self.steps)
         options = f"    witnesses={self.witnesses},\n" if self.witnesses else ""
         if self.spare_programs:
@@ -185,28 +189,30 @@ class Schedule:
 
     @property
     def overlapping_faults(self) -> int:
-        """The most faults that are in force at once."""
-        world, most = FaultState(self.peers), 0
+        """The maximum number of faults that are active at the same time."""
+        state, most = FaultState(self.peers), 0
         for step in self.steps:
             if isinstance(step, Begin):
-                world.begin(step.fault)
+                state.begin(step.fault)
             elif isinstance(step, End):
-                world.end(step.number)
-            most = max(most, len(world.open_faults))
+                state.end(step.number)
+            most = max(most, len(state.open_faults))
         return most
 
 
 Downtime: TypeAlias = Crash | Leave | Absence | KeyLoss
-"""The faults during which their peer is down."""
+"""The fault types that take their peer down until they end."""
 
 
 @dataclass(slots=True)
 class FaultState:
-    """The state after some faults: which peers are up or cheat, and which faults have not ended."""
+    """The state of a schedule in progress: which peers are down or Byzantine, and which faults are
+    active.
+    """
 
     count: int
     down: dict[int, None] = field(default_factory=dict)
-    cheating: dict[int, None] = field(default_factory=dict)
+    byzantine: dict[int, None] = field(default_factory=dict)
     open_faults: dict[int, Fault] = field(default_factory=dict)
     begun: int = 0
 
@@ -216,7 +222,7 @@ class FaultState:
 
     @property
     def honest(self) -> list[int]:
-        return [peer for peer in range(self.count) if peer not in self.cheating]
+        return [peer for peer in range(self.count) if peer not in self.byzantine]
 
     def has(self, kind: type[Any], peer: int | None = None) -> bool:
         return any(
@@ -230,7 +236,7 @@ class FaultState:
         elif isinstance(fault, Downtime):
             self.down[fault.peer] = None
         elif isinstance(fault, Equivocate | Adversary):
-            self.cheating[fault.peer] = None
+            self.byzantine[fault.peer] = None
         if fault.lasts:
             self.open_faults[self.begun] = fault
         self.begun += 1

@@ -1,33 +1,37 @@
-"""A message of the simulated world, as ``Cluster.on_message`` reports it."""
+"""The record of a simulated message that ``Cluster.on_message`` passes to its hooks."""
 
 from dataclasses import dataclass, field
 
 from gossipbook.protocol.messages import KINDS
 
 _ARRAY_HEAD_BYTES = {b"\x98": 2, b"\x99": 3, b"\x9a": 5, b"\x9b": 9}
-"""The size of an array's head by its first byte. Arrays of under 24 items have only that byte."""
+"""The size of a CBOR array header by its first byte; it is 1 for arrays of under 24 items."""
 
 
 @dataclass(frozen=True, slots=True)
 class SentMessage:
-    """One message, reported at the moment in which it is sent. Times are simulated seconds. In a
-    tunnel it is reported for each hop: to the relay, and from it."""
+    """A message, reported when it is sent. Times are simulated seconds. A message in a tunnel is
+    reported once per hop: to the relay, and from it.
+    """
 
     sender: int
-    """The peer's index."""
+    """The index of the sending peer."""
     receiver: int
-    """The index of the peer that it is sent to."""
+    """The index of the receiving peer."""
     sent_s: float
-    """The time at which it is sent."""
+    """The send time."""
     arrives_s: tuple[float, ...]
-    """The times at which it arrives: none if it is lost, two if it is duplicated. If a partition
-    begins on its way, or its receiver crashes, it does not arrive either."""
+    """The scheduled arrival times: none if the message is lost, two if it is duplicated. It is
+    still dropped if a partition begins or the receiver crashes while it is in flight.
+    """
     data: bytes = field(repr=False)
     """The frame."""
 
     @property
     def lost(self) -> bool:
-        """Whether it does not arrive: lost by its link, cut off, or sent to a peer that is down."""
+        """Whether the message was lost by its link, blocked by a partition, or sent to a peer that
+        is down.
+        """
         return not self.arrives_s
 
     @property
@@ -37,8 +41,9 @@ class SentMessage:
 
     @property
     def kind(self) -> str:
-        """The kind of message: "News", "GetEntries", "Ping" and so on, as in a peer's statistics;
-        empty for bytes that only a cheat sends."""
+        """The message type, as in a peer's statistics: "News", "GetEntries", "Ping" and so on.
+        Empty for a malformed frame from an adversary.
+        """
         # A CBOR array that begins with a small integer, which takes one byte, or two from 24 on.
         start = _ARRAY_HEAD_BYTES.get(self.data[:1], 1)
         first, second = (self.data[start : start + 2] + b"\xff\xff")[:2]

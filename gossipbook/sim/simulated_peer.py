@@ -1,8 +1,8 @@
-"""One peer of the simulated world: a protocol object, a store that can be lost, and a clock.
+"""A peer in the simulator: a protocol object, a store that can lose data, and a clock.
 
-Users read it as a real peer, through ``PeerView`` (``book``, ``trades``, ``commands``, ``order``).
-The other attributes, such as the store, the incarnation and the clock offset, belong to the
-simulator.
+Users read it like a real peer, through ``PeerView`` (``book``, ``trades``, ``commands``,
+``order``). The other attributes, such as the store, the incarnation and the clock offset, belong to
+the simulator.
 """
 
 from __future__ import annotations
@@ -42,29 +42,29 @@ from gossipbook.replica.stored import NEVER, StoredState, Write
 from gossipbook.sim.connection import Connection
 
 STEP_S = 0.05
-"""The time between two looks whether an order is final."""
+"""The polling interval, in simulated seconds, while a call waits for finality or a block."""
 
 
 @dataclass(slots=True)
 class SimulatedStore(StoredState):
-    """A disk: the writes that have landed, and those that are still on their way."""
+    """A simulated disk: the persisted state, and the writes that are still pending."""
 
-    pending: deque[Persist] = field(default_factory=deque)  # in the order in which they will land
-    last_landing_us: int = 0
+    pending: deque[Persist] = field(default_factory=deque)  # in order of completion
+    last_completion_us: int = 0
     failing: bool = False  # writes are rolled back: the disk is full
     dropped_entries: list[Entry] = field(default_factory=list)
-    """Entries that a checkpoint has replaced, for checkers."""
+    """Entries that were pruned at a checkpoint, retained for the checkers."""
     dropped_seals: list[Seal] = field(default_factory=list)
     blocks: dict[bytes, LedgerBlock] = field(default_factory=dict)
     """The ledger."""
 
     @property
     def all_entries(self) -> list[Entry]:
-        """All entries that were ever written and not lost."""
+        """All persisted entries, including pruned ones."""
         return self.dropped_entries + self.entries
 
     def land(self) -> int:
-        """Land the first pending write, and return its token."""
+        """Persist the oldest pending write, and return its token."""
         persist = self.pending.popleft()
         entries = [*self.entries, *persist.write.entries]
         seals = [*self.seals, *persist.write.seals]
@@ -76,7 +76,7 @@ class SimulatedStore(StoredState):
         return persist.token
 
     def write_blocks(self, write: WriteBlocks) -> bool:
-        """Land a write to the ledger, and return whether it succeeded."""
+        """Persist ledger blocks and drop expired ones. Return whether the write succeeded."""
         if not self.failing:
             self.blocks.update((block.id, block) for block in write.blocks)
             for block in list(self.blocks.values()) if write.horizon_ms else ():
@@ -85,17 +85,19 @@ class SimulatedStore(StoredState):
         return not self.failing
 
     def crash(self) -> int:
-        """Lose the pending writes, and return their number of entries."""
+        """Discard the pending writes, and return the number of entries in them."""
         lost = sum(len(persist.write.entries) for persist in self.pending)
         self.pending.clear()
-        self.last_landing_us = 0
+        self.last_completion_us = 0
         return lost
 
     def forget(self, keep_entries: int) -> None:
-        """Go back to the state with so many entries, as from an old backup."""
+        """Roll back to the first ``keep_entries`` entries, as if restored from an old backup.
+        Seals, votes and ledger blocks are lost.
+        """
         del self.entries[keep_entries:]
-        for sealing in (self.asides, self.seals, self.votes):
-            sealing.clear()
+        for records in (self.asides, self.seals, self.votes):
+            records.clear()
         self.blocks.clear()
         if not self.entries:
             self.proofs.clear()
@@ -103,13 +105,13 @@ class SimulatedStore(StoredState):
             self.vouched.clear()
             self.checkpoint = None
             self.votes_from = NEVER
-        # Entries that were held back never moved the clock.
+        # Entries that were held back never advanced the clock.
         latest = max((entry.effective_hlc for entry in self.entries), default=0)
         self.clock_high_water = min(self.clock_high_water, latest)
 
 
-class World(Protocol):
-    """The part of a ``Cluster`` that its peers and adversaries use."""
+class ClusterInterface(Protocol):
+    """The part of ``Cluster`` that simulated peers and adversaries use."""
 
     genesis: Genesis
     config: GossipConfig
@@ -126,7 +128,7 @@ class World(Protocol):
 
     def settle(self, index: int) -> None: ...
 
-    def _give(self, peer: SimulatedPeer, what: Input) -> None: ...
+    def _give(self, peer: SimulatedPeer, event: Input) -> None: ...
 
     def _relayed_by(self, peer: SimulatedPeer) -> tuple[int, int]: ...
 
@@ -139,8 +141,8 @@ class World(Protocol):
     def log_call(self, line: str) -> None: ...
 
 
-class Cheat(Protocol):
-    """The part of an adversary that its peer knows."""
+class AdversaryInterface(Protocol):
+    """The part of an adversary that is accessible through its peer."""
 
     acts: int
 
@@ -148,17 +150,17 @@ class Cheat(Protocol):
 
 
 class SimulatedPeer(PeerView):
-    """A peer in a ``Cluster``. Reading settles its books first, so the result is up to date."""
+    """A peer in a ``Cluster``. Reads apply pending entries first, so results are up to date."""
 
-    def __init__(self, cluster: World, index: int, keypair: Keypair) -> None:
+    def __init__(self, cluster: ClusterInterface, index: int, keypair: Keypair) -> None:
         self._cluster = cluster
         self.index = index
         self.keypair = keypair
         self.network = cluster.genesis.origin
-        """The network to which its store belongs, as it began."""
-        self.loaded_blocks: dict[bytes, BlockLoaded] = {}  # until ``ledger`` has taken them
+        """The original genesis of the network to which the peer's store belongs."""
+        self.loaded_blocks: dict[bytes, BlockLoaded] = {}  # until ``ledger`` consumes them
         self.correct = True
-        """False once it cheats: checks leave it out."""
+        """False once the peer is Byzantine; checkers then skip it."""
         self.store = SimulatedStore()
         self.incarnation = 0
         self.clock_offset_us = 0
@@ -166,30 +168,29 @@ class SimulatedPeer(PeerView):
         self.connections: dict[LinkId, Connection] = {}
         self.dialable = True
         """False behind NAT; ``Cluster.set_dialable`` changes it."""
-        self.slow_dials: dict[
-            Address, int
-        ] = {}  # when each dial that runs on after its timeout ends
+        # The end time of each dial that continues after its timeout.
+        self.slow_dials: dict[Address, int] = {}
         self.next_link = 1
         self.timer_us = -1
         self.events: list[Event] = []
-        """All events but updates that this peer reported to its user, over all its lives."""
+        """The events, other than updates, that the peer has emitted in all its incarnations."""
         self.updates: list[Update] = []
         """The net changes, if the cluster is watched."""
         self.outgoing: Callable[[bytes], bool] | None = None
-        """For adversaries: decides whether a frame of the honest protocol may be sent."""
+        """For adversaries: a filter that returns whether an outgoing frame may be sent."""
         self.rolled_back = False
-        """Whether the store was ever lost or put back, so that this peer may have forked its
-        log."""
+        """Whether the store was ever lost or rolled back, so that the peer may have forked its log.
+        """
         self.corrupted = False
-        """Whether its memory was ever damaged."""
-        self.cheat: Cheat | None = None
-        """The latest adversary that took it over."""
+        """Whether the peer's memory was ever corrupted."""
+        self.cheat: AdversaryInterface | None = None
+        """The adversary that most recently took control of the peer."""
 
     def __repr__(self) -> str:
         state = "up" if self.alive else "down"
         return f"<SimulatedPeer {self.index} {short(self.peer_id)} {state}>"
 
-    # ---------------------------------------------------------------- what users see
+    # ---------------------------------------------------------------- user interface
 
     @property
     def peer_id(self) -> PeerId:
@@ -202,11 +203,11 @@ class SimulatedPeer(PeerView):
     def place(
         self, order: Order | Sequence[Order], *, client_id: int | None = None, deadline: float = 60
     ) -> Any:
-        """Place an order, or a list, and let simulated time pass until the outcome is final.
-        Returns an ``OrderResult`` or a list of them, as ``Peer.place``.
+        """Place an order, or a list of orders, and advance simulated time until the outcome is
+        final. Returns an ``OrderResult`` or a list of them, as ``Peer.place`` does.
 
-        ``deadline``: simulated seconds from now. Raises NotConverged, and what ``Cluster.submit``
-        raises.
+        ``deadline``: simulated seconds from now. Raises NotConverged, and the errors of
+        ``Cluster.submit``.
         """
         cluster = self._cluster
         receipts = cluster.submit(self.index, self._to_place(order), client_id)
@@ -233,8 +234,9 @@ class SimulatedPeer(PeerView):
         before: datetime | None = None,
         since: int | None = None,
     ) -> LedgerPage:
-        """The final trades of a market, as ``Peer.ledger``. Simulated time passes if blocks have to
-        be fetched from other peers."""
+        """Return the final trades of a market, as ``Peer.ledger`` does. Simulated time passes if
+        blocks have to be fetched from other peers.
+        """
         query = Query(start=start, limit=limit, author=author, after=after, before=before)
         reading = self._read_ledger(market, since, query)
         while (reference := reading.advance()) is not None:
@@ -256,10 +258,12 @@ class SimulatedPeer(PeerView):
             self._cluster.run_for(STEP_S)
         return self.loaded_blocks.pop(reference.id).data
 
-    # ---------------------------------------------------------------- what the simulator sees
+    # ---------------------------------------------------------------- simulator interface
 
     def begin(self, network: Genesis, write: Write, blocks: Iterable[LedgerBlock] = ()) -> None:
-        """Continue in another network, with a new store. The ledger stays, and gains ``blocks``."""
+        """Migrate to another network, with a new store. The ledger is retained, and ``blocks`` are
+        added to it.
+        """
         ledger = self.store.blocks | {block.id: block for block in blocks}
         self.network, self.store = network, SimulatedStore(blocks=ledger)
         self.store.add(write)

@@ -1,12 +1,13 @@
-"""Hypothesis strategies: orders, flows of orders, and schedules of overlapping faults.
+"""Hypothesis strategies for the simulator: orders, order flows, and schedules of overlapping
+faults.
 
-``orders`` and ``flows`` draw the commands of traders, ``fault_schedules`` draws commands with
-faults, and ``run_schedule`` plays a schedule in a ``Cluster`` until all faults have ended and all
-peers are equal. ``ClusterMachine`` is a state machine to subclass with invariants of your own.
+``orders`` and ``flows`` draw trading commands, ``fault_schedules`` draws commands with faults, and
+``run_schedule`` plays a schedule in a ``Cluster`` until all faults have ended and the peers have
+converged. ``ClusterMachine`` is a state machine to subclass with your own invariants.
 
 A schedule is a plain value, drawn one step at a time: a failure shrinks to the fewest and simplest
 steps, and its repr can be pasted into a test. Its faults overlap: none ends before ``min_faults``
-of them have begun. Only this module needs Hypothesis (extra ``testing``).
+of them have begun. In this package, only this module needs Hypothesis (extra ``testing``).
 """
 
 import sys
@@ -112,14 +113,14 @@ __all__ = [
 ]
 
 TICKS, LOTS = (97, 103), (1, 9)
-"""The default least and greatest price and quantity of orders."""
+"""The default ranges of order prices, in ticks, and of quantities, in lots."""
 
 
-# ---------------------------------------------------------------- what traders do
+# ---------------------------------------------------------------- orders
 
 
 def make_genesis(markets: int = 2) -> Genesis:
-    """A network for schedules. Its markets differ in their self-trade rules."""
+    """Return a genesis for schedules, whose markets cycle through the self-trade policies."""
     policies = SELF_TRADE_POLICIES
     return Genesis(
         "fault schedules",
@@ -130,23 +131,25 @@ def make_genesis(markets: int = 2) -> Genesis:
     )
 
 
-FOR_EVER = st.none()
-_LIVES = st.sampled_from((None,) * 4 + tuple(timedelta(milliseconds=ms) for ms in (50, 400, 3_000)))
+NO_EXPIRY = st.none()
+_LIFETIMES = st.sampled_from(
+    (None,) * 4 + tuple(timedelta(milliseconds=ms) for ms in (50, 400, 3_000))
+)
 
 
-@st.composite  # st.builds would show the calls in a failure, and not the order
+@st.composite  # with st.builds, a failure would show the calls instead of the order
 def orders(
     draw: st.DrawFn,
     genesis: Genesis,
     *,
     ticks: tuple[int, int] = TICKS,
     lots: tuple[int, int] = LOTS,
-    lives: st.SearchStrategy[timedelta | None] = FOR_EVER,
+    lives: st.SearchStrategy[timedelta | None] = NO_EXPIRY,
 ) -> LimitOrder | MarketOrder:
-    """Limit and market orders in any of the markets, priced close enough to trade often.
+    """Draw limit and market orders in any of the markets, priced closely enough to trade often.
 
-    ``ticks`` and ``lots`` are the least and greatest price and quantity, in those units. ``lives``
-    draws the time after which a limit order expires, or None for never.
+    ``ticks`` and ``lots`` are the inclusive ranges of price and quantity, in those units. ``lives``
+    draws the time after which a limit order expires, or None for no expiry.
     """
     market, side = draw(st.sampled_from(genesis.markets)), draw(st.sampled_from(SIDES))
     price = market.ticks_to_price(draw(st.integers(*ticks)))
@@ -165,7 +168,7 @@ def orders(
 
 
 _ORDER_TYPES = st.sampled_from((*[ORDER_TYPES[GTC]] * 4, *ORDER_TYPES, None))
-"""None is a market order. Most orders rest."""
+"""None stands for a market order. Good-till-cancelled orders are the most frequent."""
 
 
 @st.composite
@@ -174,9 +177,9 @@ def intents(
     genesis: Genesis,
     ticks: tuple[int, int],
     lots: tuple[int, int],
-    lives: st.SearchStrategy[timedelta | None] = FOR_EVER,
+    lives: st.SearchStrategy[timedelta | None] = NO_EXPIRY,
 ) -> Intent:
-    """Three intents of four are new orders; the others cancel or replace an earlier one."""
+    """Draw an intent: a new order in three cases of four, otherwise a cancel or replace."""
     kind = draw(_INTENT_KINDS)
     if kind == "order":
         return draw(orders(genesis, ticks=ticks, lots=lots, lives=lives))
@@ -205,20 +208,20 @@ def flows(
     ticks: tuple[int, int] = TICKS,
     lots: tuple[int, int] = LOTS,
 ) -> st.SearchStrategy[list[tuple[int, Intent]]]:
-    """Lists of (peer, command): orders, and cancels and replaces of the same peer's earlier ones.
+    """Draw lists of (peer, intent): orders, and cancels and replaces of that peer's earlier orders.
 
-    ``ticks`` and ``lots`` are as for ``orders``. ``resolve`` turns the references into commands
+    ``ticks`` and ``lots`` are as for ``orders``. ``resolve`` converts the references to commands
     once the orders have ids.
     """
     steps = st.tuples(st.integers(0, peers - 1), intents(genesis, ticks, lots))
     return st.lists(steps, min_size=min_size, max_size=max_size)
 
 
-# ---------------------------------------------------------------- what the world does
+# ---------------------------------------------------------------- faults
 
 
 def links(*, max_loss_percent: int = 50) -> st.SearchStrategy[Link]:
-    """Link qualities, from flawless to barely usable."""
+    """Draw link properties, from perfect to barely usable."""
     percent = st.sampled_from((0, 1, 5, 20, 40, 50))
     return st.builds(
         Link,
@@ -235,9 +238,9 @@ DISTANT_LINKS = (
     Link(latency=(1.0, 1.1)),
     Link(latency=(0.3, 1.1), loss=0.05, bandwidth=32_000),
 )
-"""Round trips of up to 2.2 s. From 2 s on, a dial outlasts its timeout."""
+"""Links with round trips of up to 2.2 s. At 2 s or more, a dial exceeds its timeout."""
 
-# Weighted by repetition; the simplest stands first, so that failures shrink towards it.
+# Weighted by repetition. The simplest value comes first, so that failures shrink towards it.
 _STEP_KINDS = ("submit",) * 9 + ("nowait",) * 3 + ("run",) * 5 + ("begin",) * 2 + ("end",)
 MAX_PEERS_AFTER_JOINS = 7
 _RUNS_MS = (10, 50, 100, 200, 500, 1_200)
@@ -261,40 +264,40 @@ def fault_schedules(
     lots: tuple[int, int] = LOTS,
     dialable: Collection[int] | None = None,
 ) -> Schedule:
-    """Schedules with at least ``min_orders`` orders, and ``min_faults`` faults in force at once.
+    """Draw schedules with at least ``min_orders`` orders and ``min_faults`` simultaneous faults.
 
     ``genesis``: the network of the orders, by default ``make_genesis(markets)``. ``ticks`` and
-    ``lots`` are as for ``orders``. ``dialable``: the only peers that can be dialled, from start to
-    end. The first of them never cheats, since the others may have no other way to each other.
+    ``lots`` are as for ``orders``. ``dialable``: the only peers that can be dialled throughout. The
+    first of them is never Byzantine, since it may be the only route between the others.
 
-    The faults: loss to 50 %, duplication, reordering, low bandwidth, round trips to 2.2 s, peers
-    that cannot be dialled, partitions in one and both directions, joins, leaves, crashes with
-    submits in flight, lost and stale stores, clocks minutes off, slow and full disks, slow
-    signature checks, damaged memory, and up to all but one peer cheating.
+    The faults are: loss of up to 50 %, duplication, reordering, low bandwidth, round trips of up to
+    2.2 s, undialable peers, one-way and two-way partitions, joins, leaves, crashes with submits in
+    flight, lost and stale stores, clock offsets of minutes, slow and full disks, slow signature
+    checks, memory corruption, and Byzantine behaviour of up to all but one peer.
     """
     genesis = genesis or make_genesis(markets)
     public = checked_dialable(dialable, min_peers)
-    world = FaultState(draw(st.integers(min_peers, max_peers)))
-    peers = world.count
+    state = FaultState(draw(st.integers(min_peers, max_peers)))
+    peers = state.count
     link = draw(links(max_loss_percent=20))
     store_delay = draw(st.sampled_from(_DELAYS))
     verify_delay = draw(st.sampled_from(_VERIFY_DELAYS))
-    intent = intents(genesis, ticks, lots, _LIVES)
+    intent = intents(genesis, ticks, lots, _LIFETIMES)
     steps: list[Step] = []
     ordered = peak = 0
     while ordered < min_orders or peak < min_faults:
         kind = draw(st.sampled_from(_STEP_KINDS))
-        if peak < min_faults and (3 * ordered >= min_orders or not world.up):
+        if peak < min_faults and (3 * ordered >= min_orders or not state.up):
             kind = "begin"
-        elif kind == "end" and (peak < min_faults or not world.open_faults):
+        elif kind == "end" and (peak < min_faults or not state.open_faults):
             kind = "submit"
-        if kind == "begin" and world.begun >= 3 * min_faults + 3 and peak >= min_faults:
+        if kind == "begin" and state.begun >= 3 * min_faults + 3 and peak >= min_faults:
             kind = "submit"
-        if not world.up and kind in ("submit", "nowait"):
+        if not state.up and kind in ("submit", "nowait"):
             kind = "end"
         match kind:
             case "submit" | "nowait":
-                peer = draw(st.sampled_from(world.up))
+                peer = draw(st.sampled_from(state.up))
                 size = draw(st.sampled_from((1, 1, 1, 2, 3)))
                 batch = tuple([draw(intent) for _ in range(size)])
                 ordered += size
@@ -302,44 +305,44 @@ def fault_schedules(
             case "run":
                 steps.append(RunFor(draw(st.sampled_from(_RUNS_MS))))
             case "end":
-                number = draw(st.sampled_from(list(world.open_faults)))
-                world.end(number)
+                number = draw(st.sampled_from(list(state.open_faults)))
+                state.end(number)
                 steps.append(End(number))
             case _:
-                fault = _draw_fault(draw, world, genesis, public)
-                if isinstance(fault, Crash) and (flying := draw(st.integers(0, 2))):
-                    batch = tuple([draw(intent) for _ in range(flying)])
+                fault = _draw_fault(draw, state, genesis, public)
+                if isinstance(fault, Crash) and (in_flight_count := draw(st.integers(0, 2))):
+                    batch = tuple([draw(intent) for _ in range(in_flight_count)])
                     steps.append(SubmitNowait(fault.peer, batch))
-                world.begin(fault)
+                state.begin(fault)
                 steps.append(Begin(fault))
-                peak = max(peak, len(world.open_faults))
+                peak = max(peak, len(state.open_faults))
     return Schedule(peers, link, store_delay, verify_delay, tuple(steps), dialable=public)
 
 
 def _draw_fault(
-    draw: st.DrawFn, world: FaultState, genesis: Genesis, public: tuple[int, ...] | None
+    draw: st.DrawFn, state: FaultState, genesis: Genesis, public: tuple[int, ...] | None
 ) -> Fault:
-    """A fault that can begin in this world."""
-    everyone = range(world.count)
-    free_clocks = [peer for peer in everyone if not world.has(ClockOffset, peer)]
-    free_disks = [peer for peer in everyone if not world.has(DiskFull, peer)]
-    open_ports = [peer for peer in public or everyone if not world.has(Undialable, peer)]
+    """Draw a fault that can begin in the given state."""
+    everyone = range(state.count)
+    free_clocks = [peer for peer in everyone if not state.has(ClockOffset, peer)]
+    free_disks = [peer for peer in everyone if not state.has(DiskFull, peer)]
+    open_ports = [peer for peer in public or everyone if not state.has(Undialable, peer)]
     spared = public[:1] if public else ()
-    candidates = [peer for peer in world.up if peer not in (*world.cheating, *spared)]
+    candidates = [peer for peer in state.up if peer not in (*state.byzantine, *spared)]
     possible: list[Callable[[], Fault]] = []
-    if not world.has(LinkQuality):
+    if not state.has(LinkQuality):
         possible.append(lambda: LinkQuality(draw(links() | st.sampled_from(DISTANT_LINKS))))
-    if not world.has(Partition):
-        possible.append(lambda: _draw_partition(draw, world.count))
-    if world.up:
-        up = st.sampled_from(world.up)
+    if not state.has(Partition):
+        possible.append(lambda: _draw_partition(draw, state.count))
+    if state.up:
+        up = st.sampled_from(state.up)
         possible += [lambda: Crash(draw(up), draw(_STORES))] * 2
         possible.append(lambda: Leave(draw(up)))
     if free_clocks:
         possible.append(lambda: ClockOffset(draw(st.sampled_from(free_clocks)), draw(_OFFSETS_S)))
     if free_disks:
         possible.append(lambda: DiskFull(draw(st.sampled_from(free_disks))))
-    if len(world.honest) > 1 and candidates:
+    if len(state.honest) > 1 and candidates:
         candidate = st.sampled_from(candidates)
         possible += (
             lambda: Equivocate(draw(candidate), draw(st.integers(2, 3))),
@@ -350,7 +353,7 @@ def _draw_fault(
                 peer=draw(candidate),
             ),
         )
-    if world.count < MAX_PEERS_AFTER_JOINS:
+    if state.count < MAX_PEERS_AFTER_JOINS:
         possible.append(Join)
     if open_ports:
         possible.append(lambda: Undialable(draw(st.sampled_from(open_ports))))
@@ -363,16 +366,16 @@ def _draw_partition(draw: st.DrawFn, peers: int) -> Partition:
     return Partition(tuple(sorted(group)), draw(st.booleans()))
 
 
-# ---------------------------------------------------------------- a machine to build on
+# ---------------------------------------------------------------- stateful testing
 
 
 @st.composite
 def _next_steps(draw: st.DrawFn) -> Step | Calm:
-    """The next step of the ``ClusterMachine`` that draws it."""
+    """Draw the next step for the running ``ClusterMachine``."""
     machine: ClusterMachine = draw(st.runner())
     peers, in_force = machine.cluster.peers, machine._player.world.open_faults
     up = [peer.index for peer in peers if peer.alive and peer.index not in machine.bot_peers]
-    kind = draw(_HAPPENINGS)
+    kind = draw(_MACHINE_STEP_KINDS)
     if kind == "calm" and any(peer.alive and peer.replica.trade_count() for peer in peers):
         return Calm()
     if kind == "end" and in_force:
@@ -384,7 +387,7 @@ def _next_steps(draw: st.DrawFn) -> Step | Calm:
     if kind == "partition" and len(peers) > 1 and not machine.cluster.partitioned:
         return Begin(_draw_partition(draw, len(peers)))
     index, intent = draw(st.sampled_from(up)), draw(machine._intents)
-    if isinstance(intent, LimitOrder | MarketOrder) and draw(_TAKES):
+    if isinstance(intent, LimitOrder | MarketOrder) and draw(_IS_AGGRESSIVE):
         bid = peers[index].book(intent.market).best_bid
         intent = replace(intent, side="sell" if bid else "buy")
         if bid is not None and isinstance(intent, LimitOrder):
@@ -393,36 +396,38 @@ def _next_steps(draw: st.DrawFn) -> Step | Calm:
 
 
 # Calm comes first, so that a failure that needs converged peers shrinks to few steps, too.
-_HAPPENINGS = st.sampled_from(
+_MACHINE_STEP_KINDS = st.sampled_from(
     ("calm", *("submit",) * 24, *("run",) * 8, *("partition", "crash", "end") * 2)
 )
-_TAKES = st.sampled_from((True, True, False))
+_IS_AGGRESSIVE = st.sampled_from((True, True, False))
 _PAUSES_MS = st.sampled_from(_RUNS_MS)
 
 
 class ClusterMachine(RuleBasedStateMachine):
-    """A cluster that Hypothesis drives. Subclass it, and assert in ``must_hold`` what must hold.
+    """A cluster driven by Hypothesis. Subclass it, and assert your invariants in ``must_hold``.
 
-    In each story peers place, cancel and replace orders, are cut off, crash and come back. Now and
-    then, and in the end, all faults end, the cluster converges and ``check_all`` runs. A story
-    without a trade does not count: Hypothesis draws another. Its statistics show the events
-    (``pytest --hypothesis-show-statistics``). For pytest: ``TestMine = Mine.TestCase``.
+    In each run, peers place, cancel and replace orders, are partitioned, crash and restart.
+    Occasionally, and at the end, all faults end, the cluster converges and ``check_all`` runs. A
+    run without a trade is discarded, and Hypothesis draws another. ``pytest
+    --hypothesis-show-statistics`` shows which events occurred. For pytest: ``TestMine =
+    Mine.TestCase``.
     """
 
     genesis: ClassVar[Genesis] = make_genesis()
     peer_count: ClassVar[int] = 3
     link: ClassVar[Link | Any] = Link(loss=0.1)
-    """For links that differ, a method ``link(self, sender, receiver)`` of two indices."""
+    """The link between all peers, or a method ``link(self, sender, receiver)`` of two indices."""
     ticks: ClassVar[tuple[int, int]] = TICKS
-    """The least and greatest price of the orders, in ticks."""
+    """The minimum and maximum price of the orders, in ticks."""
     lots: ClassVar[tuple[int, int]] = LOTS
-    """The least and greatest quantity of the orders, in lots."""
+    """The minimum and maximum quantity of the orders, in lots."""
     bot_peers: ClassVar[Collection[int]] = ()
-    """Peers for a program of yours, by index. Only your program submits there, and they never
-    crash. They can lose messages and be cut off by partitions, as all others."""
+    """The indices of the peers reserved for your program. Only your program submits there, and they
+    never crash. Message loss and partitions affect them like all other peers.
+    """
     seed: ClassVar[int] = 0
     witnesses: ClassVar[int] = 0
-    """The number of peers, from the first, that are witnesses; 0 leaves it to the genesis."""
+    """The number of peers, from index 0, that are witnesses; 0 uses the genesis's witnesses."""
     deadline: ClassVar[float] = 120.0
     """The simulated seconds in which the cluster must converge once all faults have ended."""
     cluster_type: ClassVar[type[Cluster]] = Cluster
@@ -445,18 +450,19 @@ class ClusterMachine(RuleBasedStateMachine):
         self._intents = intents(self.genesis, self.ticks, self.lots)
 
     def must_hold(self) -> None:
-        """Override this: raise AssertionError if ``self.cluster`` is not as it must be.
+        """Override this to assert your invariants on ``self.cluster``.
 
-        Called after each step, also during faults, and at the end, when all peers agree.
+        Called after each step, also during faults, and at the end, when the peers have converged.
         """
 
     def bot_turn(self) -> None:
-        """Override this: let your program act at its ``bot_peers``. Called after each step. A story
-        that fails shows its calls of ``self.cluster`` among the steps."""
+        """Override this to run your program at its ``bot_peers``. Called after each step. The
+        report of a failing run shows the program's calls to ``self.cluster`` between the steps.
+        """
 
     @rule(step=_next_steps())
     def play(self, step: Step | Calm) -> None:
-        """Play one step of the story, and let your program act."""
+        """Play one step, then call ``bot_turn``."""
         if isinstance(step, Calm):
             self.calm()
         else:
@@ -467,23 +473,25 @@ class ClusterMachine(RuleBasedStateMachine):
         finally:
             self._bot_calls = self.cluster._script[calls_before:]
 
-    def _tell_bot_calls(self) -> None:
-        """Show your program's calls in a failing story, after the step, which Hypothesis prints
-        when it is over."""
+    def _report_bot_calls(self) -> None:
+        """Add the program's calls to the failure report. This runs after the step, because
+        Hypothesis prints a step only when it has finished.
+        """
         for call in self._bot_calls:
             _, refused, submit = call.rpartition("GossipbookError):\n")
-            if not submit.startswith("cluster.run_for("):  # this is no call of the program
+            # Skip the elapsed time that the transcript inserts.
+            if not submit.startswith("cluster.run_for("):
                 note(f"    # your program: {submit.strip()}{refused and '  (refused)'}")
         self._bot_calls = []
 
     @invariant()
     def check(self) -> None:
-        self._tell_bot_calls()
+        self._report_bot_calls()
         self.must_hold()
 
     def calm(self) -> None:
-        """End all faults, wait until all peers agree, and check every promise."""
-        if self._calm_since == self._moment():
+        """End all faults, wait until the peers converge, and run ``check_all``."""
+        if self._calm_since == self._progress():
             return
         self._player.end_faults()
         for peer in self.cluster.peers:
@@ -496,34 +504,34 @@ class ClusterMachine(RuleBasedStateMachine):
         self.cluster.run_until_converged(self.deadline)
         self.cluster.set_link(self.link)
         check_all(self.cluster)
-        self._calm_since = self._moment()
+        self._calm_since = self._progress()
 
     def _lossless(self, sender: int, receiver: int) -> Link:
-        """The usual link with its latency only: nothing is lost."""
+        """Return the configured link for this direction, with only its latency."""
         return Link(latency=link_between(self.link, sender, receiver).latency)
 
-    def _moment(self) -> tuple[int, int]:
-        """A value that changes with each call of the cluster, and as time passes."""
+    def _progress(self) -> tuple[int, int]:
+        """Return a value that changes with each call to the cluster, and as time passes."""
         return len(self.cluster._script), self.cluster.now_us
 
     def teardown(self) -> None:
-        self._tell_bot_calls()
-        if sys.exc_info()[1] is self._error_before:  # else the story has failed, or was given up
+        self._report_bot_calls()
+        if sys.exc_info()[1] is self._error_before:  # otherwise the run has failed or was aborted
             self.calm()
             self.must_hold()
-            self._tell_statistics()
+            self._report_statistics()
 
-    def _tell_statistics(self) -> None:
+    def _report_statistics(self) -> None:
         peers, counters = self.cluster.peers, self.cluster.counters
         trades = peers[0].replica.trade_count()
         assume(trades)
         event("trades", "10 or more" if trades >= 10 else "1 to 9")
         undone = [fact for peer in peers for update in peer.updates for fact in update.undone]
-        for what, happened in {
+        for label, happened in {
             "trades busted": any(isinstance(fact, Trade) for fact in undone),
             "peers crashed": counters.crashes,
             "messages cut off": counters.messages_cut,
             "orders refused": self._player.tally["refused"],
         }.items():
             if happened:
-                event(what)
+                event(label)

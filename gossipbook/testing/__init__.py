@@ -1,12 +1,12 @@
 """Fault injection for real peers, and for the programs that run on them.
 
-``schedules`` draws faults, and ``run_programs`` runs your async programs under them, in virtual
+``schedules`` draws faults, and ``run_programs`` runs your async programs under them in virtual
 time. ``open_cluster`` opens peers that a hand-written test can crash and restart::
 
     schedules --> Schedule --> run_programs --> Player --> LiveCluster --> Host --> open_peer
                                                                             '--> your program
 
-The steps and faults are the simulator's. This package needs Hypothesis (extra ``testing``).
+Steps and faults are shared with the simulator. This package needs Hypothesis (extra ``testing``).
 """
 
 from gossipbook.replica.stand_ins import peer_key

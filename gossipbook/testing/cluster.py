@@ -1,4 +1,4 @@
-"""A cluster of real peers on a memory network, which a test can crash, restart and partition."""
+"""A test cluster of real peers on an in-memory network, with crashes, restarts and partitions."""
 
 from __future__ import annotations
 
@@ -67,27 +67,26 @@ async def open_cluster(
     timeline: Timeline | None = None,
     **options: Any,
 ) -> AsyncIterator[LiveCluster]:
-    """Open a ``LiveCluster`` of linked peers, for the length of the ``async with`` block::
+    """Open a ``LiveCluster`` of linked peers for the duration of the ``async with`` block::
 
         async with testing.open_cluster(genesis, 4, witnesses=4) as cluster:
             await cluster.crash(0)
             peer = await cluster.restart(0)
 
-    - ``genesis``, ``witnesses``, ``link`` and ``seed``: as for ``open_peers``. The peers stand in
-      for the members, so the genesis needs no keys. Links take 5 to 50 ms by default.
+    - ``genesis``, ``witnesses``, ``link`` and ``seed``: as for ``open_peers``. The peers replace
+      the genesis's members, so their keys are not needed. The default latency is 5 to 50 ms.
     - ``programs``: by peer index, an async function that is called with the peer after each start.
-      Its exception ends the block.
+      If it raises, the exception propagates out of the block.
     - ``dialable``: the indices of the peers that can be dialled; by default all. The others, and
-      those that join later, are behind NAT and start with the addresses of these.
-    - ``store``: "memory", "sqlite" (in a temporary folder), or a function that returns a new,
+      those that join later, are behind NAT and bootstrap from the dialable peers.
+    - ``store``: "memory", "sqlite" (in a temporary directory), or a function that returns a new,
       empty store.
-    - ``store_delay``: the least and the greatest number of seconds that a write takes, or a read
-      of the ledger.
+    - ``store_delay``: the minimum and maximum duration of a write or a ledger read, in seconds.
     - ``timeline``: the timeline to write to; by default a new one.
     - ``options``: ``config`` and ``settings``, as for ``open_peer``.
 
     Log records of a peer and its program begin with "peer N: ". Use trio's MockClock, or the
-    timeouts of the protocol take real time. Raises UsageError, and NotConverged as ``open_peers``.
+    protocol's timeouts take real time. Raises UsageError, and NotConverged as ``open_peers`` does.
     """
     check_peer_counts(genesis, peers, witnesses, function="open_cluster")
     _check_programs(programs or {}, peers)
@@ -116,10 +115,10 @@ async def open_cluster(
 
 
 class LiveCluster:
-    """Real peers, each with a disk and a clock of its own. ``open_cluster`` makes it.
+    """A cluster of real peers, each with its own disk and clock. Created by ``open_cluster``.
 
-    Its methods are those of the simulator's ``Cluster``; those that start or stop a peer are
-    awaited. Peers are named by their index.
+    Its methods mirror those of the simulator's ``Cluster``; those that start or stop a peer are
+    async. Peers are identified by index.
     """
 
     def __init__(
@@ -135,9 +134,9 @@ class LiveCluster:
         options: Mapping[str, Any],
     ) -> None:
         self.genesis: Genesis
-        """The network file that every peer starts with, with the peers as its members."""
+        """The genesis with which every peer starts, with the peers as its members."""
         self.timeline = timeline
-        """Everything that has happened so far; ``str()`` gives a line for each event."""
+        """The record of all events so far; ``str()`` formats one line per event."""
         self._nursery = nursery
         self._hosts: list[Host] = []
         self._removed: list[Host] = []
@@ -149,11 +148,11 @@ class LiveCluster:
         self._options = {"verifier": Verifier(), **options}
         self._approvals = approvals.Approvals()
         self._clock = default_clock()
-        self._lead_s = 0.0  # of all clocks, so that the network has begun
+        self._lead_s = 0.0  # added to all clocks, so that they are past the network's start
 
     @property
     def peers(self) -> list[Peer]:
-        """The peers by index. A restart makes a new one; a peer that is down is closed."""
+        """The peers by index. A restart creates a new ``Peer``; a peer that is down is closed."""
         return [host.peer for host in self._hosts]
 
     @property
@@ -164,8 +163,9 @@ class LiveCluster:
     # ---------------------------------------------------------------- peers
 
     async def crash(self, index: int) -> None:
-        """Cut a peer's power: no goodbye is sent, unsynced writes are lost, and its program is
-        cancelled, with no effect of its cleanup on the network or the store."""
+        """Simulate a power failure at a peer: no other peer is notified, unsynced writes are lost,
+        and its program is cancelled. The program's cleanup cannot affect the network or the store.
+        """
         host = self._host(index)
         if host.is_up:
             self.timeline.add("crashes", index)
@@ -174,7 +174,7 @@ class LiveCluster:
         await host.wait_until_exited()
 
     async def leave(self, index: int) -> None:
-        """Cancel a peer's program, wait for its cleanup, and close the peer in good order."""
+        """Cancel a peer's program, wait for its cleanup, and shut the peer down gracefully."""
         host = self._host(index)
         if host.is_up:
             self.timeline.add("shuts down", index)
@@ -182,11 +182,12 @@ class LiveCluster:
         await host.wait_until_exited()
 
     async def restart(self, index: int, store: str = "kept") -> Peer:
-        """Start a peer that is down, and its program. Returns the new ``Peer``.
+        """Restart a peer that is down, and its program. Returns the new ``Peer``.
 
-        Its store is "kept", "lost", or "stale": restored from a backup of half its age.
+        Its store is "kept", "lost", or "stale": restored from a backup with the first half of its
+        writes.
         """
-        host = self._host_that_is_down(index)
+        host = self._stopped_host(index)
         if store == "lost":
             host.disk.wipe()
         elif store == "stale":
@@ -201,7 +202,7 @@ class LiveCluster:
     async def restart_with_new_key(self, index: int) -> Peer:
         """Start a peer that is down with a new key and an empty store, and ``propose`` to replace
         its old key. Returns the new ``Peer``."""
-        host = self._host_that_is_down(index)
+        host = self._stopped_host(index)
         old, new = host.keypair, self._keypair(index, host.start_count)
         self.propose(Replace(old.peer_id, new.peer_id))
         self.timeline.add("restarts with a new key and an empty store", index)
@@ -222,8 +223,9 @@ class LiveCluster:
         return host.index
 
     def remove(self, index: int) -> None:
-        """Have the witnesses remove a peer. It keeps running, as its votes may be needed for that,
-        and is no longer one of the ``members``."""
+        """Have the witnesses remove a peer. It is no longer one of the ``members``, but keeps
+        running, since the removal may need its votes.
+        """
         host = self._host(index)
         self.propose(Remove(host.keypair.peer_id))
         self._removed.append(host)
@@ -239,7 +241,7 @@ class LiveCluster:
     # ---------------------------------------------------------------- network, disks and clocks
 
     def partition(self, group: Iterable[int], *more: Iterable[int], one_way: bool = False) -> None:
-        """Cut the network into groups, as ``Cluster.partition``; replaces the partition before."""
+        """Partition the network as ``Cluster.partition`` does, replacing any previous partition."""
         groups = []
         for given in (group, *more):
             if not isinstance(given, Iterable):
@@ -252,30 +254,31 @@ class LiveCluster:
         self.timeline.add(f"partition: the peers {names} {effect}")
 
     def heal(self) -> None:
-        """End the partition; without one, nothing happens."""
+        """End the partition, if there is one."""
         self.timeline.add("the partition heals")
         self._network.heal()
 
     def set_link(self, link: Links) -> None:
-        """Change the link between all peers, open connections included. A function gets two
-        addresses, such as "peer-0" and "peer-1"."""
+        """Change the link between all peers, including open connections. If ``link`` is a function,
+        it is called with two addresses, such as "peer-0" and "peer-1".
+        """
         self._network.set_link(link)
         self.timeline.add(f"all links are now {link!r}")
 
     def set_dialable(self, index: int, dialable: bool) -> None:
-        """Put a peer behind NAT, or open its port. Its open connections stay."""
+        """Put a peer behind NAT, or open its port. Its open connections are not affected."""
         self._network.set_dialable(self._host(index).address, dialable)
         self.timeline.add("it can be dialled" if dialable else "it cannot be dialled", index)
 
     def set_clock_offset(self, index: int, seconds: float) -> None:
-        """Make a peer's wall clock jump to this many seconds ahead of the true time."""
+        """Make a peer's wall clock jump to ``seconds`` ahead of the true time."""
         self._host(index).clock_offset_s = seconds
         self.timeline.add(
             f"its clock is {seconds:+} s off" if seconds else "its clock is right", index
         )
 
     def set_store_failing(self, index: int, failing: bool) -> None:
-        """Let every write of the peer fail, as on a full disk, or let them succeed again."""
+        """Make all writes of a peer fail, as on a full disk, or succeed again."""
         self._host(index).disk.is_full = failing
         self.timeline.add("its disk is full" if failing else "its disk has room again", index)
 
@@ -288,7 +291,7 @@ class LiveCluster:
     def start_soon(
         self, index: int, function: Callable[..., Awaitable[object]], *arguments: object
     ) -> None:
-        """Start a task that is cancelled when this peer, which is up, crashes or leaves."""
+        """Start a task that is cancelled when this peer crashes or leaves. The peer must be up."""
         host = self._host(index)
         if not host.is_up:
             raise UsageError(f"peer {index} is down; restart({index}) starts it again")
@@ -305,7 +308,8 @@ class LiveCluster:
 
     async def wait_until_recovered(self, deadline: float = 120.0) -> None:
         """Wait until the ``members`` have caught up, and all proposed changes have taken effect.
-        Programs may keep trading meanwhile. Raises as ``wait_until_converged``."""
+        Programs may keep trading meanwhile. Raises NotConverged, as ``wait_until_converged`` does.
+        """
         await self._wait_until(self._has_recovered, "recovered", deadline)
 
     async def wait_until_converged(self, deadline: float = 120.0) -> None:
@@ -323,7 +327,9 @@ class LiveCluster:
                 await trio.sleep(POLL_S)
             return
         lines = [f"the peers have not {goal} after {deadline} s:"]
-        lines += [f"  peer {host.index}: {_state_of(host.peer)}" for host in self._member_hosts]
+        lines += [
+            f"  peer {host.index}: {_describe_state(host.peer)}" for host in self._member_hosts
+        ]
         lines += self._approvals.describe()
         raise NotConverged("\n".join(lines))
 
@@ -332,7 +338,7 @@ class LiveCluster:
 
     def _has_converged(self) -> bool:
         peers = self.members
-        return self._has_recovered() and all(map(_is_quiet, peers)) and hold_equal_books(peers)
+        return self._has_recovered() and all(map(_is_idle, peers)) and hold_equal_books(peers)
 
     # ---------------------------------------------------------------- hosts
 
@@ -349,7 +355,7 @@ class LiveCluster:
     ) -> None:
         hosts = [self._add_host(programs.get(index)) for index in range(peers)]
         keys = [host.keypair for host in hosts]
-        if genesis.continues is not None:  # its first state belongs to the real members
+        if genesis.continues is not None:  # the inherited state belongs to the original members
             genesis = genesis.changed(continues=None)
         self.genesis = joined_by(genesis, keys, witnesses, stand_in=True)
         self._lead_s = max(0.0, genesis.start_ms / 1000 - self._clock())
@@ -378,7 +384,8 @@ class LiveCluster:
     async def _start(self, host: Host, contacts: list[Host], *, alone: bool | None = None) -> None:
         if self._dialable is not None:
             contacts = [self._hosts[index] for index in self._dialable]
-            # The only server knows no address after losing its store, but the others will dial it.
+            # The only dialable peer has no addresses after losing its store, but it is not alone:
+            # the others will dial it.
             alone = alone or len(self._hosts) == 1
         opening = open_peer(
             self.genesis,
@@ -408,7 +415,7 @@ class LiveCluster:
             raise UsageError(f"there is no peer {index!r}; peers are 0 to {len(self._hosts) - 1}")
         return self._hosts[index]
 
-    def _host_that_is_down(self, index: int) -> Host:
+    def _stopped_host(self, index: int) -> Host:
         host = self._host(index)
         if host.is_up:
             raise UsageError(f"peer {index} is running; crash({index}) or leave({index}) first")
@@ -428,17 +435,19 @@ class _PoweredNetwork(MemoryNetwork):
 
 
 def _is_caught_up(peer: Peer) -> bool:
-    """A peer whose key has ended never catches up again, but its books converge."""
+    """Return whether a peer has caught up. One that can never sign again counts as caught up: it
+    never reports that itself, but its books converge.
+    """
     never_signs = peer.running.own.permission.refusal() is not None
     return peer.caught_up or never_signs
 
 
-def _is_quiet(peer: Peer) -> bool:
+def _is_idle(peer: Peer) -> bool:
     finality = peer.finality
     return not peer.replica.held_count and (finality is None or finality.complete)
 
 
-def _state_of(peer: Peer) -> str:
+def _describe_state(peer: Peer) -> str:
     facts = [
         f"{len(peer.peers())} links",
         f"{peer.entry_count} entries",
@@ -460,7 +469,9 @@ def _state_of(peer: Peer) -> str:
 def check_peer_options(options: Mapping[str, Any]) -> None:
     """Raise UsageError for an argument that a test cannot pass on to ``open_peer``."""
     if unknown := [name for name in options if name not in OPEN_PEER_OPTIONS]:
-        raise UsageError(f"unknown argument {unknown[0]}=; of open_peer's, give config or settings")
+        raise UsageError(
+            f"unknown argument {unknown[0]}=; only config and settings are passed on to open_peer"
+        )
 
 
 def _check_programs(programs: Mapping[int, Program], peers: int) -> None:
@@ -478,7 +489,7 @@ def _check_programs(programs: Mapping[int, Program], peers: int) -> None:
 
 @contextmanager
 def _stores(kind: StoreKind) -> Iterator[Callable[[], Store]]:
-    """Yield a function that makes empty stores, which last until the end of the block."""
+    """Yield a factory of empty stores, which exist until the end of the block."""
     if callable(kind):
         yield kind
     elif kind == "memory":
@@ -488,12 +499,14 @@ def _stores(kind: StoreKind) -> Iterator[Callable[[], Store]]:
             numbers = count()
             yield lambda: SqliteStore(Path(folder, f"{next(numbers)}.db"))
     else:
-        raise UsageError(f"store={kind!r}; give 'memory', 'sqlite', or a function that makes one")
+        raise UsageError(
+            f"store={kind!r}; give 'memory', 'sqlite', or a function that returns a store"
+        )
 
 
 @contextmanager
 def unwrapping_groups() -> Iterator[None]:
-    """Raise a lone exception as itself, without the groups that nurseries put around it."""
+    """Re-raise a single exception without the exception groups that nurseries wrap around it."""
     try:
         yield
     except BaseExceptionGroup as group:

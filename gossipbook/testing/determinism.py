@@ -28,7 +28,7 @@ def run_deterministically(
 
 
 async def _break_shields(main_task: trio.lowlevel.Task, limit_s: float) -> None:
-    """From the limit on, let cancellation reach all tasks, so that a deadlock fails the test."""
+    """After the time limit, keep removing all cancel shields, so that a deadlock fails the test."""
     await trio.sleep_until(limit_s)
     while True:
         for task in _with_descendants(main_task):
@@ -50,8 +50,8 @@ def _with_descendants(task: trio.lowlevel.Task) -> Iterator[trio.lowlevel.Task]:
 def _seeded(seed: int) -> Iterator[None]:
     """Seed trio's scheduler and the ``random`` module until the end of the block.
 
-    trio has no public switch for this; pytest-trio sets the same two names. Without the flag, tasks
-    with equal deadlines run in the order of their memory addresses.
+    trio has no public API for this; pytest-trio sets the same two private variables. Without the
+    flag, tasks with equal deadlines run in the order of their memory addresses.
     """
     scheduler: Any = trio._core._run
     was_deterministic = scheduler._ALLOW_DETERMINISTIC_SCHEDULING

@@ -1,4 +1,4 @@
-"""A disk under any store: writes take time, and fail if the disk is full or the power is cut."""
+"""Disk fault injection for any store: slow writes, full disks and power failures."""
 
 from __future__ import annotations
 
@@ -18,12 +18,13 @@ from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.interface import LedgerStore, OpenStore, Store
 
 _Commit: TypeAlias = Callable[[Any], Awaitable[None]]
-"""One write to the logs or the ledger of the open store that it is given."""
+"""A function that performs one write to the logs or the ledger of an open store."""
 
 
 class Disk:
-    """A ``Store`` that wraps one made by ``new_store``, with its ledger. Each write, and each read
-    of a ledger block, takes ``delay_s()`` seconds."""
+    """A ``Store`` that wraps the result of ``new_store``, including its ledger. Each write, and
+    each read of a ledger block, takes ``delay_s()`` seconds.
+    """
 
     def __init__(self, new_store: Callable[[], Store], delay_s: Callable[[], float]) -> None:
         self.is_full = False
@@ -31,18 +32,19 @@ class Disk:
         self._delay_s = delay_s
         self._store = new_store()
         self._power_cut_s = inf
-        self._commits: list[_Commit] = []  # from which a stale backup is made
+        self._commits: list[_Commit] = []  # replayed to create a stale backup
 
     @asynccontextmanager
     async def open(self, genesis: Genesis, peer_id: PeerId) -> AsyncIterator[_OpenDisk]:
-        """Switch the disk on and open its store, until the end of the block."""
+        """Power the disk on and open its store, until the end of the block."""
         self._power_cut_s = inf
         async with self._store.open(genesis, peer_id) as opened:
             yield _OpenDisk(self, opened)
 
     def cut_power(self) -> None:
-        """Fail all writes until the next ``open``. One in progress is durable if it is half done,
-        but is never acknowledged."""
+        """Fail all writes until the next ``open``. A write in progress is durable if it is more
+        than half done, but is never acknowledged.
+        """
         self._power_cut_s = min(self._power_cut_s, trio.current_time())
 
     def wipe(self) -> None:
@@ -70,12 +72,12 @@ class Disk:
                 await commit(opened)
                 self._commits.append(commit)
         if self._power_cut_s < inf:
-            # With any other answer, a cancelled submit would return to its dead program.
+            # With any other result, a cancelled submit would return to its crashed program.
             raise WriteRolledBack("the power is cut")
 
 
 class _OpenDisk:
-    """An open store behind a ``Disk``. It has the optional members that this store has."""
+    """An open store behind a ``Disk``. Optional members are forwarded to the wrapped store."""
 
     def __init__(self, disk: Disk, opened: OpenStore) -> None:
         self._disk = disk
@@ -98,7 +100,7 @@ class _OpenDisk:
 
 
 class _DiskLedger:
-    """The ledger of an open store behind a ``Disk``, with its optional members."""
+    """The ledger of an open store behind a ``Disk``. Optional members are forwarded to it."""
 
     def __init__(self, disk: Disk, opened: Any) -> None:
         self._disk = disk

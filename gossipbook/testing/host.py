@@ -1,7 +1,7 @@
-"""One machine of a test cluster: a key, a disk and a clock, and the peer process that runs on it.
+"""One machine of a test cluster: a key, a disk, a clock, and the peer process that runs on it.
 
-A process is a nursery with the peer, its program and whatever else was started there. A crash
-cancels it after the power is cut, so nothing that it does afterwards has an effect.
+A process is a nursery with the peer, its program and any other tasks started there. A crash cuts
+the power before it cancels the nursery, so cleanup code has no external effect.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class _Process:
 
 
 class Host:
-    """The machine of the peer with this ``index``, which outlives the peer's restarts."""
+    """The machine that runs the peer with this ``index``. It outlives the peer's restarts."""
 
     def __init__(
         self, index: int, keypair: Keypair, disk: Disk, timeline: Timeline, program: Program | None
@@ -65,7 +65,9 @@ class Host:
     async def run(
         self, opening: AbstractAsyncContextManager[Peer], *, task_status: trio.TaskStatus[None]
     ) -> None:
-        """Run a peer until ``stop`` or ``kill``. Reports that it has started once it is open."""
+        """Run a peer until ``stop`` or ``kill``. Calls ``task_status.started`` once the peer is
+        open.
+        """
         current_peer.set(self.index)
         self._exited = trio.Event()
         try:
@@ -84,7 +86,7 @@ class Host:
             self._exited.set()
 
     def start_soon(self, function: Callable[..., Awaitable[object]], *arguments: object) -> None:
-        """Start a task that dies with the running peer."""
+        """Start a task that is cancelled when the running peer stops."""
 
         async def task() -> None:
             current_peer.set(self.index)
@@ -100,7 +102,7 @@ class Host:
         self._process.nursery.cancel_scope.cancel()
 
     async def stop(self) -> None:
-        """Cancel the program, let it clean up, then have the peer close in good order."""
+        """Cancel the program, wait for its cleanup, then request the peer's graceful shutdown."""
         await self.stop_program()
         self.is_up = False
         self._process.stop_requested.set()
@@ -159,7 +161,7 @@ class Host:
                         self._log(str(event))
 
     def _trace_submits(self, peer: Peer) -> None:
-        """Log the outcome of each ``Peer.submit``, which all other ways to trade call."""
+        """Log the outcome of each ``Peer.submit``, on which all other trading methods are built."""
         submit = peer.submit
 
         async def traced(command: Any, *, client_id: int | None = None) -> Any:

@@ -1,4 +1,4 @@
-"""Plays the steps of a schedule on a ``LiveCluster``."""
+"""Schedule player for real peers: executes the steps of a schedule on a ``LiveCluster``."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class Player:
         self._placed: dict[PeerId, list[OrderId]] = defaultdict(list)
 
     async def play(self) -> None:
-        """Play all steps, then end the faults that are left."""
+        """Play all steps, then end the remaining faults."""
         for step in self._schedule.steps:
             match step:
                 case RunFor(milliseconds):
@@ -76,7 +76,7 @@ class Player:
                 case _:
                     raise UsageError(
                         f"cannot play {step!r}; give a Begin, RunFor, Submit or SubmitNowait, or "
-                        f"End one of the faults in force: {list(self._faults.open_faults)}"
+                        f"End one of the active faults: {list(self._faults.open_faults)}"
                     )
         for number in list(self._faults.open_faults):
             await self._end(self._faults.end(number))
@@ -146,7 +146,7 @@ class Player:
                 cluster.remove(index)
 
     async def _force_pruning(self) -> None:
-        """Make the running peers pass enough checkpoints to prune all that has happened so far."""
+        """Advance the running peers past enough checkpoints to prune all history so far."""
         cluster = self._cluster
         authors = [
             peer
@@ -156,7 +156,7 @@ class Player:
         if not (authors and cluster.genesis.witnesses):
             return
         for _ in range(filler.ROUNDS):
-            with suppress(GossipbookError):  # another fault has struck the author
+            with suppress(GossipbookError):  # the author is affected by another fault
                 for batch in filler.batches(cluster.genesis, authors[0].peer_id):
                     await authors[0].submit(batch)
             await trio.sleep(filler.ROUND_S)
@@ -184,7 +184,7 @@ class Player:
         except (InvalidCommand, UnknownMarket):
             raise  # the schedule was drawn for another genesis
         except GossipbookError:
-            return  # a fault has struck; the timeline shows which error
+            return  # caused by an injected fault; the timeline records the error
         placed += [
             receipt.order_id for receipt in receipts if receipt.order_id == receipt.command_id
         ]

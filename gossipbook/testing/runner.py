@@ -27,7 +27,7 @@ ABSENCE_CHECKPOINT_EVERY = 256
 """The longest checkpoint interval in a schedule with an ``Absence``: one entry fills it."""
 
 SPARE_TIME_S = 600.0
-"""The virtual time for all that has no deadline of its own, such as closing peers and the check."""
+"""The virtual time allowed for phases without a deadline, such as closing peers and the check."""
 
 IMPORTS = """\
 import datetime
@@ -52,21 +52,22 @@ def run_programs(
 ) -> str:
     """Run programs on real peers under the faults of a schedule, in virtual time.
 
-    - ``programs``: by peer index, an async function that takes the ``Peer``. It dies with its peer
-      and is called again at each restart. It may return or run for ever. The schedule's orders for
-      these peers are skipped.
+    - ``programs``: by peer index, an async function that takes the ``Peer``. It is cancelled when
+      its peer stops, and called again at each restart. It may return or run forever. The schedule's
+      orders for these peers are skipped.
     - ``check``: called, and awaited if it is async, with the list of peers by index, after all
       faults have ended, the programs were cancelled, and the peers have converged. It fails the
       test by raising, or by returning False.
-    - ``seed``: decides keys, message delays, gossip, the order of trio's tasks and ``random``.
+    - ``seed``: determines keys, message delays, gossip, the order of trio's tasks and ``random``.
     - ``grace``: the seconds for which programs keep running once the peers have recovered.
-    - ``deadline``: the virtual seconds that the peers have to recover, and then to converge.
+    - ``deadline``: the virtual seconds allowed for the peers to recover, and again to converge.
     - ``genesis``, ``store`` and the ``options`` (``config``, ``settings``): as for
-      ``open_cluster``. If the schedule has an ``Absence``, checkpoints come at least every 256
-      commands.
+      ``open_cluster``. If the schedule has an ``Absence``, the checkpoint interval is limited to
+      256 commands.
 
-    Returns the timeline. Raises the exception of a program or of the check, or NotConverged, with
-    the timeline and the schedule to paste as notes. Call it from a test that is not async.
+    Returns the timeline. Raises the exception of a program or of the check, or NotConverged; the
+    exception's notes hold the timeline and the schedule as Python source. Call it from a
+    synchronous test.
     """
     _check_arguments(schedule, grace, deadline, options)
     if trio.lowlevel.in_trio_task():
@@ -77,7 +78,7 @@ def run_programs(
 
     async def main() -> None:
         async with open_cluster(
-            _fitted(genesis, schedule),
+            _adapt_genesis(genesis, schedule),
             schedule.peers,
             witnesses=schedule.witnesses,
             programs=programs,
@@ -105,7 +106,7 @@ def run_programs(
         if not run_deterministically(main, seed=seed, limit_s=limit_s):
             raise NotConverged(
                 f"still running after {limit_s:.0f} virtual seconds: a peer does not close, a "
-                "program ignores its cancellation, or the check waits for ever; see the timeline"
+                "program ignores its cancellation, or the check never returns; see the timeline"
             )
     except BaseException as error:
         error.add_note(f"\nTimeline:\n{timeline}")
@@ -141,7 +142,7 @@ async def _run_check(check: Callable[[list[Peer]], object], peers: list[Peer]) -
         raise AssertionError("the check returned False")
 
 
-def _fitted(genesis: Genesis, schedule: Schedule) -> Genesis:
+def _adapt_genesis(genesis: Genesis, schedule: Schedule) -> Genesis:
     """Return the genesis, with checkpoints frequent enough for the schedule's absences."""
     has_absence = any(isinstance(fault, Absence) for fault in schedule.faults)
     if has_absence and genesis.checkpoint_every > ABSENCE_CHECKPOINT_EVERY:

@@ -1,15 +1,17 @@
-"""The Hypothesis strategy for schedules that programs run under.
+"""The Hypothesis strategy that draws fault schedules for ``run_programs``.
 
-A schedule is a sequence of episodes. Each has an outer fault, and others that come and go while it
-lasts, because programs break where faults overlap: a restart while finality is stalled, say::
+A schedule is a sequence of episodes. Each has an outer fault, and inner faults that begin and end
+while it is active, because programs tend to fail where faults overlap, such as a restart while
+finality is stalled::
 
     pause  Begin(outer)  pause  [ Begin(inner)  pause  End(inner)  pause ]...  End(outer)
 
-Some episodes also have a condition, such as NAT or slow links, which holds from their first pause
-to their end. It matters when links form, so it comes on top of the other faults.
+Some episodes also have a network condition, such as NAT or slow links, which holds from their first
+pause to their end. Conditions matter while links are being established, so they are combined with
+the other faults.
 
-The pause after each fault gives programs the time to act on it. Faults are drawn without regard to
-each other, so Hypothesis can delete any of them; ``_Builder`` then drops those that are impossible
+The pause after each fault gives programs time to react. Faults are drawn independently, so
+Hypothesis can delete any of them when shrinking; ``_Builder`` then drops those that are impossible
 or outside the fault model.
 """
 
@@ -81,16 +83,18 @@ DEFAULT_FAULTS = FAULT_KINDS
 _NEED_OTHER_PEERS = ("partition", "loss", "absence", "membership", "nat", "bandwidth", "latency")
 _NEED_WITNESSES = ("absence", "membership", "listing")
 
-# Values are weighted by repetition. The simplest stands first, so that failures shrink towards it.
+# Weighted by repetition. The simplest value comes first, so that failures shrink towards it.
 _CONDITIONS = ("nat", "bandwidth", "latency")
 _EVENTS = tuple(kind for kind in FAULT_KINDS if kind not in _CONDITIONS)
 _OUTER_KINDS = ("partition",) * 9 + _EVENTS[1:]
 _INNER_KINDS = ("crash",) * 9 + ("restart",) * 2 + _EVENTS + ("listing",)
 _LEAD_INS_MS = (1_500, 1_250, 1_750, 2_000, 1_000, 2_250, 300, 0, 3_500)
-"""Most are short: a program is busiest in the first seconds after its start."""
+"""Pauses before an episode. Most are short: a program is busiest just after it starts."""
 _PAUSES_MS = (1_000, 1_000, 700, 1_500, 2_000, 100, 6_000)
 _RECOVERIES_MS = (2_000, 2_000, 2_000, 2_500, 3_000, 300)
-"""A restarted peer may need a second to catch up, and only then does its program act."""
+"""Pauses after an inner fault. A restarted peer may need a second to catch up before its program
+acts.
+"""
 _DOWNTIMES_MS = (0, 0, 100, 500, 2_000)
 _OFFSETS_S = (1, -1, 10, -10, 45, -45, 90, -90)
 _LINKS = (Link(), Link(latency=(0.0001, 0.0005)), Link(latency=(0.05, 0.15)))
@@ -109,9 +113,10 @@ _NARROW_LINKS = (
 _STORE_DELAYS_S = ((0.0005, 0.002), (0.0005, 0.002), (0.02, 0.2))
 _NEW_SYMBOLS = ("LISTED-1", "LISTED-2")
 _DIVISORS = ((10, 10), (10, 1), (1, 10), (2, 5))
-"""Of the tick size and the lot size, at a revision."""
+"""The divisors of the tick size and the lot size in a market revision."""
 _MAX_REVISIONS = 3
-"""Of one market in a schedule. Many more could overflow a program's resting orders."""
+"""The limit per market and schedule. Many more revisions could overflow a program's resting orders.
+"""
 
 
 def schedules(
@@ -129,16 +134,17 @@ def schedules(
 ) -> st.SearchStrategy[Schedule]:
     """Draw schedules of overlapping faults for ``run_programs``.
 
-    - ``witnesses``: the number of peers, from the first, that are witnesses; 0 leaves it to the
-      genesis.
-    - ``faults``: the kinds to draw, of ``FAULT_KINDS``. Absences, membership changes and listings
+    - ``witnesses``: the number of peers, from index 0, that are witnesses; 0 uses the genesis's
+      witnesses.
+    - ``faults``: the kinds to draw, from ``FAULT_KINDS``. Absences, membership changes and listings
       occur only in a network with witnesses.
     - ``spare_programs``: whether peers that run a program keep their stores and keys.
-    - ``max_episodes``: the most faults, one after another, within which others occur.
+    - ``max_episodes``: the maximum number of consecutive episodes. An episode is a fault during
+      which other faults begin and end.
     - ``orders``: whether the peers without a program place, cancel and replace orders, with prices
-      and quantities between ``ticks`` and ``lots``, in those units.
-    - ``dialable``: the only peers that can be dialled, from start to end; by default all. The first
-      of them keeps its key, since the witnesses may need it as their relay to replace one.
+      in the range ``ticks`` and quantities in the range ``lots``.
+    - ``dialable``: the only peers that can be dialled throughout; by default all. The first of them
+      never loses its key, since the witnesses may need it as their relay to replace a key.
 
     Every fault ends, and no more witnesses lose their stores than consensus tolerates. Raises
     UsageError.
@@ -204,14 +210,14 @@ def _check_range(name: str, bounds: tuple[int, int]) -> None:
 
 
 class _Pause(NamedTuple):
-    """Orders by peer, followed by this much time."""
+    """Orders to submit, as (peer, intent), and the time to wait afterwards."""
 
     milliseconds: int
     orders: list[tuple[int, Intent]]
 
 
 class _Listing(NamedTuple):
-    """Lists a symbol; if it is listed by then, divides its sizes."""
+    """A drawn listing: lists a new symbol, or divides the tick and lot size of an existing one."""
 
     symbol: str
     divisors: tuple[int, int]
@@ -247,7 +253,7 @@ class _Network:
 
     @property
     def tolerated(self) -> int:
-        """The number of witnesses that consensus can do without."""
+        """The number of faulty witnesses that consensus tolerates."""
         if not self.witnesses:
             return 0
         is_majority = self.genesis.quorum == "majority"
@@ -259,7 +265,7 @@ class _Network:
         return self.witnesses > 0 or kind not in _NEED_WITNESSES
 
     def faults(self, kind: str) -> st.SearchStrategy[list[_Drawn]]:
-        """Draw faults of one kind that strike at the same moment."""
+        """Draw simultaneous faults of one kind."""
         peer = st.integers(0, self.peers - 1)
         group = self._groups(1, *range(1, self.peers), self.peers, self.peers)
         single: st.SearchStrategy[Fault]
@@ -268,7 +274,7 @@ class _Network:
                 return group.map(lambda indices: [Crash(index) for index in indices])
             case "restart":
                 return group.map(lambda indices: [Leave(index) for index in indices])
-            case "nat":  # mostly all but one, which is then their relay
+            case "nat":  # usually all peers but one, which becomes their relay
                 most = self._groups(max(1, self.peers - 1), *range(1, self.peers + 1))
                 return most.map(lambda indices: [Undialable(index) for index in indices])
             case "bandwidth":
@@ -276,7 +282,7 @@ class _Network:
             case "latency":
                 single = st.builds(LinkQuality, st.sampled_from(DISTANT_LINKS))
             case "partition":
-                # Halves stall finality on both sides, and yet leave each peer some links.
+                # An even split stalls finality on both sides, but leaves each peer some links.
                 side = self._groups(*[self.peers // 2] * self.peers, *range(1, self.peers))
                 single = st.builds(Partition, side, st.sampled_from((False, False, True)))
             case "loss":
@@ -310,7 +316,7 @@ def _first_of(peers: Sequence[int], count: int) -> tuple[int, ...]:
 
 
 class _Builder:
-    """Turns episodes into steps, without the faults that cannot or must not occur at their time."""
+    """Converts episodes to steps, without faults that are impossible or outside the fault model."""
 
     def __init__(self, network: _Network) -> None:
         self.steps: list[Step] = []
@@ -370,10 +376,11 @@ class _Builder:
         elif len(revisions) > _MAX_REVISIONS:
             return None
         else:
-            old = revisions[-1].without_terms()  # so that the terms of that time are kept
+            # The listing then preserves the market's current terms.
+            old = revisions[-1].without_terms()
             try:
                 market = replace(old, tick_size=old.tick_size / ticks, lot_size=old.lot_size / lots)
-            except UsageError:  # the sizes are as fine as they can be
+            except UsageError:  # the sizes cannot be divided further
                 return None
         self._revisions.setdefault(symbol, []).append(market)
         return MarketListing(market)

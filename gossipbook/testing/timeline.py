@@ -11,14 +11,14 @@ from typing import Any
 import trio
 
 HEAD_LINES, TAIL_LINES = 100, 200
-"""The first and the last lines that are shown of a longer timeline."""
+"""The number of lines shown from the start and from the end of a long timeline."""
 
 current_peer: ContextVar[int | None] = ContextVar("gossipbook.testing peer", default=None)
 """The index of the peer to which the current task belongs."""
 
 
 class Timeline:
-    """Lines in the order of their time, which counts from the first."""
+    """A chronological log of a test, with times relative to its first line."""
 
     def __init__(self) -> None:
         self._lines: list[str] = []
@@ -41,9 +41,11 @@ class Timeline:
 
     @contextmanager
     def capturing_logs(self) -> Iterator[None]:
-        """Prefix each log record of a peer's tasks with "peer N: ", and add those of its program.
+        """Prefix log records from a peer's tasks with "peer N: ", and add its program's records to
+        the timeline.
 
-        The library's own records repeat the events, which the timeline has already.
+        The library's own records are left out, since they repeat events that are already in the
+        timeline.
         """
         make_plain_record = logging.getLogRecordFactory()
 

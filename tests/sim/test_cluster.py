@@ -1,4 +1,4 @@
-"""The simulated world does what its calls say, and the same again from the same seed."""
+"""The simulated ``Cluster``: fault injection, hooks, transcripts and determinism."""
 
 from collections import Counter
 
@@ -11,7 +11,7 @@ from gossipbook.protocol.messages import KINDS
 from gossipbook.sim.sent_message import SentMessage
 
 
-def test_the_same_seed_gives_the_same_trace_and_another_seed_another() -> None:
+def test_trace_is_determined_by_the_seed() -> None:
     def run(seed: int) -> tuple[bytes, bytes]:
         cluster = gb.sim.Cluster(GENESIS, peers=4, seed=seed, link=gb.sim.Link(loss=0.2))
         trade(cluster, 20, at=[0, 1, 2, 3])
@@ -22,10 +22,10 @@ def test_the_same_seed_gives_the_same_trace_and_another_seed_another() -> None:
     assert run(1)[0] != run(2)[0]
 
 
-def test_the_chances_of_two_peers_do_not_depend_on_other_peers() -> None:
-    """To messages, writes and signature checks."""
+def test_random_draws_for_two_peers_are_independent_of_other_peers() -> None:
+    """This covers the draws for messages, writes and signature checks."""
 
-    def told(others_trade: bool) -> list[SentMessage]:
+    def messages_between_0_and_1(others_trade: bool) -> list[SentMessage]:
         cluster = gb.sim.Cluster(
             GENESIS,
             peers=4,
@@ -44,20 +44,20 @@ def test_the_chances_of_two_peers_do_not_depend_on_other_peers() -> None:
             cluster.run_for(0.1)
         return [message for message in messages if {message.sender, message.receiver} == {0, 1}]
 
-    quiet, busy = told(False), told(True)
+    quiet, busy = messages_between_0_and_1(False), messages_between_0_and_1(True)
     assert quiet == busy and len(quiet) > 30
 
 
-def test_a_submit_advances_no_time_and_is_on_disk_when_it_returns() -> None:
+def test_submit_persists_the_entry_without_advancing_time() -> None:
     cluster = cluster_of(3)
     before = cluster.now_us
     receipt = cluster.submit(1, limit())
     assert cluster.now_us == before
     assert [entry.id for entry in cluster.peers[1].store.entries] == [receipt.entry_id]
-    assert cluster.peers[0].entry_count == 0, "nobody else has it yet"
+    assert cluster.peers[0].entry_count == 0, "no other peer has received the entry yet"
 
 
-def test_a_list_is_one_entry_and_gives_a_list_of_receipts() -> None:
+def test_submitted_list_becomes_one_entry_with_a_receipt_per_command() -> None:
     cluster = cluster_of(2)
     receipts = cluster.submit(0, [limit(), limit("sell", 101)])
     assert [receipt.command_id.index for receipt in receipts] == [0, 1]
@@ -65,7 +65,7 @@ def test_a_list_is_one_entry_and_gives_a_list_of_receipts() -> None:
     assert isinstance(cluster.submit(0, limit()), gb.Receipt)
 
 
-def test_a_list_with_one_wrong_command_submits_nothing() -> None:
+def test_list_with_an_invalid_command_submits_nothing() -> None:
     cluster = cluster_of(2)
     with pytest.raises(gb.UnknownMarket):
         cluster.submit(0, [limit(), limit(market="THREE")])
@@ -75,7 +75,7 @@ def test_a_list_with_one_wrong_command_submits_nothing() -> None:
             cluster.submit(0, wrong)
 
 
-def test_a_crash_loses_an_entry_in_flight_for_good() -> None:
+def test_crash_permanently_loses_an_unpersisted_entry() -> None:
     cluster = cluster_of(2)
     pending = cluster.submit_nowait(0, limit())
     assert not pending.done
@@ -86,14 +86,14 @@ def test_a_crash_loses_an_entry_in_flight_for_good() -> None:
     assert cluster.peers[0].store.entries == []
 
 
-def test_a_write_lands_by_itself() -> None:
+def test_pending_write_completes_as_time_passes() -> None:
     cluster = cluster_of(2)
     pending = cluster.submit_nowait(0, limit())
     cluster.run_for(0.01)
     assert pending.receipts is not None and pending.error is None
 
 
-def test_a_partition_replaces_the_one_before_it_and_healing_twice_is_fine() -> None:
+def test_partition_replaces_the_previous_one_and_heal_is_idempotent() -> None:
     cluster = cluster_of(3)
     cluster.partition({0})
     cluster.partition({2})
@@ -104,7 +104,7 @@ def test_a_partition_replaces_the_one_before_it_and_healing_twice_is_fine() -> N
     assert not cluster.is_cut(1, 2)
 
 
-def test_a_one_way_partition_loses_only_messages_of_the_group() -> None:
+def test_one_way_partition_drops_only_messages_from_the_group() -> None:
     cluster = cluster_of(3)
     cluster.partition({0}, one_way=True)
     assert cluster.is_cut(0, 1) and not cluster.is_cut(1, 0)
@@ -115,9 +115,9 @@ def test_a_one_way_partition_loses_only_messages_of_the_group() -> None:
     assert cluster.peers[1].entry_count == 1
 
 
-def test_groups_hear_each_other_only_over_a_bridge() -> None:
+def test_partition_groups_communicate_only_through_a_bridge() -> None:
     cluster = cluster_of(7)
-    cluster.partition({0, 1, 2}, {2, 3}, {4})  # 5 and 6 are left, and hear each other
+    cluster.partition({0, 1, 2}, {2, 3}, {4})  # 5 and 6 form a group of their own
     receipts = {author: cluster.submit(author, limit()) for author in (0, 3, 4, 5)}
     cluster.run_for(3)
     held = {
@@ -133,18 +133,18 @@ def test_groups_hear_each_other_only_over_a_bridge() -> None:
 
 
 def regions(sender: int, receiver: int) -> gb.Link:
-    """Peers 0 and 1 are 0.3 s from the others; peer 3 sends slowly."""
+    """Return a link of 0.3 s between peers 0 and 1 and the others. Peer 3 sends slowly."""
     far = (sender < 2) != (receiver < 2)
     trip_s = 0.3 if far else 0.2 if sender == 3 else 0.01
     return gb.Link(latency=(trip_s, trip_s))
 
 
-def test_each_pair_can_have_a_link_of_its_own() -> None:
+def test_link_function_sets_the_latency_of_each_direction() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=4, link=regions)
     cluster.run_for(3)
 
     def trips_s(author: int) -> dict[int, float]:
-        """Until each other peer holds an order of this author, rounded up to 0.05 s."""
+        """Return the time until each peer has an order of this author, rounded up to 0.05 s."""
         receipt, waited = cluster.submit(author, limit()), {author: 0.0}
         for step in range(1, 12):
             cluster.run_for(0.05)
@@ -161,7 +161,7 @@ def test_each_pair_can_have_a_link_of_its_own() -> None:
     assert trips_s(0)[2] == pytest.approx(0.3)
 
 
-def test_the_transcript_names_a_function_of_links() -> None:
+def test_transcript_refers_to_a_link_function_by_name() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=3, link=regions)
     trade(cluster, 5, at=[0, 1, 2])
     cluster.set_link(lambda sender, receiver: gb.Link())
@@ -171,7 +171,7 @@ def test_the_transcript_names_a_function_of_links() -> None:
     assert again["cluster"].trace_hash == cluster.trace_hash  # type: ignore[attr-defined]
 
 
-def test_peers_keep_their_indices() -> None:
+def test_index_of_a_departed_peer_is_not_reused() -> None:
     cluster = cluster_of(3)
     cluster.leave(1)
     assert cluster.join() == 3
@@ -180,12 +180,12 @@ def test_peers_keep_their_indices() -> None:
 
 
 @pytest.mark.parametrize(
-    ("call", "words"),
+    ("call", "message"),
     [
-        (lambda cluster: cluster.run_for(-1), "backwards"),
-        (lambda cluster: cluster.run_for(float("nan")), "no number of seconds"),
-        (lambda cluster: cluster.run_until_converged(float("inf")), "no number of seconds"),
-        (lambda cluster: cluster.set_clock_offset(0, "5"), "no number of seconds"),
+        (lambda cluster: cluster.run_for(-1), "must not be negative"),
+        (lambda cluster: cluster.run_for(float("nan")), "not a number of seconds"),
+        (lambda cluster: cluster.run_until_converged(float("inf")), "not a number of seconds"),
+        (lambda cluster: cluster.set_clock_offset(0, "5"), "not a number of seconds"),
         (lambda cluster: cluster.on_step(None), "takes the cluster"),
         (lambda cluster: cluster.on_message(None), "takes a message"),
         (lambda cluster: cluster.submit(9, limit()), "no peer 9"),
@@ -197,16 +197,19 @@ def test_peers_keep_their_indices() -> None:
         (lambda cluster: gb.sim.Cluster(GENESIS, peers=0), "at least one"),
         (lambda cluster: gb.sim.Cluster(GENESIS, link=0.1), "link=0.1; give a gb.Link"),
         (lambda cluster: cluster.set_link(None), "link=None; give a gb.Link"),
-        (lambda cluster: cluster.set_link(lambda one, other: 0.1), "from . to . is 0.1; return"),
+        (
+            lambda cluster: cluster.set_link(lambda sender, receiver: 0.1),
+            "from . to . is 0.1; return",
+        ),
         (lambda cluster: gb.sim.Cluster(GENESIS, store_delay=(2.0, 1.0)), "store_delay"),
     ],
 )
-def test_a_wrong_call_is_refused_with_the_reason(call: object, words: str) -> None:
-    with pytest.raises(gb.UsageError, match=words):
+def test_invalid_argument_raises_usage_error_with_the_reason(call: object, message: str) -> None:
+    with pytest.raises(gb.UsageError, match=message):
         call(cluster_of(2))  # type: ignore[operator]
 
 
-def test_a_restart_takes_only_the_three_kinds_of_store() -> None:
+def test_restart_rejects_an_unknown_store_state_and_leaves_the_peer_down() -> None:
     cluster = cluster_of(2)
     cluster.crash(0)
     with pytest.raises(gb.UsageError, match="kept"):
@@ -227,7 +230,7 @@ def test_not_converged_lists_the_differences() -> None:
     assert "market ONE" in text
 
 
-def test_a_report_has_a_line_for_every_peer_that_is_up() -> None:
+def test_report_lists_every_running_peer() -> None:
     cluster = cluster_of(3)
     trade(cluster, 9, at=[0, 1, 2])
     cluster.crash(1)
@@ -237,10 +240,10 @@ def test_a_report_has_a_line_for_every_peer_that_is_up() -> None:
     assert {peer.entries for peer in report.peers} == {9}
 
 
-def test_checks_run_after_every_step_and_their_errors_are_raised() -> None:
+def test_step_checks_run_after_every_step_and_their_errors_propagate() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=2)
     seen = []
-    cluster.on_step(lambda one: seen.append(one.now_us))
+    cluster.on_step(lambda stepped: seen.append(stepped.now_us))
     cluster.run_for(0.5)
     assert len(seen) == cluster.counters.steps > 10
 
@@ -252,29 +255,29 @@ def test_checks_run_after_every_step_and_their_errors_are_raised() -> None:
         cluster.run_for(2)
 
 
-def test_a_hook_gets_every_message_when_it_is_sent() -> None:
+def test_message_hook_receives_every_sent_message() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=4, seed=2, link=gb.Link(loss=0.2, duplication=0.2))
-    told: list[SentMessage] = []
-    cluster.on_message(told.append)
+    sent: list[SentMessage] = []
+    cluster.on_message(sent.append)
     before = cluster.counters.messages
     trade(cluster, 20, at=[0, 1, 2, 3])
     cluster.crash(3)
     cluster.partition({0})
     trade(cluster, 10, at=[0, 1, 2])
     counters = cluster.counters
-    assert len(told) == counters.messages - before > 100
-    assert sum(message.size_bytes for message in told) == counters.message_bytes
-    assert sum(message.lost for message in told) > counters.messages_lost > 20, "some were cut off"
-    assert sum(len(message.arrives_s) == 2 for message in told) > 20
-    assert all(message.sent_s < at_s for message in told for at_s in message.arrives_s)
-    cut_off = [message for message in told if {message.sender, message.receiver} == {0, 1}]
+    assert len(sent) == counters.messages - before > 100
+    assert sum(message.size_bytes for message in sent) == counters.message_bytes
+    assert sum(message.lost for message in sent) > counters.messages_lost > 20, "some were cut off"
+    assert sum(len(message.arrives_s) == 2 for message in sent) > 20
+    assert all(message.sent_s < at_s for message in sent for at_s in message.arrives_s)
+    cut_off = [message for message in sent if {message.sender, message.receiver} == {0, 1}]
     assert all(message.lost for message in cut_off[-5:])
     for sender, peer in enumerate(cluster.peers[:3]):
-        kinds = Counter(message.kind for message in told if message.sender == sender)
+        kinds = Counter(message.kind for message in sent if message.sender == sender)
         assert kinds == peer.running.statistics.sent_count
 
 
-def test_messages_that_only_cheats_send_have_no_kind() -> None:
+def test_malformed_frame_has_an_empty_message_kind() -> None:
     def kind(data: bytes) -> str:
         return SentMessage(0, 1, 0.0, (), data).kind
 
@@ -293,7 +296,7 @@ def test_message_kind_is_independent_of_the_number_of_fields(
     assert SentMessage(0, 1, 0.0, (), frame).kind == kind
 
 
-def test_the_transcript_gives_the_same_trace_again() -> None:
+def test_running_the_transcript_reproduces_the_trace() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=4, seed=9, link=gb.sim.Link(loss=0.1))
     trade(cluster, 10, at=[0, 1, 2, 3])
     cluster.partition({0, 1}, one_way=True)
@@ -325,7 +328,7 @@ def test_the_transcript_gives_the_same_trace_again() -> None:
     "name",
     ["Backdater", "Claimer", "FarFuture", "Flooder", "Forger", "HeadLiar", "Withholder"],
 )
-def test_the_transcript_includes_adversaries(name: str) -> None:
+def test_transcript_includes_adversaries(name: str) -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=3, seed=1)
     cluster.run_for(0.5)
     options = {"authors": [0]} if name == "Withholder" else {"interval_s": 0.2}
@@ -338,21 +341,21 @@ def test_the_transcript_includes_adversaries(name: str) -> None:
     assert not again["cluster"].peers[2].correct
 
 
-def test_a_cheat_ends_with_the_life_of_its_peer() -> None:
+def test_adversary_stops_when_its_peer_crashes() -> None:
     cluster = cluster_of(3)
-    cheat = gb.sim.adversaries.Backdater(cluster, 2)
-    cheat.begin()
+    adversary = gb.sim.adversaries.Backdater(cluster, 2)
+    adversary.begin()
     cluster.run_for(0.5)
     cluster.crash(2)
     cluster.run_for(0.5)
-    acts = cheat.acts
+    acts = adversary.acts
     cluster.restart(2)
     cluster.run_for(1)
-    assert cheat.done and cheat.acts == acts > 10
+    assert adversary.done and adversary.acts == acts > 10
     assert not cluster.peers[2].correct
 
 
-def test_a_large_cluster_converges_although_not_all_are_linked() -> None:
+def test_large_cluster_converges_without_a_full_mesh() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=40, seed=3)
     cluster.run_for(2)
     for index in range(40):
@@ -361,7 +364,7 @@ def test_a_large_cluster_converges_although_not_all_are_linked() -> None:
     assert {peer.entry_count for peer in cluster.peers} == {40}
 
 
-def test_the_transcript_includes_listings() -> None:
+def test_transcript_includes_market_listings() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=2, witnesses=1)
     cluster.run_for(0.5)
     cluster.approve(0, gb.ListMarket(gb.Market("ONE", "0.5")))

@@ -1,4 +1,4 @@
-"""Each fault bites while it lasts, and the cluster comes to agree once it has ended."""
+"""Each fault has its effect while it is active, and the cluster converges after it ends."""
 
 import pytest
 from support.scenario import GENESIS, cluster_of, limit, trade
@@ -37,21 +37,21 @@ FAULTS = [
 ]
 
 
-@pytest.mark.parametrize(("fault", "bites"), FAULTS, ids=[repr(fault) for fault, _ in FAULTS])
-def test_a_fault_has_an_effect_until_it_ends(fault, bites):
+@pytest.mark.parametrize(("fault", "is_active"), FAULTS, ids=[repr(fault) for fault, _ in FAULTS])
+def test_fault_has_an_effect_until_it_ends(fault, is_active):
     cluster = cluster_of(3, seed=1)
     trade(cluster, 6, at=[0, 1, 2])
     assert fault.lasts
-    assert not bites(cluster)
+    assert not is_active(cluster)
     fault.begin(cluster)
-    assert bites(cluster)
+    assert is_active(cluster)
     fault.end(cluster)
-    assert not bites(cluster)
+    assert not is_active(cluster)
     cluster.run_until_converged(60)
 
 
 @pytest.mark.parametrize("kind", ADVERSARIES)
-def test_a_cheat_stops_and_stays_a_cheat(kind):
+def test_stopped_adversary_still_counts_as_byzantine(kind):
     cluster = cluster_of(3, seed=1)
     fault = Adversary(2, kind)
     fault.begin(cluster)
@@ -63,7 +63,7 @@ def test_a_cheat_stops_and_stays_a_cheat(kind):
     assert not cluster.peers[2].correct
 
 
-def test_joins_forks_and_damage_do_not_end():
+def test_join_equivocate_and_corrupt_take_effect_when_they_begin():
     cluster = cluster_of(3, seed=1)
     trade(cluster, 20, at=[0, 1, 2])
     for fault in (Join(), Equivocate(2), Corrupt(0, "ONE")):

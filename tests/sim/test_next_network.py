@@ -1,4 +1,4 @@
-"""In the simulator, too, a network that lost its quorum goes on with last words."""
+"""Continuation in the simulator: a network that lost its quorum restarts from last words."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from gossipbook.sim.checkers import check_equal
 
 
 @pytest.mark.parametrize("holds_more", [False, True])
-def test_five_witnesses_lose_two_disks_and_trade_on(holds_more: bool) -> None:
-    """``holds_more``: the last peer has orders that the maker of the next network never saw."""
+def test_network_continues_after_two_of_five_witnesses_lose_their_stores(holds_more: bool) -> None:
+    """``holds_more``: the last peer has orders that the creator of the successor network lacks."""
     cluster = Cluster(gb.Genesis("club", [gb.Market("TEA")]), peers=6, witnesses=5, seed=1)
     cluster.run_for(1)
     for index in range(6):
@@ -44,7 +44,7 @@ def test_five_witnesses_lose_two_disks_and_trade_on(holds_more: bool) -> None:
     cluster.run_for(3)
     cluster.run_until_converged(20)
     outcome = cluster.peers[5].order(traded.order_id)
-    assert outcome.state == "filled", "its author knows how it ended"
+    assert outcome.state == "filled", "the author still has the order's outcome"
     assert outcome.final != holds_more
     if holds_more:
         cluster.run_for(1)
@@ -57,7 +57,7 @@ def test_five_witnesses_lose_two_disks_and_trade_on(holds_more: bool) -> None:
     check_equal(cluster)
 
 
-def test_a_running_peer_has_no_last_word() -> None:
+def test_last_word_and_continuation_require_a_stopped_peer() -> None:
     cluster = Cluster(gb.Genesis("club", [gb.Market("TEA")]), peers=4, witnesses=4)
     with pytest.raises(gb.UsageError, match="peer 1 is running"):
         cluster.last_word(1)
@@ -65,8 +65,8 @@ def test_a_running_peer_has_no_last_word() -> None:
         cluster.continue_network(0)
 
 
-def test_a_witness_never_votes_after_its_last_word_even_if_others_change() -> None:
-    """Only a witness that lost its votes may vote again, after others have sent it enough."""
+def test_witness_never_votes_after_its_last_word_even_after_a_witness_set_change() -> None:
+    """A handover restores the vote only to a witness that lost its votes."""
     cluster = Cluster(gb.Genesis("club", [gb.Market("TEA")]), peers=6, witnesses=5)
     cluster.run_for(1)
     cluster.leave(1)
@@ -80,7 +80,7 @@ def test_a_witness_never_votes_after_its_last_word_even_if_others_change() -> No
     assert cluster.peers[1].store.votes_from == SAID
 
 
-def test_if_all_must_sign_a_witness_that_lost_its_disk_can_vote_again() -> None:
+def test_witness_that_lost_its_store_votes_again_if_the_quorum_is_unanimous() -> None:
     cluster = Cluster(gb.Genesis("club", [gb.Market("TEA")]), peers=3, witnesses=3, seed=1)
     cluster.run_for(1)
     cluster.peers[0].place(limit("sell", 5, market="TEA"))
@@ -92,4 +92,4 @@ def test_if_all_must_sign_a_witness_that_lost_its_disk_can_vote_again() -> None:
     for index in range(3):
         cluster.leave(index)
     assert cluster.last_word(1) and cluster.last_word(2)
-    assert cluster.continue_network(1), "its own word is enough"
+    assert cluster.continue_network(1), "the peer's own last word is sufficient"

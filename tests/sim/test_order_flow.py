@@ -1,4 +1,4 @@
-"""The random order flow: seeded, well formed, and honest about whose orders are whose."""
+"""``OrderFlow`` is deterministic and valid, and authors cancel only their own orders."""
 
 import gossipbook as gb
 from gossipbook.book.payload import to_integers
@@ -22,26 +22,26 @@ def commands_of(seed, count):
     return commands
 
 
-def test_the_same_seed_gives_the_same_commands():
+def test_commands_are_determined_by_the_seed():
     assert commands_of(1, 300) == commands_of(1, 300)
     assert commands_of(1, 300) != commands_of(2, 300)
 
 
-def test_every_command_is_one_that_its_author_may_sign():
+def test_every_command_is_valid_for_its_author():
     for author, command in commands_of(3, 2_000):
-        to_integers(command, GENESIS, author)  # raises off tick or lot, or for another's order
+        to_integers(command, GENESIS, author)  # raises for invalid units or another author's order
 
 
 def test_all_kinds_of_commands_occur_in_all_markets():
     kinds = {type(command) for _, command in commands_of(4, 1_000)}
     assert kinds == {gb.LimitOrder, gb.MarketOrder, gb.CancelOrder, gb.ReplaceOrder}
-    limits = [one for _, one in commands_of(4, 1_000) if isinstance(one, gb.LimitOrder)]
-    assert {one.market for one in limits} == {"A", "B"}
-    assert {one.time_in_force for one in limits} == {"gtc", "ioc", "fok"}
-    assert any(one.post_only for one in limits)
+    limits = [order for _, order in commands_of(4, 1_000) if isinstance(order, gb.LimitOrder)]
+    assert {order.market for order in limits} == {"A", "B"}
+    assert {order.time_in_force for order in limits} == {"gtc", "ioc", "fok"}
+    assert any(order.post_only for order in limits)
 
 
-def test_an_author_without_orders_only_places():
+def test_author_without_orders_never_cancels_or_replaces():
     flow = OrderFlow(GENESIS, 5)
     for _ in range(200):
         assert isinstance(flow.next(AUTHORS[0]), gb.LimitOrder | gb.MarketOrder)

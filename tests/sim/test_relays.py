@@ -13,8 +13,8 @@ from gossipbook.sim import network, relays
 HOP = gb.Link(latency=(0.025, 0.025))
 
 
-def homes(peers=3, witnesses=2, dialable=(2,), link=HOP, **options):
-    """By default the witnesses 0 and 1 are behind NAT, and 2 is their relay."""
+def nat_cluster(peers=3, witnesses=2, dialable=(2,), link=HOP, **options):
+    """Return a cluster; by default, witnesses 0 and 1 are behind NAT, and peer 2 is their relay."""
     cluster = gb.sim.Cluster(
         GENESIS, peers=peers, witnesses=witnesses, dialable=dialable, link=link, **options
     )
@@ -29,7 +29,7 @@ def routes(cluster, index):
 
 
 def hops_of_probes(cluster, count=1):
-    """Send frames without effect from 0 to 1, and return the messages that carry them."""
+    """Send no-op frames from peer 0 to peer 1, and return the messages that carry them."""
     probe, seen = encode_message(Pong(1, 2)), []
     cluster.on_message(lambda message: message.data == probe and seen.append(message))
     (link,) = [link for link, other in cluster.links_of(0) if other == 1]
@@ -39,21 +39,21 @@ def hops_of_probes(cluster, count=1):
     return seen
 
 
-def test_limits_are_those_of_real_peers():
+def test_simulated_tunnel_and_dial_timings_match_real_peers():
     simulated = relays.WAIT_US, relays.CALL_AGAIN_US, relays.BURST_US, network.SLOW_DIAL_US
     real = junction.WAIT_S, junction.CALL_AGAIN_S, junction.BURST_S, driver.SLOW_DIAL_S
     assert [time_us / 1e6 for time_us in simulated] == list(real)
 
 
 def test_peers_behind_nat_link_only_to_public_ones():
-    cluster = homes(witnesses=0)
+    cluster = nat_cluster(witnesses=0)
     cluster.join()
     cluster.run_for(4)
     assert [routes(cluster, index) for index in (0, 1, 3)] == [{2: None}] * 3
 
 
 def test_witnesses_behind_nat_finalize_through_a_relay_that_counts_the_bytes():
-    cluster = homes()
+    cluster = nat_cluster()
     cluster.peers[0].place(limit("buy", 1))
     assert routes(cluster, 0) == {1: 2, 2: None}
     statistics = cluster.peers[2].statistics()
@@ -62,7 +62,7 @@ def test_witnesses_behind_nat_finalize_through_a_relay_that_counts_the_bytes():
 
 
 def test_tunnel_has_the_latency_and_bandwidth_of_each_hop():
-    cluster = homes()
+    cluster = nat_cluster()
     slow = gb.Link(latency=(0.1, 0.1), bandwidth=1_000)
     cluster.set_link(lambda sender, receiver: slow if (sender, receiver) == (2, 1) else HOP)
     first, second = hops_of_probes(cluster)
@@ -72,14 +72,14 @@ def test_tunnel_has_the_latency_and_bandwidth_of_each_hop():
 
 
 def test_frame_lost_on_the_first_hop_is_not_relayed():
-    cluster = homes()
+    cluster = nat_cluster()
     cluster.set_link(lambda sender, _: gb.Link(loss=1) if sender == 0 else HOP)
     assert [message.lost for message in hops_of_probes(cluster)] == [True]
 
 
 @pytest.mark.parametrize("limit_name", ["tunnel_bytes_per_s", "relay_bytes_per_s"])
-def test_relay_keeps_to_its_rate(limit_name):
-    cluster = homes(config=gb.GossipConfig(**{limit_name: 2_000}))
+def test_relay_enforces_its_rate_limit(limit_name):
+    cluster = nat_cluster(config=gb.GossipConfig(**{limit_name: 2_000}))
     relayed = [message for message in hops_of_probes(cluster, 500) if message.sender == 2]
     least_s = sum(message.size_bytes for message in relayed[:-1]) / 2_000 - junction.BURST_S
     assert relayed[-1].sent_s - relayed[0].sent_s + 1e-6 >= least_s > 0.5
@@ -87,13 +87,13 @@ def test_relay_keeps_to_its_rate(limit_name):
 
 @pytest.mark.parametrize(("limit_count", "tunnels"), [(0, 0), (2, 2), (3, 3)])
 def test_relay_carries_no_more_tunnels_than_its_limit(limit_count, tunnels):
-    cluster = homes(4, 3, [3], config=gb.GossipConfig(relay_tunnels=limit_count))
+    cluster = nat_cluster(4, 3, [3], config=gb.GossipConfig(relay_tunnels=limit_count))
     assert cluster.peers[3].statistics().relayed_tunnels == tunnels
 
 
 @pytest.mark.parametrize("fault", ["crash", "leave", "partition"])
 def test_tunnel_moves_when_its_relay_fails(fault):
-    cluster = homes(4, dialable=[2, 3])
+    cluster = nat_cluster(4, dialable=[2, 3])
     relay = routes(cluster, 0)[1]
     getattr(cluster, fault)([relay] if fault == "partition" else relay)
     cluster.run_for(1 if fault == "leave" else 15)
@@ -101,22 +101,22 @@ def test_tunnel_moves_when_its_relay_fails(fault):
 
 
 def test_tunnel_crosses_a_partition_at_its_bridge():
-    cluster = homes(dialable=None)
+    cluster = nat_cluster(dialable=None)
     cluster.partition({0, 2}, {1, 2})
     cluster.peers[0].place(limit("buy", 1))
     assert routes(cluster, 0)[1] == 2
 
 
 def test_tunnel_ends_when_one_end_is_no_longer_a_witness():
-    cluster = homes(5, 4, [4])
+    cluster = nat_cluster(5, 4, [4])
     assert cluster.peers[4].statistics().relayed_tunnels == 6
     cluster.propose(Remove(cluster.peers[3].peer_id))
     cluster.run_for(5)
     assert cluster.peers[4].statistics().relayed_tunnels == 3
 
 
-def test_relay_forgets_a_silent_tunnel():
-    cluster = homes()
+def test_relay_closes_an_idle_tunnel():
+    cluster = nat_cluster()
     cluster.crash(0)
     cluster.crash(1)
     cluster.run_for(junction.WAIT_S + 1)
@@ -124,7 +124,7 @@ def test_relay_forgets_a_silent_tunnel():
 
 
 def test_direct_link_replaces_the_tunnel_when_a_port_opens():
-    cluster = homes()
+    cluster = nat_cluster()
     cluster.set_dialable(1, True)
     cluster.run_for(10)
     assert routes(cluster, 0) == {1: None, 2: None}
@@ -139,8 +139,8 @@ def test_dial_that_outlasts_its_timeout_still_forms_a_link():
     assert routes(cluster, 1) == {0: None}
 
 
-def test_transcript_repeats_a_run_behind_nat():
-    cluster = homes()
+def test_transcript_reproduces_a_run_behind_nat():
+    cluster = nat_cluster()
     cluster.set_dialable(0, True)
     cluster.run_for(3)
     names = {}
@@ -149,6 +149,6 @@ def test_transcript_repeats_a_run_behind_nat():
 
 
 @pytest.mark.parametrize("dialable", [[], [3], 0, ["0"], False])
-def test_wrong_dialable_peers_are_refused(dialable):
+def test_invalid_dialable_argument_is_rejected(dialable):
     with pytest.raises(gb.UsageError, match="one or more of the peers 0 to 2"):
-        homes(dialable=dialable)
+        nat_cluster(dialable=dialable)

@@ -1,4 +1,4 @@
-"""A simulated peer takes orders as a real one does."""
+"""``SimulatedPeer.place`` behaves like ``Peer.place``."""
 
 import pytest
 from support.scenario import limit

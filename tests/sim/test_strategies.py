@@ -1,4 +1,4 @@
-"""The strategies give valid commands, rough enough schedules, and reprs to paste."""
+"""The simulator's Hypothesis strategies, and ``ClusterMachine``."""
 
 import datetime
 import re
@@ -33,20 +33,20 @@ GENESIS = gb.Genesis(
     "units", [gb.Market("A", tick_size="0.01", lot_size="0.001"), gb.Market("B", tick_size="5")]
 )
 AUTHOR = gb.Keypair.from_seed(bytes(32)).peer_id
-quietly = settings(max_examples=50)
+few_examples = settings(max_examples=50)
 
 
-@quietly
+@few_examples
 @given(orders(GENESIS))
-def test_orders_fall_on_ticks_and_lots_of_their_market(order: gb.Command) -> None:
+def test_drawn_orders_are_multiples_of_tick_and_lot_size(order: gb.Command) -> None:
     instruction = to_integers(order, GENESIS, AUTHOR)
     assert 1 <= instruction.quantity <= 9
     assert instruction.price == 0 or 97 <= instruction.price <= 103
 
 
-@quietly
+@few_examples
 @given(flows(GENESIS, peers=3, min_size=5, max_size=20))
-def test_flows_name_peers_that_exist_and_resolve_to_valid_commands(flow) -> None:  # type: ignore[no-untyped-def]
+def test_flows_use_existing_peers_and_resolve_to_valid_commands(flow) -> None:  # type: ignore[no-untyped-def]
     placed = [gb.OrderId("A", AUTHOR, 0, 0), gb.OrderId("B", AUTHOR, 1, 0)]
     assert 5 <= len(flow) <= 20
     for peer, intent in flow:
@@ -54,7 +54,7 @@ def test_flows_name_peers_that_exist_and_resolve_to_valid_commands(flow) -> None
         to_integers(resolve(intent, author=AUTHOR, placed=placed, genesis=GENESIS), GENESIS, AUTHOR)
 
 
-def test_references_count_round_and_use_the_units_of_the_market_they_hit() -> None:
+def test_order_references_wrap_around_and_use_the_units_of_the_target_market() -> None:
     placed = [gb.OrderId("A", AUTHOR, 0, 0), gb.OrderId("B", AUTHOR, 1, 0)]
     cancel = resolve(CancelNth(4), author=AUTHOR, placed=placed, genesis=GENESIS)
     replace = resolve(ReplaceNth(3, price=2), author=AUTHOR, placed=placed, genesis=GENESIS)
@@ -77,7 +77,7 @@ def commands_of(drawn: object) -> list[object]:
     ids=["orders", "flows", "fault_schedules"],
 )
 def test_every_strategy_takes_a_genesis_and_the_range_of_prices_and_sizes(strategy) -> None:  # type: ignore[no-untyped-def]
-    @quietly
+    @few_examples
     @given(strategy(GENESIS, ticks=(1_000, 1_000), lots=(7, 8)))
     def check(drawn: object) -> None:
         for command in commands_of(drawn):
@@ -92,8 +92,8 @@ def test_every_strategy_takes_a_genesis_and_the_range_of_prices_and_sizes(strate
     check()
 
 
-def test_a_schedule_with_a_genesis_of_ones_own_can_be_played() -> None:
-    @settings(quietly, max_examples=3)
+def test_schedule_for_a_custom_genesis_can_be_played() -> None:
+    @settings(few_examples, max_examples=3)
     @given(fault_schedules(GENESIS, min_orders=10))
     def play(schedule: Schedule) -> None:
         assert run_schedule(schedule, GENESIS).receipts
@@ -101,7 +101,7 @@ def test_a_schedule_with_a_genesis_of_ones_own_can_be_played() -> None:
     play()
 
 
-@quietly
+@few_examples
 @given(fault_schedules(min_peers=4, max_peers=4, markets=3, min_orders=12, min_faults=4))
 def test_schedules_have_the_requested_orders_and_faults(schedule: Schedule) -> None:
     assert schedule.peers == 4
@@ -109,17 +109,17 @@ def test_schedules_have_the_requested_orders_and_faults(schedule: Schedule) -> N
     assert schedule.overlapping_faults >= 4
 
 
-@quietly
+@few_examples
 @given(fault_schedules(GENESIS, min_orders=5))
-def test_the_repr_of_a_schedule_is_python_to_paste(schedule: Schedule) -> None:
+def test_schedule_repr_evaluates_to_an_equal_schedule(schedule: Schedule) -> None:
     names = {**vars(strategies), "Decimal": Decimal, "datetime": datetime}
     assert eval(repr(schedule), names) == schedule
 
 
-def test_the_same_schedule_and_seed_give_the_same_trace() -> None:
+def test_same_schedule_and_seed_give_the_same_trace() -> None:
     schedules: list[Schedule] = []
 
-    @settings(quietly, max_examples=3)
+    @settings(few_examples, max_examples=3)
     @given(st.data())
     def draw(data: st.DataObject) -> None:
         schedules.append(data.draw(fault_schedules(min_orders=10)))
@@ -130,13 +130,13 @@ def test_the_same_schedule_and_seed_give_the_same_trace() -> None:
         assert len(traces) == 1
 
 
-def test_without_hypothesis_the_error_names_the_extra() -> None:
+def test_import_without_hypothesis_suggests_the_testing_extra() -> None:
     code = "import sys; sys.modules['hypothesis'] = None; import gossipbook.sim.strategies"
     done = run_python("-c", code)
     assert re.search(r"ImportError: .*pip install '\.\[testing\]'", done.stderr)
 
 
-def test_the_package_itself_does_not_need_hypothesis() -> None:
+def test_gossipbook_imports_without_hypothesis() -> None:
     code = "import sys; sys.modules['hypothesis'] = None; import gossipbook"
     assert run_python("-c", code).returncode == 0
 
@@ -144,19 +144,19 @@ def test_the_package_itself_does_not_need_hypothesis() -> None:
 # ---------------------------------------------------------------- the machine
 
 
-class Watched(ClusterMachine):
-    """Notes what became of each story."""
+class RecordingMachine(ClusterMachine):
+    """Records the outcome of each run."""
 
-    stories: ClassVar[list["Watched"]]
+    runs: ClassVar[list["RecordingMachine"]]
 
     def __init_subclass__(cls) -> None:
-        cls.stories = []
+        cls.runs = []
 
     def __init__(self) -> None:
         super().__init__()
-        self.stories.append(self)
+        self.runs.append(self)
         self.checks = 0
-        self.counted = self.given_up = False
+        self.counted = self.aborted = False
 
     def must_hold(self) -> None:
         self.checks += 1
@@ -166,35 +166,36 @@ class Watched(ClusterMachine):
         )
 
     def teardown(self) -> None:
-        self.given_up = sys.exc_info()[1] is not self._error_before  # by Hypothesis, half way
-        super().teardown()  # checks once more, and ends here if nothing was traded
-        self.counted = not self.given_up
+        self.aborted = sys.exc_info()[1] is not self._error_before  # by Hypothesis, half way
+        super().teardown()  # runs the final check, and raises if nothing was traded
+        self.counted = not self.aborted
 
 
 short = settings(max_examples=40, stateful_step_count=20, database=None, derandomize=True)
 
 
 @pytest.mark.long
-def test_stories_trade_and_are_checked_again_when_all_peers_agree() -> None:
-    class Quiet(Watched):
+def test_machine_runs_trade_and_are_checked_after_convergence() -> None:
+    class Quiet(RecordingMachine):
         pass
 
     run_state_machine_as_test(Quiet, settings=settings(short, deadline=None))
-    counted = [story for story in Quiet.stories if story.counted]
-    told = [story for story in Quiet.stories if not story.given_up]
-    assert len(counted) >= 0.8 * len(told) >= 32  # 19 of 20 trade; other draws, other luck
+    counted = [run for run in Quiet.runs if run.counted]
+    completed = [run for run in Quiet.runs if not run.aborted]
+    # About 19 of 20 runs trade, depending on the draws.
+    assert len(counted) >= 0.8 * len(completed) >= 32
     assert all(
-        story.cluster.peers[0].trades("MARKET-0") or story.cluster.peers[0].trades("MARKET-1")
-        for story in counted
+        run.cluster.peers[0].trades("MARKET-0") or run.cluster.peers[0].trades("MARKET-1")
+        for run in counted
     )
-    assert all(story.all_agree for story in counted)
-    assert sum(story.cluster.counters.crashes > 0 for story in counted) > 10
-    assert sum(story.cluster.counters.messages_cut > 0 for story in counted) > 10
+    assert all(run.all_agree for run in counted)
+    assert sum(run.cluster.counters.crashes > 0 for run in counted) > 10
+    assert sum(run.cluster.counters.messages_cut > 0 for run in counted) > 10
 
 
-@pytest.mark.long  # Hypothesis looks for the shortest story
-def test_a_failure_that_needs_agreement_shrinks_to_few_steps() -> None:
-    class NobodyTradesWithOthers(Watched):
+@pytest.mark.long  # Hypothesis shrinks the failing run
+def test_failure_that_requires_convergence_shrinks_to_few_steps() -> None:
+    class NobodyTradesWithOthers(RecordingMachine):
         genesis = GENESIS
 
         def must_hold(self) -> None:
@@ -207,42 +208,42 @@ def test_a_failure_that_needs_agreement_shrinks_to_few_steps() -> None:
             NobodyTradesWithOthers,
             settings=settings(short, deadline=None, max_examples=200, stateful_step_count=8),
         )
-    # The last story is the shortest: two orders, and time or calm for them to meet.
-    assert NobodyTradesWithOthers.stories[-1].checks <= 10
+    # The last run is the shortest: two orders, and a pause or Calm step in which they match.
+    assert NobodyTradesWithOthers.runs[-1].checks <= 10
 
 
-def test_links_of_a_story_can_differ() -> None:
-    class Regions(Watched):
+def test_machine_accepts_a_link_method() -> None:
+    class Regions(RecordingMachine):
         def link(self, sender: int, receiver: int) -> gb.Link:
             return gb.Link(latency=(0.2, 0.2) if sender == 0 else (0.01, 0.01), loss=0.2)
 
     run_state_machine_as_test(Regions, settings=settings(short, deadline=None, max_examples=10))
-    assert any(story.counted for story in Regions.stories)
+    assert any(run.counted for run in Regions.runs)
 
 
 @pytest.mark.long
-def test_witnesses_of_a_story_make_its_orders_final() -> None:
-    class Sealed(Watched):
+def test_machine_with_witnesses_finalizes_seals() -> None:
+    class Sealed(RecordingMachine):
         witnesses = 2
 
     run_state_machine_as_test(Sealed, settings=settings(short, deadline=None, max_examples=10))
-    assert any(story.cluster.peers[2].final_seals for story in Sealed.stories)
+    assert any(run.cluster.peers[2].final_seals for run in Sealed.runs)
 
 
-def test_a_failure_is_not_hidden_by_the_errors_that_follow() -> None:
-    class Hopeless(ClusterMachine):
+def test_invariant_failure_is_not_masked_by_teardown_errors() -> None:
+    class AlwaysFailing(ClusterMachine):
         deadline = -1  # nothing converges by then
 
         def must_hold(self) -> None:
             raise AssertionError("mine")
 
     with pytest.raises(AssertionError, match="mine"):
-        run_state_machine_as_test(Hopeless, settings=settings(short, deadline=None))
+        run_state_machine_as_test(AlwaysFailing, settings=settings(short, deadline=None))
 
 
 @pytest.mark.long
-def test_only_the_bot_submits_at_its_peer() -> None:
-    class WithBot(Watched):
+def test_bot_peer_never_crashes_and_gets_only_the_bots_orders() -> None:
+    class WithBot(RecordingMachine):
         bot_peers = (1,)
 
         def bot_turn(self) -> None:
@@ -250,18 +251,20 @@ def test_only_the_bot_submits_at_its_peer() -> None:
             self.cluster.submit(1, gb.LimitOrder("MARKET-0", "buy", price=100, quantity=1))
 
     run_state_machine_as_test(WithBot, settings=settings(short, deadline=None))
-    assert sum(story.cluster.counters.crashes for story in WithBot.stories) > 20
-    for story in WithBot.stories:
-        if not story.counted:
+    assert sum(run.cluster.counters.crashes for run in WithBot.runs) > 20
+    for run in WithBot.runs:
+        if not run.counted:
             continue
-        bot = story.cluster.peers[1]
-        own = [one for one in story.cluster.receipts if one.command_id.author == bot.peer_id]
-        assert len(own) == story.turns > 0
+        bot = run.cluster.peers[1]
+        own = [
+            receipt for receipt in run.cluster.receipts if receipt.command_id.author == bot.peer_id
+        ]
+        assert len(own) == run.turns > 0
         assert bot.incarnation == 0
 
 
 @pytest.mark.long
-def test_a_failing_story_shows_the_calls_of_the_bot_in_order() -> None:
+def test_failure_report_shows_the_bots_calls_in_order() -> None:
     class Bot(ClusterMachine):
         bot_peers = (1,)
         turns = 0
@@ -276,8 +279,10 @@ def test_a_failing_story_shows_the_calls_of_the_bot_in_order() -> None:
     with pytest.raises(AssertionError, match="enough") as raised:
         run_state_machine_as_test(Bot, settings=settings(short, deadline=None))
     lines = [line for note in raised.value.__notes__ for line in note.splitlines()]
-    told = [re.sub(r"step=.*|, MarketOrder.*?quantity=|\)+ *$", "", line).strip() for line in lines]
-    assert [line for line in told if re.match(r"state.play|# your", line)] == [
+    stripped = [
+        re.sub(r"step=.*|, MarketOrder.*?quantity=|\)+ *$", "", line).strip() for line in lines
+    ]
+    assert [line for line in stripped if re.match(r"state.play|# your", line)] == [
         shown
         for turn in "123"
         for shown in (
@@ -299,5 +304,5 @@ def test_hypothesis_statistics_show_the_events(tmp_path: Path) -> None:
     options = ["-q", "-p", "no:cacheprovider", "--hypothesis-show-statistics"]
     done = run_python("-m", "pytest", *options, "test_it.py", cwd=tmp_path)
     assert done.returncode == 0, done.stdout
-    for what in ("trades: 10 or more", "trades busted", "peers crashed", "messages cut off"):
-        assert re.search(rf"\d%, {what}\n", done.stdout), done.stdout
+    for label in ("trades: 10 or more", "trades busted", "peers crashed", "messages cut off"):
+        assert re.search(rf"\d%, {label}\n", done.stdout), done.stdout

@@ -1,4 +1,4 @@
-"""Hand-written tests crash, restart and partition real peers."""
+"""``open_cluster`` and ``LiveCluster``: crashes, restarts and partitions of real peers."""
 
 import logging
 from datetime import UTC, datetime
@@ -19,7 +19,7 @@ CLUB = GENESIS.changed(members=[keypair(number).peer_id for number in (1, 2)], w
 
 
 @pytest.mark.parametrize("store", ["memory", "sqlite"])
-async def test_restarted_peer_has_what_it_acknowledged(store):
+async def test_acknowledged_order_survives_a_crash(store):
     async with testing.open_cluster(GENESIS, 3, store=store) as cluster:
         before = cluster.peers[0]
         cluster.partition({0})
@@ -37,7 +37,7 @@ async def test_restarted_peer_has_what_it_acknowledged(store):
 
 
 @pytest.mark.parametrize(("crash_after_s", "is_durable"), [(0.3, False), (0.7, True)])
-async def test_write_in_progress_is_never_acknowledged(crash_after_s, is_durable):
+async def test_write_interrupted_by_a_crash_is_never_acknowledged(crash_after_s, is_durable):
     outcomes = []
 
     async def submit(peer):
@@ -65,7 +65,7 @@ async def test_crash_loses_received_entries_that_were_not_synced():
 @pytest.mark.parametrize(
     ("stop", "reason", "noticed_at_once"), [("crash", "silent", False), ("leave", "left", True)]
 )
-async def test_only_a_peer_that_leaves_says_goodbye(stop, reason, noticed_at_once):
+async def test_leave_notifies_other_peers_and_crash_does_not(stop, reason, noticed_at_once):
     async with testing.open_cluster(GENESIS, 2) as cluster, cluster.peers[1].events() as events:
         await getattr(cluster, stop)(0)
         await trio.sleep(1.5)
@@ -76,7 +76,7 @@ async def test_only_a_peer_that_leaves_says_goodbye(stop, reason, noticed_at_onc
 
 
 @pytest.mark.parametrize(("stop", "orders_left"), [("crash", 1), ("leave", 0)])
-async def test_cleanup_of_a_program_has_an_effect_only_at_an_orderly_stop(stop, orders_left):
+async def test_program_cleanup_takes_effect_only_on_graceful_shutdown(stop, orders_left):
     async def quoter(peer):
         await peer.submit(limit())
         try:
@@ -110,7 +110,7 @@ async def test_full_disk_refuses_orders_until_it_has_room():
         await cluster.peers[0].submit(limit())
 
 
-async def test_clock_offset_is_seen_by_the_others():
+async def test_clock_offset_is_measured_by_other_peers():
     async with testing.open_cluster(GENESIS, 2) as cluster:
         cluster.set_clock_offset(0, 30)
         await trio.sleep(10)
@@ -118,7 +118,7 @@ async def test_clock_offset_is_seen_by_the_others():
         assert link.clock_offset_s == pytest.approx(30, abs=0.1)
 
 
-async def test_peers_stand_in_for_the_members_of_a_network_that_began_after_the_virtual_epoch():
+async def test_cluster_replaces_the_members_and_advances_clocks_to_the_network_start():
     genesis = CLUB.changed(start=datetime(2031, 5, 1, tzinfo=UTC))
     async with testing.open_cluster(genesis, 3) as cluster:
         assert set(cluster.genesis.members) == {peer.peer_id for peer in cluster.peers}
@@ -126,7 +126,7 @@ async def test_peers_stand_in_for_the_members_of_a_network_that_began_after_the_
         assert (await cluster.peers[2].place(limit())).order.time.year == 2031
 
 
-async def test_changes_of_members_wait_for_witnesses_that_are_down():
+async def test_membership_changes_wait_for_offline_witnesses():
     async with testing.open_cluster(CLUB, 4, witnesses=4) as cluster:
         old_id = cluster.peers[3].peer_id
         await cluster.crash(2)
@@ -150,7 +150,7 @@ async def test_changes_of_members_wait_for_witnesses_that_are_down():
         assert cluster.members == cluster.peers[:4]
 
 
-async def test_store_of_the_user_runs_under_faults(tmp_path):
+async def test_custom_store_survives_a_crash(tmp_path):
     paths = (tmp_path / str(number) for number in range(9))
     async with testing.open_cluster(GENESIS, 2, store=lambda: PickledStore(next(paths))) as cluster:
         await cluster.peers[0].submit(limit())
@@ -159,7 +159,7 @@ async def test_store_of_the_user_runs_under_faults(tmp_path):
     assert (tmp_path / "0").exists()
 
 
-async def test_log_lines_name_their_peer(caplog):
+async def test_log_records_are_prefixed_with_the_peer_index(caplog):
     async def talker(peer):
         logging.getLogger("bot").warning("%d %% done", 5)
 
@@ -174,7 +174,7 @@ async def test_log_lines_name_their_peer(caplog):
     assert logging.getLogRecordFactory() is factory
 
 
-async def test_exceptions_of_programs_and_of_the_block_arrive_as_themselves():
+async def test_exceptions_propagate_without_exception_groups():
     async def broken(peer):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(trio.sleep_forever)
@@ -199,13 +199,13 @@ async def test_exceptions_of_programs_and_of_the_block_arrive_as_themselves():
         ({"alone": True}, "unknown argument alone="),
     ],
 )
-async def test_wrong_argument_is_named(options, message):
+async def test_open_cluster_rejects_invalid_arguments(options, message):
     with pytest.raises(gb.UsageError, match=message):
         async with testing.open_cluster(GENESIS, 2, **options):
             pass
 
 
-async def test_wrong_call_is_named():
+async def test_invalid_cluster_call_raises_with_the_reason():
     async with testing.open_cluster(GENESIS, 2) as cluster:
         with pytest.raises(gb.UsageError, match="peer 0 is running; crash"):
             await cluster.restart(0)

@@ -1,4 +1,4 @@
-"""The ledger of a store suffers the faults of its disk, like the logs."""
+"""``Disk`` injects the same faults into a store's ledger as into its logs."""
 
 from itertools import count
 
@@ -73,6 +73,6 @@ async def test_stale_backup_has_the_older_blocks_and_a_wiped_disk_none(disk):
     assert await kept_blocks(disk) == []
 
 
-async def test_store_without_a_ledger_gets_none(tmp_path):
+async def test_disk_has_no_ledger_if_the_wrapped_store_has_none(tmp_path):
     async with Disk(lambda: PickledStore(tmp_path / "0"), lambda: 1).open(GENESIS, OWNER) as opened:
         assert not hasattr(opened, "ledger")

@@ -43,25 +43,25 @@ def test_undialable_witnesses_need_a_relay_after_a_restart(play):
     assert play(schedule_of(*closed, Begin(Crash(0)), End(2), RunFor(15_000))) == [0, 0, 1]
 
 
-def test_end_of_undialable_opens_no_port_that_the_schedule_keeps_closed():
+def test_ending_undialable_restores_the_schedules_nat_setting():
     schedule = schedule_of(Begin(Undialable(0)), Begin(Undialable(2)), Begin(Join()), dialable=(2,))
     cluster = run_schedule(schedule, GENESIS)
     assert [peer.dialable for peer in cluster.peers] == [False, False, True, False]
 
 
-def test_schedule_behind_nat_prints_as_python():
+def test_schedule_repr_preserves_dialable_peers():
     schedule = schedule_of(Begin(Undialable(2)), dialable=(2,))
     assert eval(repr(schedule), {**vars(testing), "Link": gb.Link}) == schedule
 
 
 @pytest.mark.trio
-async def test_only_server_signs_nothing_after_losing_its_store_until_it_is_dialled(autojump_clock):
+async def test_sole_dialable_peer_cannot_sign_right_after_losing_its_store(autojump_clock):
     async with testing.open_cluster(GENESIS, 2, dialable=[0]) as cluster:
         await cluster.crash(0)
         assert not (await cluster.restart(0, "lost")).can_submit
 
 
-def test_only_simulated_server_signs_nothing_after_losing_its_store_until_it_is_dialled():
+def test_sole_dialable_simulated_peer_cannot_sign_right_after_losing_its_store():
     cluster = gb.sim.Cluster(GENESIS, peers=2, dialable=[0])
     cluster.crash(0)
     cluster.restart(0, "lost")

@@ -1,4 +1,4 @@
-"""``run_programs``: the life of programs, the steps, failure reports, and determinism."""
+"""``run_programs``: program lifecycle, schedule steps, failure reports, and determinism."""
 
 import random
 
@@ -59,7 +59,7 @@ def test_program_is_called_at_each_start_and_cancelled_before_the_check():
     assert log[-1] == "checked"
 
 
-def test_program_that_trades_for_ever_lets_the_peers_converge():
+def test_peers_converge_with_a_program_that_never_stops_trading():
     async def trader(peer):
         while True:
             await peer.submit([limit("sell"), limit("buy")])
@@ -70,7 +70,7 @@ def test_program_that_trades_for_ever_lets_the_peers_converge():
     assert len(peers[0].trades("ONE", final=True)) == peers[2].entry_count > 20
 
 
-def test_schedule_places_no_order_under_the_key_of_a_program():
+def test_scheduled_orders_are_skipped_at_peers_that_run_a_program():
     steps = Submit(0, (limit(), limit())), Submit(1, (limit(),)), Submit(0, (CancelNth(0),))
     peers = converged_peers(schedule_of(*steps), {1: lambda _: trio.sleep(0)})
     assert [len(peer.orders()) for peer in peers] == [1, 0, 0]
@@ -94,16 +94,16 @@ def test_spared_program_keeps_its_store_and_key(fault, spare_programs, entries_a
 def test_absent_peer_returns_by_state_sync():
     steps = Begin(Absence(2)), Submit(0, (limit("sell"), limit("buy")))
     peers = converged_peers(schedule_of(*steps))
-    assert peers[2].trades("ONE") == [], "the trade was pruned before it came back"
+    assert peers[2].trades("ONE") == [], "the trade was pruned before the peer returned"
     assert peers[2].position("ONE", peers[0].peer_id).bought == 1
     assert peers[0].genesis.checkpoint_every == 256
 
 
-def test_program_that_is_left_behind_by_pruning_gets_its_result_and_position():
+def test_program_gets_its_result_and_position_after_state_sync():
     seen = []
 
     async def buyer(peer):
-        await trio.sleep(1)  # until it can send, but not receive
+        await trio.sleep(1)  # until the one-way partition has begun
         result = await peer.place(limit("buy"))
         seen.extend([result.state, peer.position("ONE").bought, peer.trades("ONE")])
 
@@ -113,7 +113,7 @@ def test_program_that_is_left_behind_by_pruning_gets_its_result_and_position():
     assert seen == ["filled", 1, []]
 
 
-def test_check_gets_newcomers_but_no_removed_peer():
+def test_check_receives_joined_peers_but_not_removed_ones():
     steps = Begin(Join()), Begin(Admission(4, witness=True)), RunFor(2000), Submit(4, (limit(),))
     peers = converged_peers(schedule_of(*steps, RunFor(1000)))
     assert len(peers) == 4 and len(peers[0].membership.witnesses) == 1
@@ -125,7 +125,7 @@ def test_listing_reaches_all_peers():
     assert {peer.genesis.markets[-1].symbol for peer in peers} == {"THREE"}
 
 
-def test_failure_has_a_timeline_and_a_schedule_that_repeats_it():
+def test_failure_notes_hold_the_timeline_and_a_reproducing_schedule():
     async def program(peer):
         if peer.entry_count:
             raise KeyError("restarted")
@@ -157,7 +157,7 @@ def test_program_that_ignores_its_cancellation_fails_the_test():
         testing.run_programs(schedule_of(peers=1), GENESIS, {0: stubborn}, deadline=1)
 
 
-def test_peers_that_cannot_converge_are_described():
+def test_not_converged_error_describes_each_peer():
     steps = Submit(0, (limit(),)), RunFor(1000), Begin(KeyLoss(0))  # the only witness
     with pytest.raises(gb.NotConverged, match=r"(?s)peer 1: \d links, .* yet to replace"):
         testing.run_programs(schedule_of(*steps), GENESIS, {}, deadline=5)
@@ -174,7 +174,7 @@ def test_peers_that_cannot_converge_are_described():
     ],
     ids=["no schedule", "no such fault", "simulator only", "wrong index", "other genesis"],
 )
-def test_schedule_that_cannot_be_played_is_refused(schedule, message):
+def test_unplayable_schedule_is_rejected(schedule, message):
     with pytest.raises(gb.UsageError, match=message):
         testing.run_programs(schedule, GENESIS, {})
 
@@ -189,7 +189,7 @@ def test_schedule_that_cannot_be_played_is_refused(schedule, message):
         ({"programs": {1: lambda peer: None}}, "the program for peer 1, .* is not async"),
     ],
 )
-def test_wrong_argument_is_named(options, message):
+def test_run_programs_rejects_invalid_arguments(options, message):
     with pytest.raises(gb.UsageError, match=message):
         converged_peers(schedule_of(), **options)
 
@@ -204,7 +204,7 @@ def test_check_that_returns_false_fails(check):
         testing.run_programs(schedule_of(peers=1), GENESIS, {}, check=check, grace=0)
 
 
-def test_call_under_trio_is_refused():
+def test_run_programs_rejects_a_call_from_inside_trio():
     async def main():
         testing.run_programs(schedule_of(), GENESIS, {})
 
@@ -212,7 +212,7 @@ def test_call_under_trio_is_refused():
         trio.run(main)
 
 
-def test_run_leaves_the_random_module_as_it_was():
+def test_run_restores_the_state_of_the_random_module():
     state = random.getstate()
     converged_peers(schedule_of(peers=1), grace=0)
     assert random.getstate() == state

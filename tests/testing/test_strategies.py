@@ -1,4 +1,4 @@
-"""``schedules`` draws the kinds that were chosen, stays within the fault model, and finds bugs."""
+"""``schedules`` draws the selected fault kinds, stays within the fault model, and finds bugs."""
 
 from collections import Counter
 from contextlib import suppress
@@ -86,7 +86,7 @@ def test_default_schedules_end_every_fault_and_spare_programs():
         assert not state.open_faults and schedule.spare_programs
 
 
-def test_listings_are_new_symbols_or_divide_the_units_before_them():
+def test_listings_add_a_symbol_or_divide_its_previous_units():
     revision_counts = Counter()
     for schedule in drawn(25, witnesses=4, faults=["listing"], max_episodes=4, orders=False):
         markets = {market.symbol: market for market in GENESIS.markets}
@@ -99,7 +99,7 @@ def test_listings_are_new_symbols_or_divide_the_units_before_them():
     assert revision_counts["ONE"] and revision_counts["LISTED-1"]
 
 
-def test_listing_leaves_out_units_that_no_market_can_have():
+def test_listings_never_divide_units_below_the_minimum():
     genesis = GENESIS.changed(markets=[gb.Market("DUST", FINEST, FINEST)])
     schedules = drawn(15, genesis, witnesses=4, faults=["listing"], orders=False)
     symbols = {fault.market.symbol for schedule in schedules for fault in schedule.faults}
@@ -116,7 +116,7 @@ def test_listing_leaves_out_units_that_no_market_can_have():
         (["absence", "partition"], testing.Absence, testing.Partition),
     ],
 )
-def test_one_fault_begins_during_another(kinds, inner, outer):
+def test_schedules_contain_overlapping_faults(kinds, inner, outer):
     assert set(kinds) <= set(testing.DEFAULT_FAULTS)
 
     def overlaps(schedule):
@@ -134,10 +134,12 @@ def test_one_fault_begins_during_another(kinds, inner, outer):
     assert overlaps(find(strategy, overlaps, settings=settings(SEARCH, phases=[Phase.generate])))
 
 
-def test_kinds_that_need_witnesses_are_left_out_without_them():
+def test_fault_kinds_that_need_witnesses_are_omitted_without_witnesses():
     schedules = drawn(10, faults=["absence", "membership", "listing"])
     assert all(
-        isinstance(step, RunFor | testing.SubmitNowait) for s in schedules for step in s.steps
+        isinstance(step, RunFor | testing.SubmitNowait)
+        for schedule in schedules
+        for step in schedule.steps
     )
 
 
@@ -154,13 +156,13 @@ def test_kinds_that_need_witnesses_are_left_out_without_them():
         ({"lots": (0.5, 2)}, "whole number of lots"),
     ],
 )
-def test_wrong_argument_is_named(options, message):
+def test_schedules_rejects_invalid_arguments(options, message):
     with pytest.raises(gb.UsageError, match=message):
         testing.schedules(GENESIS, **options)
 
 
 @pytest.mark.long
-def test_simulator_plays_the_same_schedules():
+def test_simulator_can_play_schedules_drawn_for_real_peers():
     genesis, kinds = GENESIS.changed(checkpoint_every=64), Counter()
     for faults in (testing.DEFAULT_FAULTS, ["absence", "membership", "crash"]):
         for schedule in drawn(40, genesis, peers=5, witnesses=4, faults=faults):
@@ -186,10 +188,11 @@ async def seller(peer):
 
 
 async def buyer(peer, bug):
-    """Buy BUDGET lots. With the bug "restart" it overlooks its orders of before a restart, and with
-    "timeout" it also takes a timeout for a refusal."""
+    """Buy BUDGET lots. With the bug "restart", ignore tentative orders from before a restart; with
+    "timeout", also treat a timeout as a refusal.
+    """
     await peer.wait_until_caught_up()
-    patience_s = 3 if bug == "timeout" else float("inf")
+    timeout_s = 3 if bug == "timeout" else float("inf")
     while True:
         await trio.sleep(0.5)
         has_tentative = any(not order.final for order in peer.orders("TEA", closed=True))
@@ -198,7 +201,7 @@ async def buyer(peer, bug):
             order = gb.LimitOrder(
                 "TEA", "buy", price=100, quantity=min(2, missing), time_in_force="ioc"
             )
-            with suppress(*RETRY_ON), trio.move_on_after(patience_s):
+            with suppress(*RETRY_ON), trio.move_on_after(timeout_s):
                 await peer.place(order)
 
 
@@ -225,7 +228,7 @@ def failing_schedule(bug, draw_seed, *, shrinks=False):
 
 @pytest.mark.long
 @pytest.mark.parametrize("bug", ["restart", "timeout"])
-def test_planted_bug_is_found_with_nine_seeds_of_ten(bug):
+def test_planted_bug_is_found_with_at_least_nine_of_ten_seeds(bug):
     assert sum(failing_schedule(bug, draw_seed) is not None for draw_seed in range(10)) >= 9
 
 
@@ -237,5 +240,5 @@ def test_planted_bug_shrinks_to_three_faults(bug):
 
 
 @pytest.mark.long
-def test_correct_bot_passes():
+def test_correct_bot_never_exceeds_its_budget():
     assert failing_schedule(None, 0) is None
