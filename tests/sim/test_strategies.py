@@ -250,7 +250,7 @@ def test_bot_peer_never_crashes_and_gets_only_the_bots_orders() -> None:
             self.turns = getattr(self, "turns", 0) + 1
             self.cluster.submit(1, gb.LimitOrder("MARKET-0", "buy", price=100, quantity=1))
 
-    run_state_machine_as_test(WithBot, settings=settings(short, deadline=None))
+    run_state_machine_as_test(WithBot, settings=settings(short, deadline=None, max_examples=80))
     assert sum(run.cluster.counters.crashes for run in WithBot.runs) > 20
     for run in WithBot.runs:
         if not run.counted:
