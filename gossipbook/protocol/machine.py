@@ -30,7 +30,7 @@ from gossipbook.gossip.peering import Goodbye, KeyInUse, Peers, Ping, Pong
 from gossipbook.gossip.tunnels import Seeking, TunnelCall
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.clock import Instant
-from gossipbook.protocol.messages import decode_message, encode_message
+from gossipbook.protocol.messages import KINDS, decode_message, encode_message
 from gossipbook.protocol.wiring import Components
 from gossipbook.protocol.wiring import TransportTraits as TransportTraits
 from gossipbook.randomness import SeededRandom
@@ -41,7 +41,7 @@ from gossipbook.signing.head_check import YourHead
 from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.sync.checkpoints import StateVotes
 from gossipbook.sync.state_sync import Chunk, GetChunk, GetHandovers, Handovers
-from gossipbook.sync.trade_totals import GetSumVotes, SumsPart, SumVotes
+from gossipbook.sync.trade_totals import GetSums, GetSumVotes, SumsPart, SumVotes
 
 
 class Rule(NamedTuple):
@@ -145,6 +145,7 @@ class GossipProtocol:
         self.witnessing = components.witnessing
         self._on_input = self._input_handlers()
         self._rules = self._message_rules()
+        assert self._rules.keys() == set(KINDS), "every message kind needs a rule"
 
     def _input_handlers(self) -> dict[type, Callable[[Any], object]]:
         return {
@@ -199,6 +200,8 @@ class GossipProtocol:
             Chunk: Rule(self._joining.on_chunk),
             GetSumVotes: Rule(self.agreed_sums.on_get_votes, one_token),
             SumVotes: Rule(self.agreed_sums.on_votes),
+            GetSums: Rule(self.agreed_sums.on_get_sums, one_token),
+            SumsPart: Rule(self._on_sums_part),
             # Block requests have their own rate limit.
             GetBlock: Rule(self._exchange.on_get_block, sender=may_read),
             Block: Rule(self._exchange.on_block),

@@ -5,7 +5,7 @@ from support.scenario import GENESIS, limit
 
 import gossipbook as gb
 from gossipbook.gossip.peering import Pong
-from gossipbook.peer import driver, junction
+from gossipbook.peer import dialer, junction
 from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.membership import Remove
 from gossipbook.sim import network, relays
@@ -41,7 +41,7 @@ def hops_of_probes(cluster, count=1):
 
 def test_simulated_tunnel_and_dial_timings_match_real_peers():
     simulated = relays.WAIT_US, relays.CALL_AGAIN_US, relays.BURST_US, network.SLOW_DIAL_US
-    real = junction.WAIT_S, junction.CALL_AGAIN_S, junction.BURST_S, driver.SLOW_DIAL_S
+    real = junction.WAIT_S, junction.CALL_AGAIN_S, junction.BURST_S, dialer.SLOW_DIAL_S
     assert [time_us / 1e6 for time_us in simulated] == list(real)
 
 
