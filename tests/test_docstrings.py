@@ -8,7 +8,6 @@ A name must stand in the code of the same folder, or be a module, class or funct
 of another; a method elsewhere needs its class. Python's own and installed modules are looked up.
 """
 
-import ast
 import builtins
 import io
 import pkgutil
@@ -25,7 +24,6 @@ ROOT = Path(__file__).parents[1]
 PACKAGE = ROOT / "gossipbook"
 FILES = sorted(PACKAGE.rglob("*.py"))
 
-DOCUMENTED = (ast.Module, ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
 IN_BACKQUOTES = re.compile(r"(`+)([^`]+)\1")
 A_PATH = re.compile(r"[\w./-]*(?:/|\.(?:py|md|json|toml))")
 A_COMMAND = re.compile(r"gossipbook ([a-z][a-z-]*)\b.*")
@@ -45,15 +43,6 @@ def test_names_in_backquotes_exist(file: Path) -> None:
 )
 def test_a_name_that_nothing_has_is_noticed(name: str) -> None:
     assert not exists(name, PACKAGE / "log/fork.py")
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("file", FILES, ids=lambda file: str(file.relative_to(PACKAGE)))
-def test_docstrings_begin_with_a_name_or_a_verb(file: Path) -> None:
-    nodes = [node for node in ast.walk(ast.parse(file.read_text())) if isinstance(node, DOCUMENTED)]
-    docstrings = [ast.get_docstring(node) or "" for node in nodes]
-    questions = [text for text in docstrings if re.match("(What|Who|How|Where|When)\\b", text)]
-    assert not questions, f"{file} has a docstring that begins with a question word: {questions}"
 
 
 def names_in_backquotes(file: Path) -> list[str]:

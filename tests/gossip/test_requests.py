@@ -7,10 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.forks import Search
 from gossipbook.gossip.requests import BUSY_US, Requests
 from gossipbook.identity import PeerId
-from gossipbook.log.entry import EntryId
 from gossipbook.randomness import SeededRandom
 
 AUTHORS = [PeerId(bytes([n]) * 32) for n in range(4)]
@@ -172,45 +170,3 @@ def check_plan(world: World, asked: list[tuple[int, PeerId, int, int]]) -> None:
         ranges = sorted((first, count) for _, by, first, count in world.asked if by == author)
         assert len(ranges) <= CONFIG.fetches_per_author
         assert all(a + n <= b for (a, n), (b, _) in pairwise(ranges))
-
-
-def entry_id(branch: str, seq: int) -> EntryId:
-    return EntryId(f"{branch}{seq}".encode().ljust(32))
-
-
-@pytest.mark.long
-@settings(max_examples=300)
-@given(st.integers(1, 10**7), st.data())
-def test_bisection_finds_the_least_differing_seq_in_log_16_rounds(
-    length: int, data: st.DataObject
-) -> None:
-    least = data.draw(st.integers(0, length - 1))
-    search = Search(A, 1, high=length - 1, deadline_us=0)
-    rounds = 0
-    while seqs := search.next_seqs():
-        assert len(seqs) <= 16 and all(search.low <= seq < search.high for seq in seqs)
-        rounds += 1
-        theirs = tuple((seq, entry_id("b" if seq >= least else "a", seq)) for seq in seqs)
-        assert search.narrow(theirs, lambda seq: entry_id("a", seq))
-    assert search.high == least
-    assert rounds <= rounds_allowed(length)
-
-
-def rounds_allowed(length: int) -> int:
-    """ceil(log16(length)), counted."""
-    rounds = 0
-    while 16**rounds < length:
-        rounds += 1
-    return rounds
-
-
-def test_an_answer_that_leaves_out_what_was_asked_ends_the_search() -> None:
-    search = Search(A, 1, high=100, deadline_us=0)
-    seqs = search.next_seqs()
-    answers = tuple((seq, entry_id("a", seq)) for seq in seqs)
-    assert not search.narrow(answers[1:], lambda seq: entry_id("a", seq))
-    assert not search.narrow((), lambda seq: entry_id("a", seq))
-
-
-def test_logs_that_differ_from_the_first_entry_on_need_no_question_at_seq_0() -> None:
-    assert Search(A, 1, high=0, deadline_us=0).next_seqs() == ()

@@ -3,7 +3,6 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipbook.gossip.forks import evenly_spread
 from gossipbook.randomness import SeededRandom, jittered, random_subset
 
 
@@ -36,21 +35,3 @@ def test_jitter_reaches_both_ends() -> None:
     random = SeededRandom(2)
     values = {jittered(8, random) for _ in range(500)}
     assert values == {6, 7, 8, 9, 10}
-
-
-@given(st.integers(0, 10**6), st.integers(0, 10**6), st.integers(1, 20))
-def test_spread_integers_rise_to_the_last_with_gaps_of_equal_size(
-    low: int, size: int, count: int
-) -> None:
-    chosen = evenly_spread(low, low + size, count)
-    assert len(chosen) == min(size, count)
-    if chosen:
-        assert chosen[-1] == low + size - 1 and chosen[0] >= low
-        gaps = [b - a for a, b in zip((low - 1, *chosen), chosen, strict=False)]
-        assert min(gaps) >= 1 and max(gaps) - min(gaps) <= 1
-
-
-def test_spread_by_hand() -> None:
-    assert evenly_spread(5, 5, 4) == ()
-    assert evenly_spread(5, 8, 4) == (5, 6, 7)
-    assert evenly_spread(0, 16, 4) == (3, 7, 11, 15)

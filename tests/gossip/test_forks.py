@@ -1,0 +1,71 @@
+"""Fork search: bisection for the first sequence number at which two logs differ."""
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from gossipbook.gossip.forks import Search, evenly_spread
+from gossipbook.identity import PeerId
+from gossipbook.log.entry import EntryId
+
+A = PeerId(bytes(32))
+
+
+def entry_id(branch: str, seq: int) -> EntryId:
+    return EntryId(f"{branch}{seq}".encode().ljust(32))
+
+
+@pytest.mark.long
+@settings(max_examples=300)
+@given(st.integers(1, 10**7), st.data())
+def test_bisection_finds_the_least_differing_seq_in_log_16_rounds(
+    length: int, data: st.DataObject
+) -> None:
+    least = data.draw(st.integers(0, length - 1))
+    search = Search(A, 1, high=length - 1, deadline_us=0)
+    rounds = 0
+    while seqs := search.next_seqs():
+        assert len(seqs) <= 16 and all(search.low <= seq < search.high for seq in seqs)
+        rounds += 1
+        theirs = tuple((seq, entry_id("b" if seq >= least else "a", seq)) for seq in seqs)
+        assert search.narrow(theirs, lambda seq: entry_id("a", seq))
+    assert search.high == least
+    assert rounds <= rounds_allowed(length)
+
+
+def rounds_allowed(length: int) -> int:
+    """ceil(log16(length)), counted."""
+    rounds = 0
+    while 16**rounds < length:
+        rounds += 1
+    return rounds
+
+
+def test_an_answer_that_leaves_out_what_was_asked_ends_the_search() -> None:
+    search = Search(A, 1, high=100, deadline_us=0)
+    seqs = search.next_seqs()
+    answers = tuple((seq, entry_id("a", seq)) for seq in seqs)
+    assert not search.narrow(answers[1:], lambda seq: entry_id("a", seq))
+    assert not search.narrow((), lambda seq: entry_id("a", seq))
+
+
+def test_logs_that_differ_from_the_first_entry_on_need_no_question_at_seq_0() -> None:
+    assert Search(A, 1, high=0, deadline_us=0).next_seqs() == ()
+
+
+@given(st.integers(0, 10**6), st.integers(0, 10**6), st.integers(1, 20))
+def test_spread_integers_rise_to_the_last_with_gaps_of_equal_size(
+    low: int, size: int, count: int
+) -> None:
+    chosen = evenly_spread(low, low + size, count)
+    assert len(chosen) == min(size, count)
+    if chosen:
+        assert chosen[-1] == low + size - 1 and chosen[0] >= low
+        gaps = [b - a for a, b in zip((low - 1, *chosen), chosen, strict=False)]
+        assert min(gaps) >= 1 and max(gaps) - min(gaps) <= 1
+
+
+def test_spread_by_hand() -> None:
+    assert evenly_spread(5, 5, 4) == ()
+    assert evenly_spread(5, 8, 4) == (5, 6, 7)
+    assert evenly_spread(0, 16, 4) == (3, 7, 11, 15)
