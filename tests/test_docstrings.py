@@ -1,11 +1,10 @@
-"""Docstrings begin with a thing's name or a verb, and what they name in backquotes exists.
+"""Checks that the names in backquotes in the package's docstrings and comments exist.
 
-The test of names reads comments, too. It knows paths (``log/fork.py``), names (``Frontier``,
-``submit(order)``), names with dots (``Peer.submit``) and commands (``gossipbook demo``). It skips
-all other code.
+The check covers paths (``log/fork.py``), names (``Frontier``, ``submit(order)``), dotted names
+(``Peer.submit``) and commands (``gossipbook demo``). It skips all other code.
 
-A name must stand in the code of the same folder, or be a module, class or function at the top level
-of another; a method elsewhere needs its class. Python's own and installed modules are looked up.
+A name must occur in the code of the same folder, or be a top-level module, class or function of
+another folder; a method from elsewhere needs its class. Other names are resolved by importing them.
 """
 
 import builtins
@@ -25,23 +24,23 @@ PACKAGE = ROOT / "gossipbook"
 FILES = sorted(PACKAGE.rglob("*.py"))
 
 IN_BACKQUOTES = re.compile(r"(`+)([^`]+)\1")
-A_PATH = re.compile(r"[\w./-]*(?:/|\.(?:py|md|json|toml))")
-A_COMMAND = re.compile(r"gossipbook ([a-z][a-z-]*)\b.*")
-A_NAME = re.compile(r"(?![A-Z]+\.)([A-Za-z_]\w*(?:\.\w+)*)(?:\([^()]*\))?")
-A_DEFINITION = re.compile(r"^(?:async def|def|class) (\w+)", re.MULTILINE)
+PATH_PATTERN = re.compile(r"[\w./-]*(?:/|\.(?:py|md|json|toml))")
+COMMAND_PATTERN = re.compile(r"gossipbook ([a-z][a-z-]*)\b.*")
+NAME_PATTERN = re.compile(r"(?![A-Z]+\.)([A-Za-z_]\w*(?:\.\w+)*)(?:\([^()]*\))?")
+DEFINITION_PATTERN = re.compile(r"^(?:async def|def|class) (\w+)", re.MULTILINE)
 
 
 @pytest.mark.parametrize("file", FILES, ids=lambda file: str(file.relative_to(PACKAGE)))
 def test_names_in_backquotes_exist(file: Path) -> None:
     missing = [name for name in names_in_backquotes(file) if not exists(name, file)]
-    assert not missing, f"{file} names what is not there: {', '.join(missing)}"
+    assert not missing, f"{file} refers to names that do not exist: {', '.join(missing)}"
 
 
 @pytest.mark.parametrize(
     "name",
     ["log/frok.py", "frok.py", "frok/", "gossipbook frok", "Frok", "frok()", "Peer.frok"],
 )
-def test_a_name_that_nothing_has_is_noticed(name: str) -> None:
+def test_nonexistent_name_is_detected(name: str) -> None:
     assert not exists(name, PACKAGE / "log/fork.py")
 
 
@@ -55,17 +54,17 @@ def names_in_backquotes(file: Path) -> list[str]:
 
 
 def exists(code: str, file: Path) -> bool:
-    """Whether ``code``, found in ``file``, names something. True for code that the test skips."""
-    if A_PATH.fullmatch(code):
+    """Return whether ``code``, quoted in ``file``, exists or is of a kind that is not checked."""
+    if PATH_PATTERN.fullmatch(code):
         return any((folder / code).exists() for folder in (file.parent, PACKAGE, ROOT))
-    if command := A_COMMAND.fullmatch(code):
+    if command := COMMAND_PATTERN.fullmatch(code):
         return command[1] in commands()
-    if not (name := A_NAME.fullmatch(code)):
+    if not (name := NAME_PATTERN.fullmatch(code)):
         return True
     first, *rest = name[1].split(".")
-    beside = words_of(file.parent)
-    if first in beside | definitions().keys():
-        known = beside.union(*(words_of(folder) for folder in definitions().get(first, [])))
+    local_words = words_of(file.parent)
+    if first in local_words | definitions().keys():
+        known = local_words.union(*(words_of(folder) for folder in definitions().get(first, [])))
         if known.issuperset(rest):
             return True
     return hasattr(builtins, first) or is_importable(name[1])
@@ -81,17 +80,17 @@ def is_importable(name: str) -> bool:
 
 @cache
 def definitions() -> dict[str, list[Path]]:
-    """The folders of each module, class and function of the package."""
+    """Map the name of each module, class and function to the folders that define it."""
     found = defaultdict(list)
     for file in FILES:
-        for name in [file.stem, file.parent.name, *A_DEFINITION.findall(file.read_text())]:
+        for name in [file.stem, file.parent.name, *DEFINITION_PATTERN.findall(file.read_text())]:
             found[name].append(file.parent)
     return found
 
 
 @cache
 def words_of(folder: Path) -> set[str]:
-    """All words of a folder's code and of its strings, but not of its docstrings and comments."""
+    """Return the words in a folder's code and strings, excluding docstrings and comments."""
     return {
         word
         for file in folder.glob("*.py")
@@ -107,6 +106,6 @@ def is_docstring(token: tokenize.TokenInfo) -> bool:
 
 @cache
 def commands() -> list[str]:
-    """The commands of ``gossipbook``, as its help lists them."""
+    """Return the subcommands that ``gossipbook --help`` lists."""
     done = run_python("-m", "gossipbook", "--help")
     return re.findall(r"^  ([a-z-]+)  ", done.stdout, re.MULTILINE)

@@ -1,6 +1,7 @@
-"""The upgrade seal: when witnesses finalize it, and what peers do that lack its positions.
+"""Upgrade activation: when witnesses finalize the upgrade seal, and how peers obtain the positions
+that it commits to.
 
-A peer stands in for 0.3 by announcing no capability. ``tests/upgrade/`` runs the released code.
+A peer simulates 0.3 by announcing no capability. ``tests/upgrade/`` runs the released code.
 """
 
 from __future__ import annotations
@@ -35,8 +36,10 @@ OUTDATED = 4
 
 
 class LateCluster(Cluster):
-    """Four witnesses, and peer ``OUTDATED``, which keeps them from activating by themselves. Peer 0
-    has sold 5 lots to peer 1, and that trade is pruned."""
+    """Four witnesses, and peer ``OUTDATED``, which prevents automatic activation.
+
+    Peer 0 has sold 5 lots to peer 1, and that trade is pruned.
+    """
 
     def __init__(self, genesis: gb.Genesis = GENESIS, **options: Any) -> None:
         self.lost_kinds: set[str] = set()
@@ -92,7 +95,7 @@ class LateCluster(Cluster):
         self.run_until(lambda: len(self.active) == len(self.upgraded_peers), within_s)
 
     def check_settlement(self) -> None:
-        """Trade across extended checkpoints. All must have the same ledger, and whole positions."""
+        """Trade across extended checkpoints, then check every peer's ledger and positions."""
         self.leave(OUTDATED)
         self.run_until(lambda: all(peer.can_submit for peer in self.correct_peers))
         self.trade(2)
@@ -112,7 +115,7 @@ class LateCluster(Cluster):
 
 
 def falsify_positions(peer: SimulatedPeer) -> None:
-    """Swap the buyer and the seller of the pruned trade, so that the sums still add up."""
+    """Swap the buyer and the seller of the pruned trade, so that the totals still balance."""
     past, number = peer.replica.past, peer.replica.checkpoints[-1].number
     sums = past.sums_at(number)
     swapped = dict(zip(sums.markets[0], reversed(sums.markets[0].values()), strict=True))
@@ -143,7 +146,7 @@ def test_new_network_activates_with_its_first_seal() -> None:
 
 
 @pytest.mark.long
-def test_witness_waits_ten_minutes_after_the_last_outdated_link() -> None:
+def test_activation_waits_ten_minutes_after_last_outdated_link_closes() -> None:
     cluster = Cluster(GENESIS, peers=2, witnesses=1)
     witness, outdated = cluster.peers
     outdated.running._peering.announce(Capability.LEDGER, False, at_once=False)
@@ -212,12 +215,12 @@ def test_approval_dropped_before_activation_is_repeated_once_after_it() -> None:
 
 
 @pytest.mark.long
-def test_witness_that_lies_about_readiness_delays_few_seals() -> None:
-    """With its claim a quorum seems ready, but it refuses every upgrade seal."""
+def test_witness_that_falsely_claims_readiness_delays_few_seals() -> None:
+    """The claim makes a quorum appear ready, but the witness rejects every upgrade seal."""
     cluster = LateCluster()
     usual_s = seconds_for_trades(cluster, 10)
-    liar = cluster.peers[3].running
-    liar._peering.announce(Capability.READY, True, at_once=True)
+    adversary = cluster.peers[3].running
+    adversary._peering.announce(Capability.READY, True, at_once=True)
     cluster.request_upgrade([0, 1])
     assert seconds_for_trades(cluster, 30) < 3 * usual_s + 8, "simulated seconds"
     assert not cluster.active
@@ -225,34 +228,36 @@ def test_witness_that_lies_about_readiness_delays_few_seals() -> None:
     cluster.run_until_active(30)
 
 
-@pytest.mark.parametrize("liar", repeated(range(4)))
-def test_false_digest_is_refused_and_a_correct_leader_activates(liar: int) -> None:
+@pytest.mark.parametrize("adversary", repeated(range(4)))
+def test_upgrade_seal_with_false_digest_is_rejected_and_correct_leader_activates(
+    adversary: int,
+) -> None:
     cluster = LateCluster()
-    cluster.peers[liar].running.activation._sums = lambda: (0, bytes(32))
+    cluster.peers[adversary].running.activation._sums = lambda: (0, bytes(32))
     cluster.request_upgrade(range(4))
     cluster.run_until_active(5)
     cluster.check_settlement()
 
 
-def test_witness_cannot_make_the_others_count_positions_anew() -> None:
-    """The sums since the latest checkpoint are true, too, but would erase all positions."""
+def test_byzantine_witness_cannot_reset_positions_with_upgrade_seal() -> None:
+    """Totals that start at the latest checkpoint are valid too, but would erase all positions."""
     cluster = LateCluster()
-    liar = cluster.peers[0]
-    genesis, latest = liar.genesis, liar.replica.checkpoints[-1]
-    nothing = TradeSums.beginning(genesis, latest.number, latest.state(genesis).time_ms)
-    digest = digest_of(genesis, latest.number, nothing.encode())
-    liar.running.activation._sums = lambda: (latest.number, digest)
+    adversary = cluster.peers[0]
+    genesis, latest = adversary.genesis, adversary.replica.checkpoints[-1]
+    empty_totals = TradeSums.beginning(genesis, latest.number, latest.state(genesis).time_ms)
+    digest = digest_of(genesis, latest.number, empty_totals.encode())
+    adversary.running.activation._sums = lambda: (latest.number, digest)
     cluster.request_upgrade([0, 1, 2])
     for _ in range(4):  # each witness leads
         cluster.trade()
     assert not cluster.active
     cluster.request_upgrade([3])
     cluster.run_until_active(30)
-    assert cluster.peers[3].position("ONE", liar.peer_id).sold == cluster.sold
+    assert cluster.peers[3].position("ONE", adversary.peer_id).sold == cluster.sold
 
 
 def test_first_seal_does_not_wait_for_witnesses_to_agree_on_positions() -> None:
-    """As in a network that 0.3 continued with a listing, whose genesis names no positions."""
+    """This occurs after a 0.3 continuation with a listing, whose genesis has no positions."""
     cluster = Cluster(GENESIS, peers=2, witnesses=2)
     cluster.peers[1].running.activation._sums = lambda: (0, bytes(32))
     cluster.run_for(1)
@@ -279,7 +284,7 @@ def test_peer_with_wrong_positions_adopts_those_of_the_upgrade_seal(index: int) 
     cluster.check_settlement()
 
 
-def test_newcomer_between_upgrade_seal_and_next_checkpoint_downloads_the_positions() -> None:
+def test_peer_joining_between_upgrade_seal_and_next_checkpoint_downloads_positions() -> None:
     cluster = LateCluster()
     cluster.request_upgrade(range(3))
     cluster.run_until_active()
@@ -307,7 +312,7 @@ def test_peer_that_never_gets_the_positions_installs_an_extended_checkpoint() ->
 
 
 @pytest.mark.long
-def test_link_that_repeats_one_part_cannot_hold_up_the_download(
+def test_link_that_repeats_one_part_cannot_stall_download_of_totals(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(trade_totals, "PART_BYTES", 200)
@@ -315,17 +320,17 @@ def test_link_that_repeats_one_part_cannot_hold_up_the_download(
     cluster.request_upgrade(range(3))
     cluster.run_until_active()
     cluster.lost_kinds = {"SumVotes", "SumsPart"}
-    newcomer, asked = cluster.peers[cluster.join()], list[SentMessage]()
-    cluster.on_message(lambda message: message.kind == "GetSums" and asked.append(message))
-    cluster.run_until(lambda: asked)
-    liar, question = asked[0].receiver, decode_message(asked[0].data, max_size=1_000)
-    assert isinstance(question, GetSums)
+    newcomer, requests = cluster.peers[cluster.join()], list[SentMessage]()
+    cluster.on_message(lambda message: message.kind == "GetSums" and requests.append(message))
+    cluster.run_until(lambda: requests)
+    adversary, request = requests[0].receiver, decode_message(requests[0].data, max_size=1_000)
+    assert isinstance(request, GetSums)
     cluster.run_for(0.2)
     cluster.lost_kinds = {"SumVotes"}
-    cluster.peers[liar].running.agreed_sums._encode = lambda *_: (b"", b"")  # serves nothing
-    (link,) = [link for link, other in cluster.links_of(liar) if other == newcomer.index]
+    cluster.peers[adversary].running.agreed_sums._encode = lambda *_: (b"", b"")  # serves nothing
+    (link,) = [link for link, other in cluster.links_of(adversary) if other == newcomer.index]
     for _ in range(12):
-        cluster.send_raw(liar, link, encode_message(SumsPart(question.digest, 0, 2, b"x")))
+        cluster.send_raw(adversary, link, encode_message(SumsPart(request.digest, 0, 2, b"x")))
         cluster.run_for(1)
     assert newcomer.upgrade.is_active
 
@@ -335,13 +340,13 @@ def test_link_that_repeats_one_part_cannot_hold_up_the_download(
 
 @pytest.mark.parametrize("steps", repeated(range(0, 130, 20)))
 def test_power_loss_around_the_upgrade_seal_loses_nothing(steps: int) -> None:
-    """All witnesses crash, so many steps after the first proposal. Witness 3 has wrong sums."""
+    """All witnesses crash ``steps`` steps after the first proposal. Witness 3 has wrong totals."""
     cluster = LateCluster(seed=steps)
     cluster.lost_kinds = {"SumVotes"}
     falsify_positions(cluster.peers[3])
     cluster.request_upgrade(range(3))
-    sealings = [peer.running.witnessing.sealing for peer in cluster.peers[:3]]
-    while not any(type(seal) is UpgradeSeal for of in sealings for seal in of.seals.values()):
+    voters = [peer.running.witnessing.sealing for peer in cluster.peers[:3]]
+    while not any(type(seal) is UpgradeSeal for voter in voters for seal in voter.seals.values()):
         cluster.step()
     for _ in range(steps):
         cluster.step()

@@ -1,4 +1,4 @@
-"""Witnesses go on voting, whatever was lost between them."""
+"""The consensus engine: witnesses resume voting after lost messages, restarts and lost stores."""
 
 import pytest
 from support.scenario import cluster_of, trade
@@ -8,18 +8,18 @@ from gossipbook.consensus.messages import MAX_VOTES
 from gossipbook.log.entry import encode_run, sign_entry
 from gossipbook.protocol.messages import KINDS, News, YourHead, encode_message
 
-FIRST_WORD = KINDS.index(YourHead)
+YOUR_HEAD_KIND = KINDS.index(YourHead)
 
 
-def test_a_witness_that_missed_the_first_words_asks_and_votes_although_it_trades_nothing() -> None:
+def test_idle_witness_that_missed_head_announcements_requests_them_and_votes() -> None:
     cluster = cluster_of(4, witnesses=4)
     trade(cluster, 4, at=[0, 3])
     cluster.run_for(1)
     cluster.crash(2)
     cluster.crash(3)
     for peer in cluster.peers:
-        peer.outgoing = lambda frame: frame[1] != FIRST_WORD
-    cluster.restart(3)  # three are needed
+        peer.outgoing = lambda frame: frame[1] != YOUR_HEAD_KIND
+    cluster.restart(3)  # the quorum is three
     cluster.run_for(0.2)
     assert len(cluster.peers[3].running.linked_peers) == 2
     for peer in cluster.peers:
@@ -31,9 +31,9 @@ def test_a_witness_that_missed_the_first_words_asks_and_votes_although_it_trades
 
 
 @pytest.mark.parametrize("seed", [2, 20])
-def test_witnesses_link_to_all_witnesses_although_fewer_links_would_do(seed: int) -> None:
-    # Who learnt the last address when it had links enough never dialled it (seed 2). Two whom
-    # nobody had to dial were told to nobody (seed 20).
+def test_witnesses_form_full_mesh_even_beyond_link_target(seed: int) -> None:
+    # Seed 2: a witness receives the last address when it already has enough links. Seed 20: nobody
+    # needs to dial two of the witnesses, whose addresses must be shared anyway.
     link = gb.sim.Link(latency=(0.05, 0.05))
     genesis = gb.Genesis("ten", [gb.Market("ONE")])
     cluster = gb.sim.Cluster(genesis, peers=10, seed=seed, link=link, witnesses=10)
@@ -41,33 +41,33 @@ def test_witnesses_link_to_all_witnesses_although_fewer_links_would_do(seed: int
     assert [len(peer.peers()) for peer in cluster.peers] == [9] * 10
 
 
-def test_an_answer_to_what_nobody_has_waits_and_is_not_asked_for_with_every_order() -> None:
+def test_entry_with_nonexistent_dependency_is_held_back_without_repeated_fetches() -> None:
     cluster = cluster_of(5, witnesses=4, seed=1)
     trade(cluster, 20, at=[0, 1, 2, 3, 4])
-    cheat = cluster.peers[4]
-    cheat.correct = False
-    head = cheat.replica.head(cheat.peer_id)
+    adversary = cluster.peers[4]
+    adversary.correct = False
+    head = adversary.replica.head(adversary.peer_id)
     entry = sign_entry(
-        cheat.keypair,
+        adversary.keypair,
         network_id=cluster.genesis.network_id,
         seq=head.length,
         prev=head.head_id,
-        hlc=cheat.replica.clock.next(cheat.running.local_ms),
+        hlc=adversary.replica.clock.next(adversary.running.local_ms),
         payload=b"",
         names=((cluster.peers[0].peer_id, 1 << 40),),
     )
     for link, _ in cluster.links_of(4):
         cluster.send_raw(4, link, encode_message(News((encode_run([entry]),))))
     trade(cluster, 100, at=[0, 1, 2, 3])
-    cluster.run_for(8)  # a liar is waited for, but not for ever
+    cluster.run_for(8)  # the wait for a Byzantine peer is bounded
     for peer in cluster.correct_peers:
         assert peer.replica.held_count == 1 and peer.caught_up
-        assert peer.replica.oldest_unsealed_ms() is None, "all else is final"
+        assert peer.replica.oldest_unsealed_ms() is None, "all other entries are final"
         assert peer.statistics().gossip.sent_count.get("GetEntries", 0) < 10
 
 
-def test_who_forgot_its_votes_knows_that_after_one_more_restart() -> None:
-    """Its store held the entries of others by then, and looked like any other."""
+def test_witness_that_lost_its_votes_still_abstains_after_another_restart() -> None:
+    """By the second restart its store holds other authors' entries, and no longer looks new."""
     cluster = cluster_of(4, witnesses=4)
     trade(cluster, 10, at=[0, 1, 2, 3])
     cluster.run_for(1)
@@ -81,30 +81,30 @@ def test_who_forgot_its_votes_knows_that_after_one_more_restart() -> None:
     before = cluster.peers[0].replica.sealed.number
     trade(cluster, 10, at=[0, 1])
     cluster.run_for(2)
-    assert cluster.peers[0].replica.sealed.number == before, "two of the others know how it voted"
+    assert cluster.peers[0].replica.sealed.number == before, "only two other witnesses are online"
     cluster.restart(2)
     cluster.run_for(2)
     assert cluster.peers[0].replica.oldest_unsealed_ms() is None
 
 
 @pytest.mark.long
-def test_a_witness_that_returns_after_a_thousand_votes_on_one_seal_is_told_them_all() -> None:
-    """They were told from the oldest on, as many as fit a frame: it never came to the latest."""
+def test_returning_witness_receives_backlog_of_votes_larger_than_one_frame() -> None:
+    """Resending only the oldest votes that fit in a frame would never deliver the latest."""
     cluster = cluster_of(4, witnesses=4)
     trade(cluster, 10, at=[0, 1, 2, 3])
     cluster.run_for(1)
     cluster.crash(3)
-    liar = cluster.peers[2]
-    liar.correct = False
-    liar.running.witnessing.sealing._proposal = lambda: None  # type: ignore[method-assign]
+    adversary = cluster.peers[2]
+    adversary.correct = False
+    adversary.running.witnessing.sealing._proposal = lambda: None  # type: ignore[method-assign]
     trade(cluster, 5, at=[0, 1])
     cluster.run_for(800)
     sealing = cluster.peers[0].running.witnessing.sealing
     assert sum(map(len, sealing.votes[sealing.number].values())) > MAX_VOTES
     before = cluster.counters.message_bytes
     cluster.run_for(60)
-    told_bytes = cluster.counters.message_bytes - before
-    assert told_bytes < 60 * 20_000, "they are not told again and again"
+    sent_bytes = cluster.counters.message_bytes - before
+    assert sent_bytes < 60 * 20_000, "votes are not resent repeatedly"
     cluster.restart(3)
     cluster.run_for(10)
     assert [peer.replica.oldest_unsealed_ms() for peer in cluster.correct_peers] == [None] * 3

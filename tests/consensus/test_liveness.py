@@ -1,4 +1,4 @@
-"""A witness that tells its vote late cannot end the agreement."""
+"""Consensus liveness: a Byzantine witness cannot cause a deadlock by delaying its vote."""
 
 from dataclasses import dataclass
 
@@ -8,9 +8,9 @@ from gossipbook.log.entry import EntryId
 from gossipbook.log.seal import ACCEPT, NO_SEAL, SKIP, Seal, SealedLog, Vote
 
 NETWORK_ID = b"n" * 32
-PATIENCE_US = 600_000
+VIEW_TIMEOUT_US = 600_000
 WITNESSES = sorted(Keypair.from_seed(bytes([number]) * 32).peer_id for number in range(1, 5))
-LIAR = WITNESSES[3]
+BYZANTINE = WITNESSES[3]
 
 
 def seal_over(author: int, time_ms: int) -> Seal:
@@ -23,8 +23,11 @@ BRANCH, PLAIN = seal_over(3, 1), seal_over(0, 2)
 
 @dataclass
 class ForkedHistory:
-    """The liar's log has two branches. Some witnesses have the one that ``BRANCH`` covers, and
-    nobody can get it any more once the fork is known."""
+    """A history in which the Byzantine witness has forked its log.
+
+    Some witnesses hold the branch that ``BRANCH`` covers. Once the fork is detected, the others can
+    no longer fetch that branch.
+    """
 
     has_branch: bool
     knows_fork: bool = False
@@ -39,31 +42,33 @@ class ForkedHistory:
         return False
 
 
-def test_an_accept_vote_that_a_liar_holds_back_does_not_end_sealing() -> None:
+def test_withheld_accept_vote_does_not_deadlock_consensus() -> None:
     histories = [ForkedHistory(True), ForkedHistory(True), ForkedHistory(False)]
     honest = [
-        Sealing(witness, history, PATIENCE_US)
+        Sealing(witness, history, VIEW_TIMEOUT_US)
         for witness, history in zip(WITNESSES, histories, strict=False)
     ]
-    for sealing in honest:
-        sealing.begin(1, WITNESSES, 3)
-        sealing.seals = {seal.id: seal for seal in (BRANCH, PLAIN)}
-    talk(honest, 0)
-    assert all(len(s.votes[1][0, ACCEPT, BRANCH.id]) == 2 for s in honest), "one vote is missing"
+    for voter in honest:
+        voter.begin(1, WITNESSES, 3)
+        voter.seals = {seal.id: seal for seal in (BRANCH, PLAIN)}
+    exchange_votes(honest, 0)
+    assert all(len(voter.votes[1][0, ACCEPT, BRANCH.id]) == 2 for voter in honest), (
+        "one vote is missing"
+    )
     for history in histories:
         history.knows_fork = True
-    skips = [sealing.next_vote(PATIENCE_US) for sealing in honest]
+    skips = [voter.next_vote(VIEW_TIMEOUT_US) for voter in honest]
     assert all(vote is not None and vote.kind == SKIP for vote in skips)
-    for sealing in honest:
-        sealing.count([Vote(1, 0, ACCEPT, BRANCH.id, LIAR)])
-        sealing.count(vote for vote in skips if vote is not None)
+    for voter in honest:
+        voter.count([Vote(1, 0, ACCEPT, BRANCH.id, BYZANTINE)])
+        voter.count(vote for vote in skips if vote is not None)
     for turn in range(2, 12):
-        talk(honest, turn * 4 * PATIENCE_US)
-    assert [sealing.decided() is not None for sealing in honest] == [True] * 3
+        exchange_votes(honest, turn * 4 * VIEW_TIMEOUT_US)
+    assert [voter.decided() is not None for voter in honest] == [True] * 3
 
 
-def talk(witnesses: list[Sealing], now_us: int) -> None:
-    """Everybody votes as long as the rules allow, and hears every vote."""
-    while votes := [vote for s in witnesses if (vote := s.next_vote(now_us)) is not None]:
-        for sealing in witnesses:
-            sealing.count(votes)
+def exchange_votes(witnesses: list[Sealing], now_us: int) -> None:
+    """Cast votes and deliver them to every witness, until no witness has a vote to cast."""
+    while votes := [vote for voter in witnesses if (vote := voter.next_vote(now_us)) is not None]:
+        for voter in witnesses:
+            voter.count(votes)

@@ -1,4 +1,4 @@
-"""Seals follow each other as fast as the links allow, and do not overtake earlier orders."""
+"""Seal pacing: seals follow as fast as latency allows, without overtaking earlier orders."""
 
 from statistics import median
 
@@ -19,7 +19,7 @@ def members(count=4, **options):
 
 
 def place(cluster, index=0):
-    """Return the time from a submit until the author holds its seal."""
+    """Submit an order, and return the seconds until it is final at its author."""
     began, receipt = cluster.now, cluster.submit(index, limit())
     while not cluster.peers[index].is_final(receipt):
         cluster.step()
@@ -27,20 +27,20 @@ def place(cluster, index=0):
 
 
 @pytest.mark.parametrize("count", [1, 4])
-def test_lone_order_and_loop_wait_for_no_long_timer_without_latency(count):
+def test_single_and_sequential_orders_finalize_without_long_timers_at_zero_latency(count):
     cluster = members(count, link=INSTANT, store_delay=(0, 0))
     assert place(cluster) <= 0.005
     assert sum(place(cluster) for _ in range(50)) < 0.7
 
 
-def test_loop_stays_fast_while_a_witness_is_down():
+def test_sequential_orders_finalize_quickly_while_one_witness_is_offline():
     cluster = members(link=INSTANT, store_delay=(0, 0))
     cluster.crash(3)
     cluster.run_for(8)
     assert median(place(cluster) for _ in range(20)) < 0.02
 
 
-def test_lone_order_takes_four_delays_on_long_links():
+def test_single_order_finalizes_in_four_message_delays():
     cluster = members(link=gb.Link((0.055, 0.055)))
     for _ in range(4):  # each witness leads once
         cluster.run_for(1)
@@ -57,7 +57,7 @@ def test_steady_load_is_sealed_about_ten_times_a_second():
 @pytest.mark.parametrize("seed", range(3))
 def test_order_on_a_slow_disk_is_not_overtaken_by_a_later_one(seed):
     cluster = members(link=INSTANT, store_delay=(0.001, 0.03), seed=seed)
-    for number in range(12):  # the witnesses learn how late entries arrive
+    for number in range(12):  # let the witnesses measure the arrival delay of entries
         cluster.submit_nowait(number % 4, limit(market="TWO"))
         cluster.run_for(0.2)
     for number in range(20):
@@ -69,7 +69,7 @@ def test_order_on_a_slow_disk_is_not_overtaken_by_a_later_one(seed):
         assert latest.maker == earlier.receipts[0].order_id
 
 
-def test_full_minimum_age_applies_while_an_author_is_not_linked():
+def test_leader_waits_full_minimum_entry_age_while_some_author_is_not_linked():
     cluster = gb.sim.Cluster(GENESIS, peers=24, witnesses=1, link=INSTANT, store_delay=(0, 0))
     cluster.run_for(4)
     assert len(cluster.peers[0].peers()) < 23

@@ -1,21 +1,20 @@
-"""Every order of events in a small network that agrees on one seal, played on real ``Sealing``s.
+"""A model checker for consensus on one seal in a small network, run on the real ``Sealing`` class.
 
-A state is which votes each witness has cast, and the view that it is in. Messages are no part of
-it: no rule asks what a witness does *not* know, so a message that is late, doubled or lost is a
-step taken later or never. Each witness may have heard of any part of what was cast; it may be out
-of patience at any moment; it may crash and restart. Its next step comes from
-``Sealing.next_vote``.
+A state consists of each witness's view and the votes that it has cast. Messages are not modelled:
+no rule depends on the absence of a vote, so a delayed, duplicated or lost message is a step taken
+later or never. At any moment a witness may have received any subset of the votes, may time out, and
+may crash and restart. ``Sealing.next_vote`` supplies its next step.
 
-``search`` looks at every state that can be reached so. Three things must never be found:
+``search`` explores every reachable state, and checks for three violations:
 
-- *two finals*: two seals with a quorum of "final" votes each;
-- *a dead end* (``looks_for_dead_ends``): from now on the correct witnesses hear each other, the
-  faulty one is silent for ever, and nothing becomes final any more;
-- *a final seal that is missed* (``words``): so many witnesses say their last word, and the latest
-  of these does not name the seal that is final.
+- *conflicting finals*: two seals each have a quorum of "final" votes;
+- *deadlock* (``checks_liveness``): no seal becomes final, although from now on the correct
+  witnesses exchange all votes and the faulty one is silent;
+- *missed final seal* (``last_words``): among this many witnesses, the highest-ranked last word does
+  not identify the final seal.
 
-A liar casts every vote there is and shows each to whom it likes. A witness that *stops* was
-correct; some have heard its last votes, others never will.
+A *Byzantine* witness casts every possible vote and sends each to any subset of the others. A
+*crash-stop* witness is correct until it halts; its last votes reach only some of the others.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -33,27 +32,27 @@ from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, Seal, SealId, Vote
 
 NUMBER = 1
 NETWORK = bytes(32)
-PATIENCE_US = 1_000
+VIEW_TIMEOUT_US = 1_000
 A, B, LATER = (Seal.make(NETWORK, NUMBER, NO_SEAL, time_ms, ()) for time_ms in range(3))
 SEALS = {seal.id: seal for seal in (A, B, LATER)}
 KINDS = ((ACCEPT, A.id), (ACCEPT, B.id), (FINAL, A.id), (FINAL, B.id), (SKIP, NO_SEAL))
 VOTES_IN_VIEW = len(KINDS)
 
 
-class Mind(NamedTuple):
-    """One witness. Votes are sets of bits: ``VOTES_IN_VIEW`` a view, in the order of ``KINDS``."""
+class WitnessState(NamedTuple):
+    """One witness's state. Votes are bit sets: ``VOTES_IN_VIEW`` per view, ordered as ``KINDS``."""
 
     view: int = 0
-    remembered: int = 0  # its own votes, as its disk has them
-    cast: int = 0  # its own votes, as others may have heard them
-    held: int = 0  # votes of the faulty witness that it has heard (where that matters)
+    persisted: int = 0  # its own votes that are on disk
+    cast: int = 0  # its own votes that others may have received
+    held: int = 0  # votes received from the faulty witness; only for liveness checks
 
 
-State = tuple[Mind, ...]
+State = tuple[WitnessState, ...]
 
 
-class Fact(NamedTuple):
-    """Votes that a witness may hear together; ``by_faulty`` is what only the faulty one told."""
+class VoteGroup(NamedTuple):
+    """Votes that may arrive together. ``by_faulty`` holds those that only the faulty one sent."""
 
     view: int
     kind: int
@@ -63,12 +62,11 @@ class Fact(NamedTuple):
 
 
 @dataclass
-class Opinion:
-    """What the logs say: this witness would propose ``seal``, and likes what others propose unless
-    it is one of ``dislikes``."""
+class StubHistory:
+    """A history that proposes ``seal``, and accepts every proposal that is not in ``rejected``."""
 
     seal: Seal
-    dislikes: tuple[Seal, ...] = ()
+    rejected: tuple[Seal, ...] = ()
 
     def draft(self) -> Seal | None:
         return self.seal
@@ -77,34 +75,34 @@ class Opinion:
         return True
 
     def might_propose(self, seal: Seal) -> bool:
-        return seal not in self.dislikes
+        return seal not in self.rejected
 
     def is_outdated(self, seal: Seal) -> bool:
-        return seal in self.dislikes
+        return seal in self.rejected
 
 
 @dataclass(frozen=True)
 class Network:
-    """``views``: so many are looked at. Witness ``(1 + view) % count`` leads a view."""
+    """The model's parameters. ``views`` bounds the search; ``(1 + view) % count`` leads a view."""
 
     count: int = 4
     quorum: int = 3
     views: int = 2
-    liar: int | None = None
-    stops: int | None = None
-    looks_for_dead_ends: bool = False
-    words: int = 0
-    restarted: Callable[[Mind], Mind] | None = None
-    """What is left of a witness after a crash; None: nobody crashes."""
-    known: dict[Any, set[tuple[int, int, int]]] = field(default_factory=dict, compare=False)
+    byzantine: int | None = None
+    crash_stop: int | None = None
+    checks_liveness: bool = False
+    last_words: int = 0
+    restarted: Callable[[WitnessState], WitnessState] | None = None
+    """Maps a witness's state to its state after a restart. None disables restarts."""
+    step_cache: dict[Any, set[tuple[int, int, int]]] = field(default_factory=dict, compare=False)
 
     @property
     def faulty(self) -> int | None:
-        return self.liar if self.stops is None else self.stops
+        return self.byzantine if self.crash_stop is None else self.crash_stop
 
 
 @cache
-def names(count: int) -> tuple[PeerId, ...]:
+def witness_ids(count: int) -> tuple[PeerId, ...]:
     return tuple(PeerId(bytes([index]) * 32) for index in range(count))
 
 
@@ -121,119 +119,123 @@ def votes_of(name: PeerId, bits: int) -> list[Vote]:
     ]
 
 
-def sealing_of(network: Network, witness: int, mind: Mind, opinion: Opinion) -> Sealing:
-    """The project's own object, as it is after ``restore`` or in the middle of its work."""
-    sealing = Sealing(names(network.count)[witness], opinion, PATIENCE_US)
-    sealing.begin(NUMBER, names(network.count), network.quorum)
-    sealing.view, sealing.since_us, sealing.seals = mind.view, 0, dict(SEALS)
-    for vote in votes_of(sealing.own_id, mind.remembered):
-        sealing.signed[vote[:3]] = vote.value
-    return sealing
+def voter_of(network: Network, witness: int, local: WitnessState, history: StubHistory) -> Sealing:
+    """Return the real voting state that corresponds to a witness's model state."""
+    voter = Sealing(witness_ids(network.count)[witness], history, VIEW_TIMEOUT_US)
+    voter.begin(NUMBER, witness_ids(network.count), network.quorum)
+    voter.view, voter.since_us, voter.seals = local.view, 0, dict(SEALS)
+    for vote in votes_of(voter.own_id, local.persisted):
+        voter.signed[vote[:3]] = vote.value
+    return voter
 
 
-# ---------------------------------------------------------------- what may happen next
+# ---------------------------------------------------------------- transitions
 
 
-def shown_by_faulty(network: Network, state: State) -> int:
-    """What the faulty witness may have told somebody."""
-    if network.liar is not None:
+def sent_by_faulty(network: Network, state: State) -> int:
+    """Return the votes that the faulty witness may have sent."""
+    if network.byzantine is not None:
         return (1 << VOTES_IN_VIEW * network.views) - 1
-    return state[network.stops].cast if network.stops is not None else 0
+    return state[network.crash_stop].cast if network.crash_stop is not None else 0
 
 
-def facts_for(network: Network, state: State, witness: int) -> Iterator[Fact]:
-    """The certificates and proposals that a witness can have heard of. Nothing else counts."""
-    faulty, by_faulty = network.faulty, shown_by_faulty(network, state)
+def receivable_groups(network: Network, state: State, witness: int) -> Iterator[VoteGroup]:
+    """Yield the certificates and proposals that a witness can receive. Other votes are inert."""
+    faulty, by_faulty = network.faulty, sent_by_faulty(network, state)
     view = state[witness].view
     leader = (NUMBER + view) % network.count
     for at in range(view + 1):
         for kind, value in KINDS:
             vote = bit(at, kind, value)
-            voters = [i for i, mind in enumerate(state) if i != faulty and mind.cast & vote]
+            voters = [i for i, local in enumerate(state) if i != faulty and local.cast & vote]
             needs_faulty = 0
             if witness == faulty and state[witness].cast & vote:
                 voters.append(witness)
             elif len(voters) < network.quorum and by_faulty & vote and faulty is not None:
                 voters, needs_faulty = [*voters, faulty], vote
             if kind != FINAL and len(voters) >= network.quorum:
-                yield Fact(at, kind, value, tuple(voters[-network.quorum :]), needs_faulty)
+                yield VoteGroup(at, kind, value, tuple(voters[-network.quorum :]), needs_faulty)
             if kind == ACCEPT and at == view and leader != witness:
-                told = by_faulty if leader == faulty else state[leader].cast
-                if told & vote:
-                    yield Fact(at, kind, value, (leader,), vote if leader == faulty else 0)
+                proposed = by_faulty if leader == faulty else state[leader].cast
+                if proposed & vote:
+                    yield VoteGroup(at, kind, value, (leader,), vote if leader == faulty else 0)
 
 
-def steps_of(network: Network, witness: int, mind: Mind, facts: tuple[Fact, ...]) -> set[Any]:
-    """All that ``next_vote`` may answer: (view, new vote or 0, votes heard of the faulty one)."""
+def steps_of(
+    network: Network, witness: int, local: WitnessState, groups: tuple[VoteGroup, ...]
+) -> set[Any]:
+    """Return every possible step, as (view, new vote or 0, votes from the faulty witness)."""
     key = (
         witness,
-        mind.view,
-        mind.remembered,
-        tuple((*f[:3], len(f.voters), f.by_faulty) for f in facts),
+        local.view,
+        local.persisted,
+        tuple((*group[:3], len(group.voters), group.by_faulty) for group in groups),
     )
-    if key not in network.known:
-        network.known[key] = {
+    if key not in network.step_cache:
+        network.step_cache[key] = {
             answer
-            for size in range(len(facts) + 1)
-            for heard in combinations(facts, size)
-            for now_us in (0, PATIENCE_US << 8)
-            for seal in ((A, B) if (witness - NUMBER - mind.view) % network.count < 2 else (A,))
-            if (answer := ask(network, witness, mind, heard, now_us, Opinion(seal)))
+            for size in range(len(groups) + 1)
+            for received in combinations(groups, size)
+            for now_us in (0, VIEW_TIMEOUT_US << 8)
+            for seal in ((A, B) if (witness - NUMBER - local.view) % network.count < 2 else (A,))
+            if (answer := step(network, witness, local, received, now_us, StubHistory(seal)))
         }
-    return network.known[key]
+    return network.step_cache[key]
 
 
-def ask(
+def step(
     network: Network,
     witness: int,
-    mind: Mind,
-    heard: Iterable[Fact],
+    local: WitnessState,
+    received: Iterable[VoteGroup],
     now_us: int,
-    opinion: Opinion,
+    history: StubHistory,
 ) -> tuple[int, int, int] | None:
-    sealing, held = sealing_of(network, witness, mind, opinion), 0
-    for view, kind, value, voters, by_faulty in heard:
+    voter, held = voter_of(network, witness, local, history), 0
+    for view, kind, value, voters, by_faulty in received:
         held |= by_faulty
-        sealing.count(Vote(NUMBER, view, kind, value, sealing.witnesses[i]) for i in voters)
-    vote = sealing.next_vote(now_us)
-    if sealing.view >= network.views:
+        voter.count(Vote(NUMBER, view, kind, value, voter.witnesses[i]) for i in voters)
+    vote = voter.next_vote(now_us)
+    if voter.view >= network.views:
         return None
-    return sealing.view, 0 if vote is None else bit(*vote[1:4]), held
+    return voter.view, 0 if vote is None else bit(*vote[1:4]), held
 
 
 def next_states(network: Network, state: State) -> Iterator[State]:
-    for witness, mind in enumerate(state):
-        if witness == network.liar:
+    for witness, local in enumerate(state):
+        if witness == network.byzantine:
             continue
-        facts = tuple(facts_for(network, state, witness))
-        for view, vote, held in steps_of(network, witness, mind, facts):
-            if not network.looks_for_dead_ends:
+        groups = tuple(receivable_groups(network, state, witness))
+        for view, vote, held in steps_of(network, witness, local, groups):
+            if not network.checks_liveness:
                 held = 0
-            changed = Mind(view, mind.remembered | vote, mind.cast | vote, mind.held | held)
-            if changed != mind:
+            changed = WitnessState(
+                view, local.persisted | vote, local.cast | vote, local.held | held
+            )
+            if changed != local:
                 yield (*state[:witness], changed, *state[witness + 1 :])
-        if network.restarted is not None and witness != network.stops and mind.cast:
-            yield (*state[:witness], network.restarted(mind), *state[witness + 1 :])
+        if network.restarted is not None and witness != network.crash_stop and local.cast:
+            yield (*state[:witness], network.restarted(local), *state[witness + 1 :])
 
 
-def keeps_all(mind: Mind) -> Mind:
-    """A crash: with each "final" vote, the certificate under it is on the disk."""
-    finals = mind.remembered & ALL_FINALS
-    return Mind(0, mind.remembered, mind.cast, mind.held & finals >> 2)
+def restart_correctly(local: WitnessState) -> WitnessState:
+    """Return the state after a restart: each "final" vote was persisted with its certificate."""
+    finals = local.persisted & ALL_FINALS
+    return WitnessState(0, local.persisted, local.cast, local.held & finals >> 2)
 
 
 ALL_FINALS = sum(0b01100 << VOTES_IN_VIEW * view for view in range(8))
 
-# ---------------------------------------------------------------- what must never be found
+# ---------------------------------------------------------------- violations
 
 
-def has_two_finals(network: Network, state: State) -> bool:
-    """A vote of the liar goes with each certificate."""
-    lies = network.liar is not None
+def has_conflicting_finals(network: Network, state: State) -> bool:
+    """Return whether two seals are final. The Byzantine witness counts towards both quorums."""
+    has_byzantine = network.byzantine is not None
 
     def is_final(value: SealId) -> bool:
         return any(
-            sum(bool(mind.cast & bit(view, FINAL, value)) for mind in state) + lies
+            sum(bool(local.cast & bit(view, FINAL, value)) for local in state) + has_byzantine
             >= network.quorum
             for view in range(network.views)
         )
@@ -241,98 +243,102 @@ def has_two_finals(network: Network, state: State) -> bool:
     return is_final(A.id) and is_final(B.id)
 
 
-def is_missed(network: Network, state: State) -> bool:
-    """Whether any so many last words name another seal than the final one, or none."""
+def misses_final_seal(network: Network, state: State) -> bool:
+    """Return whether some set of ``last_words`` last words fails to identify the final seal."""
     final = {
         value
         for view in range(network.views)
         for value in (A.id, B.id)
-        if sum(bool(mind.cast & bit(view, FINAL, value)) for mind in state) >= network.quorum
+        if sum(bool(local.cast & bit(view, FINAL, value)) for local in state) >= network.quorum
     }
-    words = [
+    last_words = [
         latest_final(
-            votes_of(name, mind.remembered), LastWord(name, NUMBER - 1, NO_SEAL, 0, NO_SEAL)
+            votes_of(name, local.persisted), LastWord(name, NUMBER - 1, NO_SEAL, 0, NO_SEAL)
         )
-        for name, mind in zip(names(network.count), state, strict=True)
+        for name, local in zip(witness_ids(network.count), state, strict=True)
     ]
     return any(
-        {max(said, key=lambda word: word.rank).value} != final
-        for said in (combinations(words, network.words) if final else ())
+        {max(subset, key=lambda word: word.rank).value} != final
+        for subset in (combinations(last_words, network.last_words) if final else ())
     )
 
 
-def is_dead_end(network: Network, state: State) -> bool:
-    """Whether nothing becomes final although all who are left tell each other everything.
+def is_deadlocked(network: Network, state: State) -> bool:
+    """Return whether no seal becomes final although the remaining witnesses exchange all votes.
 
-    Nobody likes the proposals of the bad times any more, unless a quorum accepted them.
+    They reject the earlier proposals as outdated, except those that a quorum accepted.
     """
-    left = [witness for witness in range(network.count) if witness != network.faulty]
-    known: list[Vote] = []
-    sealings = []
-    for witness in left:
-        sealing = sealing_of(network, witness, state[witness], Opinion(LATER, dislikes=(A, B)))
-        own = [*votes_of(sealing.own_id, state[witness].cast)]
+    remaining = [witness for witness in range(network.count) if witness != network.faulty]
+    all_votes: list[Vote] = []
+    voters = []
+    for witness in remaining:
+        voter = voter_of(network, witness, state[witness], StubHistory(LATER, rejected=(A, B)))
+        own = [*votes_of(voter.own_id, state[witness].cast)]
         if network.faulty is not None:
-            own += votes_of(sealing.witnesses[network.faulty], state[witness].held)
-        sealing.count(own)
-        known += own
-        sealings.append(sealing)
+            own += votes_of(voter.witnesses[network.faulty], state[witness].held)
+        voter.count(own)
+        all_votes += own
+        voters.append(voter)
     now_us = 0
     for _ in range(100):
-        for sealing in sealings:
-            sealing.count(known)
-        if any(sealing.decided() for sealing in sealings):
+        for voter in voters:
+            voter.count(all_votes)
+        if any(voter.decided() for voter in voters):
             return False
-        votes = [vote for sealing in sealings if (vote := sealing.next_vote(now_us))]
-        known += votes
-        now_us += 0 if votes else PATIENCE_US
+        votes = [vote for voter in voters if (vote := voter.next_vote(now_us))]
+        all_votes += votes
+        now_us += 0 if votes else VIEW_TIMEOUT_US
     return True
 
 
 # ---------------------------------------------------------------- the search
 
 
-def least(network: Network, state: State) -> State:
-    """States that differ by the names of the two seals are one."""
+def canonical(network: Network, state: State) -> State:
+    """Return the canonical form of a state under swapping the two seals (symmetry reduction)."""
     firsts = sum(0b00101 << VOTES_IN_VIEW * view for view in range(network.views))
 
     def swapped(bits: int) -> int:
         return bits & ~(firsts * 3) | (bits & firsts) << 1 | bits >> 1 & firsts
 
-    return min(state, tuple(Mind(mind[0], *map(swapped, mind[1:])) for mind in state))
+    return min(state, tuple(WitnessState(local[0], *map(swapped, local[1:])) for local in state))
 
 
 class Found(NamedTuple):
-    what: str
+    violation: str
     state_count: int
 
 
 def search(network: Network, *, at_most: int = 10_000_000) -> Found:
-    """Through all states, or the first ``at_most``; the latest found is looked at next."""
-    start: State = (Mind(),) * network.count
+    """Search depth-first for a violation, in at most ``at_most`` states."""
+    start: State = (WitnessState(),) * network.count
     seen, waiting = {start}, [start]
     while waiting and len(seen) < at_most:
         state = waiting.pop()
-        if has_two_finals(network, state):
-            return Found("two finals", len(seen))
-        if network.words and is_missed(network, state):
-            return Found("a final seal that is missed", len(seen))
-        if network.looks_for_dead_ends and is_dead_end(network, state):
-            return Found("a dead end", len(seen))
-        for new in {least(network, new): None for new in next_states(network, state)}:
+        if has_conflicting_finals(network, state):
+            return Found("conflicting finals", len(seen))
+        if network.last_words and misses_final_seal(network, state):
+            return Found("missed final seal", len(seen))
+        if network.checks_liveness and is_deadlocked(network, state):
+            return Found("deadlock", len(seen))
+        for new in {canonical(network, new): None for new in next_states(network, state)}:
             if new not in seen:
                 seen.add(new)
                 waiting.append(new)
     return Found("nothing", len(seen))
 
 
-THREE = Network(count=3, quorum=2, restarted=keeps_all)
-ENDS = {
-    "a liar proposes": Network(views=1, liar=1, looks_for_dead_ends=True),
-    "a liar votes": Network(views=1, liar=0, looks_for_dead_ends=True, restarted=keeps_all),
-    "the leader stops": Network(views=1, stops=1, looks_for_dead_ends=True, restarted=keeps_all),
-    "2 of 3 are left": Network(
-        count=3, quorum=2, views=1, stops=1, looks_for_dead_ends=True, restarted=keeps_all
+THREE = Network(count=3, quorum=2, restarted=restart_correctly)
+LIVENESS_CASES = {
+    "Byzantine leader": Network(views=1, byzantine=1, checks_liveness=True),
+    "Byzantine voter": Network(
+        views=1, byzantine=0, checks_liveness=True, restarted=restart_correctly
+    ),
+    "leader halts": Network(
+        views=1, crash_stop=1, checks_liveness=True, restarted=restart_correctly
+    ),
+    "2 of 3 remain": Network(
+        count=3, quorum=2, views=1, crash_stop=1, checks_liveness=True, restarted=restart_correctly
     ),
 }
 
@@ -341,45 +347,45 @@ ENDS = {
 @pytest.mark.parametrize(
     "name",
     [
-        pytest.param(name, marks=[pytest.mark.long] if name == "a liar proposes" else [])
-        for name in ENDS
+        pytest.param(name, marks=[pytest.mark.long] if name == "Byzantine leader" else [])
+        for name in LIVENESS_CASES
     ],
 )
-def test_one_bad_view_leads_to_no_dead_end(name: str) -> None:
-    assert search(ENDS[name]).what == "nothing"
+def test_faulty_view_causes_no_deadlock(name: str) -> None:
+    assert search(LIVENESS_CASES[name]).violation == "nothing"
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
     "network",
     [
-        pytest.param(Network(liar=0), id="the liar leads none"),
-        pytest.param(Network(liar=1), id="the liar leads the first view"),
-        pytest.param(Network(liar=2), id="the liar leads the second view"),
-        pytest.param(replace(THREE, words=2), id="2 of 3 decide, and all restart"),
+        pytest.param(Network(byzantine=0), id="Byzantine witness leads no view"),
+        pytest.param(Network(byzantine=1), id="Byzantine witness leads the first view"),
+        pytest.param(Network(byzantine=2), id="Byzantine witness leads the second view"),
+        pytest.param(replace(THREE, last_words=2), id="2 of 3 decide, and all restart"),
     ],
 )
-def test_no_order_of_events_in_two_views_makes_two_seals_final(network: Network) -> None:
+def test_no_interleaving_of_two_views_finalizes_conflicting_seals(network: Network) -> None:
     found = search(network)
-    assert found.what == "nothing"
+    assert found.violation == "nothing"
     assert found.state_count > 5_000
 
 
 @pytest.mark.parametrize(
     "network",
     [
-        pytest.param(Network(words=2), id="3 of 4 decide", marks=[pytest.mark.long]),
-        pytest.param(Network(count=3, quorum=3, words=1), id="all decide"),
+        pytest.param(Network(last_words=2), id="3 of 4 decide", marks=[pytest.mark.long]),
+        pytest.param(Network(count=3, quorum=3, last_words=1), id="all decide"),
     ],
 )
-def test_last_words_name_the_final_seal(network: Network) -> None:
-    assert network.words == network.count - network.quorum + 1
+def test_last_words_identify_final_seal(network: Network) -> None:
+    assert network.last_words == network.count - network.quorum + 1
     found = search(network)
-    assert found.what == "nothing"
+    assert found.violation == "nothing"
     assert found.state_count > 100
 
 
-# ---------------------------------------------------------------- each rule, broken on purpose
+# ---------------------------------------------------------------- mutants: one broken rule each
 
 
 def accepts_twice(patch: pytest.MonkeyPatch) -> None:
@@ -408,7 +414,7 @@ def skips_after_final(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Sealing, "_vote_in_view", vote)
 
 
-def finds_final_after_skip(patch: pytest.MonkeyPatch) -> None:
+def votes_final_after_skip(patch: pytest.MonkeyPatch) -> None:
     has_signed = Sealing._has_signed
     patch.setattr(
         Sealing, "_has_signed", lambda self, kind: kind != SKIP and has_signed(self, kind)
@@ -417,10 +423,10 @@ def finds_final_after_skip(patch: pytest.MonkeyPatch) -> None:
 
 def allows_anything(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Sealing, "is_allowed", lambda self, view, value: True)
-    proposes_anew(patch)
+    ignores_accepted_seal(patch)
 
 
-def proposes_anew(patch: pytest.MonkeyPatch) -> None:
+def ignores_accepted_seal(patch: pytest.MonkeyPatch) -> None:
     def choice(self: Sealing) -> SealId | None:
         seal = self.history.draft()
         return seal.id if seal is not None and self.is_allowed(self.view, seal.id) else None
@@ -432,64 +438,70 @@ def counts_only_first_votes(patch: pytest.MonkeyPatch) -> None:
     count = Sealing.count
 
     def strict(self: Sealing, votes: Iterable[Vote]) -> list[Vote]:
-        quorum, self.quorum = self.quorum, 1_000  # of which no certificate comes
-        news = count(self, votes)
+        quorum, self.quorum = self.quorum, 1_000  # unreachable, so that no certificate forms
+        new_votes = count(self, votes)
         self.quorum = quorum
-        return news
+        return new_votes
 
     patch.setattr(Sealing, "count", strict)
 
 
-def leaves_nothing(mind: Mind) -> Mind:
-    return Mind(0, 0, mind.cast, 0)
+def restart_without_votes(local: WitnessState) -> WitnessState:
+    return WitnessState(0, 0, local.cast, 0)
 
 
-def leaves_no_certificates(mind: Mind) -> Mind:
-    return Mind(0, mind.remembered, mind.cast, 0)
+def restart_without_certificates(local: WitnessState) -> WitnessState:
+    return WitnessState(0, local.persisted, local.cast, 0)
 
 
-def begins_in_its_latest_view(mind: Mind) -> Mind:
-    return keeps_all(mind)._replace(view=(mind.remembered.bit_length() - 1) // VOTES_IN_VIEW)
+def restart_in_latest_view(local: WitnessState) -> WitnessState:
+    return restart_correctly(local)._replace(
+        view=(local.persisted.bit_length() - 1) // VOTES_IN_VIEW
+    )
 
 
-def believes_the_earliest_view(patch: pytest.MonkeyPatch) -> None:
+def ranks_earliest_view_highest(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(LastWord, "rank", property(lambda self: (self.value != NO_SEAL, -self.view)))
 
 
-def nothing(patch: pytest.MonkeyPatch) -> None:
+def no_patch(patch: pytest.MonkeyPatch) -> None:
     pass
 
 
 PLAIN = Network(count=3, quorum=2)
-CALM = Network(liar=0, looks_for_dead_ends=True)
+LIVENESS = Network(byzantine=0, checks_liveness=True)
 MUTANTS: dict[str, tuple[Callable[[pytest.MonkeyPatch], None], Network, str]] = {
-    "2 of 4 decide": (nothing, Network(liar=0, quorum=2), "two finals"),
-    "skip after final": (skips_after_final, PLAIN, "two finals"),
-    "final after skip": (finds_final_after_skip, PLAIN, "two finals"),
-    "anything is allowed": (allows_anything, PLAIN, "two finals"),
-    "a crash forgets votes": (nothing, replace(THREE, restarted=leaves_nothing), "two finals"),
-    "leaders propose anew": (proposes_anew, CALM, "a dead end"),
+    "2 of 4 decide": (no_patch, Network(byzantine=0, quorum=2), "conflicting finals"),
+    "skip after final": (skips_after_final, PLAIN, "conflicting finals"),
+    "final after skip": (votes_final_after_skip, PLAIN, "conflicting finals"),
+    "anything is allowed": (allows_anything, PLAIN, "conflicting finals"),
+    "restart loses votes": (
+        no_patch,
+        replace(THREE, restarted=restart_without_votes),
+        "conflicting finals",
+    ),
+    "leaders ignore the accepted seal": (ignores_accepted_seal, LIVENESS, "deadlock"),
     "final without its certificate on disk": (
-        nothing,
-        replace(CALM, restarted=leaves_no_certificates),
-        "a dead end",
+        no_patch,
+        replace(LIVENESS, restarted=restart_without_certificates),
+        "deadlock",
     ),
     "a restart in the latest view": (
-        nothing,
-        replace(CALM, restarted=begins_in_its_latest_view),
-        "a dead end",
+        no_patch,
+        replace(LIVENESS, restarted=restart_in_latest_view),
+        "deadlock",
     ),
     "only first votes count": (
         counts_only_first_votes,
-        replace(CALM, liar=1, views=1),
-        "a dead end",
+        replace(LIVENESS, byzantine=1, views=1),
+        "deadlock",
     ),
-    "two accepts in a view": (accepts_twice, PLAIN, "two finals"),
-    "a last word too few": (nothing, Network(words=1), "a final seal that is missed"),
+    "two accepts in a view": (accepts_twice, PLAIN, "conflicting finals"),
+    "one last word too few": (no_patch, Network(last_words=1), "missed final seal"),
     "the earliest view counts": (
-        believes_the_earliest_view,
-        replace(THREE, words=2),
-        "a final seal that is missed",
+        ranks_earliest_view_highest,
+        replace(THREE, last_words=2),
+        "missed final seal",
     ),
 }
 SLOW = ("two accepts in a view",)
@@ -500,7 +512,7 @@ SLOW = ("two accepts in a view",)
     "name",
     [pytest.param(name, marks=[pytest.mark.long] if name in SLOW else []) for name in MUTANTS],
 )
-def test_the_search_finds_each_rule_broken(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_model_checker_detects_each_broken_rule(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     break_rule, network, expected = MUTANTS[name]
     break_rule(monkeypatch)
-    assert search(replace(network, known={})).what == expected
+    assert search(replace(network, step_cache={})).violation == expected

@@ -1,4 +1,4 @@
-"""A stall names its cause and remedy, at witnesses and at other members."""
+"""Stall diagnosis: witnesses and other members report the cause of a stall and its remedy."""
 
 import pytest
 import trio
@@ -54,7 +54,7 @@ async def test_witnesses_without_a_relay_are_unreachable_not_offline():
         await trio.sleep(16)
         assert states(home, "absence") == [None, None, "unreachable", "unreachable", "offline"]
         assert states(member, "absence") == [None, *["indirect"] * 3, "unknown"]
-        assert home.stall.cause == "unreachable", "the four that are online would do"
+        assert home.stall.cause == "unreachable", "the four online witnesses are a quorum"
 
         for name in HOMES[:2]:
             group.network.set_dialable(name, True)
@@ -63,7 +63,7 @@ async def test_witnesses_without_a_relay_are_unreachable_not_offline():
 
 @pytest.mark.long
 @virtual_time
-async def test_witness_with_a_quorum_proves_to_a_stalled_one_that_it_is_online():
+async def test_stalled_witness_reports_others_online_while_they_keep_finalizing():
     names = ["server", "ann", "home1", "home2"]
     async with group_of(names) as group:
         await group.start("server", alone=True, config=NO_RELAY)
@@ -93,7 +93,7 @@ async def test_member_with_one_link_takes_seals_as_proof_that_witnesses_are_onli
 
 
 @virtual_time
-async def test_slow_links_are_named_with_their_round_trip():
+async def test_stall_diagnosis_reports_slow_links_with_round_trip_time():
     async with group_of(["ann", "ben"]) as group:
         ann = await group.start("ann", alone=True)
         await group.start("ben", "ann")
@@ -105,13 +105,13 @@ async def test_slow_links_are_named_with_their_round_trip():
 
 
 @virtual_time
-async def test_sole_witness_that_waits_for_a_link_says_so():
+async def test_sole_witness_without_links_reports_missing_link_as_stall_cause():
     async with group_of(["ann", "ben"], ["ann"]) as group:
         ann = await group.start("ann", "ben")
         await trio.sleep(11)
         assert str(ann.stall).startswith("no trade becomes final: this peer has no link to any")
         await group.start("ben", "ann")
-        await until(lambda: ann.stall is None, "it votes")
+        await until(lambda: ann.stall is None, "the witness votes")
 
 
 def test_witness_is_unhealthy_ten_seconds_after_it_lost_its_quorum():
@@ -137,7 +137,7 @@ def test_recent_seal_does_not_make_a_crashed_witness_look_online():
         cluster.peers[0].place(limit(), deadline=8)
 
 
-def test_stall_is_reported_again_when_another_cause_has_lasted():
+def test_stall_is_reported_again_when_new_cause_persists():
     cluster = cluster_of(3, witnesses=3, settled_s=3)
     cluster.crash(2)
     cluster.submit(0, limit())
@@ -149,7 +149,7 @@ def test_stall_is_reported_again_when_another_cause_has_lasted():
     assert [stall.cause for stall in stalls] == ["offline", "faults"]
 
 
-def test_witness_that_runs_0_3_after_the_upgrade_is_the_cause():
+def test_witness_running_0_3_after_upgrade_is_diagnosed_as_outdated():
     cluster = cluster_of(3, witnesses=3, settled_s=3)
     cluster.peers[0].place(limit())
     announce_no_capabilities(cluster.peers[2])
@@ -174,7 +174,7 @@ OFFLINE = gb.WitnessStatus(D, "away", absence="offline")
         (gb.WitnessStatus(C, "unknown"), {"outdated": [C]}, "outdated"),
     ],
 )
-def test_cause_is_the_obstacle_that_leaves_less_than_a_quorum(third, more, cause):
+def test_diagnose_picks_cause_that_prevents_quorum(third, more, cause):
     witnesses = gb.WitnessStatus(A), gb.WitnessStatus(B), third, OFFLINE
     stall = diagnose(Evidence(witnesses, needed=3, present=3, **more))
     assert stall.cause == cause
@@ -182,7 +182,7 @@ def test_cause_is_the_obstacle_that_leaves_less_than_a_quorum(third, more, cause
 
 
 @pytest.mark.parametrize("seeking", [[], [A, B]])
-def test_member_without_links_to_witnesses_blames_the_silent_ones(seeking):
+def test_member_without_witness_links_diagnoses_silent_witnesses_as_offline(seeking):
     witnesses = [
         gb.WitnessStatus(key, "away", absence="indirect" if key in seeking else "unknown")
         for key in (A, B, C, D)
@@ -201,7 +201,7 @@ def test_flapping_causes_are_reported_once_each():
     assert reported == [(0, "offline"), (4, "slow")]
 
 
-def test_member_that_lost_its_link_to_a_witness_and_cannot_redial_calls_it_offline():
+def test_member_reports_witness_offline_after_link_loss_and_failed_redial():
     cluster = cluster_of(3, witnesses=1, settled_s=3)
     cluster.partition([0])
     cluster.run_for(15)

@@ -18,11 +18,11 @@ def test_fast_links_keep_the_configured_timeouts():
     assert (DEFAULTS.view_us, DEFAULTS.max_age_ms) == (CONFIG.seal_patience_us, 1_000)
 
 
-def test_witness_outside_the_nearest_quorum_extends_nothing():
+def test_slow_witness_outside_nearest_quorum_does_not_extend_timeouts():
     assert seal_timeouts(CONFIG, [9_000_000, 50_000, 50_000], 2) == DEFAULTS
 
 
-def test_needed_witness_extends_the_timeouts_up_to_a_bound():
+def test_slow_witness_needed_for_quorum_extends_timeouts_up_to_limit():
     assert seal_timeouts(CONFIG, [2_000_000, 50_000, 3_000_000], 2).view_us == 6_000_000
     assert seal_timeouts(CONFIG, [3_600_000_000], 1).max_age_ms == 30_000
 

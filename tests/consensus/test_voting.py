@@ -1,4 +1,4 @@
-"""The rules of agreeing on a seal, one by one: votes in, the next vote out."""
+"""The voting rules of consensus, one at a time: each test supplies votes and checks those cast."""
 
 from dataclasses import dataclass, field
 
@@ -6,7 +6,7 @@ from gossipbook.consensus.voting import MAX_VIEWS_AHEAD, Sealing
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, Seal, SealId, Vote
 
-PATIENCE_US = 600
+VIEW_TIMEOUT_US = 600
 WITNESSES = A, B, C, D = tuple(PeerId(bytes([number]) * 32) for number in range(4))
 """B leads view 0 of seal 1, C view 1, D view 2, A view 3."""
 X, Y, Z = (Seal.make(bytes(32), 1, NO_SEAL, time_ms, ()) for time_ms in range(3))
@@ -14,7 +14,7 @@ X, Y, Z = (Seal.make(bytes(32), 1, NO_SEAL, time_ms, ()) for time_ms in range(3)
 
 @dataclass
 class History:
-    """What the logs would say."""
+    """A stub for the proposals and validity checks that the logs provide."""
 
     drafted: Seal | None = None
     proposable: list[Seal] = field(default_factory=lambda: [X, Y, Z])
@@ -31,23 +31,25 @@ class History:
 
 
 class Witness:
-    """One of four, three of which decide. It knows seals X, Y and Z."""
+    """One of four witnesses, with a quorum of three. It holds the seals X, Y and Z."""
 
     def __init__(self, name: PeerId, *, drafts: Seal | None = X) -> None:
         self.history = History(drafts)
-        self.sealing = Sealing(name, self.history, PATIENCE_US)
+        self.sealing = Sealing(name, self.history, VIEW_TIMEOUT_US)
         self.sealing.begin(1, WITNESSES, 3)
         self.sealing.seals = {seal.id: seal for seal in (X, Y, Z)}
 
-    def hear(
+    def receive(
         self, kind: int, value: Seal | None, *witnesses: PeerId, view: int = 0, number: int = 1
     ) -> int:
-        """How many of these equal votes were news."""
-        name = value.id if value else NO_SEAL
-        return len(self.sealing.count(Vote(number, view, kind, name, w) for w in witnesses))
+        """Deliver the same vote from each witness, and return how many were counted as new."""
+        value_id = value.id if value else NO_SEAL
+        return len(
+            self.sealing.count(Vote(number, view, kind, value_id, voter) for voter in witnesses)
+        )
 
     def votes(self, now_us: int = 0) -> list[tuple[int, int, SealId]]:
-        """What it votes now, until it has nothing more to say: (view, kind, value)."""
+        """Cast all votes that are due, and return them as (view, kind, value)."""
         cast = []
         while vote := self.sealing.next_vote(now_us):
             self.sealing.count([vote])
@@ -67,56 +69,56 @@ def skip(view: int = 0) -> tuple[int, int, SealId]:
     return view, SKIP, NO_SEAL
 
 
-def test_the_leader_proposes_its_draft_and_others_wait_for_it() -> None:
+def test_leader_proposes_its_draft_and_followers_accept_only_leaders_proposal() -> None:
     assert Witness(B).votes() == [accept(X)]
     assert Witness(B, drafts=None).votes() == []
     other = Witness(A)
-    other.hear(ACCEPT, Z, C)
+    other.receive(ACCEPT, Z, C)
     assert other.votes() == []
-    other.hear(ACCEPT, Y, B)
+    other.receive(ACCEPT, Y, B)
     assert other.votes() == [accept(Y)]
 
 
-def test_a_quorum_that_accepts_is_found_final_and_a_quorum_of_these_decides() -> None:
+def test_accept_quorum_triggers_final_vote_and_final_quorum_decides() -> None:
     witness = Witness(A)
-    witness.hear(ACCEPT, X, B, C)
+    witness.receive(ACCEPT, X, B, C)
     assert witness.votes() == [accept(X), final(X)]
-    witness.hear(FINAL, X, B)
+    witness.receive(FINAL, X, B)
     assert witness.sealing.decided() is None
-    witness.hear(FINAL, X, D)
+    witness.receive(FINAL, X, D)
     value, certificate = witness.sealing.decided() or (None, ())
     assert value == X.id
     assert sorted(vote.witness for vote in certificate) == [A, B, D]
 
 
-def test_rule_1_one_accept_in_a_view() -> None:
+def test_witness_casts_at_most_one_accept_per_view() -> None:
     witness = Witness(A)
-    witness.hear(ACCEPT, X, B)
+    witness.receive(ACCEPT, X, B)
     assert witness.votes() == [accept(X)]
-    witness.hear(ACCEPT, Y, B, C, D)  # the leader lies, and a quorum follows
+    witness.receive(ACCEPT, Y, B, C, D)  # the leader equivocates, and a quorum accepts Y
     assert witness.votes() == [final(Y)]
 
 
-def test_rule_2_no_skip_after_final_and_no_final_after_skip() -> None:
+def test_witness_never_votes_both_final_and_skip_in_one_view() -> None:
     witness = Witness(A)
-    witness.hear(ACCEPT, X, B, C, D)
+    witness.receive(ACCEPT, X, B, C, D)
     assert witness.votes()[0] == final(X)
-    assert skip() not in witness.votes(PATIENCE_US)
+    assert skip() not in witness.votes(VIEW_TIMEOUT_US)
 
     witness = Witness(A)
     assert witness.votes() == []
-    assert witness.votes(PATIENCE_US) == [skip()]
-    witness.hear(ACCEPT, X, B, C, D)
-    assert final(X) not in witness.votes(PATIENCE_US)
+    assert witness.votes(VIEW_TIMEOUT_US) == [skip()]
+    witness.receive(ACCEPT, X, B, C, D)
+    assert final(X) not in witness.votes(VIEW_TIMEOUT_US)
 
 
-def test_rule_3_only_what_an_earlier_view_accepted_or_anything_after_skips() -> None:
-    """Back from view 2: it has to meet a certificate for the value before one that is missing."""
+def test_value_is_allowed_only_if_earlier_views_accepted_it_or_were_skipped() -> None:
+    """Going back from view 2, "skip" certificates must lead to the value or past view 0."""
 
     def is_allowed(value: Seal, *certificates: tuple[int, int, Seal | None]) -> bool:
         witness = Witness(A)
         for view, kind, seal in certificates:
-            witness.hear(kind, seal, B, C, D, view=view)
+            witness.receive(kind, seal, B, C, D, view=view)
         return witness.sealing.is_allowed(2, value.id)
 
     assert is_allowed(X, (0, SKIP, None), (1, SKIP, None))
@@ -127,53 +129,53 @@ def test_rule_3_only_what_an_earlier_view_accepted_or_anything_after_skips() -> 
     assert not is_allowed(X, (0, SKIP, None))
 
 
-def test_rule_3_a_leader_proposes_again_what_was_accepted() -> None:
+def test_leader_reproposes_seal_accepted_in_earlier_view() -> None:
     witness = Witness(C, drafts=Z)
-    witness.hear(ACCEPT, X, A, B, D)
+    witness.receive(ACCEPT, X, A, B, D)
     assert witness.votes() == [final(X), accept(X)]
-    assert witness.votes(PATIENCE_US) == [accept(X, view=1)]
+    assert witness.votes(VIEW_TIMEOUT_US) == [accept(X, view=1)]
 
 
-def test_rule_4_a_new_seal_must_please_and_one_accepted_before_need_not() -> None:
+def test_new_seal_must_be_valid_proposal_but_previously_accepted_seal_need_not() -> None:
     witness = Witness(A)
     witness.history.proposable = []
-    witness.hear(ACCEPT, X, B)
+    witness.receive(ACCEPT, X, B)
     assert witness.votes() == []
 
-    witness.hear(ACCEPT, X, C, D)
-    witness.hear(ACCEPT, X, C, view=1)
+    witness.receive(ACCEPT, X, C, D)
+    witness.receive(ACCEPT, X, C, view=1)
     assert witness.votes() == [final(X)]
-    assert witness.votes(PATIENCE_US) == [accept(X, view=1)]
+    assert witness.votes(VIEW_TIMEOUT_US) == [accept(X, view=1)]
 
 
-def test_rule_5_on_with_a_quorum_that_skips_or_after_patience_with_what_was_accepted() -> None:
+def test_view_advances_on_skip_certificate_or_on_timeout_with_accept_certificate() -> None:
     witness = Witness(A)
     witness.votes()
-    witness.votes(PATIENCE_US)
+    witness.votes(VIEW_TIMEOUT_US)
     assert witness.sealing.view == 0, "its own skip is not enough"
-    witness.hear(SKIP, None, B, C)
-    witness.votes(PATIENCE_US)
+    witness.receive(SKIP, None, B, C)
+    witness.votes(VIEW_TIMEOUT_US)
     assert witness.sealing.view == 1
 
     witness = Witness(A)
-    witness.hear(ACCEPT, X, B, C, D)
+    witness.receive(ACCEPT, X, B, C, D)
     witness.votes()
     assert witness.sealing.view == 0
-    witness.votes(PATIENCE_US)
+    witness.votes(VIEW_TIMEOUT_US)
     assert witness.sealing.view == 1
 
 
-def test_rule_5_on_with_what_was_accepted_once_more_have_gone_on_than_may_lie() -> None:
+def test_view_advances_with_accept_certificate_once_f_plus_1_vote_in_higher_view() -> None:
     witness = Witness(A)
-    witness.hear(ACCEPT, X, B, C, D)
-    witness.hear(ACCEPT, X, C, view=1)
+    witness.receive(ACCEPT, X, B, C, D)
+    witness.receive(ACCEPT, X, C, view=1)
     assert witness.votes() == [final(X), accept(X)]
-    assert witness.sealing.view == 0, "C alone may lie"
-    witness.hear(SKIP, None, D, view=1)
+    assert witness.sealing.view == 0, "C alone may be Byzantine"
+    witness.receive(SKIP, None, D, view=1)
     assert witness.votes() == [accept(X, view=1)]
 
 
-def test_patience_begins_with_something_to_seal_and_grows_up_to_four_times() -> None:
+def test_view_timeout_starts_with_pending_entries_and_backs_off_to_four_times() -> None:
     witness = Witness(A, drafts=None)
     assert witness.votes(5_000) == [] and witness.sealing.late_at_us() is None
     witness.history.drafted = X
@@ -185,7 +187,7 @@ def test_patience_begins_with_something_to_seal_and_grows_up_to_four_times() -> 
         waits.append(late_us - now_us)
         assert witness.votes(late_us - 1) == []
         assert witness.votes(late_us) == [skip(view)]
-        witness.hear(SKIP, None, B, C, D, view=view)
+        witness.receive(SKIP, None, B, C, D, view=view)
         now_us = late_us
         witness.history.drafted = None  # nor does A propose in view 3
         witness.votes(now_us)
@@ -194,7 +196,7 @@ def test_patience_begins_with_something_to_seal_and_grows_up_to_four_times() -> 
     assert [*waits, late_us - now_us] == [600, 1_200, 2_400, 2_400]
 
 
-def test_views_stay_short_for_25_minutes_and_are_some_thousands_after_a_day() -> None:
+def test_view_timeout_stays_short_for_25_minutes_and_bounds_views_per_day() -> None:
     sealing = Sealing(A, History(X), patience_us=600_000)
     sealing.begin(1, WITNESSES, 3)
     sealing.since_us = 0
@@ -202,15 +204,15 @@ def test_views_stay_short_for_25_minutes_and_are_some_thousands_after_a_day() ->
     while minutes < 24 * 60:
         late_us = sealing.late_at_us()
         assert late_us is not None
-        assert minutes > 25 or late_us <= 2_400_000, "all is final soon after what held it up ends"
+        assert minutes > 25 or late_us <= 2_400_000, "recovery from a short stall is fast"
         minutes += late_us / 60_000_000
         sealing.view += 1
-    assert sealing.view < 7_000, "votes are kept for each"
+    assert sealing.view < 7_000, "each view's votes take up space"
 
 
-def test_only_witness_gives_itself_time_after_skipping_a_view() -> None:
-    """Its votes count once they are on disk. If it skipped each view at once, none would end."""
-    sealing = Sealing(A, History(X), PATIENCE_US)
+def test_sole_witness_waits_full_timeout_after_skipping_view() -> None:
+    """Its votes count only once persisted, so skipping each view at once would never decide."""
+    sealing = Sealing(A, History(X), VIEW_TIMEOUT_US)
     sealing.begin(1, [A], 1)
     sealing.count([Vote(1, 0, SKIP, NO_SEAL, A)])
     proposal = sealing.next_vote(0)
@@ -220,61 +222,61 @@ def test_only_witness_gives_itself_time_after_skipping_a_view() -> None:
     assert sealing.next_vote(0)[1:4] == final(X, view=1)
 
 
-def test_an_absent_leader_gets_no_patience_until_it_is_heard() -> None:
+def test_view_of_absent_leader_times_out_immediately_until_leader_votes_again() -> None:
     witness = Witness(A)
     witness.votes()
-    witness.votes(PATIENCE_US)
-    witness.hear(SKIP, None, C, D)
-    witness.votes(PATIENCE_US)  # B let view 0 pass
+    witness.votes(VIEW_TIMEOUT_US)
+    witness.receive(SKIP, None, C, D)
+    witness.votes(VIEW_TIMEOUT_US)  # B did not propose in view 0
     witness.sealing.begin(4, WITNESSES, 3)
     assert witness.sealing.leader(1) == B
     witness.sealing.view, witness.sealing.since_us = 1, 7
     assert witness.sealing.late_at_us() == 7
-    witness.hear(SKIP, None, B, number=4)
-    assert witness.sealing.late_at_us() == 7 + 2 * PATIENCE_US
+    witness.receive(SKIP, None, B, number=4)
+    assert witness.sealing.late_at_us() == 7 + 2 * VIEW_TIMEOUT_US
 
 
-def test_a_proposal_that_came_too_late_is_skipped_at_once() -> None:
+def test_outdated_proposal_is_skipped_immediately() -> None:
     witness = Witness(A)
     witness.history.proposable, witness.history.outdated = [], [X]
-    witness.hear(ACCEPT, X, B)
+    witness.receive(ACCEPT, X, B)
     assert witness.votes() == [skip()]
 
 
-def test_the_first_vote_counts_and_others_only_in_a_whole_certificate() -> None:
+def test_equivocating_vote_counts_only_if_it_completes_certificate() -> None:
     witness = Witness(A)
-    assert witness.hear(ACCEPT, X, D) == 1
-    assert witness.hear(ACCEPT, X, D) == 0, "no news"
-    assert witness.hear(ACCEPT, Y, D) == 0, "its second"
-    assert witness.hear(ACCEPT, Y, B) == 1
-    assert witness.hear(ACCEPT, Y, C) == 1
+    assert witness.receive(ACCEPT, X, D) == 1
+    assert witness.receive(ACCEPT, X, D) == 0, "a duplicate"
+    assert witness.receive(ACCEPT, Y, D) == 0, "D equivocates"
+    assert witness.receive(ACCEPT, Y, B) == 1
+    assert witness.receive(ACCEPT, Y, C) == 1
     assert witness.sealing.certified(0, ACCEPT) == []
-    assert witness.hear(ACCEPT, Y, D) == 1, "it makes a quorum"
+    assert witness.receive(ACCEPT, Y, D) == 1, "the vote completes a quorum"
     assert witness.sealing.certified(0, ACCEPT) == [Y.id]
 
 
-def test_a_certificate_counts_from_whatever_view() -> None:
-    # A seal that took twenty views was never taken in by those who had not seen the views pass.
+def test_certificate_counts_even_from_far_higher_view() -> None:
+    # Otherwise a witness that missed many view changes could never commit the seal.
     witness = Witness(A)
     far = MAX_VIEWS_AHEAD + 12
-    assert witness.hear(FINAL, X, B, C, view=far) == 0
-    assert witness.hear(FINAL, X, B, C, D, view=far) == 3
+    assert witness.receive(FINAL, X, B, C, view=far) == 0
+    assert witness.receive(FINAL, X, B, C, D, view=far) == 3
     value, _ = witness.sealing.decided() or (None, ())
     assert value == X.id
 
 
-def test_votes_of_strangers_and_from_far_ahead_are_not_wanted() -> None:
+def test_votes_from_non_witnesses_or_outside_view_and_seal_window_are_ignored() -> None:
     witness = Witness(A)
-    assert witness.hear(ACCEPT, X, PeerId(b"s" * 32)) == 0
-    assert witness.hear(ACCEPT, X, B, view=MAX_VIEWS_AHEAD) == 1
-    assert witness.hear(ACCEPT, X, B, view=MAX_VIEWS_AHEAD + 1) == 0
-    assert witness.hear(ACCEPT, X, B, number=2) == 1
-    assert witness.hear(ACCEPT, X, B, number=3) == 0
+    assert witness.receive(ACCEPT, X, PeerId(b"s" * 32)) == 0
+    assert witness.receive(ACCEPT, X, B, view=MAX_VIEWS_AHEAD) == 1
+    assert witness.receive(ACCEPT, X, B, view=MAX_VIEWS_AHEAD + 1) == 0
+    assert witness.receive(ACCEPT, X, B, number=2) == 1
+    assert witness.receive(ACCEPT, X, B, number=3) == 0
     witness.sealing.begin(2, WITNESSES, 3)
-    assert witness.hear(ACCEPT, X, C, number=1) == 0
+    assert witness.receive(ACCEPT, X, C, number=1) == 0
 
 
-def test_who_may_have_forgotten_its_votes_is_silent() -> None:
+def test_witness_abstains_on_seals_for_which_it_may_have_lost_votes() -> None:
     witness = Witness(B)
     witness.sealing.votes_from = 2
     assert witness.votes() == []
@@ -282,7 +284,7 @@ def test_who_may_have_forgotten_its_votes_is_silent() -> None:
     assert witness.votes() == [accept(X)]
 
 
-def test_one_witness_alone_decides() -> None:
+def test_sole_witness_decides_alone() -> None:
     witness = Witness(A)
     witness.sealing.begin(1, [A], 1)
     assert witness.votes() == [accept(X), final(X)]

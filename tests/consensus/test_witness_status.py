@@ -1,4 +1,4 @@
-"""Every peer knows which witness does not vote, and why."""
+"""Witness status: every peer reports which witnesses do not vote, and why."""
 
 from datetime import timedelta
 
@@ -12,7 +12,11 @@ from gossipbook.gossip.interface import LAST_RESORT, can_recover
 
 def problems(cluster: gb.sim.Cluster, at: int) -> list[str | None]:
     return [
-        next(each.problem for each in cluster.peers[at].witnesses if each.peer_id == peer.peer_id)
+        next(
+            witness.problem
+            for witness in cluster.peers[at].witnesses
+            if witness.peer_id == peer.peer_id
+        )
         for peer in cluster.peers[: len(cluster.genesis.witnesses)]
     ]
 
@@ -24,8 +28,8 @@ def lose_stores(cluster: gb.sim.Cluster, *lost: int) -> None:
         cluster.restart(index, store="lost")
 
 
-def test_two_lost_stores_of_five_are_named_with_the_only_way_out() -> None:
-    cluster = cluster_of(6, witnesses=5, settled_s=3)  # the last one is no witness
+def test_two_lost_stores_of_five_are_reported_as_unrecoverable_with_remedy() -> None:
+    cluster = cluster_of(6, witnesses=5, settled_s=3)  # peer 5 is not a witness
     trade(cluster, 10, at=[0, 1, 2, 3, 4, 5])
     cluster.run_for(1)
     lose_stores(cluster, 3, 4)
@@ -41,7 +45,7 @@ def test_two_lost_stores_of_five_are_named_with_the_only_way_out() -> None:
         assert (stalled.present, stalled.needed) == (5, 4)
 
 
-def test_one_lost_store_of_five_heals_by_itself() -> None:
+def test_one_lost_store_of_five_recovers_automatically() -> None:
     cluster = cluster_of(5, witnesses=5, settled_s=3)
     trade(cluster, 10, at=[0, 1, 2, 3, 4])
     cluster.run_for(1)
@@ -54,27 +58,27 @@ def test_one_lost_store_of_five_heals_by_itself() -> None:
     assert can_recover(cluster.peers[0].witnesses, 4)
 
 
-def test_a_witness_that_is_away_is_named_with_the_time_since_when() -> None:
+def test_offline_witness_is_reported_with_time_of_disconnect() -> None:
     cluster = cluster_of(4, witnesses=4, settled_s=3)
     cluster.leave(2)
     left_at = EPOCH + timedelta(microseconds=cluster.epoch_us + cluster.now_us)
     cluster.run_for(60)
-    away = cluster.peers[0].witnesses
-    (status,) = [each for each in away if each.problem]
+    statuses = cluster.peers[0].witnesses
+    (status,) = [witness for witness in statuses if witness.problem]
     assert status.peer_id == cluster.peers[2].peer_id and status.problem == "away"
     assert status.away_since is not None
     assert abs(status.away_since - left_at) < timedelta(seconds=1)
     cluster.crash(0)
     cluster.restart(0)
     cluster.run_for(3)
-    (status,) = [each for each in cluster.peers[0].witnesses if each.problem]
-    assert status.away_since is None, "it was not there since this peer was started"
+    (status,) = [witness for witness in cluster.peers[0].witnesses if witness.problem]
+    assert status.away_since is None, "not linked since this peer restarted"
     cluster.restart(2)
     cluster.run_for(5)
     assert problems(cluster, 0) == [None] * 4
 
 
-def test_a_full_disk_and_a_wrong_clock_are_named_and_mended() -> None:
+def test_full_disk_and_wrong_clock_are_reported_until_fixed() -> None:
     cluster = cluster_of(5, witnesses=5, settled_s=3)
     cluster.set_store_failing(1, True)
     cluster.set_clock_offset(2, 7_200)
@@ -91,7 +95,7 @@ def test_a_full_disk_and_a_wrong_clock_are_named_and_mended() -> None:
     assert events_of(cluster, 0, gb.FinalityResumed)
 
 
-def test_it_is_told_again_once_waiting_turns_out_not_to_help() -> None:
+def test_stall_is_reported_again_when_it_becomes_unrecoverable() -> None:
     cluster = cluster_of(4, witnesses=4, settled_s=3)
     trade(cluster, 10, at=[0, 1, 2, 3])
     cluster.run_for(1)
@@ -102,15 +106,15 @@ def test_it_is_told_again_once_waiting_turns_out_not_to_help() -> None:
     cluster.restart(2, store="lost")
     cluster.restart(3, store="lost")
     cluster.run_for(30)
-    told = events_of(cluster, 0, gb.FinalityStalled)
-    assert [event.can_recover for event in told if isinstance(event, gb.FinalityStalled)] == [
+    stalls = events_of(cluster, 0, gb.FinalityStalled)
+    assert [event.can_recover for event in stalls if isinstance(event, gb.FinalityStalled)] == [
         True,
         False,
     ]
 
 
 @pytest.mark.parametrize("witnesses", [1, 2, 3, 4])
-def test_at_the_start_of_a_network_and_while_all_is_well_nobody_is_named(witnesses: int) -> None:
+def test_healthy_network_reports_no_witness_problems(witnesses: int) -> None:
     cluster = cluster_of(witnesses, witnesses=witnesses, settled_s=3)
     assert problems(cluster, 0) == [None] * witnesses
     trade(cluster, 10, at=range(witnesses))

@@ -1,4 +1,4 @@
-"""How often addresses are dialled, and to whom they are passed on."""
+"""Peer addresses: redial rates, and the network scopes within which addresses are shared."""
 
 import pytest
 from support.by_hand import Peer, key, of, said
@@ -12,7 +12,7 @@ from gossipbook.transport.address import believed, scope_of
 
 OWN, WITNESS = key(1).peer_id, key(2).peer_id
 HOUR_US = 3_600_000_000
-CONFINED = {
+NON_PUBLIC = {
     b"127.0.0.1:7000": "loopback",
     b"[::1]:7000": "loopback",
     b"10.1.2.3:7000": "private",
@@ -28,12 +28,12 @@ PUBLIC = [b"172.32.0.1:7000", b"100.128.0.1:7000", b"[2001:db8::1]:7000", b"exam
 
 
 def dials_in_an_hour(book, now_us):
-    """Fail every dial to the missing witness at once, as a router does that rejects."""
+    """Return the number of dials to the missing witness in an hour, if each fails immediately."""
     count, until_us = 0, now_us + HOUR_US
     while (now_us := max(now_us, book.next_due_us(set(), set()))) < until_us:
         book.failed(b"there", now_us, needed={WITNESS})
         if not book.may_answer(WITNESS):
-            book.retry(WITNESS)  # as each of its `Seeking` messages does
+            book.retry(WITNESS)  # triggered by each `Seeking` message from the witness
         count += 1
         assert count < 10_000
     return count
@@ -52,7 +52,7 @@ def test_witness_address_that_once_worked_keeps_short_retries():
     assert dials_in_an_hour(book, 0) > 3_600
 
 
-def test_crowd_of_dead_addresses_is_dialled_about_once_a_minute():
+def test_many_dead_addresses_cause_about_one_dial_per_minute():
     peer = Peer()
     peer.link(1, 2, b"server", dialled=True)
     outputs = []
@@ -68,12 +68,12 @@ def test_crowd_of_dead_addresses_is_dialled_about_once_a_minute():
     assert 5 <= sum(second >= 300 for second in dialled_s) <= 12
 
 
-def test_scopes():
-    assert {address: scope_of(address) for address in CONFINED} == CONFINED
+def test_scope_of_classifies_non_public_addresses():
+    assert {address: scope_of(address) for address in NON_PUBLIC} == NON_PUBLIC
     assert {scope_of(address) for address in PUBLIC} == {""}
 
 
-def test_private_address_claimed_across_the_internet_means_the_router():
+def test_private_address_claimed_from_public_ip_maps_to_that_ip():
     assert believed(b"192.168.1.2:7000", "203.0.113.9") == b"203.0.113.9:7000"
     assert believed(b"192.168.1.2:7000", "192.168.1.2") == b"192.168.1.2:7000"
 
@@ -85,17 +85,18 @@ def scoped_peer():
 
 
 def in_scope(scope):
-    return {*PUBLIC, *[address for address, its in CONFINED.items() if scope in (its, "loopback")]}
+    matching = [address for address, own in NON_PUBLIC.items() if scope in (own, "loopback")]
+    return {*PUBLIC, *matching}
 
 
-EVERYONE = [(key(9 + at).peer_id, address) for at, address in enumerate([*CONFINED, *PUBLIC])]
-scopes = pytest.mark.parametrize("scope", ["", *sorted({*CONFINED.values()})])
+ALL_PEERS = [(key(9 + at).peer_id, address) for at, address in enumerate([*NON_PUBLIC, *PUBLIC])]
+scopes = pytest.mark.parametrize("scope", ["", *sorted({*NON_PUBLIC.values()})])
 
 
 @scopes
 def test_address_is_sent_only_within_its_scope(scope):
     peer = scoped_peer()
-    for peer_id, address in EVERYONE:
+    for peer_id, address in ALL_PEERS:
         peer.give(Learn(address, peer_id))
     (sent,) = said(peer.give(LinkUp(1, WITNESS, None, dialled=False, scope=scope)), Peers)
     assert {address for _, address in sent.peers} == in_scope(scope)
@@ -105,5 +106,5 @@ def test_address_is_sent_only_within_its_scope(scope):
 def test_address_from_outside_its_scope_is_ignored(scope):
     peer = scoped_peer()
     peer.give(LinkUp(1, WITNESS, None, dialled=False, scope=scope))
-    peer.hear(1, Peers(tuple(EVERYONE)))
+    peer.hear(1, Peers(tuple(ALL_PEERS)))
     assert {*peer.protocol.address_book.named.values()} == in_scope(scope)

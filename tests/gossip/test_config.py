@@ -1,4 +1,4 @@
-"""Numbers that no peer can gossip by are refused, with a remedy."""
+"""Validation of `GossipConfig`: invalid settings are rejected, and the minimum values work."""
 
 from dataclasses import fields, replace
 from fractions import Fraction
@@ -10,7 +10,7 @@ import gossipbook as gb
 
 
 @pytest.mark.parametrize(
-    ("numbers", "says"),
+    ("settings", "message"),
     [
         ({"fanout": -1}, "fanout=-1; give a whole number, 0 or more"),
         ({"fanout": "5"}, "fanout='5'; give a whole number"),
@@ -25,30 +25,32 @@ import gossipbook as gb
         ({"chunk_entries": 0}, "chunk_entries=0; give a whole number, 1 or more"),
     ],
 )
-def test_what_cannot_be_is_refused(numbers: dict[str, Any], says: str) -> None:
+def test_invalid_setting_raises_usage_error_with_remedy(
+    settings: dict[str, Any], message: str
+) -> None:
     with pytest.raises(gb.UsageError) as raised:
-        gb.GossipConfig(**numbers)
-    assert says in str(raised.value)
+        gb.GossipConfig(**settings)
+    assert message in str(raised.value)
 
 
-def test_every_number_is_checked() -> None:
+def test_every_field_rejects_negative_value() -> None:
     for field in fields(gb.GossipConfig):
         with pytest.raises(gb.UsageError, match=rf"{field.name}=-1;"):
             replace(gb.GossipConfig(), **{field.name: -1})
 
 
-def test_whole_numbers_of_any_kind_become_ints() -> None:
-    """Seconds times a million are floats."""
+def test_integral_floats_and_fractions_are_converted_to_int() -> None:
+    """Callers often compute microseconds from seconds, which yields floats."""
     config = gb.GossipConfig(fanout=5.0, pull_us=0.3 * 1e5, ping_us=Fraction(5_000))  # type: ignore[arg-type]
     assert repr(config) == repr(gb.GossipConfig(fanout=5, pull_us=30_000, ping_us=5_000))
 
 
-def test_a_message_holds_1024_heads_whatever_the_limit() -> None:
+def test_whole_frontier_limit_is_capped_at_1024_heads() -> None:
     assert gb.GossipConfig(whole_frontier_limit=9_999).whole_frontier_limit == 1_024
 
 
-def test_the_least_numbers_that_are_allowed_still_bring_everything_to_everybody() -> None:
-    least = gb.GossipConfig(
+def test_cluster_converges_with_minimum_settings() -> None:
+    minimal = gb.GossipConfig(
         link_target=2,
         link_limit=2,
         fanout=0,
@@ -60,7 +62,7 @@ def test_the_least_numbers_that_are_allowed_still_bring_everything_to_everybody(
         whole_frontier_limit=1,
     )
     genesis = gb.Genesis("least", [gb.Market("ONE")])
-    cluster = gb.sim.Cluster(genesis, peers=3, config=least)
+    cluster = gb.sim.Cluster(genesis, peers=3, config=minimal)
     for number in range(20):
         order = gb.LimitOrder("ONE", "buy", price=1 + number, quantity=1)
         cluster.submit(number % 3, order)

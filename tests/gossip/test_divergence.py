@@ -1,4 +1,6 @@
-"""Replicas with the same entries and other books: each judges itself by replaying its history."""
+"""Divergence detection: if replicas have equal entries but different books, each audits itself by
+replaying its history.
+"""
 
 from types import SimpleNamespace
 
@@ -25,7 +27,7 @@ NOW_MS = START_MS + 1_000 * (SECONDS + 3)
 
 
 def make_entries() -> list[Entry]:
-    """An order in each market in each of 20 seconds; market BBB trades, AAA only rests."""
+    """Return 20 seconds of orders in both markets. Those in BBB trade; those in AAA only rest."""
     entries = []
     author, other = TestAuthor(1), TestAuthor(2)
     for second in range(SECONDS):
@@ -37,34 +39,36 @@ def make_entries() -> list[Entry]:
 ENTRIES = make_entries()
 
 
-class Side:
-    """One peer's replica, and how it deals with divergence."""
+class Harness:
+    """One peer's replica and its divergence detector."""
 
     def __init__(self, entries: list[Entry] = ENTRIES) -> None:
         self.replica = Replica(GENESIS)
         self.outbox = Outbox(encode_message)
-        self.part = Divergences(replica=self.replica, config=CONFIG, outbox=self.outbox)
-        self.read(entries)
+        self.detector = Divergences(replica=self.replica, config=CONFIG, outbox=self.outbox)
+        self.apply(entries)
 
-    def read(self, entries: list[Entry]) -> None:
+    def apply(self, entries: list[Entry]) -> None:
         self.replica.add(map(fresh, entries), local_ms=NOW_MS)
         self.replica.settle(now_us=0, local_ms=NOW_MS, at_once=True)
 
     def cuts(self, after_s: int = 0) -> list[Cut]:
         return self.replica.cuts.recent(local_ms=NOW_MS + 1_000 * after_s, count=4)
 
-    def hear(self, theirs: list[Cut], peer_id: PeerId = ALICE, now_us: int = 0) -> list[Divergence]:
-        """Compare cuts, and let the audits run; the events."""
+    def receive_cuts(
+        self, theirs: list[Cut], peer_id: PeerId = ALICE, now_us: int = 0
+    ) -> list[Divergence]:
+        """Compare cuts with a peer's, run the audits that are due, and return the events."""
         self.outbox.now = Instant(now_us, 0)
-        self.part.compare(SimpleNamespace(peer_id=peer_id, states={}), theirs)
+        self.detector.compare(SimpleNamespace(peer_id=peer_id, states={}), theirs)
         while self.outbox.due_us("audit") is not None:
             self.outbox.reset("audit", None)
-            self.part.audit()
+            self.detector.audit()
         emitted = [output.event for output in self.outbox.take() if isinstance(output, Emit)]
         return [event for event in emitted if isinstance(event, Divergence)]
 
 
-def lie(cuts: list[Cut]) -> list[Cut]:
+def falsified(cuts: list[Cut]) -> list[Cut]:
     return [cut._replace(book_root=b"lie".ljust(32)) for cut in cuts]
 
 
@@ -72,51 +76,58 @@ def statuses(events: list[Divergence]) -> list[str]:
     return [event.status for event in events]
 
 
-def test_equal_replicas_and_those_with_other_entries_do_not_diverge() -> None:
-    sound, other = Side(), Side(ENTRIES[:-5])
-    assert sound.cuts() == Side().cuts()
-    assert sound.part.compare(SimpleNamespace(peer_id=ALICE, states={}), Side().cuts()) == (
+def test_equal_replicas_or_replicas_with_different_entries_report_no_divergence() -> None:
+    healthy, other = Harness(), Harness(ENTRIES[:-5])
+    assert healthy.cuts() == Harness().cuts()
+    assert healthy.detector.compare(
+        SimpleNamespace(peer_id=ALICE, states={}), Harness().cuts()
+    ) == (
         True,
         False,
     )
-    assert sound.part.compare(SimpleNamespace(peer_id=ALICE, states={}), other.cuts()) == (
+    assert healthy.detector.compare(SimpleNamespace(peer_id=ALICE, states={}), other.cuts()) == (
         False,
         False,
     )
 
 
-def test_a_damaged_side_heals_itself_and_names_the_place_and_a_sound_one_stays() -> None:
-    for market, what in (("BBB", "trades"), ("AAA", "book")):
-        sound, damaged = Side(), Side()
-        assert corrupt(damaged.replica.market(market).engine, what, SeededRandom(19))
-        books = [{*side.replica.book(market).orders} for side in (damaged, sound)]
+def test_corrupt_replica_repairs_itself_and_locates_corruption_while_healthy_one_does_not() -> None:
+    for market, target in (("BBB", "trades"), ("AAA", "book")):
+        healthy, corrupted = Harness(), Harness()
+        assert corrupt(corrupted.replica.market(market).engine, target, SeededRandom(19))
+        books = [{*side.replica.book(market).orders} for side in (corrupted, healthy)]
         wrong = [int(order.price) for order in books[0] - books[1]]
-        for second in range(4):  # each cut hashes 16 of the 20 levels again
-            damaged.cuts(second)
-        claimed, unresolved = sound.hear(damaged.cuts(4), now_us=sound.cuts(4) and 0)
+        for second in range(4):  # each cut rehashes 16 of the 20 price levels
+            corrupted.cuts(second)
+        claimed, unresolved = healthy.receive_cuts(corrupted.cuts(4), now_us=healthy.cuts(4) and 0)
         assert (claimed.status, unresolved.status) == ("claimed", "unresolved")
-        claimed, healed = damaged.hear(sound.cuts(4))
+        claimed, healed = corrupted.receive_cuts(healthy.cuts(4))
         assert claimed.peer_id == ALICE and claimed.ours != claimed.theirs
         assert (healed.status, healed.cut, healed.market) == ("healed", claimed.cut, market)
-        assert [healed.price_ticks] == (wrong if what == "book" else [None])
-        assert healed.side == ("buy" if what == "book" else None)
-        assert damaged.replica.book_root() == sound.replica.book_root()
-        assert damaged.replica.trades("BBB") == sound.replica.trades("BBB")
+        assert [healed.price_ticks] == (wrong if target == "book" else [None])
+        assert healed.side == ("buy" if target == "book" else None)
+        assert corrupted.replica.book_root() == healthy.replica.book_root()
+        assert corrupted.replica.trades("BBB") == healthy.replica.trades("BBB")
 
 
-def test_after_an_unresolved_claim_the_same_peer_buys_no_audit_for_ten_minutes() -> None:
-    sound = Side()
-    assert statuses(sound.hear(lie(sound.cuts()))) == ["claimed", "unresolved"]
+def test_unresolved_claim_blocks_audits_for_that_peer_for_ten_minutes() -> None:
+    healthy = Harness()
+    assert statuses(healthy.receive_cuts(falsified(healthy.cuts()))) == ["claimed", "unresolved"]
     over_us = CONFIG.audit_per_link_us
-    assert sound.hear(lie(sound.cuts(1)), now_us=over_us - 1) == []
-    assert sound.hear(lie(sound.cuts()[:4]), now_us=over_us) == [], "this cut was audited for it"
-    assert statuses(sound.hear(lie(sound.cuts(2)), now_us=over_us)) == ["claimed", "unresolved"]
+    assert healthy.receive_cuts(falsified(healthy.cuts(1)), now_us=over_us - 1) == []
+    assert healthy.receive_cuts(falsified(healthy.cuts()[:4]), now_us=over_us) == [], (
+        "cut already audited"
+    )
+    assert statuses(healthy.receive_cuts(falsified(healthy.cuts(2)), now_us=over_us)) == [
+        "claimed",
+        "unresolved",
+    ]
 
 
-def test_many_liars_share_one_budget_of_audits() -> None:
-    sound = Side()
-    lies = lie(sound.cuts())
-    assert statuses(sound.hear(lies)) == ["claimed", "unresolved"]
-    rest_us = REPLAY_PAUSE_FACTOR * sound.part._cost_us
-    assert sound.hear(lies, BOB, rest_us - 1) == []
-    assert statuses(sound.hear(lies, BOB, rest_us)) == ["claimed", "unresolved"]
+def test_false_claims_from_different_peers_share_one_audit_budget() -> None:
+    healthy = Harness()
+    false_cuts = falsified(healthy.cuts())
+    assert statuses(healthy.receive_cuts(false_cuts)) == ["claimed", "unresolved"]
+    pause_us = REPLAY_PAUSE_FACTOR * healthy.detector._cost_us
+    assert healthy.receive_cuts(false_cuts, BOB, pause_us - 1) == []
+    assert statuses(healthy.receive_cuts(false_cuts, BOB, pause_us)) == ["claimed", "unresolved"]

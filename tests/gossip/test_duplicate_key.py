@@ -1,4 +1,4 @@
-"""Which of two processes with one key has it, told by a list of what happens."""
+"""Duplicate keys: which of two linked processes with the same key counts as its owner."""
 
 from __future__ import annotations
 
@@ -16,33 +16,33 @@ def link(process: bytes, *, opened_us: int = 0) -> Link:
     return Link(1, PEER, None, False, opened_us, CONFIG, process)
 
 
-def test_the_first_process_has_the_key_over_all_its_links() -> None:
+def test_first_process_owns_key_on_all_of_its_links() -> None:
     use, first, second = KeyUse(), link(b"1"), link(b"2")
-    for one in (first, second, link(b"1")):
-        use.linked(one)
+    for new_link in (first, second, link(b"1")):
+        use.linked(new_link)
     assert use.has_key(first, 0) and use.has_key(link(b"1"), 0)
     assert not use.has_key(second, 0) and not use.answered(second)
 
 
 @pytest.mark.parametrize(
-    ("lives", "said_goodbye", "after_us"),
+    ("is_alive", "sent_goodbye", "after_us"),
     [(False, False, 0), (False, True, 0), (True, True, 0), (True, False, RETURN_US)],
 )
-def test_the_second_has_it_once_the_first_is_gone(
-    lives: bool, said_goodbye: bool, after_us: int
+def test_second_process_owns_key_once_first_is_gone(
+    is_alive: bool, sent_goodbye: bool, after_us: int
 ) -> None:
     use, first, second = KeyUse(), link(b"1"), link(b"2")
     use.linked(first)
     use.linked(second)
-    if lives:
+    if is_alive:
         assert use.answered(first)
-    use.lost(first, second, for_good=said_goodbye)
+    use.lost(first, second, for_good=sent_goodbye)
     if after_us:
         assert not use.has_key(second, after_us - 1)
     assert use.has_key(second, after_us)
 
 
-def test_a_process_that_lives_may_lose_its_link_for_a_moment() -> None:
+def test_live_process_retains_key_across_brief_disconnect() -> None:
     use, first, second = KeyUse(), link(b"1"), link(b"2")
     use.linked(first)
     use.linked(second)
@@ -54,7 +54,7 @@ def test_a_process_that_lives_may_lose_its_link_for_a_moment() -> None:
     assert use.has_key(again, 2 * RETURN_US) and not use.has_key(second, 2 * RETURN_US)
 
 
-def test_processes_that_do_not_tell_are_one() -> None:
+def test_links_without_process_id_count_as_one_process() -> None:
     use = KeyUse()
     use.linked(link(b""))
     assert use.has_key(link(b""), 0)

@@ -18,7 +18,7 @@ def entry_id(branch: str, seq: int) -> EntryId:
 @pytest.mark.long
 @settings(max_examples=300)
 @given(st.integers(1, 10**7), st.data())
-def test_bisection_finds_the_least_differing_seq_in_log_16_rounds(
+def test_bisection_finds_first_differing_seq_in_log_16_rounds(
     length: int, data: st.DataObject
 ) -> None:
     least = data.draw(st.integers(0, length - 1))
@@ -34,14 +34,14 @@ def test_bisection_finds_the_least_differing_seq_in_log_16_rounds(
 
 
 def rounds_allowed(length: int) -> int:
-    """ceil(log16(length)), counted."""
+    """Return ceil(log16(length)), computed in integers."""
     rounds = 0
     while 16**rounds < length:
         rounds += 1
     return rounds
 
 
-def test_an_answer_that_leaves_out_what_was_asked_ends_the_search() -> None:
+def test_reply_that_omits_requested_ids_aborts_fork_search() -> None:
     search = Search(A, 1, high=100, deadline_us=0)
     seqs = search.next_seqs()
     answers = tuple((seq, entry_id("a", seq)) for seq in seqs)
@@ -49,12 +49,12 @@ def test_an_answer_that_leaves_out_what_was_asked_ends_the_search() -> None:
     assert not search.narrow((), lambda seq: entry_id("a", seq))
 
 
-def test_logs_that_differ_from_the_first_entry_on_need_no_question_at_seq_0() -> None:
+def test_fork_at_seq_0_needs_no_request() -> None:
     assert Search(A, 1, high=0, deadline_us=0).next_seqs() == ()
 
 
 @given(st.integers(0, 10**6), st.integers(0, 10**6), st.integers(1, 20))
-def test_spread_integers_rise_to_the_last_with_gaps_of_equal_size(
+def test_evenly_spread_has_equal_gaps_and_ends_at_last_integer(
     low: int, size: int, count: int
 ) -> None:
     chosen = evenly_spread(low, low + size, count)
@@ -65,7 +65,7 @@ def test_spread_integers_rise_to_the_last_with_gaps_of_equal_size(
         assert min(gaps) >= 1 and max(gaps) - min(gaps) <= 1
 
 
-def test_spread_by_hand() -> None:
+def test_evenly_spread_matches_worked_examples() -> None:
     assert evenly_spread(5, 5, 4) == ()
     assert evenly_spread(5, 8, 4) == (5, 6, 7)
     assert evenly_spread(0, 16, 4) == (3, 7, 11, 15)

@@ -1,11 +1,11 @@
-"""What is known of a link: how far its clock is off, and what it holds."""
+"""Per-link state: the clock offset estimate, known log lengths, and the bulk transfer allowance."""
 
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.link import OFFSET_SAMPLES, ClockOffset, Link
 from gossipbook.identity import PeerId
 
 
-def test_the_fastest_of_the_latest_pings_tells_the_offset() -> None:
+def test_clock_offset_comes_from_fastest_recent_ping() -> None:
     clock = ClockOffset()
     assert clock.offset_us is None and clock.round_trip_us == 0
     clock.add(round_trip_us=90_000, offset_us=500)
@@ -17,7 +17,7 @@ def test_the_fastest_of_the_latest_pings_tells_the_offset() -> None:
     assert clock.offset_us == 600 and clock.round_trip_us == 70_000
 
 
-def test_a_clock_that_jumped_makes_the_past_worthless() -> None:
+def test_remote_clock_jump_discards_earlier_offset_samples() -> None:
     clock = ClockOffset()
     for _ in range(5):
         clock.add(round_trip_us=10_000, offset_us=0)
@@ -25,7 +25,7 @@ def test_a_clock_that_jumped_makes_the_past_worthless() -> None:
     assert clock.offset_us == 30_000_000
 
 
-def test_what_the_pings_told_moves_with_our_own_clock() -> None:
+def test_offset_samples_shift_with_local_clock() -> None:
     clock = ClockOffset()
     clock.shift(5)
     assert clock.offset_us is None
@@ -33,10 +33,10 @@ def test_what_the_pings_told_moves_with_our_own_clock() -> None:
     clock.shift(-7_000_000)
     assert clock.offset_us == 0
     clock.add(round_trip_us=20_000, offset_us=100)
-    assert clock.offset_us == 0, "the fastest ping still tells"
+    assert clock.offset_us == 0, "the fastest ping still determines the offset"
 
 
-def test_a_link_knows_nothing_before_it_is_told() -> None:
+def test_new_link_has_no_known_log_lengths_or_clock_offset() -> None:
     author = PeerId(b"a" * 32)
     link = Link(1, author, None, dialled=True, config=GossipConfig(), opened_us=5)
     assert link.known_length(author) == 0 and link.clock.offset_us is None
@@ -44,13 +44,13 @@ def test_a_link_knows_nothing_before_it_is_told() -> None:
     assert link.known_length(author) == 7
 
 
-def test_silence_is_excused_only_until_a_ping_after_the_bulk_request_is_answered() -> None:
+def test_bulk_transfer_extends_silence_timeout_until_later_ping_is_answered() -> None:
     link = Link(1, bytes(32), None, True, 0, GossipConfig())
-    excuses = [link.transfer_us]
+    allowances_us = [link.transfer_us]
     link.trips.sent(1, 10)
     link.expect_bulk(20)
     link.trips.sent(2, 30)
     for token in (1, 2):
         link.trips.answered(token, 40)
-        excuses.append(link.transfer_us)
-    assert excuses == [0, 8_000_000, 0]
+        allowances_us.append(link.transfer_us)
+    assert allowances_us == [0, 8_000_000, 0]

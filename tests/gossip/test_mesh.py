@@ -1,4 +1,6 @@
-"""Witnesses that hear the same broadcasts do not repeat them, and bridge to those that do not."""
+"""The witness mesh: witnesses skip relaying broadcasts that the others receive directly, and bridge
+between witnesses that are not linked.
+"""
 
 from collections import Counter
 
@@ -27,32 +29,32 @@ def sent_bytes(cluster):
     return counts
 
 
-def test_token_carries_flags_and_digest_whatever_the_counter():
+def test_ping_token_carries_flags_and_mesh_digest_even_with_large_counter():
     token = ping_token(Capability.LEDGER, (1 << 40) + 7, mesh=0xABCD)
     assert token == (1 << 44) + (0xABCD << 28) + 7
     assert (flags_in(token), mesh_in(token)) == (1, 0xABCD)
 
 
-def test_large_counter_of_release_03_is_not_a_digest():
+def test_large_ping_counter_from_release_03_is_not_read_as_mesh_digest():
     assert mesh_in(1 << 30) == NO_MESH
 
 
-def test_digest_depends_on_the_set_and_not_on_its_order():
+def test_mesh_digest_depends_on_members_but_not_their_order():
     first, second, third = (PeerId(bytes([number]) * 32) for number in range(3))
     assert mesh_digest([first, second]) == mesh_digest([second, first])
     assert mesh_digest([first, second]) != mesh_digest([first, third])
 
 
-@pytest.mark.parametrize("away", [0, 1, 3])
-def test_entry_goes_once_to_each_witness_also_while_some_are_down(away):
+@pytest.mark.parametrize("offline_count", [0, 1, 3])
+def test_each_witness_receives_entry_once_even_if_some_are_offline(offline_count):
     cluster = witnesses(10, link=NEAR)
-    for index in range(10 - away, 10):
+    for index in range(10 - offline_count, 10):
         cluster.crash(index)
     cluster.run_for(8)
     receipt = cluster.submit(0, limit())
     cluster.run_for(1)
     senders = [arrival.sender for arrival in cluster.arrivals(receipt) if arrival.peer != 0]
-    assert senders == [0] * (9 - away)
+    assert senders == [0] * (9 - offline_count)
     assert cluster.copies(receipt) == ()
 
 
@@ -73,7 +75,7 @@ def test_witnesses_are_not_sent_the_seals_that_they_voted_on():
     assert sent["Seals"] < 0.05 * sent["Votes"]
 
 
-def test_votes_beyond_a_certificate_are_not_verified(monkeypatch):
+def test_votes_in_excess_of_quorum_are_not_verified(monkeypatch):
     cluster = witnesses(7, link=NEAR)
     checks, is_good = [], Vote.is_good
     monkeypatch.setattr(Vote, "is_good", lambda *given: checks.append(1) or is_good(*given))
@@ -109,17 +111,17 @@ def test_lost_push_is_fetched_after_a_hint_even_without_a_seal():
     began, receipt = cluster.now, cluster.submit(0, limit())
     cluster.run_for(0.5)
     (arrival,) = [arrival for arrival in cluster.arrivals(receipt) if arrival.peer == 3]
-    assert arrival.at_s - began < 0.13, "push, hint, a round trip of patience, request and answer"
+    assert arrival.at_s - began < 0.13, "push, hint, a wait of one round trip, request and answer"
 
 
 def test_proposal_makes_witnesses_fetch_what_only_the_leader_holds():
     cluster = witnesses(4, link=NEAR, config=gb.GossipConfig(compare_us=60_000_000))
     sealing = cluster.peers[0].running.witnessing.sealing
     (leader,) = [peer for peer in cluster.peers if peer.peer_id == sealing.leader(0)]
-    is_push = bytes([KINDS.index(News), 2])  # news with the flag "complete", unlike a reply
+    is_push = bytes([KINDS.index(News), 2])  # `News` with the flag "complete", which replies lack
     leader.outgoing = lambda frame: frame[1:3] != is_push
     receipt = cluster.submit(leader.index, limit())
-    cluster.run_for(0.17)  # the minimum age, three votes, a request and its answer
+    cluster.run_for(0.17)  # the minimum entry age, three vote delays, and one fetch round trip
     assert leader.is_final(receipt)
 
 

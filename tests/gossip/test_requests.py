@@ -1,4 +1,4 @@
-"""Fetching what is missing within claims and limits, and finding where two logs part."""
+"""Fetch scheduling: missing entries are requested within the links' claims and the limits."""
 
 from itertools import pairwise
 
@@ -16,14 +16,14 @@ A, B = AUTHORS[:2]
 CONFIG = GossipConfig(chunk_entries=10, fetches_per_author=3, fetches_per_link=2)
 
 
-class World:
-    """Our logs' lengths and what links claim; carries out a plan as links that answer do."""
+class Harness:
+    """A `Requests` object with local log lengths, the links' claims and the requests in flight."""
 
     def __init__(self) -> None:
         self.fetcher = Requests(CONFIG, SeededRandom(1))
         self.lengths = dict.fromkeys(AUTHORS, 0)
         self.claimed: dict[PeerId, dict[int, int]] = {author: {} for author in AUTHORS}
-        self.asked: list[tuple[int, PeerId, int, int]] = []  # not answered yet
+        self.requests: list[tuple[int, PeerId, int, int]] = []  # not yet answered
 
     def plan(self, now_us: int) -> list[tuple[int, PeerId, int, int]]:
         asks = self.fetcher.plan(
@@ -33,140 +33,142 @@ class World:
             next_missing=lambda _, seq: seq,
             patience_us=lambda *_: CONFIG.fetch_timeout_us,
         )
-        new = [(link, *one) for link, ranges in asks.items() for one in ranges]
-        self.asked += new
+        new = [(link, *request) for link, ranges in asks.items() for request in ranges]
+        self.requests += new
         return new
 
 
-def test_nothing_is_asked_before_its_time() -> None:
-    world = World()
-    world.claimed[A] = {1: 5}
-    world.fetcher.want(A, 100)
-    assert world.plan(99) == [] and world.fetcher.wake_us == 100
-    assert world.plan(100) == [(1, A, 0, 5)]
+def test_request_is_not_sent_before_it_is_due() -> None:
+    harness = Harness()
+    harness.claimed[A] = {1: 5}
+    harness.fetcher.want(A, 100)
+    assert harness.plan(99) == [] and harness.fetcher.wake_us == 100
+    assert harness.plan(100) == [(1, A, 0, 5)]
 
 
-def test_a_long_gap_is_split_over_several_links() -> None:
-    world = World()
-    world.claimed[A] = {1: 100, 2: 100, 3: 100}
-    world.fetcher.want(A, 0)
-    asked = sorted(world.plan(0), key=lambda one: one[2])
-    assert [one[2:] for one in asked] == [(0, 10), (10, 10), (20, 10)]
-    assert len({one[0] for one in asked}) == 3  # one chunk a link in one plan
+def test_large_gap_is_split_across_links() -> None:
+    harness = Harness()
+    harness.claimed[A] = {1: 100, 2: 100, 3: 100}
+    harness.fetcher.want(A, 0)
+    requests = sorted(harness.plan(0), key=lambda request: request[2])
+    assert [request[2:] for request in requests] == [(0, 10), (10, 10), (20, 10)]
+    assert len({request[0] for request in requests}) == 3  # one chunk per link and plan
 
 
-def test_nothing_is_asked_twice_while_it_is_on_order() -> None:
-    world = World()
-    world.claimed[A] = {1: 5, 2: 5}
-    world.fetcher.want(A, 0)
-    assert len(world.plan(0)) == 1
-    world.fetcher.want(A, 1)
-    assert world.plan(1) == []
+def test_range_in_flight_is_not_requested_again() -> None:
+    harness = Harness()
+    harness.claimed[A] = {1: 5, 2: 5}
+    harness.fetcher.want(A, 0)
+    assert len(harness.plan(0)) == 1
+    harness.fetcher.want(A, 1)
+    assert harness.plan(1) == []
 
 
-def test_a_request_that_is_not_answered_expires_and_goes_to_somebody_else() -> None:
-    world = World()
-    world.claimed[A] = {1: 5}
-    world.fetcher.want(A, 0)
-    world.plan(0)
+def test_unanswered_request_expires_and_moves_to_another_link() -> None:
+    harness = Harness()
+    harness.claimed[A] = {1: 5}
+    harness.fetcher.want(A, 0)
+    harness.plan(0)
     late_us = CONFIG.fetch_timeout_us
-    assert list(world.fetcher.expired(late_us - 1)) == []
-    assert world.fetcher.wake_us is not None and world.fetcher.wake_us <= late_us
-    assert list(world.fetcher.expired(late_us)) == [(A, 1)]
-    world.claimed[A] = {2: 5}
-    assert world.plan(late_us) == [(2, A, 0, 5)]
+    assert list(harness.fetcher.expired(late_us - 1)) == []
+    assert harness.fetcher.wake_us is not None and harness.fetcher.wake_us <= late_us
+    assert list(harness.fetcher.expired(late_us)) == [(A, 1)]
+    harness.claimed[A] = {2: 5}
+    assert harness.plan(late_us) == [(2, A, 0, 5)]
 
 
-def test_a_link_that_goes_frees_what_was_asked_of_it() -> None:
-    world = World()
-    world.claimed[A] = {1: 5}
-    world.fetcher.want(A, 0)
-    world.plan(0)
-    world.fetcher.forget_link(1, 7)
-    world.claimed[A] = {2: 5}
-    assert world.plan(7) == [(2, A, 0, 5)]
+def test_requests_of_closed_link_move_to_another_link() -> None:
+    harness = Harness()
+    harness.claimed[A] = {1: 5}
+    harness.fetcher.want(A, 0)
+    harness.plan(0)
+    harness.fetcher.forget_link(1, 7)
+    harness.claimed[A] = {2: 5}
+    assert harness.plan(7) == [(2, A, 0, 5)]
 
 
-def test_what_arrived_is_no_longer_on_order() -> None:
-    world = World()
-    world.claimed[A] = {1: 30}
-    world.fetcher.want(A, 0)
-    assert world.plan(0) == [(1, A, 0, 10)]
-    world.fetcher.arrived(A, 2, 0, 10, 0)  # from another link: link 1's answer is still to come
-    world.fetcher.arrived(A, 1, 0, 10, 0)
-    world.lengths[A] = 10
-    world.fetcher.want(A, 1)
-    assert world.plan(1) == [(1, A, 10, 10)]
+def test_reply_completes_request_and_next_range_is_requested() -> None:
+    harness = Harness()
+    harness.claimed[A] = {1: 30}
+    harness.fetcher.want(A, 0)
+    assert harness.plan(0) == [(1, A, 0, 10)]
+    harness.fetcher.arrived(A, 2, 0, 10, 0)  # from another link; link 1 has not replied yet
+    harness.fetcher.arrived(A, 1, 0, 10, 0)
+    harness.lengths[A] = 10
+    harness.fetcher.want(A, 1)
+    assert harness.plan(1) == [(1, A, 10, 10)]
 
 
-def test_an_author_whose_links_are_all_busy_is_asked_for_later() -> None:
-    world = World()
+def test_request_is_deferred_while_all_links_are_busy() -> None:
+    harness = Harness()
     for author in AUTHORS:
-        world.claimed[author] = {1: 100}
-        world.fetcher.want(author, 0)
-    assert sum(count for *_, count in world.plan(0)) == 10  # one chunk at once
-    assert world.fetcher.wake_us == BUSY_US
-    assert sum(count for *_, count in world.plan(BUSY_US)) == 10  # and one more
-    assert world.plan(2 * BUSY_US) == []
+        harness.claimed[author] = {1: 100}
+        harness.fetcher.want(author, 0)
+    assert sum(count for *_, count in harness.plan(0)) == 10  # one chunk at once
+    assert harness.fetcher.wake_us == BUSY_US
+    assert sum(count for *_, count in harness.plan(BUSY_US)) == 10  # and one more
+    assert harness.plan(2 * BUSY_US) == []
 
 
 @pytest.mark.long
 @settings(max_examples=150)
 @given(st.data())
-def test_asks_stay_within_claims_and_limits_and_in_the_end_everything_came(
+def test_requests_respect_claims_and_limits_and_eventually_fetch_everything(
     data: st.DataObject,
 ) -> None:
-    world = World()
-    fetcher = world.fetcher
+    harness = Harness()
+    fetcher = harness.fetcher
     now_us = 0
     for _ in range(data.draw(st.integers(1, 25))):
         now_us += data.draw(st.sampled_from([0, 1_000, 30_000, CONFIG.fetch_timeout_us]))
-        what = data.draw(st.integers(0, 4))
+        action = data.draw(st.integers(0, 4))
         author = data.draw(st.sampled_from(AUTHORS))
         link = data.draw(st.integers(1, 3))
-        if what <= 1:
-            world.claimed[author][link] = data.draw(st.integers(0, 60))
+        if action <= 1:
+            harness.claimed[author][link] = data.draw(st.integers(0, 60))
             fetcher.want(author, now_us)
-        elif what == 2 and world.asked:
-            asked = world.asked.pop(data.draw(st.integers(0, len(world.asked) - 1)))
-            answer(world, asked, now_us)
-        elif what == 3:
+        elif action == 2 and harness.requests:
+            requests = harness.requests.pop(data.draw(st.integers(0, len(harness.requests) - 1)))
+            answer(harness, requests, now_us)
+        elif action == 3:
             fetcher.forget_link(link, now_us)
-            world.asked = [one for one in world.asked if one[0] != link]
+            harness.requests = [request for request in harness.requests if request[0] != link]
         for author, link in fetcher.expired(now_us):
-            world.asked = [one for one in world.asked if one[:2] != (link, author)]
-        check_plan(world, world.plan(now_us))
+            harness.requests = [
+                request for request in harness.requests if request[:2] != (link, author)
+            ]
+        check_plan(harness, harness.plan(now_us))
     for _ in range(200):  # from now on every link answers
         now_us += BUSY_US
-        for asked in world.asked:
-            answer(world, asked, now_us)
-        world.asked = []
+        for requests in harness.requests:
+            answer(harness, requests, now_us)
+        harness.requests = []
         list(fetcher.expired(now_us))
         for author in AUTHORS:
-            if max(world.claimed[author].values(), default=0) > world.lengths[author]:
+            if max(harness.claimed[author].values(), default=0) > harness.lengths[author]:
                 fetcher.want(author, now_us)
-        check_plan(world, world.plan(now_us))
+        check_plan(harness, harness.plan(now_us))
     for author in AUTHORS:
-        assert world.lengths[author] >= max(world.claimed[author].values(), default=0)
+        assert harness.lengths[author] >= max(harness.claimed[author].values(), default=0)
 
 
-def answer(world: World, asked: tuple[int, PeerId, int, int], now_us: int) -> None:
-    link, author, first, count = asked
-    world.fetcher.arrived(author, link, first, first + count, 0)
-    if first <= world.lengths[author]:
-        world.lengths[author] = max(world.lengths[author], first + count)
-    world.fetcher.want(author, now_us)
+def answer(harness: Harness, requests: tuple[int, PeerId, int, int], now_us: int) -> None:
+    link, author, first, count = requests
+    harness.fetcher.arrived(author, link, first, first + count, 0)
+    if first <= harness.lengths[author]:
+        harness.lengths[author] = max(harness.lengths[author], first + count)
+    harness.fetcher.want(author, now_us)
 
 
-def check_plan(world: World, asked: list[tuple[int, PeerId, int, int]]) -> None:
-    for link, author, first, count in asked:
+def check_plan(harness: Harness, requests: list[tuple[int, PeerId, int, int]]) -> None:
+    for link, author, first, count in requests:
         assert 1 <= count <= CONFIG.chunk_entries
-        assert first >= world.lengths[author]
-        assert first + count <= world.claimed[author][link]
+        assert first >= harness.lengths[author]
+        assert first + count <= harness.claimed[author][link]
     for link in (1, 2, 3):
-        on_order = sum(count for at, _, _, count in world.asked if at == link)
-        assert on_order <= CONFIG.chunk_entries * CONFIG.fetches_per_link
+        in_flight = sum(count for at, _, _, count in harness.requests if at == link)
+        assert in_flight <= CONFIG.chunk_entries * CONFIG.fetches_per_link
     for author in AUTHORS:
-        ranges = sorted((first, count) for _, by, first, count in world.asked if by == author)
+        ranges = sorted((first, count) for _, by, first, count in harness.requests if by == author)
         assert len(ranges) <= CONFIG.fetches_per_author
         assert all(a + n <= b for (a, n), (b, _) in pairwise(ranges))

@@ -1,4 +1,4 @@
-"""Nothing stays of a link that has ended, in any part of the protocol."""
+"""Leak check: no component of the protocol retains state for a closed link."""
 
 import gc
 from collections.abc import Iterator
@@ -12,14 +12,14 @@ from gossipbook.gossip.link import Link
 from gossipbook.protocol.machine import GossipProtocol
 
 FIRST_LINK = 7_000_000_000_000
-"""No other number in a protocol is near."""
+"""The first link id, far from every other integer in the protocol, so that ids are recognizable."""
 
 
 def reachable(root: object) -> Iterator[object]:
-    """Everything that ``root`` keeps alive, except for code."""
-    seen, rest = {id(root)}, [root]
-    while rest:
-        found = rest.pop()
+    """Yield every object reachable from ``root``, except types, modules and code."""
+    seen, stack = {id(root)}, [root]
+    while stack:
+        found = stack.pop()
         yield found
         held = (
             found.__closure__ or () if isinstance(found, FunctionType) else gc.get_referents(found)
@@ -27,25 +27,25 @@ def reachable(root: object) -> Iterator[object]:
         for item in held:
             if id(item) not in seen and not isinstance(item, type | ModuleType | CodeType):
                 seen.add(id(item))
-                rest.append(item)
+                stack.append(item)
 
 
-def links_kept(protocol: GossipProtocol) -> set[int]:
-    """The ids of all links of which something is left."""
-    kept = set()
+def referenced_link_ids(protocol: GossipProtocol) -> set[int]:
+    """Return the ids of all links that the protocol still references, by object or by id."""
+    link_ids = set()
     for found in reachable(protocol):
         if isinstance(found, Link):
-            kept.add(found.id)
+            link_ids.add(found.id)
         elif type(found) is int and FIRST_LINK <= found < 2 * FIRST_LINK:
-            kept.add(found)
-    return kept
+            link_ids.add(found)
+    return link_ids
 
 
 @pytest.mark.long
-def test_no_part_keeps_anything_of_links_that_have_ended() -> None:
+def test_no_component_retains_state_of_closed_links() -> None:
     cluster = cluster_of(5, seed=3, witnesses=4, link=gb.Link(loss=0.1))
-    stays = cluster.peers[0]
-    stays.next_link = FIRST_LINK
+    survivor = cluster.peers[0]
+    survivor.next_link = FIRST_LINK
     cluster.run_for(1)
     for turn in range(30):
         cluster.crash(1 + turn % 4)
@@ -53,7 +53,7 @@ def test_no_part_keeps_anything_of_links_that_have_ended() -> None:
         cluster.run_for(0.2)
         cluster.restart(1 + turn % 4)
         cluster.run_for(1)
-    assert stays.next_link > FIRST_LINK + 30
-    linked = {link.id for link in stays.running.links}
+    assert survivor.next_link > FIRST_LINK + 30
+    linked = {link.id for link in survivor.running.links}
     assert len(linked) == 4
-    assert links_kept(stays.running) == linked
+    assert referenced_link_ids(survivor.running) == linked

@@ -1,4 +1,4 @@
-"""The state machine by hand: inputs in, outputs out, no simulator between."""
+"""The protocol state machine, driven directly: each test supplies inputs and checks the outputs."""
 
 import pytest
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh
@@ -63,7 +63,7 @@ def forged(entry: Entry) -> Entry:
     return copy
 
 
-def test_a_new_link_is_greeted_with_what_we_hold_of_its_log() -> None:
+def test_new_link_is_sent_our_head_of_its_log() -> None:
     peer = Peer()
     outputs = peer.link(1, 2, b"two", dialled=True)
     (head,) = said(outputs, YourHead)
@@ -71,18 +71,18 @@ def test_a_new_link_is_greeted_with_what_we_hold_of_its_log() -> None:
     assert [emit.event for emit in of(outputs, Emit)] == [PeerUp(key(2).peer_id)]
 
 
-def test_the_address_an_inbound_link_claims_displaces_nobody() -> None:
+def test_address_claimed_by_inbound_link_does_not_displace_its_owner() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"two", dialled=False)  # peer 3 claims the address of peer 2
     book = peer.protocol.address_book
     assert book.address_of(key(2).peer_id) == b"two"
     assert book.address_of(key(3).peer_id) is None
-    peer.link(3, 4, b"four", dialled=False)  # nobody else claims it: worth a try
+    peer.link(3, 4, b"four", dialled=False)  # an unclaimed address is accepted
     assert book.address_of(key(4).peer_id) == b"four"
 
 
-def test_dialling_oneself_backs_off() -> None:
+def test_dialling_own_address_backs_off() -> None:
     peer = Peer(b"me")
     assert [dial.address for dial in of(peer.outputs, Dial)] == [b"me"]
     refused = peer.give(LinkUp(1, key(1).peer_id, b"me", dialled=True))
@@ -91,15 +91,15 @@ def test_dialling_oneself_backs_off() -> None:
     assert len(dials) <= 1
 
 
-def test_a_second_dial_to_a_linked_peer_is_dropped_and_not_repeated() -> None:
+def test_second_link_to_same_peer_replaces_first_without_redial() -> None:
     peer = Peer(b"two", b"two again")
     peer.link(1, 2, b"two", dialled=True)
     outputs = peer.give(LinkUp(2, key(2).peer_id, b"two again", dialled=True))
-    assert [drop.link for drop in of(outputs, DropLink)] == [1]  # its dialler gave the old one up
+    assert [drop.link for drop in of(outputs, DropLink)] == [1]  # the older link
     assert not of(peer.wait(3_000_000), Dial)
 
 
-def test_some_links_are_of_our_own_choice_however_many_others_dial_us() -> None:
+def test_peer_still_dials_outbound_links_when_inbound_links_are_full() -> None:
     peer = Peer()
     for number in range(2, 18):
         peer.give(LinkUp(number, key(number).peer_id, None, dialled=False))
@@ -110,7 +110,7 @@ def test_some_links_are_of_our_own_choice_however_many_others_dial_us() -> None:
     assert not of(outputs, DropLink)
 
 
-def test_a_full_peer_makes_room_now_and_then_for_peers_it_turned_away() -> None:
+def test_full_peer_occasionally_drops_one_link_after_refusing_others() -> None:
     peer = Peer(config=GossipConfig(crowd_limit=16))
     for number in range(2, 18):
         peer.give(LinkUp(number, key(number).peer_id, None, dialled=False))
@@ -125,8 +125,8 @@ def test_a_full_peer_makes_room_now_and_then_for_peers_it_turned_away() -> None:
     ]
 
 
-def chat(peer: Peer, link: LinkId, seconds: int) -> list[Output]:
-    """The link says a word every half second."""
+def keep_alive(peer: Peer, link: LinkId, seconds: int) -> list[Output]:
+    """Deliver a ping on the link every half second, and return the outputs."""
     outputs: list[Output] = []
     for token in range(2 * seconds):
         outputs += peer.wait(500_000)
@@ -135,30 +135,30 @@ def chat(peer: Peer, link: LinkId, seconds: int) -> list[Output]:
 
 
 @pytest.mark.long
-def test_a_silent_link_is_given_up_within_five_seconds() -> None:
+def test_silent_link_is_dropped_within_five_seconds() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=False)
-    assert not of(chat(peer, 1, 60), DropLink)
+    assert not of(keep_alive(peer, 1, 60), DropLink)
     assert not of(peer.wait(3_000_000), DropLink)
     (drop,) = of(peer.wait(2_000_000), DropLink)
     assert isinstance(drop, DropLink) and drop.reason == "it has been silent for too long"
 
 
-def test_a_peer_that_slept_does_not_take_the_others_for_dead() -> None:
-    """A machine that was suspended, or a process that was stopped: what came meanwhile waits."""
+def test_peer_does_not_drop_live_links_after_being_suspended() -> None:
+    """Messages that arrived while the machine or process was suspended are still queued."""
     peer = Peer()
     peer.link(1, 2, b"two", dialled=False)
-    chat(peer, 1, 60)
+    keep_alive(peer, 1, 60)
     peer.now_us += 60_000_000
     outputs = peer.give(TimerFired())
     outputs += peer.hear(1, Ping(1_000, 0))
-    assert not of(outputs + chat(peer, 1, 5), DropLink)
+    assert not of(outputs + keep_alive(peer, 1, 5), DropLink)
     peer.now_us += 60_000_000
     peer.give(TimerFired())
-    assert of(peer.wait(2_000_000), DropLink), "and yet nothing came"
+    assert of(peer.wait(2_000_000), DropLink), "a link that stays silent is dropped"
 
 
-def test_an_own_entry_leaves_after_the_disk_has_it_and_does_not_wait_for_a_round() -> None:
+def test_own_entry_is_pushed_as_soon_as_it_is_persisted() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
     author = TestAuthor(9)
@@ -167,22 +167,24 @@ def test_an_own_entry_leaves_after_the_disk_has_it_and_does_not_wait_for_a_round
     assert isinstance(verify, Verify)
     peer.link(2, 3, b"three", dialled=True)
     outputs = peer.give(Verified(verify.token, list(Verifier().check(verify.entries))))
-    assert said(outputs, News, link=2)  # the round of others' entries
+    assert said(outputs, News, link=2)  # a push round with another author's entry
     outputs = peer.give(Submit(1, (buy(5),)))
     assert not said(outputs, News)
-    others, persist = of(outputs, Persist)  # what came before it stands before it on the disk
-    assert isinstance(others, Persist) and [one.id for one in others.write.entries] == [entry.id]
+    others, persist = of(outputs, Persist)  # earlier entries are persisted first
+    assert isinstance(others, Persist) and [written.id for written in others.write.entries] == [
+        entry.id
+    ]
     assert isinstance(persist, Persist) and not said(peer.wait(5_000), News)
     pushed = said(peer.give(Persisted(persist.token)), News)
-    assert len(pushed) == 2  # at once, although a round of others' entries has just gone
+    assert len(pushed) == 2  # immediately, although a push round has just been sent
 
 
-def test_links_may_come_while_another_thread_counts_who_holds_an_entry() -> None:
+def test_seen_by_tolerates_links_added_by_another_thread() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
 
     class Seq(int):
-        """Whenever a link is compared with it, the peer's own thread has a turn."""
+        """A sequence number whose comparison adds a link, as the peer's thread might do."""
 
         def __lt__(self, held: int) -> bool:
             peer.link(2, 3, b"three", dialled=True)
@@ -192,7 +194,7 @@ def test_links_may_come_while_another_thread_counts_who_holds_an_entry() -> None
     assert len(peer.protocol.links) == 2
 
 
-def test_others_entries_gather_while_rounds_are_close() -> None:
+def test_relayed_entries_are_batched_by_minimum_frame_gap() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"three", dialled=True)
@@ -207,7 +209,7 @@ def test_others_entries_gather_while_rounds_are_close() -> None:
     assert frames <= 40_000 // CONFIG.frame_gap_us + 1
 
 
-def test_own_entries_gather_while_timers_come_late() -> None:
+def test_own_entries_are_batched_while_timers_fire_late() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
 
@@ -221,7 +223,7 @@ def test_own_entries_gather_while_timers_come_late() -> None:
         return said(peer.give(TimerFired()), News)
 
     peer.wait(100_000)
-    assert submit(), "after a pause an entry leaves at once"
+    assert submit(), "after a pause, an entry is sent immediately"
     assert not submit()
     assert wake_late(3_000)
     assert not submit()
@@ -230,27 +232,27 @@ def test_own_entries_gather_while_timers_come_late() -> None:
     (gathered,) = said(peer.wait(CONFIG.gather_factor * 3_000), News)
     assert isinstance(gathered, News)
     assert [len(decode_run(run, GENESIS.network_id)) for run in gathered.runs] == [2]
-    assert submit(), "the timers were in time again"
+    assert submit(), "timers fire on time again"
     assert not submit()
     assert wake_late(CONFIG.gather_limit_us)
     assert not submit()
-    assert said(peer.give(Leave()), News), "what is submitted before leaving does not wait"
+    assert said(peer.give(Leave()), News), "leaving flushes the batch"
 
 
-def test_a_forged_copy_does_not_keep_the_real_entry_out() -> None:
+def test_entry_is_refetched_after_forged_copy_fails_verification() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"three", dialled=True)
     real = TestAuthor(9).write(hlc=at(10))
     (verify,) = of(peer.hear(1, News((encode_run([forged(real)]),))), Verify)
     assert isinstance(verify, Verify)
-    assert not of(peer.hear(2, News((encode_run([real]),))), Verify)  # taken for the same
+    assert not of(peer.hear(2, News((encode_run([real]),))), Verify)  # treated as a duplicate
     outputs = peer.give(Verified(verify.token, [None]))
     assert [drop.link for drop in of(outputs, DropLink)] == [1]
     assert said(outputs, GetEntries, link=2) == [GetEntries(((real.author, 0, 1),))]
 
 
-def test_a_link_that_does_not_hold_what_it_claimed_is_passed_over_at_once() -> None:
+def test_fetch_moves_to_another_link_at_once_when_claim_is_retracted() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"three", dialled=True)
@@ -266,7 +268,7 @@ def test_a_link_that_does_not_hold_what_it_claimed_is_passed_over_at_once() -> N
     assert said(outputs, GetEntries, 3 - asked[0]) == [GetEntries(((author, 0, 1),))]
 
 
-def test_only_one_timer_is_announced_and_it_is_the_earliest() -> None:
+def test_only_earliest_timer_is_requested() -> None:
     peer = Peer()
     (first,) = of(peer.outputs, SetTimer)
     assert isinstance(first, SetTimer)
@@ -276,7 +278,7 @@ def test_only_one_timer_is_announced_and_it_is_the_earliest() -> None:
     assert all(at_us >= peer.now_us for at_us in announced)
 
 
-def test_a_banned_peer_is_refused_until_its_minute_is_over() -> None:
+def test_banned_peer_is_refused_until_ban_expires() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
     outputs = peer.give(Received(1, b"\xff"))
@@ -287,11 +289,11 @@ def test_a_banned_peer_is_refused_until_its_minute_is_over() -> None:
     assert not of(peer.link(3, 2, b"two", dialled=False), DropLink)
 
 
-# ------------------------------------------------------------------ what a review found
+# ------------------------------------------------------------------ edge cases and Byzantine peers
 
 
 def deliver(peer: Peer, link: LinkId, message: News) -> list[Output]:
-    """Hear entries, and have their signatures checked at once."""
+    """Deliver entries, verify their signatures immediately, and return the outputs."""
     outputs = peer.hear(link, message)
     for verify in of(outputs, Verify):
         assert isinstance(verify, Verify)
@@ -299,32 +301,32 @@ def deliver(peer: Peer, link: LinkId, message: News) -> list[Output]:
     return outputs
 
 
-def own_past(entries: int) -> list[Entry]:
+def own_entries(count: int) -> list[Entry]:
     author = TestAuthor(1)
-    return [author.write(hlc=at(number)) for number in range(entries)]
+    return [author.write(hlc=at(number)) for number in range(count)]
 
 
 def dropped(outputs: list[Output]) -> list[LinkId]:
     return [drop.link for drop in of(outputs, DropLink)]  # type: ignore[union-attr]
 
 
-def test_a_run_that_goes_beyond_the_last_seq_is_refused() -> None:
+def test_entry_run_beyond_max_seq_drops_link() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
-    one = (1, 0, b"\x80", bytes(64))
-    run = encode([key(2).peer_id, MAX_SEQ, b"x" * 32, *one, *one])
+    fields = (1, 0, b"\x80", bytes(64))
+    run = encode([key(2).peer_id, MAX_SEQ, b"x" * 32, *fields, *fields])
     assert dropped(peer.hear(1, News((run,)))) == [1]
 
 
-def test_a_good_proof_counts_although_a_bad_one_follows() -> None:
-    def two(number: int) -> tuple[SignedHeader, SignedHeader]:
+def test_valid_fork_proof_is_applied_even_if_invalid_one_follows() -> None:
+    def conflicting_headers(number: int) -> tuple[SignedHeader, SignedHeader]:
         first, second = TestAuthor(number).write(buy(1)), TestAuthor(number).write(buy(2))
         return signed_header(first), signed_header(second)
 
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
-    good = prove_fork(GENESIS.network_id, *two(1))
-    first, second = two(3)
+    good = prove_fork(GENESIS.network_id, *conflicting_headers(1))
+    first, second = conflicting_headers(3)
     bad = prove_fork(GENESIS.network_id, SignedHeader(first.header, b"x" * 64), second)
     outputs = peer.hear(1, ForkProofs((good.encode(), bad.encode())))
     assert dropped(outputs) == [1]
@@ -333,37 +335,41 @@ def test_a_good_proof_counts_although_a_bad_one_follows() -> None:
     assert not of(peer.give(Submit(1, (buy(5),))), Persist)
 
 
-def test_no_link_confirms_our_head_while_another_holds_more_of_it() -> None:
+def test_own_head_stays_unconfirmed_while_any_link_claims_longer_log() -> None:
     peer = Peer(b"two", b"three", alone=False)
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"three", dialled=True)
-    past = own_past(30)
-    peer.hear(2, YourHead(Head(key(1).peer_id, 30, past[-1].id)))
+    entries = own_entries(30)
+    peer.hear(2, YourHead(Head(key(1).peer_id, 30, entries[-1].id)))
     peer.hear(1, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))
     peer.give(Submit(1, (buy(5),)))
-    assert not any(one.write.entries for one in of(peer.wait(2 * CONFIG.confirm_grace_us), Persist))
-    peer.hear(2, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))  # it cannot take its word back
+    assert not any(
+        persist.write.entries for persist in of(peer.wait(2 * CONFIG.confirm_grace_us), Persist)
+    )
+    peer.hear(2, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))  # the claim cannot be retracted
     assert not of(peer.wait(100_000), Persist)
-    outputs = deliver(peer, 2, News((encode_run(past),), reply=True))
+    outputs = deliver(peer, 2, News((encode_run(entries),), reply=True))
     written = [persist for persist in of(outputs, Persist) if isinstance(persist, Persist)]
     assert written and written[-1].write.entries[-1].seq == 30
 
 
-def test_authors_that_became_known_make_room_for_more() -> None:
+def test_fetched_authors_stop_counting_towards_unknown_authors_limit() -> None:
     peer = Peer(config=GossipConfig(unknown_authors_limit=4))
     peer.link(1, 2, b"two", dialled=True)
     entries = [TestAuthor(20 + number).write(hlc=at(10)) for number in range(16)]
     for first in range(0, 16, 4):
-        some = entries[first : first + 4]
-        peer.hear(1, News((), tuple(Head(entry.author, 1, entry.id) for entry in some)))
+        batch = entries[first : first + 4]
+        peer.hear(1, News((), tuple(Head(entry.author, 1, entry.id) for entry in batch)))
         wanted = said(peer.wait(300_000), GetEntries)
-        assert {span[0] for want in wanted for span in want.ranges} == {one.author for one in some}  # type: ignore[attr-defined]
-        deliver(peer, 1, News(tuple(encode_run([entry]) for entry in some), reply=True))
+        assert {span[0] for want in wanted for span in want.ranges} == {
+            entry.author for entry in batch
+        }  # type: ignore[attr-defined]
+        deliver(peer, 1, News(tuple(encode_run([entry]) for entry in batch), reply=True))
         peer.wait(300_000)
     assert len(peer.protocol.replica.logs) == 16
 
 
-def test_a_banned_address_does_not_keep_the_timer_firing() -> None:
+def test_banned_address_does_not_cause_busy_timer_loop() -> None:
     peer = Peer()
     outputs = peer.outputs + peer.link(1, 2, b"two", dialled=False)
     outputs += peer.give(Received(1, b"\xff"))
@@ -378,7 +384,7 @@ def test_a_banned_address_does_not_keep_the_timer_firing() -> None:
 
 
 @pytest.mark.long
-def test_a_market_does_not_wait_for_the_pause_of_another() -> None:
+def test_replay_pause_in_one_market_does_not_delay_another() -> None:
     peer = Peer()
     peer.now_us = 100_000_000
     replica = peer.protocol.replica
@@ -390,7 +396,7 @@ def test_a_market_does_not_wait_for_the_pause_of_another() -> None:
     for first in range(0, 400, 100):
         deliver(peer, 1, News((encode_run(old[first : first + 100]),)))
     peer.wait(20_000)
-    for number in (2, 1):  # each undoes everything in the first market
+    for number in (2, 1):  # each rolls back the whole first market
         deliver(peer, 1, News((encode_run([TestAuthor(60 + number).write(hlc=at(number))]),)))
         peer.wait(10_000)
     paused_us, before = replica.next_settle_us(), replica.applied_count
@@ -400,7 +406,7 @@ def test_a_market_does_not_wait_for_the_pause_of_another() -> None:
     assert replica.applied_count == before + 1
 
 
-def test_an_own_entry_is_never_dated_before_the_start() -> None:
+def test_own_entry_is_never_dated_before_network_start() -> None:
     peer = Peer()
     peer.now_us = 1_000_000
     early = Instant(peer.now_us, START_MS * 1_000 - 500_000)
@@ -411,7 +417,7 @@ def test_an_own_entry_is_never_dated_before_the_start() -> None:
     assert peer.protocol.replica.head(key(1).peer_id).length == 1
 
 
-def test_an_answer_of_which_a_part_came_elsewhere_is_an_answer() -> None:
+def test_reply_with_partly_duplicate_entries_completes_request() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"three", dialled=True)
@@ -426,7 +432,7 @@ def test_an_answer_of_which_a_part_came_elsewhere_is_an_answer() -> None:
     assert peer.protocol.statistics.fetch_timeouts == 0
 
 
-def test_pongs_that_nobody_asked_for_move_no_clock() -> None:
+def test_unsolicited_pongs_do_not_adjust_clock() -> None:
     peer = Peer()
     outputs = peer.link(1, 2, b"two", dialled=True)
     (token,) = [ping.token for ping in said(outputs, Ping)]  # type: ignore[attr-defined]
@@ -438,7 +444,7 @@ def test_pongs_that_nobody_asked_for_move_no_clock() -> None:
     assert peer.protocol.clock.correction_us == before
 
 
-def test_a_liar_that_answers_with_its_claim_is_not_asked_again_at_once() -> None:
+def test_link_that_replies_with_claim_but_no_entries_is_not_asked_again_at_once() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
     claim = Head(key(77).peer_id, 1_000, EntryId(b"q" * 32))
@@ -453,60 +459,62 @@ def test_a_liar_that_answers_with_its_claim_is_not_asked_again_at_once() -> None
     assert 0 < asked <= 1_000_000 // CONFIG.pull_us
 
 
-def test_a_liar_that_never_shows_our_own_entries_is_dropped() -> None:
+def test_link_that_claims_our_entries_but_never_sends_them_is_dropped() -> None:
     peer = Peer(alone=False)
     peer.link(1, 2, b"two", dialled=True)
     peer.hear(1, YourHead(Head(key(1).peer_id, 5, EntryId(b"x" * 32))))
     drops: list[Output] = []
     for second in range(30):
-        assert not drops or second > MAX_OBJECTIONS  # not before: not to believe it may fork us
+        assert not drops or second > MAX_OBJECTIONS  # ignoring a true claim could fork our log
         drops += of(peer.wait(1_000_000), DropLink)
         peer.hear(1, Ping(second, START_MS * 1_000))
     assert [drop.violation for drop in drops if isinstance(drop, DropLink)] == [True]
 
 
-def test_a_liar_cannot_hold_the_only_search_for_a_fork() -> None:
+def test_byzantine_link_cannot_monopolize_fork_search() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"three", dialled=True)
     author = TestAuthor(9)
     entries = [author.write(hlc=at(10 + number)) for number in range(8)]
     deliver(peer, 1, News((encode_run(entries),)))
-    lie, other = (Head(author.author, 8, EntryId(letter * 32)) for letter in (b"l", b"h"))
-    assert said(peer.hear(1, News((), (lie,))), GetIds, 1)
+    false_head, other = (Head(author.author, 8, EntryId(letter * 32)) for letter in (b"l", b"h"))
+    assert said(peer.hear(1, News((), (false_head,))), GetIds, 1)
     assert said(peer.hear(2, AllHeads((other,))), GetIds, 2)
-    again = [said(peer.hear(1, News((), (lie,))), GetIds) for _ in range(20)]
-    assert not any(again)  # and the liar gets no second one
+    again = [said(peer.hear(1, News((), (false_head,))), GetIds) for _ in range(20)]
+    assert not any(again)  # the Byzantine link gets no second search
 
 
-def test_a_difference_in_no_cut_is_found_when_cuts_agree() -> None:
+def test_heads_are_occasionally_exchanged_if_frontiers_differ_but_cuts_agree() -> None:
     peer = Peer(config=GossipConfig(small_frontier_limit=0))
     peer.link(1, 2, b"two", dialled=True)
     deliver(peer, 1, News((encode_run([TestAuthor(9).write(hlc=at(10))]),)))
     peer.now_us += 10_000_000
-    looked = []
+    exchanged = []
     for _ in range(20):
         peer.now_us += 1_000_000
         cuts = peer.protocol.replica.cuts.recent(local_ms=peer.protocol.local_ms, count=16)
         outputs = peer.hear(1, Compare(b"z" * 32, 2, 0, 0, 0, 0, tuple(cuts)))
-        looked.append(bool(said(outputs, AllHeads)))
-    assert any(looked) and not all(looked)
+        exchanged.append(bool(said(outputs, AllHeads)))
+    assert any(exchanged) and not all(exchanged)
 
 
 # -------------------------------------------------------------------- one key, two processes
 
 
-def up(peer: Peer, link: LinkId, number: int, process: bytes) -> list[Output]:
+def link_up(peer: Peer, link: LinkId, number: int, process: bytes) -> list[Output]:
     return peer.give(LinkUp(link, key(number).peer_id, None, dialled=False, process=process))
 
 
-def test_a_second_process_is_linked_beside_the_first_and_told_so_once_that_has_answered() -> None:
+def test_second_process_with_same_key_gets_key_in_use_once_first_answers_ping() -> None:
     peer = Peer()
-    (ping,) = said(up(peer, 1, 2, b"first"), Ping)
-    outputs = up(peer, 2, 2, b"second")
+    (ping,) = said(link_up(peer, 1, 2, b"first"), Ping)
+    outputs = link_up(peer, 2, 2, b"second")
     assert not said(outputs, YourHead) and not of(outputs, DropLink) and not of(outputs, Emit)
     assert isinstance(ping, Ping)
-    assert not said(peer.hear(1, Pong(ping.token, 0)), KeyInUse), "it may have ended since"
+    assert not said(peer.hear(1, Pong(ping.token, 0)), KeyInUse), (
+        "that ping predates the second link"
+    )
     (ping,) = said(outputs, Ping, 1)
     assert isinstance(ping, Ping)
     assert said(peer.hear(1, Pong(ping.token, 0)), KeyInUse, 2)
@@ -515,25 +523,25 @@ def test_a_second_process_is_linked_beside_the_first_and_told_so_once_that_has_a
     assert said(peer.hear(2, GetIds(key(2).peer_id, (0, 1))), YourHead, 2)
 
 
-def test_a_third_process_takes_the_place_of_the_second() -> None:
+def test_third_process_with_same_key_replaces_second() -> None:
     peer = Peer()
     for link, process in enumerate((b"first", b"second", b"third"), 1):
-        outputs = up(peer, link, 2, process)
+        outputs = link_up(peer, link, 2, process)
     assert dropped(outputs) == [2] and set(peer.protocol._peering.links) == {1, 3}
 
 
-def test_a_process_that_links_again_takes_the_place_of_its_own_link() -> None:
+def test_reconnecting_process_replaces_its_own_link() -> None:
     peer = Peer()
-    up(peer, 1, 2, b"first")
-    up(peer, 2, 2, b"second")
-    outputs = up(peer, 3, 2, b"first")
+    link_up(peer, 1, 2, b"first")
+    link_up(peer, 2, 2, b"second")
+    outputs = link_up(peer, 3, 2, b"first")
     assert dropped(outputs) == [1] and said(outputs, YourHead, 3)
-    assert dropped(up(peer, 4, 2, b"second")) == [2]
+    assert dropped(link_up(peer, 4, 2, b"second")) == [2]
     assert set(peer.protocol._peering.links) == {3, 4}
 
 
 @pytest.mark.parametrize("confirming", [0, 1, 2])
-def test_our_key_is_ours_if_more_links_say_so_than_know_another_process(confirming: int) -> None:
+def test_signing_needs_more_confirming_links_than_key_in_use_reports(confirming: int) -> None:
     peer = Peer(alone=False)
     nothing = YourHead(Head(key(1).peer_id, 0, NO_ENTRY))
     for link in range(1, 4):
@@ -541,13 +549,13 @@ def test_our_key_is_ours_if_more_links_say_so_than_know_another_process(confirmi
         peer.hear(link, nothing if link <= confirming else KeyInUse())
     peer.give(Submit(1, (buy(1),)))
     outputs = peer.wait(CONFIG.confirm_grace_us)
-    signed = [one for one in outputs if isinstance(one, Persist) and one.write.signed]
+    signed = [output for output in outputs if isinstance(output, Persist) and output.write.signed]
     assert len(signed) == (confirming == 2)
     obstacle = peer.protocol.submit_obstacle()
     assert ("another process uses this key" in str(obstacle)) == (confirming < 2)
 
 
-def test_what_a_link_says_of_another_process_counts_until_we_have_signed() -> None:
+def test_key_in_use_revokes_head_confirmation_only_before_first_signature() -> None:
     peer = Peer(alone=False)
     peer.link(1, 2, b"", dialled=False)
     peer.hear(1, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))
@@ -556,7 +564,7 @@ def test_what_a_link_says_of_another_process_counts_until_we_have_signed() -> No
     peer.link(2, 3, b"", dialled=False)
     peer.hear(2, KeyInUse())
     assert not peer.protocol.own.permission.is_confirmed
-    peer.hear(2, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))  # the other one has ended
+    peer.hear(2, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))  # the other process has exited
     peer.wait(CONFIG.confirm_grace_us)
     peer.submit(1)
     peer.link(3, 4, b"", dialled=False)

@@ -1,4 +1,6 @@
-"""Messages: one form each, and whatever else comes is the sender's fault and nothing worse."""
+"""The wire format: each message has one canonical encoding, and anything else raises a
+`RemoteError`.
+"""
 
 from typing import Any
 
@@ -20,12 +22,12 @@ LIMIT = 1 << 20
 A, B = b"a" * 32, b"b" * 32
 VOTE = (1).to_bytes(8) + bytes(4) + b"\x00" + A + B + bytes(64)  # view 0: accept seal A, by B
 STATE = VOTE[:12] + b"\x03" + VOTE[13:]  # checkpoint 1 has root A
-VOUCHED = cbor2.dumps([1, B, A, STATE])
+CERTIFICATE = cbor2.dumps([1, B, A, STATE])
 kinds = pytest.mark.parametrize("kind", range(len(EXAMPLES)))
 
 
 @kinds
-def test_every_kind_survives_encoding(kind: int) -> None:
+def test_every_message_kind_round_trips(kind: int) -> None:
     message = EXAMPLES[kind]
     data = encode_message(message)
     assert cbor2.loads(data)[0] == kind
@@ -33,13 +35,13 @@ def test_every_kind_survives_encoding(kind: int) -> None:
     assert KINDS[kind].__name__ == type(message).__name__
 
 
-def test_every_kind_has_its_example() -> None:
+def test_every_message_kind_has_an_example() -> None:
     assert len(KINDS) == len(EXAMPLES)
     assert len({type(message) for message in EXAMPLES}) == len(KINDS)
 
 
 @kinds
-def test_every_truncation_is_refused(kind: int) -> None:
+def test_truncated_or_padded_message_is_rejected(kind: int) -> None:
     data = encode_message(EXAMPLES[kind])
     for size in range(len(data)):
         with pytest.raises(RemoteError):
@@ -49,7 +51,7 @@ def test_every_truncation_is_refused(kind: int) -> None:
 
 
 @kinds
-def test_a_frame_beyond_the_limit_is_refused_unread(kind: int) -> None:
+def test_oversized_frame_is_rejected_before_decoding(kind: int) -> None:
     data = encode_message(EXAMPLES[kind])
     with pytest.raises(EncodingError, match="at most"):
         decode_message(data, max_size=len(data) - 1)
@@ -60,25 +62,25 @@ def fields(kind: int) -> list[Any]:
 
 
 @kinds
-def test_a_field_of_the_wrong_type_or_number_is_refused_or_means_what_it_says(kind: int) -> None:
+def test_message_with_mutated_fields_is_rejected_or_round_trips(kind: int) -> None:
     good = fields(kind)
     wrong = [
-        [*good[:place], value, *good[place + 1 :]]
-        for place in range(1, len(good))
+        [*good[:index], value, *good[index + 1 :]]
+        for index in range(1, len(good))
         for value in (0, 1 << 62, b"", b"x", b"x" * 31, b"\xff" * 33, [], [b"x"], [[]])
     ]
     wrong += [good[:-1], [*good, 0], [*good, b""], [*good, []], good[:1], good[:1] * 300]
-    for one in wrong:
-        data = cbor2.dumps(one)
+    for mutated in wrong:
+        data = cbor2.dumps(mutated)
         try:
             message = decode_message(data, max_size=LIMIT)
         except RemoteError:
             continue
-        assert encode_message(message) == data, one
+        assert encode_message(message) == data, mutated
 
 
 @pytest.mark.parametrize("item", [0, b"", [], [b""], [[]], [27], [99, 1], [1 << 62]])
-def test_what_does_not_begin_with_a_known_kind_is_refused(item: object) -> None:
+def test_message_without_known_kind_is_rejected(item: object) -> None:
     with pytest.raises(ProtocolViolation):
         decode_message(cbor2.dumps(item), max_size=LIMIT)
 
@@ -88,14 +90,14 @@ def test_what_does_not_begin_with_a_known_kind_is_refused(item: object) -> None:
     [
         [0, 4, b""],  # unknown flag
         [0, 0, b"x" * 79],
-        [0, 0, ALICE_HEAD.pack(), 5],  # a run that is no bytes
-        [1, b"a" * 32 + (1 << 62).to_bytes(8) + (1).to_bytes(4)],  # from 2^62 on
-        [1, b"a" * 32 + (0).to_bytes(8) + (0).to_bytes(4)],  # nothing wanted
+        [0, 0, ALICE_HEAD.pack(), 5],  # a run that is not bytes
+        [1, b"a" * 32 + (1 << 62).to_bytes(8) + (1).to_bytes(4)],  # starts at seq 2^62
+        [1, b"a" * 32 + (0).to_bytes(8) + (0).to_bytes(4)],  # an empty range
         [2, A, 1, 0, 0, 0, 0, ((1).to_bytes(8) + A + B) * 65],  # too many cuts
         [3, b"", b"", 0],  # parts without bits
         [3, b"", A, 2],
         [4, bytes(2_047)],
-        [2, A, 1, 0, 0, 0, b""],  # a number too few
+        [2, A, 1, 0, 0, 0, b""],  # one integer is missing
         [2, A, 1, 0, 0, 0, 0, 0, b""],
         [5, A],
         [5, A, *range(17)],
@@ -111,8 +113,8 @@ def test_what_does_not_begin_with_a_known_kind_is_refused(item: object) -> None:
         [13, b""],  # no vote
         [13, VOTE[:-1]],
         [13, STATE],  # a vote on a checkpoint
-        [13, VOTE[:12] + b"\x04" + VOTE[13:]],  # a fifth kind of vote
-        [13, VOTE[:12] + b"\x02" + VOTE[13:]],  # to skip a view for a seal
+        [13, VOTE[:12] + b"\x04" + VOTE[13:]],  # unknown vote kind
+        [13, VOTE[:12] + b"\x02" + VOTE[13:]],  # a "skip" vote with a seal id
         [13, VOTE * 1_025],
         [13, VOTE, *[b"s"] * 17],
         [14],
@@ -126,7 +128,7 @@ def test_what_does_not_begin_with_a_known_kind_is_refused(item: object) -> None:
         [16, STATE[:13] + bytes(32) + STATE[45:]],  # no root
         [17, b""],
         [18, b""],  # no checkpoint
-        [18, 0, VOUCHED],
+        [18, 0, CERTIFICATE],
         [18, b"", 0],
         [18, b"", cbor2.dumps([1, B, A, STATE[:-1]])],
         [19, 1, b""],
@@ -134,7 +136,7 @@ def test_what_does_not_begin_with_a_known_kind_is_refused(item: object) -> None:
         [20, 1, 1, bytes(32_769)],
     ],
 )
-def test_a_message_beyond_its_limits_is_refused(message: list[Any]) -> None:
+def test_message_with_invalid_or_oversized_fields_is_rejected(message: list[Any]) -> None:
     with pytest.raises(ProtocolViolation):
         decode_message(cbor2.dumps(message), max_size=LIMIT)
 
@@ -143,33 +145,34 @@ def test_a_message_beyond_its_limits_is_refused(message: list[Any]) -> None:
     "message",
     [
         [16, STATE * 900],
-        [18, b"", VOUCHED],
-        [18, bytes(250_000), VOUCHED, VOUCHED],
+        [18, b"", CERTIFICATE],
+        [18, bytes(250_000), CERTIFICATE, CERTIFICATE],
         [20, 1, 1, bytes(32_768)],
     ],
 )
-def test_a_message_at_its_limits_is_taken(message: list[Any]) -> None:
+def test_message_at_size_limits_is_accepted(message: list[Any]) -> None:
     data = cbor2.dumps(message)
     assert encode_message(decode_message(data, max_size=LIMIT)) == data
 
 
 @pytest.mark.parametrize(
-    "vouched",
+    "certificate",
     [
         b"",
         cbor2.dumps([1, B, A]),
         cbor2.dumps([b"", B, A, b""]),
-        cbor2.dumps([1, B + b"b", A, b""]),  # a key and a byte
+        cbor2.dumps([1, B + b"b", A, b""]),  # one byte too long
         cbor2.dumps([1, B, A[1:], b""]),
-        cbor2.dumps([1, B, A, STATE * 59]),  # 8,192 bytes are enough for all witnesses
+        # Exceeds 8,192 bytes, which fit the votes of all witnesses.
+        cbor2.dumps([1, B, A, STATE * 59]),
     ],
 )
-def test_what_is_no_vouched_checkpoint_is_refused(vouched: bytes) -> None:
+def test_malformed_checkpoint_certificate_is_rejected(certificate: bytes) -> None:
     with pytest.raises(EncodingError):
-        decode_message(cbor2.dumps([18, b"", vouched]), max_size=LIMIT)
+        decode_message(cbor2.dumps([18, b"", certificate]), max_size=LIMIT)
 
 
-def test_news_says_in_two_flags_what_it_is() -> None:
+def test_news_encodes_reply_and_complete_as_flag_bits() -> None:
     for flags, (reply, complete) in enumerate([(0, 0), (1, 0), (0, 1), (1, 1)]):
         news = News((), (), reply=bool(reply), complete=bool(complete))
         assert encode_message(news) == cbor2.dumps([0, flags, b""])

@@ -1,4 +1,4 @@
-"""Each part of the gossip protocol writes its own state only."""
+"""Static check that each component of the protocol writes only its own state."""
 
 import ast
 import re
@@ -13,7 +13,7 @@ FILES = sorted(file for name in SUBSYSTEMS for file in (PACKAGE / name).glob("*.
 
 
 def written(path: Path) -> Iterator[tuple[str, str]]:
-    """(object, field) for each field that the file writes on an object that it was handed."""
+    """Yield (object, attribute) for each assignment to an object other than ``self``."""
     for node in ast.walk(ast.parse(path.read_text("utf-8"))):
         if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store):
             owner = ast.unparse(node.value)
@@ -21,21 +21,22 @@ def written(path: Path) -> Iterator[tuple[str, str]]:
                 yield owner, node.attr
 
 
-def test_no_part_writes_a_field_of_another() -> None:
+def test_no_component_assigns_attribute_of_another() -> None:
     wrong = [
         f"{path.name}: {owner}.{name}"
         for path in FILES
         for owner, name in written(path)
-        if re.fullmatch(r"self\._\w+", owner) and owner != "self._outbox"  # it has the time
+        # Its time is set at each step.
+        if re.fullmatch(r"self\._\w+", owner) and owner != "self._outbox"
     ]
     assert not wrong
 
 
-def test_each_field_of_a_link_is_written_by_one_file() -> None:
+def test_each_link_attribute_is_assigned_by_one_module() -> None:
     writers: dict[str, set[str]] = {}
     for path in FILES:
         for owner, name in written(path):
             if owner == "link":
                 writers.setdefault(name, set()).add(path.name)
-    assert writers, "nothing was found"
+    assert writers, "no assignment to a link was found"
     assert {name: files for name, files in writers.items() if len(files) > 1} == {}

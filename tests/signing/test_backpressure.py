@@ -1,4 +1,4 @@
-"""Backpressure bounds an author's backlog, and never stands between a trader and its cancels."""
+"""Backpressure bounds an author's backlog of unsealed entries, but never delays a cancel."""
 
 import pytest
 import trio
@@ -15,7 +15,7 @@ WITNESS, OTHER = 0, 4
 
 
 def with_waiting_order(index=WITNESS, client_id=None):
-    """Return a cluster in which one order awaits its seal, its receipt, and a second that waits."""
+    """Return a cluster, the receipt of an unsealed order, and a submit blocked by backpressure."""
     cluster = cluster_of(5, witnesses=4, config=TIGHT, link=FAR, settled_s=4)
     receipt = cluster.submit(index, limit())
     waiting = cluster.submit_nowait(index, limit(price=99), client_id)
@@ -34,14 +34,14 @@ def test_order_beyond_the_window_is_signed_once_the_backlog_is_sealed(index):
     assert waiting.receipts
 
 
-def test_cancel_passes_waiting_orders():
+def test_cancel_bypasses_backpressure():
     cluster, receipt, waiting = with_waiting_order()
     cancel = cluster.submit_nowait(WITNESS, [limit(price=98), gb.CancelOrder(receipt.order_id)])
     cluster.run_for(0.005)
     assert cancel.receipts and not waiting.done
 
 
-def test_cancel_with_a_client_id_keeps_the_order_of_ids():
+def test_cancel_with_client_id_releases_earlier_ids_first():
     cluster, receipt, waiting = with_waiting_order(client_id=1)
     without_id = cluster.submit_nowait(WITNESS, limit(price=98))
     cancel = cluster.submit_nowait(WITNESS, gb.CancelOrder(receipt.order_id), 2)
@@ -51,14 +51,14 @@ def test_cancel_with_a_client_id_keeps_the_order_of_ids():
     assert not without_id.done and not later.done
 
 
-def test_approval_passes_waiting_orders():
+def test_approval_bypasses_backpressure():
     cluster, _, waiting = with_waiting_order()
     cluster.approve(WITNESS, gb.ListMarket(gb.Market("NEW")))
     assert cluster.peers[WITNESS].replica.head(cluster.peers[WITNESS].peer_id).length == 2
     assert not waiting.done
 
 
-def test_blocking_submit_of_the_simulator_still_advances_no_time():
+def test_simulator_submit_advances_no_time_under_backpressure():
     cluster, _, _ = with_waiting_order()
     before = cluster.now
     assert cluster.submit(WITNESS, limit()).order_id
@@ -66,7 +66,7 @@ def test_blocking_submit_of_the_simulator_still_advances_no_time():
 
 
 @pytest.mark.parametrize("index", [WITNESS, OTHER])
-def test_waiting_ends_within_two_seconds_when_the_peer_is_cut_off(index):
+def test_backpressure_lifts_within_two_seconds_when_peer_is_partitioned(index):
     cluster, _, waiting = with_waiting_order(index)
     cluster.partition([index])
     cluster.run_for(2)
@@ -76,7 +76,7 @@ def test_waiting_ends_within_two_seconds_when_the_peer_is_cut_off(index):
 
 
 @pytest.mark.parametrize(("index", "within_s"), [(WITNESS, 2), (OTHER, 5.3)])
-def test_waiting_ends_when_the_quorum_is_lost(index, within_s):
+def test_backpressure_lifts_when_quorum_is_lost(index, within_s):
     cluster, _, waiting = with_waiting_order(index)
     cluster.crash(1)
     cluster.crash(2)
@@ -84,7 +84,7 @@ def test_waiting_ends_when_the_quorum_is_lost(index, within_s):
     assert waiting.receipts
 
 
-def test_seals_that_leave_out_the_backlog_do_not_keep_an_author_waiting():
+def test_backpressure_lifts_if_seals_keep_omitting_authors_entries():
     cluster = cluster_of(5, witnesses=4, config=TIGHT, settled_s=4)
     author = cluster.peers[OTHER]
     author.outgoing = lambda frame: frame[1] != KINDS.index(News)
@@ -131,7 +131,7 @@ def test_overload_leaves_a_short_backlog_and_keeps_the_links_busy():
 
 
 @pytest.mark.parametrize("delay_s", [0.025, pytest.param(0.4, marks=pytest.mark.long)])
-def test_window_grows_until_a_steady_load_no_longer_waits(delay_s):
+def test_backpressure_window_grows_until_steady_load_is_not_throttled(delay_s):
     config = gb.GossipConfig(backlog_bytes=500)
     cluster = cluster_of(4, witnesses=4, link=gb.Link((delay_s,) * 2), config=config, settled_s=12)
     flood(cluster, 2 if delay_s < 0.1 else 22, limit())

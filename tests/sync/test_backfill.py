@@ -1,4 +1,4 @@
-"""Peers complete their ledgers from each other, and never wait for ever for a block."""
+"""Ledger backfill: peers fetch missing blocks from each other, and every read has a deadline."""
 
 import pytest
 from support.scenario import limit
@@ -13,7 +13,7 @@ ROUND = [limit("sell", 5), limit("buy", 5)] * 8
 
 
 def traded(peers=2, rounds=12):
-    """Return a cluster with a block for each round, and all its trades as they became final."""
+    """Return a cluster with one ledger block per round, and its final trades in order."""
     cluster, trades = Cluster(GENESIS, peers=peers, witnesses=1), []
     cluster.run_for(1)
     for _ in range(rounds):
@@ -24,7 +24,7 @@ def traded(peers=2, rounds=12):
 
 
 def answer_with(cluster, index, forge):
-    """Let a peer send ``forge(block)`` instead of each block; None sends nothing."""
+    """Make a peer send ``forge(block)`` instead of each block, or nothing if that is None."""
 
     def outgoing(data):
         message = decode_message(data, max_size=len(data))
@@ -41,7 +41,7 @@ def requests(peer):
     return peer.statistics().gossip.sent_count.get("GetBlock", 0)
 
 
-def test_newcomer_backfills_without_a_reader_and_only_after_catching_up():
+def test_new_peer_backfills_ledger_in_background_only_after_catching_up():
     cluster, trades = traded()
     newcomer = cluster.peers[cluster.join()]
     while not newcomer.caught_up:
@@ -63,7 +63,7 @@ def test_newcomer_backfills_without_a_reader_and_only_after_catching_up():
     ],
     ids=["false", "denied", "withheld"],
 )
-def test_one_correct_link_is_enough(forge):
+def test_ledger_read_succeeds_with_one_correct_link(forge):
     cluster, trades = traded(3)
     for index in (0, 1):
         answer_with(cluster, index, forge)
@@ -72,7 +72,7 @@ def test_one_correct_link_is_enough(forge):
     assert newcomer.ledger("ONE") == trades
 
 
-def test_block_that_no_link_has_raises_at_once_and_is_fetched_when_one_has_it():
+def test_unavailable_block_fails_read_quickly_and_is_backfilled_once_available():
     cluster, trades = traded()
     cluster.crash(1)
     cluster.peers[0].store.blocks.clear()
@@ -92,7 +92,7 @@ def test_block_that_no_link_has_raises_at_once_and_is_fetched_when_one_has_it():
     assert newcomer.ledger("ONE") == trades
 
 
-def test_silent_links_hold_a_reader_until_the_deadline_only():
+def test_ledger_read_fails_by_deadline_if_links_do_not_reply():
     cluster, _ = traded(1)
     answer_with(cluster, 0, lambda _: None)
     newcomer = cluster.peers[cluster.join()]
@@ -103,7 +103,7 @@ def test_silent_links_hold_a_reader_until_the_deadline_only():
     assert cluster.now - began <= DEADLINE_US / 1e6 + 0.5
 
 
-def test_reader_does_not_inherit_the_deadline_and_denials_of_backfill():
+def test_ledger_read_does_not_inherit_deadline_or_denials_from_backfill():
     cluster, trades = traded()
     answer_with(cluster, 0, lambda _: None)
     answer_with(cluster, 1, lambda block: Block(block.id, b""))
@@ -137,7 +137,7 @@ def test_nothing_is_pruned_before_its_trades_are_on_disk(monkeypatch):
     assert peer.ledger("ONE") == trades
 
 
-def test_flood_of_requests_is_bounded_and_leaves_the_budget_of_votes():
+def test_block_request_flood_is_rate_limited_without_using_vote_budget():
     cluster, _ = traded()
     ((link, _),) = cluster.links_of(1)
     for id in [*cluster.peers[0].store.blocks] * 100:
@@ -148,7 +148,7 @@ def test_flood_of_requests_is_bounded_and_leaves_the_budget_of_votes():
     assert link.requests.refused_count == 0
 
 
-def test_archive_keeps_its_own_trades_readable_when_those_after_them_are_lost():
+def test_archive_serves_its_own_trades_while_later_trades_are_unavailable():
     cluster, trades = traded(rounds=7)
     witness, archive = cluster.peers
     witness.place(ROUND[:2])

@@ -1,4 +1,4 @@
-"""Which chunks are requested from which link, against a model of a FIFO line."""
+"""Checkpoint chunk scheduling, tested against a model of a FIFO bottleneck."""
 
 from heapq import heappop, heappush
 
@@ -29,33 +29,36 @@ def link_of(number, round_trip_us=100_000):
 
 
 def transfer(chunks, links, bytes_per_s, round_trip_us):
-    """Return the seconds for a download over one line that all links share, the longest queue in
-    its second half in seconds, and the number of requests."""
+    """Simulate a download through one bottleneck that all links share.
+
+    Return the duration in seconds, the longest queueing delay in its second half in seconds, and
+    the number of requests.
+    """
     checkpoint = checkpoint_of(range(chunks))
     download, arriving = download_of(checkpoint), []
     links = [link_of(number, round_trip_us) for number in range(links)]
     now_us, free_us, queues_us = 0, 0, []
     while not download.is_complete:
-        for link, place in download.plan(links, now_us):
+        for link, index in download.plan(links, now_us):
             queues_us.append(max(0, free_us - now_us))
             free_us = max(free_us, now_us) + CHUNK_BYTES * 1_000_000 // bytes_per_s
-            heappush(arriving, (free_us + round_trip_us, link.id, place))
+            heappush(arriving, (free_us + round_trip_us, link.id, index))
         now_us = min(now_us + 100_000, arriving[0][0]) if arriving else now_us + 100_000
         while arriving and arriving[0][0] <= now_us:
-            _, number, place = heappop(arriving)
-            download.add(links[number], place, checkpoint.chunk(place), now_us)
+            _, number, index = heappop(arriving)
+            download.add(links[number], index, checkpoint.chunk(index), now_us)
     assert download.checkpoint().parts == checkpoint.parts
     return now_us / 1e6, max(queues_us[chunks // 2 :]) / 1e6, len(queues_us)
 
 
 @pytest.mark.parametrize("links", [1, 8])
-def test_slow_line_is_filled_and_queues_at_most_a_second(links):
+def test_download_saturates_slow_bottleneck_and_queues_at_most_one_second(links):
     took_s, queue_s, requests = transfer(50, links, CHUNK_BYTES, 300_000)
     assert took_s < 52 and queue_s <= 1 and requests == 50
 
 
-def test_long_fat_line_is_filled():
-    """The line needs 10 s. Eight chunks per round trip would need 45 s."""
+def test_download_saturates_link_with_high_bandwidth_delay_product():
+    """The bandwidth allows 10 s. A fixed window of eight chunks per round trip would take 45 s."""
     took_s, queue_s, requests = transfer(600, 1, 60 * CHUNK_BYTES, 600_000)
     assert took_s < 14 and queue_s <= 1 and requests == 600
 
@@ -76,11 +79,11 @@ def test_overdue_chunk_is_requested_from_another_link():
     assert download.plan(links, 4_200_000) == [(links[1], 0)]
 
 
-def test_later_goal_inherits_equal_chunks_at_any_place():
+def test_download_of_later_checkpoint_reuses_identical_chunks_at_any_index():
     old, link = checkpoint_of([1, 2, 3]), link_of(1)
     before = download_of(old)
-    for place in (0, 1):
-        before.add(link, place, old.chunk(place), 0)
+    for index in (0, 1):
+        before.add(link, index, old.chunk(index), 0)
     download = download_of(checkpoint_of([2, 4, 1]), before)
     assert download.progress.received_bytes == 2 * CHUNK_BYTES
     assert download.plan([link], 0) == [(link, 1)]

@@ -1,4 +1,4 @@
-"""How long a syncing peer can postpone pruning."""
+"""Checkpoint pins: how long a syncing peer can postpone pruning."""
 
 from gossipbook.sync.retention import PIN_US, Pins
 
@@ -6,7 +6,7 @@ ANN, BEN = b"a" * 32, b"b" * 32
 CHECKPOINTS = [10, 20, 30, 40]
 
 
-def test_pin_follows_the_peer_and_ends_at_the_latest_checkpoint():
+def test_pin_advances_with_syncing_peer_and_is_released_at_latest_checkpoint():
     pins = Pins()
     pins.pin(ANN, 10, 0)
     needed = []
@@ -16,7 +16,7 @@ def test_pin_follows_the_peer_and_ends_at_the_latest_checkpoint():
     assert needed == [10, 10, 20, 20, None]
 
 
-def test_idle_pin_expires_and_an_offer_does_not_move_a_live_one():
+def test_idle_pin_expires_and_offer_does_not_move_active_pin():
     pins = Pins()
     pins.pin(ANN, 10, 0)
     pins.offer(ANN, 40, 1)
@@ -26,7 +26,7 @@ def test_idle_pin_expires_and_an_offer_does_not_move_a_live_one():
     assert pins.oldest_needed(CHECKPOINTS, PIN_US + 5) is None
 
 
-def test_pin_beyond_32_intervals_is_ignored_and_others_still_hold():
+def test_pin_older_than_32_checkpoint_intervals_is_ignored_but_others_apply():
     pins = Pins()
     pins.pin(ANN, 0, 0)
     pins.pin(BEN, 7, 0)

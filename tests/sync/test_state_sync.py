@@ -1,4 +1,4 @@
-"""Going on from a checkpoint: what is believed, what is asked for, and who may hold us up."""
+"""State sync: verifying and downloading a checkpoint, also from Byzantine or silent peers."""
 
 from collections.abc import Callable
 
@@ -43,15 +43,15 @@ FIRST = Checkpoint.of(SEALED).vouched
 LATEST = CHECKPOINT.vouched._replace(votes=STATE_VOTES)
 CONTENTS = CHECKPOINT.contents.encode()
 CHUNKS = [Chunk(1, place, part) for place, part in enumerate(CHECKPOINT.parts)]
-HAS_DROPPED_SEAL_1 = Compare(bytes(32), 2, 1, 0, 1, 1, ())
-NAMED = (1, bytes(ROOT))
+HAS_PRUNED_SEAL_1 = Compare(bytes(32), 2, 1, 0, 1, 1, ())
+TRUSTED = (1, bytes(ROOT))
 
-STRANGER = TestAuthor(5)
-SIGNED_BY_A_STRANGER = LATEST._replace(votes=(vote(STRANGER, STATE, ROOT),))
+NON_WITNESS = TestAuthor(5)
+SIGNED_BY_NON_WITNESS = LATEST._replace(votes=(vote(NON_WITNESS, STATE, ROOT),))
 
 
 class Newcomer:
-    """A peer that knows nothing, and a link to a witness, which says what the test wants."""
+    """A peer with an empty store, linked to one witness whose messages the test supplies."""
 
     def __init__(self, trusted: tuple[int, bytes] | None = None) -> None:
         self.protocol = GossipProtocol(
@@ -62,142 +62,142 @@ class Newcomer:
             trusted=trusted,
         )
         self.now = Instant(1_000_000, (START_MS + 5_000) * 1_000)
-        self.hung_up = ""
+        self.drop_reason = ""
         self.protocol.start(self.now)
-        self.give(LinkUp(1, WITNESSES[0].author, b"alice", dialled=True))
+        self.handle(LinkUp(1, WITNESSES[0].author, b"alice", dialled=True))
 
-    def hear(self, *messages: Message) -> list[Message]:
-        """What it asks and answers about checkpoints."""
-        said = [
+    def receive(self, *messages: Message) -> list[Message]:
+        """Deliver the messages, and return the state sync messages sent in response."""
+        sent = [
             answer
             for message in messages
-            for answer in self.give(Received(1, encode_message(message)))
+            for answer in self.handle(Received(1, encode_message(message)))
         ]
-        about = GetHandovers | Handovers | GetChunk | Chunk
-        return [message for message in said if isinstance(message, about)]
+        sync_kinds = GetHandovers | Handovers | GetChunk | Chunk
+        return [message for message in sent if isinstance(message, sync_kinds)]
 
     def wait(self, seconds: int) -> list[Message]:
-        """What it says in that time."""
-        said: list[Message] = []
+        """Advance the clock, and return the messages sent meanwhile."""
+        sent: list[Message] = []
         for _ in range(100 * seconds):
             self.now = Instant(*[time_us + 10_000 for time_us in self.now])
-            said += self.give(TimerFired())
-        return said
+            sent += self.handle(TimerFired())
+        return sent
 
-    def give(self, what: Input) -> list[Message]:
-        said: list[Message] = []
-        for output in self.protocol.handle(what, self.now):
+    def handle(self, event: Input) -> list[Message]:
+        sent: list[Message] = []
+        for output in self.protocol.handle(event, self.now):
             if isinstance(output, Send):
-                said.append(decode_message(output.data, max_size=MAX_FRAME_BYTES))
+                sent.append(decode_message(output.data, max_size=MAX_FRAME_BYTES))
             elif isinstance(output, Persist):
-                said += self.give(Persisted(output.token))
+                sent += self.handle(Persisted(output.token))
             elif isinstance(output, DropLink):
-                self.hung_up = output.reason
-        return said
+                self.drop_reason = output.reason
+        return sent
 
     @property
     def seal_number(self) -> int:
         return self.protocol.replica.sealed.number
 
 
-def test_a_newcomer_takes_over_what_the_witnesses_signed() -> None:
+def test_new_peer_installs_certified_checkpoint() -> None:
     newcomer = Newcomer()
-    assert newcomer.hear(HAS_DROPPED_SEAL_1) == [GetHandovers(0)]
-    asked = newcomer.hear(Handovers(CONTENTS, (FIRST, LATEST)))
+    assert newcomer.receive(HAS_PRUNED_SEAL_1) == [GetHandovers(0)]
+    asked = newcomer.receive(Handovers(CONTENTS, (FIRST, LATEST)))
     assert asked == [GetChunk(1, 0), GetChunk(1, 1)]
-    newcomer.hear(CHUNKS[0])
+    newcomer.receive(CHUNKS[0])
     assert newcomer.seal_number == 0
-    newcomer.hear(CHUNKS[1])
-    assert newcomer.seal_number == 1 and not newcomer.hung_up
+    newcomer.receive(CHUNKS[1])
+    assert newcomer.seal_number == 1 and not newcomer.drop_reason
     assert newcomer.protocol.replica.checkpoints[0].parts == CHECKPOINT.parts
 
 
 @pytest.mark.parametrize(
-    ("told", "words"),
+    ("reply", "reason"),
     [
-        (Handovers(CONTENTS, (FIRST, SIGNED_BY_A_STRANGER)), "without a quorum's signatures"),
+        (Handovers(CONTENTS, (FIRST, SIGNED_BY_NON_WITNESS)), "without a quorum's signatures"),
         (Handovers(CONTENTS, (LATEST._replace(votes=STATE_VOTES[:1]),)), "without a quorum's"),
         (Handovers(CONTENTS, (LATEST._replace(contents_hash=bytes(32)),)), "without a quorum's"),
         (Handovers(CONTENTS[:-1] + b"?", (FIRST, LATEST)), "not those of the signed checkpoint"),
     ],
 )
-def test_what_the_witnesses_did_not_sign_costs_the_link(told: Handovers, words: str) -> None:
+def test_uncertified_checkpoint_drops_link(reply: Handovers, reason: str) -> None:
     newcomer = Newcomer()
-    newcomer.hear(HAS_DROPPED_SEAL_1)
-    assert not newcomer.hear(told)
-    assert words in newcomer.hung_up
+    newcomer.receive(HAS_PRUNED_SEAL_1)
+    assert not newcomer.receive(reply)
+    assert reason in newcomer.drop_reason
 
 
-def test_a_chunk_is_checked_before_it_is_kept() -> None:
+def test_chunk_with_wrong_hash_drops_link() -> None:
     newcomer = Newcomer()
-    newcomer.hear(HAS_DROPPED_SEAL_1, Handovers(CONTENTS, (FIRST, LATEST)), CHUNKS[0])
-    newcomer.hear(Chunk(1, 1, CHECKPOINT.parts[0]))
-    assert "a false part of checkpoint 1" in newcomer.hung_up and newcomer.seal_number == 0
+    newcomer.receive(HAS_PRUNED_SEAL_1, Handovers(CONTENTS, (FIRST, LATEST)), CHUNKS[0])
+    newcomer.receive(Chunk(1, 1, CHECKPOINT.parts[0]))
+    assert "a false part of checkpoint 1" in newcomer.drop_reason and newcomer.seal_number == 0
 
 
-def test_who_trusts_a_checkpoint_needs_no_signatures_for_it() -> None:
-    newcomer = Newcomer(trusted=NAMED)
-    assert newcomer.hear(HAS_DROPPED_SEAL_1) == [GetHandovers(1)]
-    newcomer.hear(Handovers(CONTENTS, (SIGNED_BY_A_STRANGER,)), *CHUNKS)
+def test_trusted_checkpoint_needs_no_certificate() -> None:
+    newcomer = Newcomer(trusted=TRUSTED)
+    assert newcomer.receive(HAS_PRUNED_SEAL_1) == [GetHandovers(1)]
+    newcomer.receive(Handovers(CONTENTS, (SIGNED_BY_NON_WITNESS,)), *CHUNKS)
     assert newcomer.seal_number == 1
 
 
-def test_who_trusts_a_checkpoint_follows_nothing_else() -> None:
-    """Whatever the witnesses of the genesis have signed: their keys may be stolen by now."""
+def test_peer_with_trusted_checkpoint_rejects_other_checkpoints() -> None:
+    """This includes those that the genesis witnesses signed: their keys may be compromised."""
     another = Newcomer(trusted=(1, bytes(32)))
-    assert not another.hear(Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
-    assert another.seal_number == 0 and not another.hung_up
-    another.hear(Handovers(CONTENTS, (LATEST,)), *CHUNKS)
-    assert "another checkpoint 1 than we trust" in another.hung_up and another.seal_number == 0
+    assert not another.receive(Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
+    assert another.seal_number == 0 and not another.drop_reason
+    another.receive(Handovers(CONTENTS, (LATEST,)), *CHUNKS)
+    assert "another checkpoint 1 than we trust" in another.drop_reason and another.seal_number == 0
     later = Newcomer(trusted=(7, bytes(32)))
-    assert later.hear(HAS_DROPPED_SEAL_1) == [GetHandovers(7)]
-    assert not later.hear(Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
-    assert not later.hung_up, "it may be behind"
+    assert later.receive(HAS_PRUNED_SEAL_1) == [GetHandovers(7)]
+    assert not later.receive(Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
+    assert not later.drop_reason, "the sender may only be lagging"
     assert later.seal_number == 0
 
 
-def test_who_took_a_checkpoint_on_trust_does_not_tell_what_leads_there() -> None:
-    """It cannot prove it to those who begin with the genesis."""
-    trusting, following = Newcomer(trusted=NAMED), Newcomer()
-    trusting.hear(HAS_DROPPED_SEAL_1, Handovers(CONTENTS, (SIGNED_BY_A_STRANGER,)), *CHUNKS)
-    following.hear(HAS_DROPPED_SEAL_1, Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
-    assert following.hear(GetHandovers(0)) == [Handovers(CONTENTS, (FIRST, LATEST))]
-    assert trusting.hear(GetHandovers(0)) == []
-    assert trusting.hear(GetHandovers(1)) == [Handovers(CONTENTS, (SIGNED_BY_A_STRANGER,))]
+def test_peer_started_from_trusted_checkpoint_does_not_serve_earlier_handovers() -> None:
+    """It has no chain of certificates from the genesis to that checkpoint."""
+    trusting, following = Newcomer(trusted=TRUSTED), Newcomer()
+    trusting.receive(HAS_PRUNED_SEAL_1, Handovers(CONTENTS, (SIGNED_BY_NON_WITNESS,)), *CHUNKS)
+    following.receive(HAS_PRUNED_SEAL_1, Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
+    assert following.receive(GetHandovers(0)) == [Handovers(CONTENTS, (FIRST, LATEST))]
+    assert trusting.receive(GetHandovers(0)) == []
+    assert trusting.receive(GetHandovers(1)) == [Handovers(CONTENTS, (SIGNED_BY_NON_WITNESS,))]
 
 
-def test_answers_to_no_question_change_nothing_where_all_is_known() -> None:
+def test_unsolicited_state_sync_replies_are_ignored() -> None:
     peer = Newcomer()
-    assert not peer.hear(*CHUNKS), "of a checkpoint that is not wanted"
-    peer.hear(HAS_DROPPED_SEAL_1, Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
-    begun = peer.protocol.replica.checkpoints[0]
-    for told in (Handovers(CONTENTS, (FIRST, LATEST)), Handovers(b"", (FIRST,)), *CHUNKS):
-        assert not peer.hear(told)
-    assert peer.protocol.replica.checkpoints[0] is begun and not peer.hung_up
+    assert not peer.receive(*CHUNKS), "no download is in progress"
+    peer.receive(HAS_PRUNED_SEAL_1, Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
+    installed = peer.protocol.replica.checkpoints[0]
+    for reply in (Handovers(CONTENTS, (FIRST, LATEST)), Handovers(b"", (FIRST,)), *CHUNKS):
+        assert not peer.receive(reply)
+    assert peer.protocol.replica.checkpoints[0] is installed and not peer.drop_reason
 
 
-def test_entries_are_fetched_however_often_a_liar_claims_that_nobody_has_them() -> None:
-    """Each time over a new link."""
+def test_entries_are_fetched_despite_repeated_false_claims_that_they_are_pruned() -> None:
+    """The Byzantine peer reconnects for each claim."""
     peer, (alice, bob) = Newcomer(), WITNESSES
     claim = News((), (Head(alice.author, 2, alice.entries[1].id),))
-    said: list[Message] = []
+    sent: list[Message] = []
     for link in range(2, 22):
-        peer.hear(claim)
-        peer.give(LinkUp(link, bob.author, None, dialled=False))
-        peer.give(Received(link, encode_message(HAS_DROPPED_SEAL_1)))
-        said += peer.wait(1)
-    assert sum(isinstance(message, GetEntries) for message in said) > 5
+        peer.receive(claim)
+        peer.handle(LinkUp(link, bob.author, None, dialled=False))
+        peer.handle(Received(link, encode_message(HAS_PRUNED_SEAL_1)))
+        sent += peer.wait(1)
+    assert sum(isinstance(message, GetEntries) for message in sent) > 5
 
 
-# ------------------------------------------------------------------ among peers
+# ------------------------------------------------------------------ in a simulated cluster
 
 
 NEWCOMER = 3
 """The index of the peer that joins the first three."""
 
 
-def forgetful_cluster() -> gb.sim.Cluster:
-    """Three peers that have dropped how their history began. The first answers a newcomer last."""
+def pruned_cluster() -> gb.sim.Cluster:
+    """Return three peers that have pruned early history. Peer 0 is farthest from a new peer."""
     genesis = gb.Genesis("club", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=10)
     cluster = gb.sim.Cluster(genesis, peers=3, witnesses=1, seed=3)
     cluster.run_for(0.5)
@@ -212,7 +212,7 @@ def forgetful_cluster() -> gb.sim.Cluster:
 def tamper(
     cluster: gb.sim.Cluster, index: int, kind: type, change: Callable[[Message], Message | None]
 ) -> None:
-    """From now on this peer tells a newcomer something else, or nothing."""
+    """Make a peer send the new peer ``change(message)`` instead, or nothing if that is None."""
     peer = cluster.peers[index]
     peer.correct = False
 
@@ -229,30 +229,28 @@ def tamper(
     peer.outgoing = may_send
 
 
-def test_a_false_chunk_costs_its_sender_the_link_and_the_others_bring_the_right_one() -> None:
-    cluster = forgetful_cluster()
-    for liar in (1, 2):
-        tamper(cluster, liar, Chunk, lambda chunk: chunk._replace(data=b"false"))  # type: ignore[attr-defined]
+def test_forged_chunk_drops_sender_and_is_fetched_from_another_peer() -> None:
+    cluster = pruned_cluster()
+    for adversary in (1, 2):
+        tamper(cluster, adversary, Chunk, lambda chunk: chunk._replace(data=b"false"))  # type: ignore[attr-defined]
     newcomer = cluster.peers[cluster.join()]
     cluster.run_for(3)
     links_lost: list[gb.PeerDown] = events_of(cluster, NEWCOMER, gb.PeerDown)  # type: ignore[assignment]
-    punished = {event.peer_id for event in links_lost if "a false part" in event.reason}
-    assert punished and punished <= {cluster.peers[liar].peer_id for liar in (1, 2)}
+    dropped = {event.peer_id for event in links_lost if "a false part" in event.reason}
+    assert dropped and dropped <= {cluster.peers[adversary].peer_id for adversary in (1, 2)}
     cluster.run_until_converged(10)
     assert newcomer.caught_up
     check_all(cluster)
 
 
 @pytest.mark.parametrize(("kind", "within_s"), [(Handovers, 3), (Chunk, 9)])
-def test_links_that_do_not_answer_hold_a_newcomer_up_only_briefly(
-    kind: type, within_s: int
-) -> None:
-    """Each of them keeps it waiting for a chunk for four seconds, once."""
-    cluster = forgetful_cluster()
-    kept_back: list[Message] = []
+def test_unresponsive_links_delay_state_sync_only_briefly(kind: type, within_s: int) -> None:
+    """Each unresponsive link costs one chunk timeout of four seconds."""
+    cluster = pruned_cluster()
+    withheld: list[Message] = []
     for silent in (1, 2):
-        tamper(cluster, silent, kind, kept_back.append)
+        tamper(cluster, silent, kind, withheld.append)
     newcomer = cluster.peers[cluster.join()]
     cluster.run_until_converged(within_s)
-    assert kept_back, "it did ask them"
+    assert withheld, "the unresponsive peers received requests"
     assert newcomer.replica.sealed.number == cluster.peers[0].replica.sealed.number

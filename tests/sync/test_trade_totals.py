@@ -1,5 +1,9 @@
-"""Sums of pruned trades before the upgrade from 0.3: all peers come to the same, whoever lies or is
-old. ``test_activation.py`` covers the upgrade seal, after which checkpoints hold them."""
+"""Certified totals of pruned trades before the upgrade from 0.3: all peers agree on them, despite
+Byzantine or outdated peers.
+
+``tests/consensus/test_activation.py`` covers the upgrade seal, after which checkpoints hold the
+totals.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterable
@@ -29,12 +33,12 @@ BEGAN = datetime(2026, 1, 1, tzinfo=UTC)
 
 @pytest.fixture(autouse=True)
 def never_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As in a network where a 0.3 peer stays linked."""
+    """Prevent the upgrade, as a linked 0.3 peer would."""
     monkeypatch.setattr(Activation, "_evaluate_readiness", lambda _: False)
 
 
-def update(cluster: gb.sim.Cluster, *indexes: int) -> None:
-    """Start peers anew on stores of the first release, which kept no sums."""
+def restart_without_totals(cluster: gb.sim.Cluster, *indexes: int) -> None:
+    """Restart peers on stores like those of the first release, which persisted no totals."""
     for index in indexes:
         cluster.leave(index)
     for index in indexes:
@@ -46,11 +50,11 @@ def update(cluster: gb.sim.Cluster, *indexes: int) -> None:
 
 def positions(peer: gb.sim.SimulatedPeer) -> list[object]:
     authors = sorted(peer.replica.logs)
-    return [peer.position(market, of) for market in ("ONE", "TWO") for of in authors]
+    return [peer.position(market, author) for market in ("ONE", "TWO") for author in authors]
 
 
 def traded(cluster: gb.sim.Cluster, index: int) -> Counter[object]:
-    """What each author bought and sold, at a peer that has watched from the beginning."""
+    """Return the quantities that each author bought and sold, from all of a peer's updates."""
     sums: Counter[object] = Counter()
     for update in cluster.peers[index].updates:
         for sign, events in ((-1, update.undone), (1, update.events)):
@@ -63,13 +67,13 @@ def traded(cluster: gb.sim.Cluster, index: int) -> Counter[object]:
 def wait_until_agreed(cluster: gb.sim.Cluster, within_s: float = 30) -> None:
     until_s = cluster.now + within_s
     while not all(peer.replica.past.is_agreed for peer in cluster.correct_peers):
-        assert cluster.now < until_s, "some peer has not found the sums"
+        assert cluster.now < until_s, "some peer has no certified totals"
         cluster.run_for(0.1)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
-def test_positions_outlast_checkpoints_absences_and_lost_stores(seed: int) -> None:
+def test_positions_survive_pruning_downtime_and_store_loss(seed: int) -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=5, seed=seed, witnesses=4, watched=True)
     cluster.run_for(0.5)
     trade(cluster, 60, at=[0, 1, 2], seed=seed)
@@ -85,7 +89,7 @@ def test_positions_outlast_checkpoints_absences_and_lost_stores(seed: int) -> No
     wait_until_agreed(cluster, within_s=5)
     known = traded(cluster, 0)
     for peer in cluster.peers:
-        assert peer.replica.checkpoints[0].number > 0, "nothing was forgotten"
+        assert peer.replica.checkpoints[0].number > 0, "nothing was pruned"
         assert peer.position_since("ONE") == datetime(1970, 1, 1, tzinfo=UTC), newcomer
         for (market, author, side), quantity in known.items():
             position = peer.position(market, author)
@@ -93,7 +97,7 @@ def test_positions_outlast_checkpoints_absences_and_lost_stores(seed: int) -> No
 
 
 @pytest.mark.parametrize("seed", repeated(range(30)))
-def test_what_readers_add_up_is_right_although_a_peer_was_cut_off(seed: int) -> None:
+def test_aggregates_stay_correct_after_partitioned_peer_misses_pruned_trades(seed: int) -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=5, seed=seed, witnesses=4, watched=True)
     cluster.run_for(0.5)
     trade(cluster, 60, at=[0, 1, 2, 4], seed=seed)
@@ -104,28 +108,30 @@ def test_what_readers_add_up_is_right_although_a_peer_was_cut_off(seed: int) -> 
     cluster.run_until_converged(30)
     wait_until_agreed(cluster)
     cluster.run_for(2)
-    assert any(update.forgotten for update in cluster.peers[4].updates), "it missed nothing"
+    assert any(update.forgotten for update in cluster.peers[4].updates), "peer 4 missed no trades"
     for market in ("ONE", "TWO"):
         first = cluster.peers[0]
-        candles = told(Candles(SECOND), [of for of in first.updates if of.market == market])
+        candles = recorded_rows(
+            Candles(SECOND), [update for update in first.updates if update.market == market]
+        )
         for peer in cluster.peers:
             updates = [update for update in peer.updates if update.market == market]
             final = [part for part in map(final_part, updates) if part]
             live, sealed, fresh = Positions(), Positions(), Positions()
-            rows = told(live, updates)
-            told(sealed, final)
-            told(fresh, [peer.history(market)])
+            rows = recorded_rows(live, updates)
+            recorded_rows(sealed, final)
+            recorded_rows(fresh, [peer.history(market)])
             for author in peer.replica.logs:
-                right = peer.position(market, author)
-                assert live[author] == fresh[author] == rows.get(author, Position()) == right
+                expected = peer.position(market, author)
+                assert live[author] == fresh[author] == rows.get(author, Position()) == expected
                 assert sealed[author] == peer.position(market, author, final=True)
-            late = told(Candles(SECOND), [peer.history(market)])
-            assert late.items() <= candles.items(), "a candle without all its trades"
-            assert len(late) < len(candles), "nothing was forgotten"
+            late = recorded_rows(Candles(SECOND), [peer.history(market)])
+            assert late.items() <= candles.items(), "a candle lacks some trades"
+            assert len(late) < len(candles), "nothing was pruned"
 
 
-def told(aggregate: Aggregate[Any], updates: Iterable[gb.Update]) -> dict[Any, Any]:
-    """What a recorder holds that inserts or replaces each row that it is told."""
+def recorded_rows(aggregate: Aggregate[Any], updates: Iterable[gb.Update]) -> dict[Any, Any]:
+    """Feed the updates to the aggregate, and return the table that upserting its changes yields."""
     rows: dict[Any, Any] = {}
     for update in updates:
         changes = aggregate.feed(update) or {}
@@ -133,15 +139,15 @@ def told(aggregate: Aggregate[Any], updates: Iterable[gb.Update]) -> dict[Any, A
     return rows
 
 
-def test_while_the_sums_are_missing_there_is_an_error_and_never_too_little() -> None:
+def test_position_raises_position_unknown_while_totals_are_missing() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4)
     cluster.run_for(0.5)
     trade(cluster, 80, at=[0, 1, 2, 3])
     for peer in cluster.peers:
-        peer.outgoing = is_no_sum_vote
+        peer.outgoing = is_not_sum_vote
     newcomer = cluster.peers[cluster.join()]
     cluster.run_for(3)
-    assert not newcomer.caught_up, "it has waited for the sums for less than five seconds"
+    assert not newcomer.caught_up, "it waits up to five seconds for the totals"
     cluster.run_for(4)
     assert newcomer.caught_up
     with pytest.raises(gb.PositionUnknown, match="wait_until_caught_up"):
@@ -150,44 +156,44 @@ def test_while_the_sums_are_missing_there_is_an_error_and_never_too_little() -> 
         newcomer.position_since("ONE")
 
 
-def test_counting_begins_anew_if_one_witness_alone_knows_the_sums() -> None:
+def test_totals_restart_from_later_checkpoint_if_only_one_witness_signs_them() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4, watched=True)
     cluster.run_for(0.5)
     trade(cluster, 80, at=[0, 1, 2, 3])
     cluster.run_until_converged(30)
-    cluster.peers[3].outgoing = is_no_sum_vote
-    update(cluster, 1, 2)
+    cluster.peers[3].outgoing = is_not_sum_vote
+    restart_without_totals(cluster, 1, 2)
     cluster.run_for(15)
-    assert not cluster.peers[1].replica.past.is_agreed, "sums that one witness alone has signed"
+    assert not cluster.peers[1].replica.past.is_agreed, "one signature must not suffice"
     wait_until_agreed(cluster, within_s=60)
     assert cluster.peers[1].position_since("ONE") > cluster.peers[0].position_since("ONE")
 
 
-def is_no_sum_vote(data: bytes) -> bool:
+def is_not_sum_vote(data: bytes) -> bool:
     return not isinstance(decode_message(data, max_size=1 << 20), SumVotes)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
-def test_a_quorum_that_is_updated_together_and_the_others_settle_on_one_beginning(
+def test_peers_updated_in_two_groups_agree_on_start_of_totals(
     seed: int,
 ) -> None:
-    """Trading goes on with the quorum. The others have no link to it before they are updated."""
+    """The first group is a quorum and keeps trading. The second is partitioned until updated."""
     cluster = gb.sim.Cluster(GENESIS, peers=6, witnesses=4, seed=seed)
     trade(cluster, 90, at=range(6), seed=seed)
     late = [seed, 4]
     quorum = [index for index in range(6) if index not in late]
     cluster.partition(late)
-    update(cluster, *quorum)
+    restart_without_totals(cluster, *quorum)
     cluster.run_for(2)
     trade(cluster, 90, at=quorum, seed=seed)
-    update(cluster, *late)
+    restart_without_totals(cluster, *late)
     cluster.heal()
     cluster.run_until_converged(30)
     wait_until_agreed(cluster)
     before = {peer.index: positions(peer) for peer in cluster.peers}
     assert len({peer.position_since("ONE") for peer in cluster.peers}) == 1
-    assert all(of == before[0] for of in before.values())
+    assert all(theirs == before[0] for theirs in before.values())
     assert cluster.peers[0].position_since("ONE") > BEGAN + timedelta(seconds=1)
     bid = cluster.submit(0, limit("buy", 200, 7))
     cluster.run_until_converged(30)
@@ -195,13 +201,13 @@ def test_a_quorum_that_is_updated_together_and_the_others_settle_on_one_beginnin
     trade(cluster, 45, at=range(6))
     cluster.run_until_converged(30)
     after = {peer.index: positions(peer) for peer in cluster.peers}
-    assert all(of == after[0] for of in after.values()) and after != before, bid
+    assert all(theirs == after[0] for theirs in after.values()) and after != before, bid
 
 
-def test_a_lone_witness_counts_on_alone_after_an_update() -> None:
+def test_sole_witness_resumes_totals_after_software_update() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=1, witnesses=1)
     trade(cluster, 80, at=[0])
-    update(cluster, 0)
+    restart_without_totals(cluster, 0)
     cluster.run_for(1)
     first = cluster.peers[0].position("ONE")
     cluster.submit(0, [gb.CancelOrder(order.order_id) for order in cluster.peers[0].orders("ONE")])
@@ -209,7 +215,7 @@ def test_a_lone_witness_counts_on_alone_after_an_update() -> None:
     assert cluster.peers[0].position("ONE").bought == first.bought + 7
 
 
-def test_the_sums_come_in_parts_over_links_that_lose_much(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_totals_download_in_parts_over_lossy_links(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(trade_totals, "PART_BYTES", 100)
     cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4, link=gb.Link(loss=0.3), seed=5)
     cluster.run_for(0.5)
@@ -221,7 +227,7 @@ def test_the_sums_come_in_parts_over_links_that_lose_much(monkeypatch: pytest.Mo
 
 
 class HoldingCluster(gb.sim.Cluster):
-    """Peer 4 does not get the messages that a test holds back."""
+    """A cluster that withholds from peer 4 the messages for which ``holds`` returns True."""
 
     def __init__(self, peers: int, seed: int) -> None:
         self.holds: Callable[[object], bool] = lambda message: False
@@ -230,20 +236,22 @@ class HoldingCluster(gb.sim.Cluster):
         self.run_for(0.5)
         trade(self, 60, at=range(4))
 
-    def _give(self, peer: gb.sim.SimulatedPeer, what: Input) -> None:
+    def _give(self, peer: gb.sim.SimulatedPeer, event: Input) -> None:
         if (
             peer.index == 4
-            and isinstance(what, Received)
-            and self.holds(decode_message(what.data, max_size=len(what.data)))
+            and isinstance(event, Received)
+            and self.holds(decode_message(event.data, max_size=len(event.data)))
         ):
-            self.held.append(what)
+            self.held.append(event)
         else:
-            super()._give(peer, what)
+            super()._give(peer, event)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2])
-def test_sums_that_come_when_their_checkpoint_is_forgotten_are_asked_for_anew(seed: int) -> None:
+def test_totals_are_requested_again_if_their_checkpoint_is_pruned_during_download(
+    seed: int,
+) -> None:
     cluster = HoldingCluster(4, seed)
     cluster.holds = lambda message: isinstance(message, SumsPart)
     newcomer = cluster.peers[cluster.join()]
@@ -260,16 +268,16 @@ def test_sums_that_come_when_their_checkpoint_is_forgotten_are_asked_for_anew(se
     assert positions(newcomer) == positions(cluster.peers[0])
 
 
-def test_a_peer_without_signatures_looks_for_them_at_all_links_until_it_has_them() -> None:
-    """A newcomer whose only link it is needs them, however long that took."""
+def test_peer_keeps_asking_all_links_for_missing_votes_on_totals() -> None:
+    """A new peer that is linked only to this peer needs those votes, however late it joins."""
     cluster = HoldingCluster(8, seed=0)
-    able: set[int] = set()
+    unblocked: set[int] = set()
     cluster.holds = lambda message: (
-        isinstance(message, SumVotes) and cluster._hearing_from not in able
+        isinstance(message, SumVotes) and cluster._hearing_from not in unblocked
     )
     trade(cluster, 40, at=range(8))
     cluster.run_for(15)
-    able.add(0)
+    unblocked.add(0)
     newcomer = cluster.peers[cluster.join()]
     cluster.partition(range(8), {4, newcomer.index})
     cluster.run_for(3)
@@ -277,7 +285,7 @@ def test_a_peer_without_signatures_looks_for_them_at_all_links_until_it_has_them
     assert positions(newcomer) == positions(cluster.peers[0])
 
 
-# ---------------------------------------------------------------- what counts
+# ---------------------------------------------------------------- validation
 
 
 def vote(witness: int, since: int = 0, digest: bytes = SUMS_DIGEST) -> SumVote:
@@ -285,33 +293,33 @@ def vote(witness: int, since: int = 0, digest: bytes = SUMS_DIGEST) -> SumVote:
     return SumVote(1, since, digest, author.author).signed_by(author.keypair, SEALED.network_id)
 
 
-def test_a_vote_holds_for_its_network_checkpoint_and_digest_only() -> None:
-    true = vote(0)
-    assert true.is_good(SEALED.network_id)
-    assert not true.is_good(bytes(32))
+def test_sum_vote_signature_covers_network_checkpoint_digest_and_witness() -> None:
+    valid = vote(0)
+    assert valid.is_good(SEALED.network_id)
+    assert not valid.is_good(bytes(32))
     for changed in (
-        true._replace(number=2),
-        true._replace(since=1),
-        true._replace(digest=bytes(32)),
-        true._replace(witness=WITNESSES[1].author),
+        valid._replace(number=2),
+        valid._replace(since=1),
+        valid._replace(digest=bytes(32)),
+        valid._replace(witness=WITNESSES[1].author),
     ):
         assert not changed.is_good(SEALED.network_id)
 
 
-def test_a_vote_on_sums_since_a_later_checkpoint_ends_the_link() -> None:
+def test_sum_vote_that_starts_after_its_checkpoint_is_protocol_violation() -> None:
     frame = encode_message(SumVotes((vote(0, since=2),)))
     with pytest.raises(gb.ProtocolViolation, match="later"):
         decode_message(frame, max_size=1 << 20)
 
 
-def test_sums_survive_encoding_and_their_order_does_not_matter() -> None:
+def test_totals_round_trip_and_encode_independently_of_order() -> None:
     sums = TradeSums.decode(SUMS, SEALED)
     backwards = replace(sums, markets=(dict(reversed(sums.markets[0].items())),))
     assert backwards.encode() == SUMS
     assert sums.adds_up_to([(500, 3_200_000)]) and not sums.adds_up_to([(500, 3_200_001)])
 
 
-@pytest.mark.parametrize("damage", [b"", b"\0", SUMS[:-1], SUMS + b"\0"])
-def test_what_are_no_sums_is_refused(damage: bytes) -> None:
+@pytest.mark.parametrize("malformed", [b"", b"\0", SUMS[:-1], SUMS + b"\0"])
+def test_decode_rejects_malformed_totals(malformed: bytes) -> None:
     with pytest.raises(gb.EncodingError):
-        TradeSums.decode(damage, SEALED)
+        TradeSums.decode(malformed, SEALED)
