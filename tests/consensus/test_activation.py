@@ -233,7 +233,7 @@ def test_upgrade_seal_with_false_digest_is_rejected_and_correct_leader_activates
     adversary: int,
 ) -> None:
     cluster = LateCluster()
-    cluster.peers[adversary].running.activation._sums = lambda: (0, bytes(32))
+    cluster.peers[adversary].running.activation._totals_digest = lambda: (0, bytes(32))
     cluster.request_upgrade(range(4))
     cluster.run_until_active(5)
     cluster.check_settlement()
@@ -246,7 +246,7 @@ def test_byzantine_witness_cannot_reset_positions_with_upgrade_seal() -> None:
     genesis, latest = adversary.genesis, adversary.replica.checkpoints[-1]
     empty_totals = TradeSums.beginning(genesis, latest.number, latest.state(genesis).time_ms)
     digest = digest_of(genesis, latest.number, empty_totals.encode())
-    adversary.running.activation._sums = lambda: (latest.number, digest)
+    adversary.running.activation._totals_digest = lambda: (latest.number, digest)
     cluster.request_upgrade([0, 1, 2])
     for _ in range(4):  # each witness leads
         cluster.trade()
@@ -259,7 +259,7 @@ def test_byzantine_witness_cannot_reset_positions_with_upgrade_seal() -> None:
 def test_first_seal_does_not_wait_for_witnesses_to_agree_on_positions() -> None:
     """This occurs after a 0.3 continuation with a listing, whose genesis has no positions."""
     cluster = Cluster(GENESIS, peers=2, witnesses=2)
-    cluster.peers[1].running.activation._sums = lambda: (0, bytes(32))
+    cluster.peers[1].running.activation._totals_digest = lambda: (0, bytes(32))
     cluster.run_for(1)
     assert cluster.peers[0].place(limit(), deadline=10).state == "open"
     assert not cluster.peers[0].upgrade.is_active

@@ -108,6 +108,6 @@ def test_market_without_expiring_orders_sets_no_expiry_timers() -> None:
     cluster.run_for(10)
     assert seals(cluster) == [1] * 5
     outboxes = [peer.running._outbox for peer in cluster.peers]
-    assert {outbox.due_us(name) for outbox in outboxes for name in ("ends", "seal an end")} == {
+    assert {outbox.due_us(name) for outbox in outboxes for name in ("ends", "seal expiry")} == {
         None
     }
