@@ -100,7 +100,7 @@ class GetHeads(NamedTuple):
 
 
 class AntiEntropy:
-    _fetching: Fetching
+    """Sends and answers the messages that compare frontiers."""
 
     def __init__(
         self,

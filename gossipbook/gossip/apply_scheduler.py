@@ -18,7 +18,7 @@ ENDS_GAP_US = 10_000
 
 
 class Settling:
-    _settled_us: int = 0
+    """The timers that apply pending entries, release future ones, and expire orders."""
 
     def __init__(self, *, replica: Replica, config: GossipConfig, outbox: Outbox) -> None:
         self._replica = replica

@@ -160,14 +160,13 @@ class Tunnels:
         self._keypair = keypair
         self._can_open = can_open
         """Whether the transport can open tunnels."""
-        self._can_relay = can_relay
+        self._can_relay = can_relay and config.relay_tunnels > 0
         self._others: dict[PeerId, _Witness] = {}
         self._missing_us: dict[PeerId, int] = {}  # since when
         self._seek_us = SEEK_US
         self._sought_us = -SEEK_US
         self._signed_ms = 0
         self._membership: object = None
-        self._can_relay &= config.relay_tunnels > 0
         for flag, is_set in (
             (Capability.TUNNELS, self._can_open),
             (Capability.RELAY, self._can_relay),

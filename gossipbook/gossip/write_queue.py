@@ -33,7 +33,7 @@ class Saver:
         self._then: list[Callable[[], None]] = []  # once what is unsaved is written
         self._when_saved: dict[int, list[Callable[[], None]]] = {}
         self._under_way: dict[int, Write] = {}
-        self._outbox.add_timer("persist", lambda: self.save(is_probe=self.is_failing))
+        outbox.add_timer("persist", lambda: self.save(is_probe=self.is_failing))
 
     def add(self, entries: Sequence[Entry] = (), proofs: Sequence[ForkProof] = ()) -> None:
         if entries or proofs:

@@ -55,7 +55,7 @@ class _Debt:
 
 
 class CatchingUp:
-    _fetching: Fetching
+    """Tracks each link's backlog, and whether this peer has caught up."""
 
     def __init__(
         self,
@@ -82,7 +82,7 @@ class CatchingUp:
         self._joining = joining
         self._own = own
         self._looked_us = 0
-        knows_no_other = self._own.permission.is_confirmed and len(peering.address_book) == 0
+        knows_no_other = own.permission.is_confirmed and len(peering.address_book) == 0
         self.is_done = knows_no_other and self._has_own_log
         """A peer that knows no other has caught up as soon as it has its own log."""
         self._lacks_only_own_log = knows_no_other and not self.is_done

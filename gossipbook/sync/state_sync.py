@@ -143,7 +143,7 @@ class Joining:
         self._may_pause_us = 0
         outbox.add_timer("chunks", self._go_on)
         self._asked_us = PerLink[int | None](lambda _: None)
-        self.history_begins = self._fetching.history_begins
+        self.history_begins = fetching.history_begins
         self._note_progress()
 
     @property

@@ -199,7 +199,7 @@ class AgreedSums:
         self._lacking_since_us: int | None = None
         self._encoded: tuple[TradeSums, int, bytes, bytes] | None = None
         outbox.add_timer("sums", self.go_on)
-        self._peering.when_lost.append(lambda link: self._links.pop(link.id, None))
+        peering.when_lost.append(lambda link: self._links.pop(link.id, None))
 
     @property
     def is_awaited(self) -> bool:
