@@ -1,5 +1,10 @@
-"""The gossip protocol of one peer, as a state machine without I/O.
+"""The gossip layer: the peer-to-peer overlay, and the dissemination of log entries over it.
 
-``GossipProtocol.handle(input, now)`` takes what happened and returns what must happen, in order.
-Read ``interface`` first (what goes in and out), then ``protocol``, which lists the parts.
+Nothing here does I/O. Each component handles inputs and appends outputs to a shared outbox;
+``protocol/machine.py`` combines the components into one state machine. Read ``interface`` first::
+
+    shared         interface, events, config, outbox, decoding, write_queue, apply_scheduler
+    overlay        peering, link, address_book, capabilities, duplicate_key, tunnels
+    dissemination  relay, mesh, fetching, requests, flow_control, anti_entropy
+    verification   forks, divergence
 """

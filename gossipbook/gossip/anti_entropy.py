@@ -1,9 +1,11 @@
-"""Compare all we hold with one link, about once a second.
+"""Anti-entropy: compares all logs with one random peer about once a second, and repairs gaps.
 
-Pushes may be lost; this finds whatever is missing, and it never stops. Two peers compare one hash
-over all logs. If it differs, they exchange the heads of all logs, or, if there are very many, of
-the parts whose short hashes differ. The same message carries the roots of the books at recent cuts,
-which ``divergence`` looks at.
+Pushes are best-effort. Anti-entropy never stops, so it eventually finds whatever they lost. Two
+peers first compare the Merkle roots of their frontiers. If these differ, they exchange the heads of
+all logs or, with many authors, only the heads in those parts of the frontier whose hashes differ.
+``fetching`` then requests the missing entries.
+
+The same message carries the roots of the order books at recent cuts, which ``divergence`` checks.
 """
 
 from collections.abc import Callable, Iterable
@@ -36,21 +38,23 @@ from gossipbook.replica.replica import Replica
 PART_HASH_BYTES = 8
 
 MAX_COMPARES_SKIPPED = 8
-"""Entries dated ahead are in no cut yet: now and then the whole frontier is compared."""
+"""Entries dated in the future are in no cut yet, so frontiers are sometimes compared even though
+the cuts agree.
+"""
 
 
 class Compare(NamedTuple):
-    """Are our logs, and our books at recent cuts, the same?"""
+    """A summary of the sender's logs, consensus progress, and order books at recent cuts."""
 
     frontier_root: bytes
     author_count: int
     seal_number: int
     view: int
-    """In which the sender votes on the next seal."""
+    """The view in which the sender votes on the next seal."""
     checkpoint: int
-    """Up to which the sender knows all checkpoints to be right."""
+    """The checkpoint up to which all of the sender's checkpoints are certified."""
     history_begins: int
-    """The seal up to which the sender has dropped everything."""
+    """The seal up to which the sender has pruned its history."""
     cuts: tuple[Cut, ...]
 
     def fields(self) -> Iterable[Any]:
@@ -59,35 +63,35 @@ class Compare(NamedTuple):
     @classmethod
     def read(cls, root: Any, *fields: Any) -> "Compare":
         *numbers, cuts = fields
-        require(len(numbers) == 5, "five numbers between the root and the cuts")
+        require(len(numbers) == 5, "Compare must have five integers between the root and the cuts")
         authors, seal_number, view, checkpoint, begins = map(read_int, numbers)
         root = read_bytes(root, 32)
         return cls(root, authors, seal_number, view, checkpoint, begins, read_cuts(cuts))
 
 
 class AllHeads(NamedTuple):
-    """The heads of all logs that the sender holds in some parts.
+    """The heads of all logs that the sender holds in some parts of the frontier.
 
-    Authors whose ids begin with the same byte are a part. Each bit of ``parts`` stands for one.
+    A part consists of the authors whose ids share their first byte. ``parts`` has one bit for each.
     """
 
     heads: tuple[Head, ...]
     parts: int = ALL_PARTS
     has_more: bool = False
-    """Another message like this follows. It may go on with the last part of this one."""
+    """Whether another ``AllHeads`` follows. It may continue the last part of this message."""
 
     def fields(self) -> Iterable[Any]:
         return (pack_heads(self.heads), self.parts.to_bytes(PARTS // 8, "big"), int(self.has_more))
 
     @classmethod
     def read(cls, heads: Any, parts: Any, has_more: Any) -> "AllHeads":
-        require(read_int(has_more) in (0, 1), "a flag is 0 or 1")
+        require(read_int(has_more) in (0, 1), "the has_more flag of AllHeads must be 0 or 1")
         mask = int.from_bytes(read_bytes(parts, PARTS // 8), "big")
         return cls(read_heads(heads), mask, bool(has_more))
 
 
 class GetHeads(NamedTuple):
-    """Asks for the heads in each part whose hash differs from the sender's."""
+    """Requests the heads in each part of the frontier whose hash differs from the sender's."""
 
     hashes: bytes
 
@@ -133,20 +137,20 @@ class AntiEntropy:
         self._view = view
         self._checkpoint_number = checkpoint_number
         self._skipped = PerLink(lambda _: 0)
-        """Comparisons in a row that went no further, because recent cuts agreed."""
-        outbox.add_timer("compare", self.compare_with_one)
+        """The number of consecutive frontier exchanges skipped because recent cuts agreed."""
+        outbox.add_timer("compare", self._compare_with_random_link)
 
-    def compare_with_one(self) -> None:
+    def _compare_with_random_link(self) -> None:
         self._outbox.after("compare", jittered(self._config.compare_us, self._random))
         if self._peering.links:
             self.compare(self._random.choice(list(self._peering.links.values())))
 
     def compare(self, link: Link) -> None:
-        """Tell the link what our logs and books come to."""
+        """Send our frontier root and recent cuts over the link."""
         self._outbox.send(link.id, self.comparison())
 
     def comparison(self) -> Compare:
-        """The roots of our logs and books."""
+        """Return a ``Compare`` message for the current state."""
         cuts = self._recent_cuts()
         frontier = self._replica.frontier
         return Compare(
@@ -161,44 +165,44 @@ class AntiEntropy:
 
     def _recent_cuts(self) -> list[Cut]:
         self._settling.release()
-        self._settling.settle_for_cuts()
+        self._settling.apply_for_cuts()
         count = min(self._config.cuts_sent, MAX_CUTS)
         return self._replica.cuts.recent(local_ms=self._outbox.local_ms, count=count)
 
     def on_compare(self, link: Link, theirs: Compare) -> None:
-        self._recent_cuts()  # it notes those that the link may have noted
+        self._recent_cuts()  # records the cuts that the remote peer may already have
         recent_cuts_agree, is_replaying = self._divergences.compare(link, theirs.cuts)
         if is_replaying:
-            self.compare(link)  # so that the other side sees the difference, too
+            self.compare(link)  # so that the remote peer detects the divergence too
         frontier, config = self._replica.frontier, self._config
         if theirs.frontier_root == frontier.root():
             self._fetching.learn(link, self._own_id, self._replica.head(self._own_id).length)
             if len(frontier) <= config.whole_frontier_limit:
                 for head in frontier.heads():
-                    self._fetching.note_held(link, head.author, head.length)
+                    self._fetching.record_held(link, head.author, head.length)
             link.has_told = True
             return
         authors = max(len(frontier), theirs.author_count)
         if recent_cuts_agree and authors > config.small_frontier_limit:
             self._skipped[link] += 1
             if self._skipped[link] < MAX_COMPARES_SKIPPED:
-                return  # what differs is younger than the cut, and on its way
+                return  # the difference is newer than the cut, and probably in transit
         self._skipped[link] = 0
         if authors <= config.whole_frontier_limit:
             self._outbox.send(link.id, AllHeads(tuple(frontier.heads())))
         else:
             self.ask_for_all(link)
 
-    # ---------------------------------------------------------------- which logs differ
+    # ---------------------------------------------------------------- exchanging heads
 
     def restart(self) -> None:
-        """Ask all links again what they hold: after a state sync, other authors may count."""
+        """Request every link's frontier again: a state sync may have changed the set of authors."""
         for link in self._peering.links.values():
             link.has_told = False
             self.ask_for_all(link)
 
     def ask_for_all(self, link: Link) -> None:
-        """Ask for the heads of all logs that differ from ours."""
+        """Request the heads of all logs that may differ from ours."""
         self._outbox.send(link.id, GetHeads(b"".join(map(self._part_hash, range(PARTS)))))
 
     def _part_hash(self, part: int) -> bytes:
@@ -211,7 +215,8 @@ class AntiEntropy:
             if theirs.hashes[at : at + PART_HASH_BYTES] != self._part_hash(part):
                 begins[part] = len(heads)
                 heads += self._replica.frontier.heads(1 << part)
-        link.requests.take(len(heads) // 64, self._outbox.now_us)  # as it costs us to hear them
+        # The same cost as for receiving them.
+        link.requests.take(len(heads) // 64, self._outbox.now_us)
         limit = self._config.whole_frontier_limit
         for at in range(0, len(heads) + 1, limit):
             parts = sum(1 << part for part, begin in begins.items() if at <= begin < at + limit)
@@ -219,20 +224,20 @@ class AntiEntropy:
             self._outbox.send(link.id, AllHeads(tuple(heads[at : at + limit]), parts, has_more))
 
     def on_all_heads(self, link: Link, message: AllHeads) -> None:
-        """The truth about what the link holds."""
-        self._fetching.forget_held(link, message.parts)
+        """Replace our record of the peer's log lengths, and announce the entries that it lacks."""
+        self._fetching.clear_held(link, message.parts)
         for head in message.heads:
             self._relay.on_head(link, head, from_frontier=True)
-        self._tell_lacking(link, message)
+        self._announce_missing(link, message)
         if not message.has_more:
             link.has_told = True
 
-    def _tell_lacking(self, link: Link, theirs: AllHeads) -> None:
-        """Tell the link of the logs of which we hold more than it does."""
-        named = {head.author for head in theirs.heads}
+    def _announce_missing(self, link: Link, theirs: AllHeads) -> None:
+        """Send the heads of the logs that are longer here, and any missing fork proofs."""
+        reported = {head.author for head in theirs.heads}
         heads = []
         for ours in self._replica.frontier.heads(theirs.parts):
-            if ours.author not in named and ours.forked_at is not None:
+            if ours.author not in reported and ours.forked_at is not None:
                 self._forks.prove_to(link, ours.author, again=True)
             if link.known_length(ours.author) < ours.length:
                 heads.append(ours)

@@ -1,8 +1,9 @@
-"""The moment at which the books are brought up to date.
+"""The apply scheduler: decides when pending entries are applied to the order books.
 
-Matching is cheap, undoing is not. So a change after a pause is settled at once, but under load
-changes gather for a moment, and longest if the books are not read. An entry dated ahead of our
-clock is held back until its time has come.
+Matching is cheap, but a late entry forces a rollback and replay, which is expensive. So an entry
+that arrives after an idle period is applied at once, while under load entries are batched, and for
+longest if the books have no subscriber. An entry dated ahead of the local clock is held back until
+it is due.
 """
 
 from gossipbook.gossip.config import GossipConfig
@@ -11,10 +12,10 @@ from gossipbook.gossip.outbox import Outbox
 from gossipbook.replica.replica import Replica
 
 LONGEST_HOLD_US = 60_000_000
-"""Entries dated far ahead are looked at once a minute at least: clocks do change."""
+"""The longest timer for a future entry or expiry, because the clock may be adjusted meanwhile."""
 
-ENDS_GAP_US = 10_000
-"""Orders that end one after the other in a quiet market are told so in groups."""
+EXPIRY_GAP_US = 10_000
+"""The minimum interval between expiry checks, so that consecutive expiries are emitted together."""
 
 
 class Settling:
@@ -24,21 +25,22 @@ class Settling:
         self._replica = replica
         self._config = config
         self._outbox = outbox
-        self._settled_us = 0
+        self._applied_us = 0
         outbox.add_timer("settle", self.settle)
         outbox.add_timer("release", self.release)
-        outbox.add_timer("ends", self.end_orders)
+        outbox.add_timer("expiry", self.end_orders)
 
     def settle(self, *, at_once: bool = False) -> None:
-        """Match what has come in, in every market that is not too expensive now, or in all of
-        them ``at_once``."""
+        """Apply pending entries in every market whose replay is not being throttled, or in all
+        markets if ``at_once``.
+        """
         if self._replica.needs_settling:
-            self._settle(at_once=at_once)
+            self._apply(at_once=at_once)
         self.end_orders()
 
-    def _settle(self, *, at_once: bool) -> None:
+    def _apply(self, *, at_once: bool) -> None:
         replica, outbox = self._replica, self._outbox
-        self._settled_us = outbox.now_us
+        self._applied_us = outbox.now_us
         for update in replica.settle(
             now_us=outbox.now_us, local_ms=outbox.local_ms, at_once=at_once
         ):
@@ -49,28 +51,31 @@ class Settling:
         self.schedule()
 
     def end_orders(self) -> None:
-        """Notice which orders have ended by themselves; for readers, as soon as they have."""
+        """Expire the orders that are due, and schedule the next expiry if there are subscribers."""
         replica, outbox = self._replica, self._outbox
         for update in replica.end_orders(local_ms=outbox.local_ms):
             outbox.emit(update)
         next_ms = replica.next_end_ms(outbox.local_ms) if replica.watched else None
         if next_ms is None:
-            outbox.reset("ends", None)
+            outbox.reset("expiry", None)
         else:
-            wait_us = max((next_ms - outbox.local_ms) * 1_000, ENDS_GAP_US)
-            outbox.reset("ends", outbox.now_us + min(wait_us, LONGEST_HOLD_US))
+            wait_us = max((next_ms - outbox.local_ms) * 1_000, EXPIRY_GAP_US)
+            outbox.reset("expiry", outbox.now_us + min(wait_us, LONGEST_HOLD_US))
 
     def settle_for_seal(self) -> None:
-        """Before another seal comes, what is to be summed up or compared after the latest is."""
+        """Apply pending entries if the latest seal is due a checkpoint or a cut. Call this before
+        adding the next seal.
+        """
         replica = self._replica
         if replica.sealed.checkpoint_is_due:
             self.settle(at_once=True)
         elif replica.cuts.is_due:
             self.settle()
 
-    def settle_for_cuts(self) -> None:
-        """Before cuts are compared, if what has come in may belong to one. While logs come in by
-        the bulk, only what is settled is compared."""
+    def apply_for_cuts(self) -> None:
+        """Apply pending entries that may belong to a cut, before cuts are compared. During a bulk
+        sync, only the cuts that are already applied are compared.
+        """
         replica, outbox = self._replica, self._outbox
         if not replica.cuts.are_settled(outbox.local_ms) and (
             replica.watched or outbox.now_us >= self._unwatched_until_us()
@@ -78,12 +83,12 @@ class Settling:
             self.settle()
 
     def schedule(self) -> None:
-        """Something has come in: settle soon."""
+        """Schedule the pending entries to be applied."""
         replica, config, now_us = self._replica, self._config, self._outbox.now_us
         if not replica.needs_settling:
             return
-        if replica.watched:  # after a pause at once, under load at regular gaps
-            soon_us = max(now_us, self._settled_us + config.settle_us)
+        if replica.watched:  # at once after an idle period, at regular intervals under load
+            soon_us = max(now_us, self._applied_us + config.settle_us)
         else:
             gap_us = config.seal_gap_us if replica.has_witnesses else config.settle_unwatched_us
             soon_us = max(now_us + gap_us, self._unwatched_until_us())
@@ -94,17 +99,18 @@ class Settling:
             self._outbox.at("settle", max(replica.next_settle_us() or 0, soon_us))
 
     def _unwatched_until_us(self) -> int:
-        """The time for which unwatched books may be left as they are, to undo less in all."""
+        """Return until when books without subscribers may stay stale, to reduce rollbacks."""
         undone = self._replica.latest_undo
-        return self._settled_us + min(undone * self._config.settle_per_undone_us, 1_000_000)
+        return self._applied_us + min(undone * self._config.settle_per_undone_us, 1_000_000)
 
     def release(self) -> None:
-        """Hand the entries whose time has come to the books."""
+        """Release the held-back entries that are now due."""
         self._replica.release(self._outbox.local_ms)
         self.schedule_release()
         self.schedule()
 
     def schedule_release(self) -> None:
+        """Set the timer for the next held-back entry."""
         due_ms = self._replica.next_release_ms
         if due_ms is None:
             self._outbox.reset("release", None)

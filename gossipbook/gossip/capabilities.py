@@ -37,13 +37,13 @@ class Capability(IntFlag):
     """The peer relays tunnels between witnesses."""
 
     CROWDED = 32
-    """This link is beyond the peer's ``link_limit``: give it up if you have others."""
+    """This link exceeds the peer's ``link_limit``. The receiver closes it if it has others."""
 
     FULL = 64
     """The peer has reached its ``crowd_limit``, and closes this link."""
 
     NO_QUORUM = 128
-    """The peer is a witness, and has been linked to too few witnesses for seconds."""
+    """The peer is a witness, and has been linked to less than a quorum for several seconds."""
 
 
 def ping_token(capabilities: Capability, counter: int, *, mesh: int = NO_MESH) -> int:

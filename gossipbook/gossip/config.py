@@ -1,7 +1,8 @@
-"""The protocol's numbers, each with its unit and its reason.
+"""The tuning parameters of the protocol.
 
-None of them changes what peers agree on; they trade bytes for time. All times are microseconds.
-Timeouts are those of a fast line, and grow with a link's round trip (``flow_control``).
+None of them affects what peers agree on; most trade bandwidth for latency. All times are in
+microseconds. Timeouts are base values for a fast link, and grow with a link's round trip
+(``flow_control``).
 """
 
 from dataclasses import dataclass, fields
@@ -11,212 +12,249 @@ from gossipbook.errors import UsageError
 from gossipbook.gossip.decoding import MAX_HEADS
 
 MAX_FRAME_BYTES = 262_144
-"""No honest frame is larger: 131,072 bytes of runs and 1,024 heads. To decode one takes 30 ms."""
+"""The limit for a valid frame: 131,072 bytes of entries and 1,024 heads. Decoding it takes 30 ms.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class GossipConfig:
-    """The settings of a peer's gossip. The defaults suit 2 to 1,000 peers on the Internet.
+    """A peer's protocol settings. The defaults suit 2 to 1,000 peers on the Internet.
 
-    All numbers are whole, and times are microseconds. Raises UsageError for what cannot be.
+    All values are integers, and times are in microseconds. Raises UsageError for an invalid value.
     """
 
     # Links
     link_target: int = 8
-    """A peer keeps links to all peers that it knows, up to this many; beyond that, to this many
-    random ones."""
+    """The number of links to maintain. A peer links to all known peers if there are at most this
+    many, and otherwise to a random subset.
+    """
     links_dialled: int = 2
-    """Links that we dial ourselves even if enough others have dialled us: an attacker that holds
-    all of those does not hold these."""
+    """The minimum number of outbound links, however many inbound links there are. This resists an
+    eclipse attack through inbound connections.
+    """
     link_limit: int = 16
-    """A peer with this many links asks newcomers to move to other peers, whose addresses it sends.
-    Those that can reach no other stay, up to ``crowd_limit``."""
+    """A peer with this many links redirects new inbound peers to others, whose addresses it sends.
+    Peers that can reach no other stay, up to ``crowd_limit``.
+    """
     dial_timeout_us: int = 3_000_000
-    """After this long a dial counts as failed, and is repeated. It still counts if it succeeds
-    later."""
+    """After this long a dial counts as failed, and is retried. A late success is still accepted."""
     dial_backoff_us: int = 250_000
     dial_backoff_limit_us: int = 30_000_000
     stood_us: int = 3_000_000
-    """A link that has stood for this long clears the dials that failed before it."""
+    """A link that stays up for this long resets the dial backoff of its address."""
     forget_after_failures: int = 24
-    """After this many failed dials in a row, about ten minutes, an address is forgotten, unless it
-    is a bootstrap address."""
+    """After this many consecutive failed dials, about ten minutes, an address is evicted, unless it
+    is a bootstrap address.
+    """
     renew_us: int = 30_000_000
-    """How often one link is given up for a new random one, if the peer knows more peers than it is
-    linked to."""
+    """How often one link is replaced by a new random one, if the peer knows of more peers than it
+    has links.
+    """
     address_book_limit: int = 1_024
     peers_us: int = 10_000_000
-    """How often a peer tells its links of ``peers_sample`` others."""
+    """How often a peer sends ``peers_sample`` addresses to a random link."""
     peers_sample: int = 16
     ban_us: int = 60_000_000
-    """A peer that broke a rule is neither dialled nor accepted for this long."""
+    """A peer that violated the protocol is neither dialled nor accepted for this long."""
 
     # Push
     fanout: int = 5
-    """An entry is pushed to this many links. The others are told of it, and ask. More links cost
-    bytes; fewer cost time, above all if messages are lost."""
+    """The number of links to which an entry is pushed. The others receive an announcement, and
+    fetch the entry. A higher value costs bandwidth; a lower one costs latency, especially under
+    loss.
+    """
     coalesce_us: int = 2_000
-    """Own entries gather for this long, but for the first one after a pause, which leaves at
-    once."""
+    """The peer's own entries are batched for this long, except that the first after an idle period
+    is sent at once.
+    """
     gather_factor: int = 4
     gather_limit_us: int = 50_000
-    """If timers come late because the processor is busy, own entries gather for ``gather_factor``
-    times the delay, at most this long, so that several share a frame."""
+    """If timers fire late because the CPU is busy, the peer's own entries are batched for
+    ``gather_factor`` times the delay, up to this limit, so that several share a frame.
+    """
     frame_gap_us: int = 80_000
-    """The least time between two rounds in which others' entries are passed on. Under load they
-    gather meanwhile, which saves frames. Own entries do not wait for it."""
+    """The minimum interval between two rounds that forward other authors' entries. Under load this
+    batches entries into fewer frames. The peer's own entries do not wait for it.
+    """
     tell_gap_us: int = 100_000
-    """The same for rounds that only tell what we hold. They are a safeguard if all peers are
-    linked, so they may be rarer."""
+    """The minimum interval between two rounds that only announce log heads. In a fully linked
+    network these are only a fallback, so they can be less frequent.
+    """
     pull_us: int = 20_000
-    """A peer that was told of an entry waits this long for a push before it asks."""
+    """After an entry is announced, a peer waits at least this long for a push before fetching it.
+    """
     push_entries: int = 256
-    """The most entries of one author in one push; the rest is told and fetched."""
+    """The maximum number of one author's entries in a push. More are announced and fetched instead.
+    """
 
     # Anti-entropy
     compare_us: int = 1_000_000
-    """About how often a peer compares what it holds with a random link. That finds what pushes
-    lost."""
+    """The average interval between anti-entropy rounds, in which a peer compares its logs with a
+    random link to find entries that pushes lost.
+    """
     whole_frontier_limit: int = 1_000
-    """Up to this many authors, peers exchange whole frontiers; above, they look for the parts that
-    differ. At most 1,024, the heads that fit into a message."""
+    """Up to this many authors, peers exchange whole frontiers; with more, only the parts that
+    differ. It is capped at 1,024, the number of heads that fit into a message.
+    """
     small_frontier_limit: int = 32
-    """Up to this many authors, frontiers are exchanged even if recent cuts agree: that costs less
-    than to wait 2 s until the difference shows in a cut."""
+    """Up to this many authors, frontiers are exchanged even if recent cuts agree. That is cheaper
+    than waiting 2 s for the difference to appear in a cut.
+    """
     walk_leaf_limit: int = 16
-    """Accepted, and without effect."""
+    """Has no effect; accepted for compatibility."""
     cuts_sent: int = 2
-    """Recent cuts at which a comparison shows the books. More than 64 count as 64."""
+    """The number of recent cuts whose book roots are sent in a comparison. It is capped at 64."""
 
     # Fetching
     chunk_entries: int = 256
     chunk_bytes: int = 131_072
     reply_bytes: int = 32_768
-    """Fetched entries come in frames of about this size. A slow link of 16 kB/s takes 2 s for one,
-    and nothing else is heard of it meanwhile."""
+    """The approximate frame size for fetched entries. One frame blocks a 16 kB/s link for 2 s."""
     fetch_timeout_us: int = 1_000_000
-    """A link has this long, plus two round trips, to answer a request for entries. A large answer
-    is awaited for longer, unless a later ping proves it lost."""
+    """The timeout of a request for entries, plus two round trips. A large response gets longer,
+    unless a later pong proves that it was lost.
+    """
     quick_fetch_entries: int = 16
     quick_fetch_us: int = 100_000
-    """A request for up to ``quick_fetch_entries`` entries is repeated after this and four round
-    trips, not after a second: a user may wait for an entry that was just lost."""
+    """A request for up to ``quick_fetch_entries`` entries is retried after this long plus four
+    round trips, instead of after a second, because a user may be waiting for an entry that was just
+    lost.
+    """
     fetches_per_author: int = 4
     fetches_per_link: int = 4
     unknown_authors_limit: int = 4_096
-    """A link may claim entries of this many authors who are unknown here."""
+    """The maximum number of locally unknown authors for which a link may announce entries."""
     serve_bytes_per_s: int = 16_000_000
-    """A link may fetch this many bytes a second."""
+    """The rate limit for the data that one link may fetch, in bytes per second."""
     requests_per_s: int = 200
-    """A link may ask this many questions a second."""
+    """The rate limit for one link's requests, per second."""
     verifying_bytes_limit: int = 4_194_304
-    """The most bytes of one link that wait for signature checks. Its further pushes are dropped."""
+    """The maximum number of bytes from one link that await signature verification. Further pushes
+    from that link are dropped.
+    """
     verify_bytes: int = 32_768
-    """This many bytes of one link are checked and taken in at a time; then other links have their
-    turn."""
+    """The batch size in which one link's entries are verified and accepted, so that links take
+    turns.
+    """
     max_frame_bytes: int = MAX_FRAME_BYTES
 
     # Catching up
     patience_us: int = 5_000_000
-    """A peer that catches up waits this long, plus two round trips, for a link that brings
-    nothing of what it owes."""
+    """The catch-up timeout: a peer waits this long, plus two round trips, for a link that delivers
+    none of the entries that it announced.
+    """
     patience_us_per_byte: int = 125
-    """It waits this much longer for each byte that comes. So a link that brings 8 kB a second, half
-    of what a slow one carries, is waited for."""
+    """Each byte received extends the catch-up timeout by this much. At the default, a link that
+    delivers 8 kB/s, half the capacity of a slow line, never times out.
+    """
     missing_us: int = 1_000_000
-    """If something that a link told of is missing for this long, and for four round trips, the
-    peer has fallen behind."""
+    """A peer has fallen behind if announced entries are missing for this long, and for at least
+    four round trips.
+    """
     tell_retry_us: int = 250_000
-    """While a peer catches up, it asks a link that has not told what it holds again after this
-    long."""
+    """While a peer catches up, it repeats an unanswered request for a link's frontier after this
+    long.
+    """
 
     # Liveness
     ping_us: int = 1_000_000
-    """How often a link is asked for its clock, and whether it lives."""
+    """The interval between pings, which check a link's liveness and measure its clock offset."""
     phi_threshold_milli: int = 3_000
-    """A link is given up at this suspicion (phi, in thousandths). At 3,000, a working link would be
-    silent for this long once in 1,000 times. That is 3.5 s if a message comes every 0.5 s."""
+    """The failure detector's threshold (phi, in thousandths) at which a link is closed. At 3,000, a
+    live link is silent for that long once in 1,000 times: 3.5 s if a message arrives every 0.5 s.
+    """
 
-    # Storing, settling, confirming, auditing
+    # Persisting, applying, confirming the own log, auditing
     persist_us: int = 200_000
-    """Others' entries gather for this long before they are written. Own entries are written at
-    once."""
+    """Other authors' entries are batched for this long before they are written. The peer's own
+    entries are written at once.
+    """
     persist_retry_us: int = 1_000_000
-    """After a write failed, others' entries are written again after this long. Own submits try at
-    once."""
+    """The delay before a failed write of other authors' entries is retried. A submit tries at once.
+    """
     settle_us: int = 2_000
-    """The books wait this long between two settlings if a subscriber reads them."""
+    """The minimum interval at which pending entries are applied to books that have a subscriber."""
     settle_unwatched_us: int = 500_000
-    """The same if nobody subscribed: a read settles at once, and fewer late entries have to be
-    undone. With witnesses it is ``seal_gap_us``, because the next seal may need the books."""
+    """The interval at which pending entries are applied to books without a subscriber. Larger
+    batches cause fewer rollbacks, and a read applies them at once. With witnesses, ``seal_gap_us``
+    is used instead, because the next seal may need the books.
+    """
     settle_commands: int = 2_048
-    """With this many new commands, the books are settled at once, which takes about 5 ms."""
+    """This many pending commands are applied without further delay, which takes about 5 ms."""
     settle_per_undone_us: int = 100
-    """Unwatched books wait this much longer, up to a second, for each command that the last
-    settling undid: while whole logs come in side by side, each settling would undo much of the
-    last."""
+    """Books without a subscriber wait this much longer, up to a second, for each command that the
+    previous batch rolled back. While whole logs are fetched in parallel, each batch would otherwise
+    roll back most of the previous one.
+    """
     confirm_timeout_us: int = 5_000_000
-    """A submit waits this long, plus four round trips, for a peer that confirms the length of our
-    own log."""
+    """A submit waits this long, plus four round trips, for another peer to confirm the length of
+    this peer's own log.
+    """
     confirm_retry_us: int = 250_000
-    """While a submit waits for that, links that have not answered are asked again after this
-    long."""
+    """While a submit waits for that confirmation, unanswered requests are repeated after this long.
+    """
     confirm_grace_us: int = 1_000_000
     """After the first confirmation, the other links have this long to object, and at least three
     round trips."""
     audit_slice_commands: int = 2_000
     audit_pause_us: int = 2_000
     audit_per_link_us: int = 600_000_000
-    """A link whose claim about our books was wrong causes no other replay for this long."""
+    """After a link has falsely reported a divergence, it cannot trigger another replay for this
+    long.
+    """
 
-    # Sealing
+    # Consensus
     seal_patience_us: int = 600_000
-    """Witnesses wait this long for the first leader of a seal, twice as long for the second, and
-    four times as long for later ones. Slow links extend it to three round trips."""
+    """The view timeout: witnesses wait this long for the first leader of a seal, twice as long for
+    the second, and four times as long for later ones. Slow links extend it to three round trips.
+    """
     seal_gap_us: int = 100_000
-    """The least time from the beginning of one seal to that of the next. Each costs two commits to
-    disk. If no entry has gathered during a seal, an eighth of it applies."""
+    """The minimum interval between the starts of two seals, each of which costs two disk commits.
+    If no entry arrived during a seal, an eighth of it applies.
+    """
     seal_resend_us: int = 200_000
-    """After this long without a seal, all known votes are sent again; later if links are slow."""
+    """After this long without a seal, all known votes are sent again. Slow links extend it."""
     seal_ask_us: int = 40_000
-    """If a vote makes no sense yet, a witness waits this long for what explains it, and then
-    asks."""
+    """If a vote arrives before the votes or seals that justify it, a witness waits this long for
+    them before requesting them.
+    """
     seal_stalled_us: int = 5_000_000
-    """After this long without a seal that is needed, the user is told that nothing becomes
-    final."""
+    """If a seal is needed and none becomes final for this long, ``FinalityStalled`` is emitted."""
 
     # Crowds and tunnels
     crowd_limit: int = 256
     """A peer with this many links, or ``link_limit`` if that is more, refuses all but witnesses."""
     relay_tunnels: int = 128
-    """The most tunnels that this peer relays between witnesses; 0 switches the relay off. Each
-    takes two sockets, and n witnesses behind NAT need n (n - 1) / 2."""
+    """The maximum number of tunnels that this peer relays between witnesses; 0 disables relaying.
+    Each takes two sockets, and n witnesses behind NAT need n (n - 1) / 2.
+    """
     tunnel_bytes_per_s: int = 2_000_000
-    """The most that is relayed in one direction of one tunnel."""
+    """The rate limit for each direction of one relayed tunnel."""
     relay_bytes_per_s: int = 16_000_000
-    """The most that is relayed in all tunnels together."""
+    """The rate limit for all relayed tunnels together."""
 
     # Backpressure
     backlog_bytes: int = 32_768
-    """Own entries of this size may always await finality: about 300 single orders, or 3,000 in
-    large batches. Beyond it, ``submit`` may wait for a seal. A very large value switches that
-    off."""
+    """This many bytes of the peer's own entries may always await finality: about 300 single orders,
+    or 3,000 in large batches. Beyond that, ``submit`` may wait for a seal. A very large value
+    disables backpressure.
+    """
 
     def __post_init__(self) -> None:
         for name in [field.name for field in fields(self)]:
-            given, least = getattr(self, name), _LEAST.get(name, 0)
-            value = _whole(given, rounds="_us" in name)
-            if value is None or value < least:
-                what = "microseconds" if name.endswith("_us") else "a whole number"
-                raise UsageError(f"{name}={given!r}; give {what}, {least:,} or more")
+            given, minimum = getattr(self, name), _MINIMUMS.get(name, 0)
+            value = _as_int(given, rounds="_us" in name)
+            if value is None or value < minimum:
+                expected = "microseconds" if name.endswith("_us") else "a whole number"
+                raise UsageError(f"{name}={given!r}; give {expected}, {minimum:,} or more")
             object.__setattr__(self, name, value)
         object.__setattr__(self, "whole_frontier_limit", min(self.whole_frontier_limit, MAX_HEADS))
 
 
-_LEAST = {
-    # These come round again and again.
+_MINIMUMS = {
+    # Periods of recurring timers: a shorter one would be a busy loop.
     **dict.fromkeys(("compare_us", "peers_us", "ping_us", "renew_us", "tell_retry_us"), 1_000),
-    # Without any of these, some entries would never reach everybody.
+    # With zero for any of these, some entries would never reach every peer.
     "link_limit": 1,
     "whole_frontier_limit": 1,
     "chunk_entries": 1,
@@ -232,12 +270,12 @@ _LEAST = {
 }
 
 
-def _whole(value: object, *, rounds: bool) -> int | None:
-    """The value as an int, rounded if it may be; None if it is no such number."""
+def _as_int(value: object, *, rounds: bool) -> int | None:
+    """Return the value as an int, rounded if ``rounds`` allows it; None if that is impossible."""
     if isinstance(value, bool) or not isinstance(value, Real):
         return None
     try:
         whole = round(value)
-    except (ValueError, OverflowError):  # not a number, or infinite
+    except (ValueError, OverflowError):  # NaN or infinity
         return None
     return int(whole) if rounds or whole == value else None

@@ -1,6 +1,7 @@
-"""Reading the fields of a message from another peer, strictly.
+"""Strict decoding of the fields of messages from other peers.
 
-Each function returns its value as the right type, or raises ProtocolViolation, which ends the link.
+Each reader returns a value of the expected type, or raises ProtocolViolation, which closes the
+link.
 """
 
 from collections.abc import Iterable
@@ -18,9 +19,10 @@ MAX_CUTS = 64
 _CUT = Struct(">Q32s32s")
 
 
-def require(condition: bool, what: str) -> None:
+def require(condition: bool, reason: str) -> None:
+    """Raise ProtocolViolation with this reason unless the condition holds."""
     if not condition:
-        raise ProtocolViolation(what)
+        raise ProtocolViolation(reason)
 
 
 def read_bytes(value: Any, size: int | None = None) -> bytes:

@@ -1,11 +1,12 @@
-"""Finds out whether our memory is damaged, if another peer has the same entries and other books.
+"""Divergence detection: finds and repairs corrupt in-memory state by comparing order books.
 
-Peers tell each other what their books came to at recent cuts. If the entries below a cut are equal
-and the books are not, one of the two is wrong. So each replays its own history up to that cut, and
-goes on from what comes out; neither asks the other for details.
+Peers exchange the Merkle roots of their books at recent cuts. Matching is deterministic, so if two
+peers have the same entries below a cut but different books, one of them is faulty. Each then
+*audits* itself: it replays its own history up to that cut, and adopts the result. No state is taken
+from the other peer.
 
-The other peer may lie, so its claim buys little: one replay for each cut, and none within ten
-minutes of one that found us right. All replays together take a quarter of a core at most.
+The other peer may be Byzantine, so audits are rate-limited: a peer can trigger one per cut, and
+none for ten minutes after a false alarm. All audits together use at most a quarter of a core.
 """
 
 from collections.abc import Sequence
@@ -23,37 +24,39 @@ from gossipbook.replica.replica import Replica
 from gossipbook.util.limits import drop_oldest
 
 MOST_REMEMBERED = 1_024
-"""Peers, and cuts, of which it is known what they have cost; in an open network ids are free."""
+"""The size limit of the tables that rate-limit audits. In an open network, peer ids cost nothing.
+"""
 
 
 class Divergences:
-    """Compares the books at cuts, and replays ours if they differ."""
+    """Compares the books at cuts, and audits ours if they differ."""
 
     def __init__(self, *, replica: Replica, config: GossipConfig, outbox: Outbox) -> None:
         self._replica = replica
         self._config = config
         self._outbox = outbox
         self._claim: Divergence | None = None
-        """The claim that is looked into."""
+        """The reported divergence that is being audited."""
         self._audits: list[Audit] = []
-        """The checks that are left for it: one a market."""
+        """The remaining audits for ``_claim``, one per market."""
         self._cost_us = 0
-        self._rest_until_us = 0
+        self._cooldown_until_us = 0
         self._not_before_us: dict[PeerId, int] = {}
         self._audited: dict[tuple[int, PeerId], None] = {}
         self._are_equal = PerLink[bool | None](lambda _: None)
         outbox.add_timer("audit", self.audit)
 
     def are_equal(self, link: Link) -> bool | None:
-        """Whether the link's books were like ours at the newest cut that both have noted; None
-        before the first."""
+        """Return whether the peer's books matched ours at the newest common cut; None before the
+        first.
+        """
         return self._are_equal[link]
 
     def compare(self, link: Link, theirs: Sequence[Cut]) -> tuple[bool, bool]:
-        """Compare a link's cuts with ours.
+        """Compare a peer's cuts with ours.
 
-        Returns whether the newest common cut has equal entries (then nothing older is missing on
-        either side), and whether a replay begins because the books differ there.
+        Return whether the newest common cut has the same entries, so that neither side lacks
+        anything older, and whether an audit has started because the books differ there.
         """
         for cut in reversed(theirs):
             ours = self._replica.cuts.at(cut.number)
@@ -61,11 +64,11 @@ class Divergences:
                 is_equal = ours.frontier_root == cut.frontier_root
                 self._are_equal[link] = ours.book_root == cut.book_root
                 differs = is_equal and not self._are_equal[link]
-                return is_equal, differs and self._look_into(link.peer_id, ours, cut)
+                return is_equal, differs and self._start_audit(link.peer_id, ours, cut)
         return False, False
 
-    def _look_into(self, peer_id: PeerId, ours: Cut, theirs: Cut) -> bool:
-        not_before_us = max(self._rest_until_us, self._not_before_us.get(peer_id, 0))
+    def _start_audit(self, peer_id: PeerId, ours: Cut, theirs: Cut) -> bool:
+        not_before_us = max(self._cooldown_until_us, self._not_before_us.get(peer_id, 0))
         case = ours.number, peer_id
         if self._claim or self._outbox.now_us < not_before_us or case in self._audited:
             return False
@@ -81,7 +84,7 @@ class Divergences:
         return True
 
     def audit(self) -> None:
-        """One slice of the replay by which we judge ourselves."""
+        """Run one slice of the current audit."""
         claim, audit = self._claim, self._audits[0]
         assert claim is not None and claim.peer_id is not None
         self._cost_us += self._config.audit_slice_commands * REPLAY_COST_US
@@ -92,22 +95,23 @@ class Divergences:
                 update = self._replica.heal(audit)
                 if update is not None:
                     self._outbox.emit(update)
-                place = claim.cut, audit.market.symbol, *damage
-                self._outbox.emit(Divergence("healed", claim.peer_id, *place))
+                location = claim.cut, audit.market.symbol, *damage
+                self._outbox.emit(Divergence("healed", claim.peer_id, *location))
                 return
             del self._audits[0]
         if self._audits:
             self._outbox.after("audit", self._config.audit_pause_us)
         else:
             self._claim = None
-            self._leave_alone(claim.peer_id)
+            self._back_off(claim.peer_id)
             self._outbox.emit(replace(claim, status="unresolved"))
 
-    def _leave_alone(self, peer_id: PeerId) -> None:
-        """Our books are right. Many identities could each buy a replay, so all claims rest for
-        three times what this one cost."""
+    def _back_off(self, peer_id: PeerId) -> None:
+        """Rate-limit audits after a false alarm. An attacker may have many identities, so reports
+        from all peers are ignored for three times the cost of this audit.
+        """
         now_us = self._outbox.now_us
         self._not_before_us.pop(peer_id, None)
         self._not_before_us[peer_id] = now_us + self._config.audit_per_link_us
         drop_oldest(self._not_before_us, MOST_REMEMBERED)
-        self._rest_until_us = now_us + REPLAY_PAUSE_FACTOR * self._cost_us
+        self._cooldown_until_us = now_us + REPLAY_PAUSE_FACTOR * self._cost_us

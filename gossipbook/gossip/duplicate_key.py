@@ -1,15 +1,15 @@
-"""Two processes with one key: only one of them is told how long the key's log is.
+"""Duplicate key detection: if two processes use one key, only one gets its log confirmed.
 
-The two would sign one entry number twice, which ends the key. So the first one that was linked has
-the key, and the second waits until the first is gone::
+Both would sign the same sequence number, and that fork would disable the key permanently. So the
+process that linked first *holds* the key, and the second waits until the first one's link is gone::
 
-    it said goodbye, or has not answered since the second came, and its link is lost
-        --> the second has the key at once: a restarted process is confirmed
-    it has answered since the second came, and its link is lost
-        --> the second has the key after three seconds, unless the first comes back
+    the first sent Goodbye, or has not answered a ping since the second linked
+        --> the second holds the key at once, so a restarted process is not delayed
+    the first has answered since the second linked
+        --> the second holds the key after three seconds, unless the first reconnects
 
-A connection tells which process it leads to (``LinkUp.process``), so that a process which dials
-again is not taken for another one. If a transport does not tell, all processes look alike.
+A connection identifies its process (``LinkUp.process``), so a reconnect is not mistaken for a
+second process. If a transport does not report this, all processes with one key look the same.
 """
 
 from dataclasses import dataclass
@@ -19,57 +19,57 @@ from gossipbook.gossip.link import Link
 from gossipbook.identity import PeerId
 
 RETURN_US = 3_000_000
-"""The longest silence of a process that lives; then its key is given to another. It dials again
-within a second."""
+"""How long a disconnected holder keeps its key. A live process redials within a second."""
 
 RETURN_TRIPS = 4
-"""The round trips that are added: it has to notice the loss, and a handshake takes three."""
+"""The round trips added to ``RETURN_US``: one to detect the loss, and three for a handshake."""
 
 
 @dataclass(slots=True)
-class _User:
-    """The process that has a key."""
+class _Holder:
+    """The process that holds a key."""
 
     process: bytes
-    lives: bool = False  # it has answered since another one came
-    lost_us: int | None = None  # when ``RETURN_US`` began, if it has no link any more
+    is_alive: bool = False  # it has answered a ping since a second process linked
+    lost_us: int | None = None  # the start of ``RETURN_US``, if its link is lost
 
 
 class KeyUse:
-    """Which process has each key, of those that are linked."""
+    """Tracks which process holds the key of each linked peer."""
 
     def __init__(self) -> None:
-        self._users: dict[PeerId, _User] = {}
+        self._holders: dict[PeerId, _Holder] = {}
 
     def linked(self, link: Link) -> None:
-        """A process has a link: its first one, or a new one."""
-        user = self._users.setdefault(link.peer_id, _User(link.process))
-        if user.process == link.process:
-            user.lost_us = None
+        """Record a new link, which may be a reconnect."""
+        holder = self._holders.setdefault(link.peer_id, _Holder(link.process))
+        if holder.process == link.process:
+            holder.lost_us = None
 
     def has_key(self, link: Link, now_us: int) -> bool:
-        """Whether the process at the other end may be told how long its log is."""
-        user = self._users[link.peer_id]
-        if user.lost_us is not None and now_us >= user.lost_us + RETURN_US:
-            user = self._users[link.peer_id] = _User(link.process)
-        return user.process == link.process
+        """Return whether the remote process holds its key, so that its log may be confirmed."""
+        holder = self._holders[link.peer_id]
+        if holder.lost_us is not None and now_us >= holder.lost_us + RETURN_US:
+            holder = self._holders[link.peer_id] = _Holder(link.process)
+        return holder.process == link.process
 
     def answered(self, link: Link) -> bool:
-        """The link has answered while another process with its key is linked. Whether it has the
-        key, which is certain now."""
-        user = self._users[link.peer_id]
-        if user.process != link.process:
+        """Record a pong that arrived while a second process with the same key is linked. Return
+        whether the sender holds the key.
+        """
+        holder = self._holders[link.peer_id]
+        if holder.process != link.process:
             return False
-        user.lives = True
+        holder.is_alive = True
         return True
 
     def lost(self, link: Link, other: Link | None, *, for_good: bool) -> None:
-        """The link of a process is gone; ``other`` is that of another process with the key."""
-        user = self._users[link.peer_id]
+        """Record a lost link. ``other`` is the link of a second process with the same key."""
+        holder = self._holders[link.peer_id]
         if other is None:
-            del self._users[link.peer_id]
-        elif user.process == link.process:
-            if user.lives and not for_good:
-                user.lost_us = link.detector.last_us + RETURN_TRIPS * round_trip_us(link)
+            del self._holders[link.peer_id]
+        elif holder.process == link.process:
+            if holder.is_alive and not for_good:
+                holder.lost_us = link.detector.last_us + RETURN_TRIPS * round_trip_us(link)
             else:
-                self._users[link.peer_id] = _User(other.process)
+                self._holders[link.peer_id] = _Holder(other.process)

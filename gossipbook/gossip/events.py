@@ -12,13 +12,13 @@ from gossipbook.replica.market import Update
 from gossipbook.util.pickles import with_defaults_for_old_pickles
 
 
-class _Told:
-    """An event that can be told in words. Prompt and log write the same sentence."""
+class _DescribedEvent:
+    """An event with a human-readable description, which the prompt and the log share."""
 
     __slots__ = ()
 
     def tell(self, name_of: Callable[[PeerId], str]) -> str:
-        """The event in one sentence, with the peers called by their names."""
+        """Describe the event in one sentence, using ``name_of`` to format peer ids."""
         raise NotImplementedError
 
     def __str__(self) -> str:
@@ -26,8 +26,8 @@ class _Told:
 
 
 @dataclass(frozen=True, slots=True)
-class PeerUp(_Told):
-    """A link to this peer stands."""
+class PeerUp(_DescribedEvent):
+    """A link to this peer has been established."""
 
     peer_id: PeerId
 
@@ -36,8 +36,8 @@ class PeerUp(_Told):
 
 
 @dataclass(frozen=True, slots=True)
-class PeerDown(_Told):
-    """The last link to this peer is gone; ``reason`` says why in words."""
+class PeerDown(_DescribedEvent):
+    """The last link to this peer has closed. ``reason`` is human-readable."""
 
     peer_id: PeerId
     reason: str
@@ -47,17 +47,18 @@ class PeerDown(_Told):
 
 
 @dataclass(frozen=True, slots=True)
-class CaughtUp(_Told):
-    """The books show all entries that the linked peers held when they were linked."""
+class CaughtUp(_DescribedEvent):
+    """The books include all entries that the linked peers held when their links opened."""
 
     def tell(self, name_of: Callable[[PeerId], str]) -> str:
         return "caught up: the books show what the linked peers hold"
 
 
 @dataclass(frozen=True, slots=True)
-class FellBehind(_Told):
-    """The books may lack orders that other peers hold, until the next ``CaughtUp``; ``reason`` says
-    why in words."""
+class FellBehind(_DescribedEvent):
+    """The books may lack orders that other peers hold, until the next ``CaughtUp``. ``reason`` is
+    human-readable.
+    """
 
     reason: str
 
@@ -66,8 +67,10 @@ class FellBehind(_Told):
 
 
 @dataclass(frozen=True, slots=True)
-class ForkProven(_Told):
-    """An author signed two histories. Its entries from ``proof.seq`` on no longer count."""
+class ForkProven(_DescribedEvent):
+    """An author signed two conflicting histories (equivocation). Its entries from ``proof.seq`` on
+    are void.
+    """
 
     proof: ForkProof
 
@@ -78,7 +81,7 @@ class ForkProven(_Told):
         )
 
     def tell_author(self, name_of: Callable[[PeerId], str]) -> str:
-        """The sentence for the operator whose own key it is."""
+        """Describe the event for the operator whose own key has forked."""
         return (
             f"YOUR KEY IS FORKED: {self.tell(name_of)}. Stop all peers that use it, and start one "
             "with a new key"
@@ -86,9 +89,11 @@ class ForkProven(_Told):
 
 
 @dataclass(frozen=True, slots=True)
-class ClockSkew(_Told):
-    """This machine's clock is ``offset_us`` behind the median peer's: beyond what is corrected
-    (or no longer, if ``beyond_bound`` is False). Told again when it changes by seconds."""
+class ClockSkew(_DescribedEvent):
+    """This machine's clock is ``offset_us`` behind the median of its peers, which is more than can
+    be corrected. The event is emitted again when the offset changes by several seconds, and with
+    ``beyond_bound`` False when the clock is back within the bound.
+    """
 
     offset_us: int
     beyond_bound: bool
@@ -104,17 +109,19 @@ class ClockSkew(_Told):
 
 
 @dataclass(frozen=True, slots=True)
-class Divergence(_Told):
-    """Two peers hold the same entries up to ``cut`` and different books.
+class Divergence(_DescribedEvent):
+    """Two peers hold the same entries up to ``cut``, but different books.
 
-    - ``status``: "claimed" when it is first seen (the other peer may lie); "healed" if a replay of
-      our own history found our memory wrong and mended it; "unresolved" if it found us right.
-    - ``peer_id``: None if an engine that failed showed the damage, without another peer. ``detail``
-      then names the error, and the roots are empty.
-    - ``cut``: the number of a seal, or, without witnesses, a whole second since 1970.
-    - ``market``, ``side``, ``price_ticks``: the first difference, if our memory was wrong. Side and
-      price are None if only the history differs (counts and sums of past commands and trades).
-    - ``ours``, ``theirs``: the two roots, of the market or, if none is named, of all markets.
+    - ``status``: "claimed" when it is first reported (the other peer may be Byzantine); "healed" if
+      a replay of our own history found our in-memory state corrupt and repaired it; "unresolved" if
+      the replay confirmed our state.
+    - ``peer_id``: None if no other peer was involved, as when a matching engine failed. ``detail``
+      then describes the error, and after an engine failure the roots are empty.
+    - ``cut``: the number of a seal or, without witnesses, a whole second since 1970.
+    - ``market``, ``side``, ``price_ticks``: the first difference, if our state was corrupt. Side
+      and price are None if only the history differs (counts and totals of past commands and
+      trades).
+    - ``ours``, ``theirs``: the two roots of ``market`` or, if that is None, of all markets.
     """
 
     status: str
@@ -128,25 +135,26 @@ class Divergence(_Told):
     detail: str = ""
 
     def tell(self, name_of: Callable[[PeerId], str]) -> str:
-        place = f"{self.market}"
+        location = f"{self.market}"
         if self.side is not None:
-            place += f", {self.side} side"
+            location += f", {self.side} side"
         if self.price_ticks is not None:
-            place += f", price {self.price_ticks} ticks"
+            location += f", price {self.price_ticks} ticks"
         peer = "a peer" if self.peer_id is None else name_of(self.peer_id)
-        others = f"{peer} holds the same entries and other books at cut {self.cut}"
+        others = f"{peer} holds the same entries but different books at cut {self.cut}"
         text = {
             "claimed": f"{others}; checking ours",
-            "healed": f"our book was damaged in memory and has been mended: {place}",
+            "healed": f"our book was corrupt in memory and has been repaired: {location}",
             "unresolved": f"{others}; ours were checked and are right",
         }[self.status]
         return f"{text} ({self.detail})" if self.detail else text
 
 
 @dataclass(frozen=True, slots=True)
-class DialRefused(_Told):
-    """The peer at ``address`` answers, but one of the two refuses the link: the other is in another
-    network, or is no member. Told once for each reason."""
+class DialRefused(_DescribedEvent):
+    """The peer at ``address`` is reachable, but one side refuses the link: for example, the other
+    is in a different network, or is not a member. It is emitted once for each reason.
+    """
 
     address: str
     reason: str
@@ -175,7 +183,7 @@ _PROBLEMS: dict[WitnessProblem, str] = {
     "unconfirmed": "waits for another peer to confirm its log",
     "last word": "has given its last word, and never votes again",
     "new store": "has a new store, and does not vote until enough others are linked to it",
-    "unknown": "cannot vote; its own `status` says more",
+    "unknown": "cannot vote; its own `status` has the details",
 }
 
 _ABSENCES: dict[Absence | None, str] = {
@@ -188,29 +196,32 @@ _ABSENCES: dict[Absence | None, str] = {
 @with_defaults_for_old_pickles(absence=None, lacks_quorum=False)
 @dataclass(frozen=True, slots=True)
 class WitnessStatus:
-    """A witness as one peer sees it. ``problem`` is why it does not vote; None if it does:
+    """The status of a witness, as seen by one peer. ``problem`` is None if the witness votes, and
+    otherwise the reason why it does not:
 
-    - "away": no link to it stands, since ``away_since``, or since this peer was opened if that is
-      None.
-    - "lost votes": it began with an empty store or an old copy, and must not vote before two more
+    - "away": it has had no link to this peer since ``away_since`` or, if that is None, since this
+      peer was opened.
+    - "lost votes": it started from an empty store or an old copy, and must not vote until two more
       seals are final.
-    - "disk": it cannot write.
-    - "clock": its clock is further off than peers correct.
+    - "disk": it cannot write to its store.
+    - "clock": its clock offset is too large to be corrected.
     - "unconfirmed": no other peer has confirmed its log yet.
-    - "last word": it has given its last word (``gossipbook last-word``).
+    - "last word": it has signed its last word, a final vote state (``gossipbook last-word``).
     - "new store": nothing is final yet, and too few witnesses have confirmed that to it.
-    - "unknown": it runs another version: 0.3 in an upgraded network, or a later one with a new
-      reason.
+    - "unknown": it runs another version: 0.3 in an upgraded network, or a later one that reports a
+      new reason.
 
-    ``absence`` says what is known of a witness that is neither linked nor this peer:
+    ``absence`` is the known state of a witness that is neither linked nor this peer:
 
-    - "offline": there is no sign of it. It is stopped, or cut off from all peers that this one
-      reaches. A witness that runs 0.3 gives no sign but its votes.
-    - "unreachable": a recent signature proves that it is online, but no link to it forms.
+    - "offline": there is no sign of it. It is stopped, or partitioned from all peers that this one
+      reaches. A witness that runs 0.3 can only be detected by its votes.
+    - "unreachable": a recent signature proves that it is online, but no link to it can be
+      established.
     - "indirect": it is online, and this peer is not a witness, so it needs no link to it.
-    - "unknown": this peer is not a witness, and would get no sign of it in a quiet market.
+    - "unknown": this peer is not a witness, and could not detect it in an idle market.
 
-    ``lacks_quorum``: it is this peer or a linked one, and is itself linked to too few witnesses.
+    ``lacks_quorum``: the witness is this peer or a linked one, and is itself linked to too few
+    witnesses.
     """
 
     peer_id: PeerId
@@ -221,14 +232,14 @@ class WitnessStatus:
 
     @property
     def is_online(self) -> bool | None:
-        """Whether it is known to run, linked or not; None if this peer cannot tell."""
+        """Whether the witness is running, linked or not; None if that is unknown."""
         if self.absence is None:
             return self.problem != "away"
         return None if self.absence == "unknown" else self.absence != "offline"
 
     @property
     def problem_in_words(self) -> str:
-        """The state as a sentence without the witness's name: "is away since 12:03 UTC"."""
+        """The status as a sentence without its subject, such as "is away since 12:03 UTC"."""
         if self.problem is None:
             return "votes"
         if self.problem != "away":
@@ -244,13 +255,14 @@ class WitnessStatus:
 
 
 def is_merely_unlinked(witness: WitnessStatus) -> bool:
-    """Return whether it is "away" only because this peer is not a witness, which is no fault."""
+    """Return whether a witness is "away" only because this peer, a non-witness, needs no link."""
     return witness.problem == "away" and witness.absence in ("indirect", "unknown")
 
 
 def can_recover(witnesses: Iterable[WitnessStatus], needed: int) -> bool:
-    """Whether enough witnesses could decide again if all came back that are away, and all disks
-    and clocks were mended. Those that lost their votes could not."""
+    """Return whether a quorum would exist if all offline witnesses returned, and all disks and
+    clocks were repaired. Witnesses that lost their votes or signed their last word do not count.
+    """
     gone = ("lost votes", "last word")
     return sum(witness.problem not in gone for witness in witnesses) >= needed
 
@@ -291,19 +303,19 @@ _REMEDIES: dict[StallCause, str] = {
 
 @with_defaults_for_old_pickles(witnesses=(), cause="unknown", round_trip_s=None)
 @dataclass(frozen=True, slots=True)
-class FinalityStalled(_Told):
-    """For seconds nothing has become final, although something waits for it. Trading goes on.
+class FinalityStalled(_DescribedEvent):
+    """Nothing has become final for several seconds, although a seal is needed. Trading continues.
 
-    - ``present``: the witnesses that are linked, or are this peer.
-    - ``needed``: how many witnesses decide.
-    - ``witnesses``: whether each of them votes, and why not.
-    - ``cause``: "no links" at this peer; it is "behind" other peers; too many witnesses have
+    - ``present``: the number of witnesses that are linked, or are this peer.
+    - ``needed``: the size of a quorum.
+    - ``witnesses``: whether each witness votes, and if not, why.
+    - ``cause``: this peer has "no links", or is "behind" other peers; too many witnesses have
       "faults", are "offline", or are "outdated" (0.3); they are online, but "unreachable" for each
       other; the links are "slow", with ``round_trip_s``; or "unknown".
 
-    ``str()`` gives the cause and its remedy. The event comes again if another cause has taken over,
-    and with ``can_recover`` False if waiting cannot help because too few witnesses remember how
-    they voted.
+    ``str()`` gives the cause and its remedy. The event is emitted again if the cause changes, and
+    with ``can_recover`` False if waiting cannot help because too many witnesses have lost their
+    votes.
     """
 
     present: int
@@ -314,7 +326,7 @@ class FinalityStalled(_Told):
 
     @property
     def can_recover(self) -> bool:
-        """Whether trades become final once the witnesses are back and mended."""
+        """Whether finality will resume once the witnesses are back online and repaired."""
         return not self.witnesses or can_recover(self.witnesses, self.needed)
 
     @property
@@ -345,17 +357,18 @@ class FinalityStalled(_Told):
 
 
 @dataclass(frozen=True, slots=True)
-class FinalityResumed(_Told):
-    """Trades become final again."""
+class FinalityResumed(_DescribedEvent):
+    """Finality has resumed after a ``FinalityStalled``."""
 
     def tell(self, name_of: Callable[[PeerId], str]) -> str:
         return "trades become final again"
 
 
 @dataclass(frozen=True, slots=True)
-class MembersChanged(_Told):
-    """The members or the witnesses have changed. ``members`` and ``witnesses`` are all of them from
-    now on; ``members`` is None if everybody may write."""
+class MembersChanged(_DescribedEvent):
+    """The members or the witnesses have changed. ``members`` and ``witnesses`` are the complete new
+    sets; ``members`` is None if any peer may write.
+    """
 
     members: tuple[PeerId, ...] | None
     witnesses: tuple[PeerId, ...]
@@ -368,8 +381,8 @@ class MembersChanged(_Told):
 
 
 @dataclass(frozen=True, slots=True)
-class NetworkContinued(_Told):
-    """The witnesses have listed a market, or revised one. ``genesis`` has the present markets.
+class NetworkContinued(_DescribedEvent):
+    """The witnesses have listed or revised a market. ``genesis`` has the current markets.
 
     The network keeps its id, links, orders and history.
     """
@@ -386,7 +399,7 @@ class SyncProgress:
     """The progress of a state sync: the download of a checkpoint that the witnesses certified.
 
     - ``checkpoint``: the number of the checkpoint's seal.
-    - ``received_bytes``: how much of ``total_bytes`` is here and verified.
+    - ``received_bytes``: how much of ``total_bytes`` has been received and verified.
     """
 
     checkpoint: int
@@ -419,10 +432,10 @@ class Finality:
     """The state of finality at a peer.
 
     - ``seal``: the number of the latest seal.
-    - ``complete``: whether that seal leaves nothing that could change.
-    - ``stalled``: whether nothing has become final for seconds, although something waits for it.
-    - ``present``: the witnesses that are linked, or are this peer.
-    - ``needed``: how many of all ``witnesses`` decide.
+    - ``complete``: whether that seal leaves nothing tentative.
+    - ``stalled``: whether nothing has become final for several seconds, although a seal is needed.
+    - ``present``: the number of witnesses that are linked, or are this peer.
+    - ``needed``: the size of a quorum, out of ``witnesses``.
     """
 
     seal: int
@@ -447,6 +460,6 @@ PeerEvent = (
     | MembersChanged
     | NetworkContinued
 )
-"""An event of a peer that is not about trading."""
+"""A peer event that does not concern orders or trades."""
 
 Event = Update | PeerEvent

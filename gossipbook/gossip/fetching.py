@@ -1,8 +1,8 @@
-"""Fetches missing entries from links, and answers links that ask for entries.
+"""Pull-based dissemination: fetches missing entries, and serves other peers' requests for entries.
 
-Missing entries are asked for in chunks, from several links at once, and never more of a link than
-it claims to hold, or than fits its window (``flow_control``). A request that is lost, or answered
-too slowly, is made again, of any link that claims the entries then.
+Missing entries are requested in chunks, from several links in parallel. A link is never asked for
+more than it claims to hold, or than fits its window (``flow_control``). A request that is lost or
+times out is retried on any link that then claims the entries. ``requests`` plans the requests.
 """
 
 from collections.abc import Iterable, Sequence
@@ -34,30 +34,34 @@ from gossipbook.replica.replica import Replica
 MAX_RANGES = 1_024
 
 MAX_SERVED_BYTES = 1_048_576
-"""The most that one request is answered with: 12 ms of encoding."""
+"""The size limit of the response to one request, which takes 12 ms to encode."""
 
 MAX_OBJECTIONS = 20
-"""Requests for our own entries that a link may leave unanswered while we may not sign."""
+"""How often a link may fail to deliver entries of our own log that it claims, while that claim
+blocks signing.
+"""
 
 RECOUNT_US = 200_000
 
 PROBE_ENTRIES = 16
-"""The first request for an author's entries, whose size is unknown; also the number of entries from
-which the size of the next ones is estimated."""
+"""The size of the first request for an author's entries, whose size in bytes is still unknown.
+Later requests estimate it from this many recent entries.
+"""
 
 QUICK_BYTES = 4_096
-"""With no more than this on order from a link, a duplicate costs less than waiting for proof that a
-request was lost."""
+"""With at most this many bytes in flight on a link, a duplicate request is cheaper than waiting for
+proof of loss.
+"""
 
 Span = tuple[PeerId, int, int]
-"""Entries of one author: first seq, and the one after the last."""
+"""A range of one author's entries: (author, first seq, last seq + 1)."""
 
 _RANGE = Struct(">32sQI")
 _REPLY, _COMPLETE = 1, 2
 
 
 class GetEntries(NamedTuple):
-    """Asks for runs of entries: (author, first seq, number of entries)."""
+    """Requests ranges of entries, each as (author, first seq, number of entries)."""
 
     ranges: tuple[tuple[PeerId, int, int], ...]
 
@@ -69,17 +73,17 @@ class GetEntries(NamedTuple):
         ranges = tuple(_RANGE.iter_unpack(read_bytes(packed)))
         require(len(ranges) <= MAX_RANGES, f"{len(ranges)} ranges; at most {MAX_RANGES}")
         for _, first, count in ranges:
-            require(first < 1 << 62 and count > 0, "a range that cannot be")
+            require(first < 1 << 62 and count > 0, "GetEntries has an empty or out-of-bounds range")
         return cls(ranges)
 
 
 class News(NamedTuple):
-    """Entries, and heads of logs that the receiver may not know yet."""
+    """Runs of entries, and announcements of log heads that may be new to the receiver."""
 
     runs: tuple[bytes, ...]
     heads: tuple[Head, ...] = ()
-    reply: bool = False  # it answers a GetEntries
-    complete: bool = False  # the sender pushes its own entries to everyone
+    reply: bool = False  # this is the response to a GetEntries
+    complete: bool = False  # the sender pushes its own entries to every peer
 
     def fields(self) -> Iterable[Any]:
         flags = (_REPLY if self.reply else 0) | (_COMPLETE if self.complete else 0)
@@ -88,28 +92,28 @@ class News(NamedTuple):
     @classmethod
     def read(cls, flags: Any, heads: Any, *runs: Any) -> "News":
         flags = read_int(flags)
-        require(flags < 4, f"news with flags {flags}")
+        require(flags < 4, f"News has unknown flags: {flags}")
         for run in runs:
             read_bytes(run)
-        told = () if heads == b"" else read_heads(heads)
-        return cls(runs, told, bool(flags & _REPLY), bool(flags & _COMPLETE))
+        announced = () if heads == b"" else read_heads(heads)
+        return cls(runs, announced, bool(flags & _REPLY), bool(flags & _COMPLETE))
 
 
 @dataclass(slots=True)
 class _Reliability:
-    """The reasons to doubt what a link claims to hold."""
+    """A link's record of failing to deliver the entries that it claims to hold."""
 
     unanswered: int = 0
-    """Requests in a row that brought nothing in time."""
+    """The number of consecutive requests that timed out or returned nothing."""
     empty_claims: int = 0
-    """Times that it did not hold the entries of ours that it claims."""
+    """How often the link turned out not to hold entries of our own log that it had claimed."""
     unknown_authors: int = 0
     recounted_us: int = 0
     """When the unknown authors were last counted."""
 
 
 class Fetching:
-    """Asks for what is missing, and answers requests."""
+    """Requests missing entries, serves requests, and tracks the log lengths at each link."""
 
     def __init__(
         self,
@@ -129,31 +133,32 @@ class Fetching:
         self._peering = peering
         self._trusts_own_claims = False
         self._paused_until_us = 0
-        self._entry_bytes = 256  # in the latest answers
+        self._entry_bytes = 256  # a moving average over recent responses
         self._requests = Requests(config, random)
         self.reliability = PerLink(lambda _: _Reliability())
         self.own_length_told = PerLink(lambda _: 0)
-        """The length of our own log at the link, as it said itself; pushes do not raise it."""
+        """The length of our own log as the remote peer reported it. Our pushes do not raise it."""
         self.history_begins = PerLink(lambda _: 0)
         """The seal up to which the link has pruned its history."""
         self._windows = PerLink(lambda _: Window())
         outbox.add_timer("fetch", self.fetch)
-        peering.when_lost.append(self._forget_link)
+        peering.when_lost.append(self._on_link_lost)
 
     @property
     def incomplete_authors(self) -> list[PeerId]:
-        """Those of whom something is missing."""
+        """The authors whose logs are known to have missing entries."""
         return self._requests.authors
 
     def want(self, author: PeerId, delay_us: int, length: int = WHOLE_LOG) -> None:
-        """A link claims so much of ``author``'s log, more than we hold: ask for it then, if it has
-        not come."""
+        """Schedule a fetch of the author's log up to ``length``, unless the entries arrive within
+        ``delay_us``.
+        """
         self._requests.want(author, self._outbox.now_us + delay_us, length)
         self._wake()
 
-    def reached(self, author: PeerId) -> None:
-        """The author's log has grown."""
-        if self._requests.reached(author, self.length(author)):
+    def on_log_extended(self, author: PeerId) -> None:
+        """Cancel the scheduled fetch of the author's log if it has reached the wanted length."""
+        if self._requests.on_log_extended(author, self.length(author)):
             wake_us = self._requests.wake_us
             self._outbox.reset(
                 "fetch", None if wake_us is None else max(wake_us, self._outbox.now_us)
@@ -192,9 +197,8 @@ class Fetching:
                 self._entry_bytes += (size_bytes // (end - first) - self._entry_bytes) // 4
                 return
 
-    def got(self, link: Link, spans: Iterable[Span]) -> None:
-        """These entries came over this link: they are on order no more, and if there is more of
-        them to be had, it is asked for at once."""
+    def on_received(self, link: Link, spans: Iterable[Span]) -> None:
+        """Complete the requests that these entries answer, and request further ones at once."""
         for author, first, end in spans if self._requests.on_order else ():
             if self._requests.arrived(author, link.id, first, end, self._outbox.now_us):
                 self.reliability[link].unanswered = 0
@@ -202,48 +206,50 @@ class Fetching:
                     self.want(author, 0)
 
     def postpone(self, link: Link, spans: Iterable[Span]) -> None:
-        """These entries came and were not taken: anti-entropy brings them again."""
+        """Complete the requests for entries that arrived but were dropped, and fetch them later."""
         for author, first, end in spans:
             self._requests.arrived(author, link.id, first, end, self._outbox.now_us)
             self.want(author, self._config.compare_us)
 
-    def refused(self, link: Link, author: PeerId) -> None:
-        """The link does not hold what it was asked for."""
-        self._requests.refused(author, link.id)
+    def on_unavailable(self, link: Link, author: PeerId) -> None:
+        """Cancel the requests for an author's entries that the link turns out not to hold."""
+        self._requests.on_unavailable(author, link.id)
         if author == self._own_id and self._trusts_own_claims:
             self.reliability[link].empty_claims += 1
-            self._doubt_claims(link, self.reliability[link].empty_claims)
+            self._ban_if_unsubstantiated(link, self.reliability[link].empty_claims)
 
     def ask_again(self, link: Link, author: PeerId) -> None:
-        """Instead of the author's entries the link told how many it holds."""
+        """Handle a response that had a head instead of entries: retry if another link has them."""
         if link.known_length(author) > self.length(author):
             self.reliability[link].unanswered += 1
         elif self.claims(author):
             self.want(author, 0)
 
     def trust_own_claims(self, trusts: bool) -> None:
-        """Whether a claim to hold more of our own log stands although nothing comes of it: not to
-        believe it may fork us."""
+        """Set whether a link's claim to hold more of our own log stays in force when the link fails
+        to deliver. Ignoring a true claim could make us fork our log.
+        """
         self._trusts_own_claims = trusts
 
-    def _doubt_claims(self, link: Link, failures: int) -> None:
-        """It claims entries of our own log, which keeps us from signing, and has not shown them."""
+    def _ban_if_unsubstantiated(self, link: Link, failures: int) -> None:
+        """Ban a link that blocks signing by claiming entries of our log that it never delivers."""
         if failures > MAX_OBJECTIONS:
-            self._peering.punish(link, "it claims entries of ours and does not show them")
+            self._peering.punish(
+                link, "it claims to hold entries of our own log, but does not send them"
+            )
 
     def pause(self, until_us: int) -> None:
-        """Ask for nothing before then: others have dropped what is missing here, and we are about
-        to go on without it."""
+        """Suspend requests until this time, because state sync may replace the missing entries."""
         self._paused_until_us = until_us
         self._outbox.after("fetch", 0)
 
     def fetch(self) -> None:
-        """Ask for what is missing, of links that claim to hold it."""
+        """Expire overdue requests, and request missing entries from links that claim them."""
         now_us = self._outbox.now_us
         if now_us < self._paused_until_us:
             self._outbox.at("fetch", self._paused_until_us)
             return
-        may_arrive = partial(self._may_arrive, self._requests.ordered_bytes())
+        may_arrive = partial(self._may_arrive, self._requests.requested_bytes())
         for author, link_id in self._requests.expired(now_us, may_arrive):
             self._outbox.statistics.fetch_timeouts += 1
             link = self._peering.links.get(link_id)
@@ -252,28 +258,28 @@ class Fetching:
             reliability = self.reliability[link]
             reliability.unanswered += 1
             if author == self._own_id and self._trusts_own_claims:
-                self._doubt_claims(link, reliability.unanswered)
-            elif reliability.unanswered > 1:  # do not believe it until it claims that again
-                self.note_held(link, author, self.length(author))
-        asks = self._requests.plan(
+                self._ban_if_unsubstantiated(link, reliability.unanswered)
+            elif reliability.unanswered > 1:  # discard its claim until it repeats it
+                self.record_held(link, author, self.length(author))
+        planned = self._requests.plan(
             now_us,
             have=self.length,
             claims=self._sources,
             next_missing=self._next_missing,
-            patience_us=self._patience_us,
+            patience_us=self._request_timeout_us,
             offer=self._offer,
         )
-        for link_id, ranges in asks.items():
+        for link_id, ranges in planned.items():
             self._outbox.send(link_id, GetEntries(tuple(ranges)))
         self._wake()
 
     def length(self, author: PeerId) -> int:
-        """The length of the author's log here."""
+        """Return the local length of the author's log."""
         log = self._replica.logs.get(author)
         return 0 if log is None else log.length
 
     def claims(self, author: PeerId) -> list[tuple[LinkId, int]]:
-        """The links that claim more of the author's log than we hold, and how much."""
+        """Return (link, length) for each link that claims more of the author's log than we hold."""
         ours = self._replica.head(author)
         is_forked = ours.forked_at is not None and ours.length >= ours.forked_at
         if is_forked or self._replica.is_closed(author):
@@ -289,37 +295,42 @@ class Fetching:
         claims, links, ours = self.claims(author), self._peering.links, self._replica.sealed.number
         return [claim for claim in claims if self.history_begins[links[claim[0]]] <= ours] or claims
 
-    def _offer(self, link_id: LinkId, author: PeerId, ordered_bytes: int) -> Offer:
+    def _offer(self, link_id: LinkId, author: PeerId, requested_bytes: int) -> Offer:
         window = self._windows[self._peering.links[link_id]]
-        if ordered_bytes >= window.size_bytes:
+        if requested_bytes >= window.size_bytes:
             return Offer(0)
         log = self._replica.logs.get(author)
         if log is not None and (latest := log.entries[-PROBE_ENTRIES:]):
-            most, entry_bytes = WHOLE_LOG, sum(entry.size_bytes for entry in latest) // len(latest)
+            max_entries, entry_bytes = (
+                WHOLE_LOG,
+                sum(entry.size_bytes for entry in latest) // len(latest),
+            )
         else:
-            most = 0 if author in self._requests.on_order else PROBE_ENTRIES
+            max_entries = 0 if author in self._requests.on_order else PROBE_ENTRIES
             entry_bytes = self._entry_bytes
-        fitting = 1 + (window.size_bytes - ordered_bytes) // entry_bytes
-        return Offer(min(most, fitting), entry_bytes, window.mark(self._outbox.now_us))
+        fitting = 1 + (window.size_bytes - requested_bytes) // entry_bytes
+        return Offer(min(max_entries, fitting), entry_bytes, window.mark(self._outbox.now_us))
 
-    def _may_arrive(self, ordered_bytes: dict[LinkId, int], request: Range) -> bool:
-        """Return whether a late answer is probably queued on a slow line: it is not proven lost,
-        and the link keeps up the least rate that we wait for."""
+    def _may_arrive(self, requested_bytes: dict[LinkId, int], request: Range) -> bool:
+        """Return whether a late response is probably queued on a slow line: it is not proven lost,
+        and the link sustains the minimum delivery rate.
+        """
         link, (asked_us, delivered_bytes) = self._peering.links[request.link], request.mark
         is_probe = request.end - request.first == PROBE_ENTRIES
-        if is_lost(link, asked_us) or not (is_probe or ordered_bytes[link.id] > QUICK_BYTES):
+        if is_lost(link, asked_us) or not (is_probe or requested_bytes[link.id] > QUICK_BYTES):
             return False
-        brought_bytes = self._windows[link].delivered_bytes - delivered_bytes
-        earned_us = brought_bytes * self._config.patience_us_per_byte
+        received_bytes = self._windows[link].delivered_bytes - delivered_bytes
+        earned_us = received_bytes * self._config.patience_us_per_byte
         return self._outbox.now_us < asked_us + timeout_us(link, TRANSFER_TIMEOUT_US) + earned_us
 
     def _next_missing(self, author: PeerId, seq: int) -> int:
         log = self._replica.logs.get(author)
         return seq if log is None else log.next_missing(seq)
 
-    def _patience_us(self, link_id: LinkId, count: int) -> int:
-        """A few entries are there after a trip and back, or were lost; a link that was too slow for
-        that is given twice the time, and many entries the whole of it."""
+    def _request_timeout_us(self, link_id: LinkId, count: int) -> int:
+        """Return the timeout of a request for ``count`` entries. A small request gets a short
+        timeout, which doubles with each consecutive failure; a large one gets the full timeout.
+        """
         link, config = self._peering.links[link_id], self._config
         longest_us = timeout_us(link, config.fetch_timeout_us)
         if count > config.quick_fetch_entries or not link.round_trip_us:
@@ -327,10 +338,10 @@ class Fetching:
         quick_us = config.quick_fetch_us + 4 * round_trip_us(link)
         return min(quick_us << min(self.reliability[link].unanswered, 8), longest_us)
 
-    # ---------------------------------------------------------------- what links hold
+    # ---------------------------------------------------------------- remote log lengths
 
     def learn(self, link: Link, author: PeerId, length: int) -> None:
-        """The link claims to hold so much of an author's log."""
+        """Record the length that a link claims for an author's log."""
         if author == self._own_id:
             self.own_length_told[link] = length
         if author not in link.known:
@@ -344,7 +355,7 @@ class Fetching:
         link.known[author] = length
 
     def _too_many_unknown(self, link: Link) -> bool:
-        """Whether the link claims logs of too many authors of whom we have nothing yet."""
+        """Return whether the link has reached its limit of claims for locally unknown authors."""
         reliability = self.reliability[link]
         if reliability.unknown_authors < self._config.unknown_authors_limit:
             return False
@@ -357,54 +368,57 @@ class Fetching:
         logs = self._replica.logs
         return sum(author not in logs for author in link.known)
 
-    def note_held(self, link: Link, author: PeerId, length: int) -> None:
-        """The link holds so much of a log that we hold, too, or has it in a moment."""
+    def record_held(self, link: Link, author: PeerId, length: int) -> None:
+        """Record that the link holds, or has just been sent, this much of a log that we hold."""
         link.known[author] = length
 
-    def forget_held(self, link: Link, parts: int) -> None:
-        """The link is about to tell all that it holds in these parts of the frontier."""
+    def clear_held(self, link: Link, parts: int) -> None:
+        """Clear the link's recorded lengths in these parts of the frontier, before it reports them
+        again.
+        """
         for author in [author for author in link.known if parts >> author[0] & 1]:
             del link.known[author]
         self.reliability[link].unknown_authors = self._count_unknown(link)
 
-    # ---------------------------------------------------------------- answering
+    # ---------------------------------------------------------------- serving
 
     def on_get_entries(self, link: Link, wanted: GetEntries) -> None:
-        """Send runs, as far as the link's share of our bandwidth goes; for what we do not hold, say
-        how much we do."""
+        """Send the requested entries, within the link's rate limit. For a range that we do not
+        hold, send our head of that log instead.
+        """
         frames: list[list[bytes]] = [[]]
         heads: dict[PeerId, Head] = {}
-        total = room = 0
+        total = frame_bytes = 0
         for author, first, count in wanted.ranges:
             log = self._replica.logs.get(author)
             if log is None or first >= log.length:
                 heads[author] = self._replica.head(author)
                 continue
             if first < log.first:
-                continue  # dropped: ``checkpoints`` has what it came to
+                continue  # pruned: the peer needs a checkpoint instead
             end = min(first + count, log.length, first + MAX_RUN_ENTRIES)
             while first < end and total < MAX_SERVED_BYTES:
                 entries = cut_run(log.between(first, end), self._config.reply_bytes)
                 run = encode_run(entries)
                 if not link.serving.take(len(run), self._outbox.now_us):
                     self._outbox.statistics.throttled_requests += 1
-                    total = MAX_SERVED_BYTES  # encoding what is not sent would be work for nothing
+                    total = MAX_SERVED_BYTES  # skip the remaining ranges instead of encoding them
                     break
-                if room + len(run) > self._config.reply_bytes and frames[-1]:
+                if frame_bytes + len(run) > self._config.reply_bytes and frames[-1]:
                     frames.append([])
-                    room = 0
+                    frame_bytes = 0
                 frames[-1].append(run)
-                room += len(run)
+                frame_bytes += len(run)
                 total += len(run)
                 first += len(entries)
-                self.note_held(link, author, max(first, link.known_length(author)))
-        told = tuple(heads.values())
+                self.record_held(link, author, max(first, link.known_length(author)))
+        announced = tuple(heads.values())
         for runs in frames:
-            if runs or told:
-                self._outbox.send(link.id, News(tuple(runs), told, reply=True))
-            told = ()
+            if runs or announced:
+                self._outbox.send(link.id, News(tuple(runs), announced, reply=True))
+            announced = ()
 
-    def _forget_link(self, link: Link) -> None:
+    def _on_link_lost(self, link: Link) -> None:
         self._requests.forget_link(link.id, self._outbox.now_us)
         self._wake()
 
@@ -414,7 +428,7 @@ class Fetching:
 
 
 def cut_run(entries: Sequence[Entry], limit_bytes: int) -> Sequence[Entry]:
-    """The first of these entries that stay within so many bytes: one at least."""
+    """Return the longest prefix of ``entries`` that fits ``limit_bytes``, but at least one."""
     size_bytes = 0
     for count, entry in enumerate(entries):
         size_bytes += entry.size_bytes

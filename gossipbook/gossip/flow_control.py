@@ -1,13 +1,14 @@
-"""Flow control for bulk transfers, and timeouts that follow a link's round trip.
+"""Flow control for bulk transfers, and timeouts that adapt to a link's round trip.
 
-A link is one FIFO stream, so pings and votes wait behind whatever was requested before them. The
-receiver therefore limits the bytes that it has on order: enough to fill the line, plus a short
+A link is one FIFO stream, so pings and votes queue behind any data that was requested before them.
+The receiver therefore limits the bytes in flight to the bandwidth-delay product, plus a short
 queue::
 
-    window = delivery rate x (round trip without a queue + queue time)
+    window = delivery rate x (round trip without queueing + queue time)
 
-While the line has room, answers come after one round trip and the window grows. Once it is full,
-the rate stays and so does the window. The rate is sampled as in BBR (Cardwell et al., 2016).
+While the line has spare capacity, responses arrive after one round trip and the window grows. Once
+the line is saturated, the rate and the window level off. The rate is sampled as in BBR (Cardwell et
+al., 2016).
 """
 
 from collections.abc import Iterable
@@ -23,18 +24,19 @@ MAX_QUEUE_US = 1_000_000
 """The queue time is one round trip, within these bounds."""
 
 IDLE_US = 5_000_000
-"""After a pause this long, pings no longer wait behind our requests: the round trip is measured
-afresh."""
+"""After this much idle time the link's queue is empty, and its base round trip is measured again.
+"""
 
 MAX_ROUND_TRIP_US = 5_000_000
-"""Timeouts follow a round trip up to this, since a Byzantine peer can delay its pongs at will."""
+"""The cap on the round trip used for timeouts, since a Byzantine peer can delay its pongs at will.
+"""
 
 TRANSFER_TIMEOUT_US = 4_000_000
-"""The time that a frame of 32 KiB may take, besides two round trips."""
+"""The time allowed for a frame of 32 KiB, in addition to two round trips."""
 
 
 def round_trip_us(link: Link) -> int:
-    """Return the round trip that this link's timeouts follow."""
+    """Return the capped round trip on which this link's timeouts are based."""
     return min(link.round_trip_us, MAX_ROUND_TRIP_US)
 
 
@@ -49,7 +51,7 @@ def timeout_us(link: Link, base_us: int) -> int:
 
 
 def is_lost(link: Link, asked_us: int) -> bool:
-    """Return whether a later ping has been answered, so that an open request never will be."""
+    """Return whether a later ping has been answered, which proves that an open request was lost."""
     return link.trips.answered_sent_us > asked_us
 
 
@@ -60,30 +62,30 @@ def is_congested(link: Link, now_us: int, *, ping_us: int) -> bool:
 
 
 class Mark(NamedTuple):
-    """The time of a request, and the bytes that its window had counted by then."""
+    """The time of a request, and the bytes that its window had delivered by then."""
 
     asked_us: int
     delivered_bytes: int
 
 
 class Window:
-    """Measures a transfer, and returns how many bytes may be on order."""
+    """The receive window of a transfer, sized by its measured delivery rate."""
 
     __slots__ = ("_base_us", "_delivered_us", "bytes_per_s", "delivered_bytes")
 
     def __init__(self) -> None:
         self.bytes_per_s = 0
-        """The latest delivery rate; 0 before the first answer."""
+        """The latest delivery rate; 0 before the first response."""
         self.delivered_bytes = 0
         self._delivered_us = -IDLE_US
         self._base_us = 0
 
     def mark(self, now_us: int) -> Mark:
-        """Return what ``deliver`` has to know of a request that is sent now."""
+        """Return the mark for a request that is sent now, to be passed to ``deliver``."""
         return Mark(now_us, self.delivered_bytes)
 
     def deliver(self, link: Link, mark: Mark, size_bytes: int, now_us: int) -> None:
-        """Count an answer, or a part of one."""
+        """Record a full or partial response, and update the delivery rate."""
         if not self._base_us or mark.asked_us >= self._delivered_us + IDLE_US:
             self._base_us = round_trip_us(link)
         self._base_us = min(self._base_us, link.round_trip_us or self._base_us)
@@ -94,13 +96,14 @@ class Window:
 
     @property
     def size_bytes(self) -> int:
-        """The bytes that may be on order."""
+        """The number of bytes that may be in flight."""
         queue_us = min(max(self._base_us, MIN_QUEUE_US), MAX_QUEUE_US)
         size_bytes = self.bytes_per_s * (self._base_us + queue_us) // 1_000_000
         return min(max(size_bytes, MIN_WINDOW_BYTES), MAX_WINDOW_BYTES)
 
-    def has_room(self, ordered_bytes: int, frame_bytes: int, now_us: int) -> bool:
-        """Return whether to order another frame. One may be larger than the window, so the part of
-        the next one that must have arrived by now does not count."""
+    def has_room(self, requested_bytes: int, frame_bytes: int, now_us: int) -> bool:
+        """Return whether another frame may be requested. A frame may be larger than the window, so
+        the part of the next frame that has presumably arrived is not counted as in flight.
+        """
         arrived_bytes = self.bytes_per_s * (now_us - self._delivered_us) // 1_000_000
-        return ordered_bytes - min(arrived_bytes, frame_bytes) < self.size_bytes
+        return requested_bytes - min(arrived_bytes, frame_bytes) < self.size_bytes

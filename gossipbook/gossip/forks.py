@@ -1,9 +1,9 @@
-"""Finds where an author's log forks, and spreads the proof.
+"""Fork detection: locates an author's equivocation, and disseminates the proof.
 
-An author that signs two entries with one number forks its log. When a link's log differs from ours,
-the first entry that differs is found by bisection, sixteen ids a message, and fetched: the two
-entries prove the fork. The proof goes to every link, and from that entry on nothing of the author
-counts.
+An author forks its log by signing two entries with the same sequence number. When a peer's copy of
+a log conflicts with ours, a bisection with sixteen ids per message finds the first entry that
+differs. That entry is fetched, and the two signed entries prove the fork. The proof is sent to
+every link, and the author's entries are void from that sequence number on.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -31,13 +31,13 @@ MAX_IDS = 16
 MAX_PROOFS = 64
 
 MAX_SEARCHES = 16
-"""Searches for a fork that one link may keep going."""
+"""The maximum number of concurrent fork searches per link."""
 
 _ID = Struct(">Q32s")
 
 
 class GetIds(NamedTuple):
-    """Asks for the ids of an author's entries at these seqs."""
+    """Requests the ids of an author's entries at these sequence numbers."""
 
     author: PeerId
     seqs: tuple[int, ...]
@@ -47,12 +47,12 @@ class GetIds(NamedTuple):
 
     @classmethod
     def read(cls, author: Any, *seqs: Any) -> "GetIds":
-        require(0 < len(seqs) <= MAX_IDS, f"1 to {MAX_IDS} seqs a message")
+        require(0 < len(seqs) <= MAX_IDS, f"GetIds must have 1 to {MAX_IDS} sequence numbers")
         return cls(read_peer_id(author), tuple(read_int(seq) for seq in seqs))
 
 
 class Ids(NamedTuple):
-    """The ids at seqs; a seq at which the sender has no entry is left out."""
+    """Answers ``GetIds`` with (seq, id) pairs, omitting the entries that the sender lacks."""
 
     author: PeerId
     ids: tuple[tuple[int, EntryId], ...]
@@ -63,12 +63,12 @@ class Ids(NamedTuple):
     @classmethod
     def read(cls, author: Any, packed: Any) -> "Ids":
         ids = tuple(_ID.iter_unpack(read_bytes(packed)))
-        require(len(ids) <= MAX_IDS, f"at most {MAX_IDS} ids a message")
+        require(len(ids) <= MAX_IDS, f"Ids must have at most {MAX_IDS} ids")
         return cls(read_peer_id(author), ids)
 
 
 class ForkProofs(NamedTuple):
-    """Fork proofs, encoded."""
+    """Encoded fork proofs."""
 
     proofs: tuple[bytes, ...]
 
@@ -77,12 +77,12 @@ class ForkProofs(NamedTuple):
 
     @classmethod
     def read(cls, *proofs: Any) -> "ForkProofs":
-        require(0 < len(proofs) <= MAX_PROOFS, f"1 to {MAX_PROOFS} proofs a message")
+        require(0 < len(proofs) <= MAX_PROOFS, f"ForkProofs must have 1 to {MAX_PROOFS} proofs")
         return cls(tuple(read_bytes(proof) for proof in proofs))
 
 
 class Forks:
-    """The searches under way, and the proofs that links have or lack."""
+    """Runs the fork searches, and tracks which proofs each link has."""
 
     def __init__(
         self,
@@ -102,31 +102,33 @@ class Forks:
         self._peering = peering
         self._searches: dict[tuple[LinkId, PeerId], Search] = {}
         self._proven = PerLink[dict[PeerId, int]](lambda _: {})
-        """The seq at which each author forked, by the last proof that the link has."""
-        peering.when_lost.append(lambda link: self._forget(lambda search: search.link == link.id))
+        """For each forked author, the seq in the latest proof that the link is known to have."""
+        peering.when_lost.append(
+            lambda link: self._drop_searches(lambda search: search.link == link.id)
+        )
 
-    # ---------------------------------------------------------------- finding the place
+    # ---------------------------------------------------------------- bisection
 
     def search(self, link: Link, author: PeerId, differs_at: int) -> None:
-        """Our log and the link's differ at this seq: find the least seq at which they do."""
+        """Start a search for the first conflicting entry, given a conflict at ``differs_at``."""
         now_us = self._outbox.now_us
         known = self._searches.get((link.id, author))
         if known is not None and now_us < known.deadline_us:
             return
         if self._count(link) >= MAX_SEARCHES:
-            self._forget(lambda search: search.deadline_us <= now_us)
+            self._drop_searches(lambda search: search.deadline_us <= now_us)
             if self._count(link) >= MAX_SEARCHES:
                 return
         if not self._peering.may_ask(link):
             return
         self._outbox.statistics.bisections += 1
-        # Pruned entries are sealed, and have no ids. Of two peers, the one that has pruned more
-        # gets its answers.
+        # Pruned entries are sealed, and their ids are gone. Of two peers, the one that has pruned
+        # more can complete its search.
         low = min(self._replica.logs[author].first, differs_at)
         search = self._searches[link.id, author] = Search(author, link.id, differs_at, low=low)
-        self._go_on(link, search)
+        self._continue_search(link, search)
 
-    def _go_on(self, link: Link, search: "Search") -> None:
+    def _continue_search(self, link: Link, search: "Search") -> None:
         search.deadline_us = self._outbox.now_us + timeout_us(link, self._config.fetch_timeout_us)
         seqs = search.next_seqs()
         if seqs:
@@ -136,10 +138,10 @@ class Forks:
             self._outbox.send(link.id, GetEntries(((search.author, search.high, 1),)))
 
     def _count(self, link: Link) -> int:
-        return sum(of == link.id for of, _ in self._searches)
+        return sum(link_id == link.id for link_id, _ in self._searches)
 
-    def _forget(self, forget: Callable[["Search"], bool]) -> None:
-        kept = {key: search for key, search in self._searches.items() if not forget(search)}
+    def _drop_searches(self, should_drop: Callable[["Search"], bool]) -> None:
+        kept = {key: search for key, search in self._searches.items() if not should_drop(search)}
         self._searches = kept
 
     def on_ids(self, link: Link, message: Ids) -> None:
@@ -148,12 +150,12 @@ class Forks:
             return
         log = self._replica.logs[message.author]
         if log.length <= search.high or not search.narrow(message.ids, log.id_at):
-            del self._searches[link.id, message.author]  # a log has been cut meanwhile
+            del self._searches[link.id, message.author]  # one of the logs was truncated meanwhile
             return
-        self._go_on(link, search)
+        self._continue_search(link, search)
 
     def answer_ids(self, link: Link, wanted: GetIds) -> None:
-        """The ids at the seqs that we hold."""
+        """Send the requested ids, omitting the entries that we lack."""
         log = self._replica.logs.get(wanted.author)
         ids = [(seq, log.id_at(seq)) for seq in wanted.seqs] if log is not None else []
         held = tuple((seq, entry_id) for seq, entry_id in ids if entry_id is not None)
@@ -162,16 +164,16 @@ class Forks:
     # ---------------------------------------------------------------- proofs
 
     def on_proofs(self, link: Link, message: ForkProofs) -> None:
-        news: list[ForkProof] = []
+        new_proofs: list[ForkProof] = []
         try:
-            self._take(link, message, news)
-        finally:  # what was good before the bad one counts
-            if news:
-                self._saver.add(proofs=news)
-                self.announce(news)
+            self._take(link, message, new_proofs)
+        finally:  # keep the valid proofs that preceded an invalid one
+            if new_proofs:
+                self._saver.add(proofs=new_proofs)
+                self.announce(new_proofs)
                 self._settling.schedule()
 
-    def _take(self, link: Link, message: ForkProofs, news: list[ForkProof]) -> None:
+    def _take(self, link: Link, message: ForkProofs, new_proofs: list[ForkProof]) -> None:
         for data in message.proofs:
             proof = ForkProof.decode(data, self._replica.genesis.network_id)
             forked_at = self._replica.head(proof.author).forked_at
@@ -179,20 +181,20 @@ class Forks:
                 self._proven[link][proof.author] = proof.seq
                 continue
             if not self._replica.may_write(proof.author) and self._replica.members_may_change:
-                continue  # of an author who was admitted or removed, and we do not know it yet
+                continue  # the author's membership may have changed in a seal that we lack
             proof.check(self._replica.genesis.network_id)
             self._proven[link][proof.author] = proof.seq
-            news += self._replica.add_proof(proof, local_ms=self._outbox.local_ms).proofs
+            new_proofs += self._replica.add_proof(proof, local_ms=self._outbox.local_ms).proofs
 
     def announce(self, proofs: Sequence[ForkProof]) -> None:
-        """Tell the user and every link of new proofs."""
+        """Emit ``ForkProven`` for each new proof, and send the proof to every link."""
         for proof in proofs:
             self._outbox.emit(ForkProven(proof))
             for link in list(self._peering.links.values()):
                 self.prove_to(link, proof.author, again=False)
 
     def prove_to(self, link: Link, author: PeerId, *, again: bool) -> None:
-        """Send the proof that the author forked, if the link does not have it, or ``again``."""
+        """Send the author's fork proof if the link lacks it, or unconditionally if ``again``."""
         proof = self._replica.logs[author].proof
         assert proof is not None
         if again or self._proven[link].get(author, proof.seq + 1) > proof.seq:
@@ -202,9 +204,9 @@ class Forks:
 
 @dataclass(slots=True)
 class Search:
-    """The search for the least seq at which a link's log of ``author`` differs from ours.
+    """A bisection for the first seq at which a link's log of ``author`` differs from ours.
 
-    Below ``low`` the two agree; at ``high`` they differ.
+    Invariant: the logs agree below ``low``, and differ at ``high``.
     """
 
     author: PeerId
@@ -215,14 +217,14 @@ class Search:
     asked: tuple[int, ...] = ()
 
     def next_seqs(self) -> tuple[int, ...]:
-        """The seqs to ask about next; none when ``high`` is the answer."""
+        """Return the seqs to query next; none once ``high`` is the first conflict."""
         self.asked = evenly_spread(self.low, self.high, MAX_IDS)
         return self.asked
 
     def narrow(
         self, ids: tuple[tuple[int, EntryId], ...], ours: Callable[[int], EntryId | None]
     ) -> bool:
-        """Take the other side's ids; False if they do not answer what was asked."""
+        """Narrow the range with the remote ids. Return False if a queried seq is missing."""
         answers = dict(ids)
         if any(seq not in answers for seq in self.asked):
             return False
@@ -235,7 +237,7 @@ class Search:
 
 
 def evenly_spread(low: int, high: int, count: int) -> tuple[int, ...]:
-    """Up to ``count`` integers of [low, high), evenly spread, ``high - 1`` among them."""
+    """Return up to ``count`` evenly spaced integers in [low, high), including ``high - 1``."""
     size = high - low
     if size <= count:
         return tuple(range(low, high))

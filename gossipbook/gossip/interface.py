@@ -1,24 +1,26 @@
-"""The inputs and outputs of the protocol, and the events that it tells the user.
+"""The inputs and outputs of the protocol state machine, and the contract with its driver.
 
-The driver's duties (``peer/driver.py`` with trio, ``sim/cluster.py`` with a heap of events):
+There are two drivers: ``peer/driver.py`` on trio, and ``sim/cluster.py`` in the simulator. A driver
+must do the following:
 
-1. Call ``handle(input, now)`` with one input at a time, never from two tasks at once.
-2. Carry out the outputs in the order in which they stand.
-3. ``Persist``: hand the write to the store, in the order of the tokens, then answer with
-   ``Persisted``. If a write fails, forget all that were handed over after it, and answer once with
-   ``PersistFailed`` for the first. If the outcome cannot be known yet, answer with
-   ``PersistUndecided`` before. Own entries are sent only after the answer.
-4. ``Verify``: check the signatures, answer with ``Verified``. Any order, any time.
-5. ``Send``: queue the bytes on the link. A full queue drops frames whose ``droppable`` is set
-   and counts them; the protocol repairs the loss. It never waits.
-6. ``SetTimer``: call ``handle(TimerFired(), now)`` at that monotonic time or soon after. A later
-   ``SetTimer`` replaces an earlier one.
-7. ``Dial``: connect, and answer with ``LinkUp`` or ``DialFailed``. ``DropLink``: close; no
-   ``LinkDown`` is wanted for it.
+1. Call ``GossipProtocol.handle`` with one input at a time, never from two tasks at once.
+2. Execute the outputs in order.
+3. ``Persist``: pass the writes to the store in token order, and answer each with ``Persisted``. If
+   a write fails, discard all later ones, and answer once, with ``PersistFailed`` for the first. If
+   the outcome is not known yet, send ``PersistUndecided`` first. The peer's own entries are sent
+   only after the answer.
+4. ``Verify``: check the signatures, and answer with ``Verified``, in any order and at any time.
+5. ``Send``: queue the bytes on the link without blocking. A full queue drops and counts frames that
+   are ``droppable``; the protocol recovers from the loss.
+6. ``SetTimer``: call ``handle(TimerFired(), now)`` at that monotonic time or soon after. Each
+   ``SetTimer`` replaces the previous one.
+7. ``Dial``: connect, and answer with ``LinkUp`` or ``DialFailed``. ``DropLink``: close the link,
+   without a ``LinkDown`` in response.
 8. ``ReadBlock``, ``WriteBlocks``: use the ledger's store, independently of ``Persist``, and answer
-   with ``BlockRead`` and ``BlocksWritten``. A block that does not have its hash counts as missing.
-9. ``OpenTunnel``, if the transport can: answer with ``LinkUp`` or ``TunnelFailed``. As a relay,
-   give ``TunnelRequested`` for a witness that waits, and join the two that ``may_relay`` allows.
+   with ``BlockRead`` and ``BlocksWritten``. A block that fails its hash check counts as missing.
+9. ``OpenTunnel``, if the transport supports it: answer with ``LinkUp`` or ``TunnelFailed``. As a
+   relay, report a waiting witness with ``TunnelRequested``, and splice the pairs that ``may_relay``
+   allows.
 """
 
 from typing import NamedTuple
@@ -58,7 +60,7 @@ from gossipbook.gossip.events import can_recover as can_recover
 from gossipbook.gossip.events import is_merely_unlinked as is_merely_unlinked
 
 LinkId = int
-"""The number of a connection, unique at one peer. The driver chooses it."""
+"""A connection's id, assigned by the driver and unique within one peer."""
 
 Address = bytes
 """The address of a peer; opaque to the protocol."""
@@ -66,18 +68,18 @@ Address = bytes
 MAX_ADDRESS_BYTES = 128
 
 PUBLIC = ""
-"""The scope of an address that means the same everywhere."""
+"""The scope of an address that is valid from any network."""
 LOOPBACK = "loopback"
 
 TURNED_AWAY = "no room for another link"
-"""The reason of the ``DropLink`` with which a full peer refuses a newcomer."""
+"""The ``DropLink`` reason with which a peer at its link limit refuses an inbound link."""
 
 LINK_VERSIONS = (4,)
-"""Versions of the messages on a link that we know; both sides use the highest that they share."""
+"""The supported link protocol versions. Both ends use the highest that they have in common."""
 
 
 def shown(address: Address) -> str:
-    """The address as text; it may have come from another peer, and hold any bytes."""
+    """Decode an address for display. An address from another peer may contain any bytes."""
     return address.decode(errors="replace")
 
 
@@ -85,22 +87,23 @@ def shown(address: Address) -> str:
 
 
 class LinkUp(NamedTuple):
-    """A connection stands, and the peer at its other end has proven who it is."""
+    """A connection is established, and the remote peer is authenticated."""
 
     link: LinkId
     peer_id: PeerId
     address: Address | None
     dialled: bool
     process: bytes = b""
-    """Tells two processes with one key apart; empty if the connection does not say it."""
+    """Distinguishes two processes that use the same key; empty if the transport does not report it.
+    """
     via: PeerId | None = None
-    """The relay, if this is a tunnel. It has no address, and does not count as dialled."""
+    """The relay, if this is a tunnel. A tunnel has no address, and does not count as dialled."""
     scope: str = PUBLIC
-    """The kind of network in which the other end is, such as "loopback" or "private"."""
+    """The kind of network that the remote peer is in, such as "loopback" or "private"."""
 
 
 class LinkDown(NamedTuple):
-    """A connection is gone. ``violation``: its other end broke a rule of framing."""
+    """A connection has closed. ``violation`` is set if the remote peer sent invalid framing."""
 
     link: LinkId
     reason: str = "the connection closed"
@@ -108,51 +111,53 @@ class LinkDown(NamedTuple):
 
 
 class DialFailed(NamedTuple):
-    """A dial led to no link; ``reason`` says why in words."""
+    """A dial has failed. ``reason`` is human-readable."""
 
     address: Address
     reason: str = ""
 
 
 class TunnelFailed(NamedTuple):
-    """An ``OpenTunnel`` led to no link."""
+    """An ``OpenTunnel`` has failed."""
 
     witness: PeerId
     relay: PeerId
 
 
 class TunnelRequested(NamedTuple):
-    """A witness has dialled this peer, and waits for a tunnel to another."""
+    """A witness has dialled this peer, and waits for a tunnel to another witness."""
 
     caller: PeerId
     target: PeerId
 
 
 class Learn(NamedTuple):
-    """A peer can be dialled there. Without ``peer_id`` the user named the address: it counts as a
-    bootstrap address. With it, it is a gossiped address, which may be wrong."""
+    """An address to dial. Without ``peer_id`` it is a bootstrap address from the user; with
+    ``peer_id`` it is treated like a gossiped address, which may be wrong.
+    """
 
     address: Address
     peer_id: PeerId | None = None
 
 
 class Received(NamedTuple):
-    """One frame came in."""
+    """A frame has arrived on a link."""
 
     link: LinkId
     data: bytes
 
 
 class TimerFired(NamedTuple):
-    pass
+    """The time of the latest ``SetTimer`` has been reached."""
 
 
 class Submit(NamedTuple):
-    """1 to 256 own commands for one entry, or an encoded change that we approve.
+    """A request to append 1 to 256 commands, or the approval of a change, to this peer's log.
 
-    Commands that are in our log already with this ``client_id`` are not written again. A submit
-    without commands is answered once our log is known and no own entry is being written.
-    ``is_urgent`` exempts orders from backpressure; cancels and approvals always are.
+    ``client_id`` is an idempotency key: commands that are already in the log under it are not
+    written again. A submit without commands is answered once our own log is confirmed and none of
+    our entries is being written. ``is_urgent`` exempts orders from backpressure; cancels and
+    approvals are always exempt.
     """
 
     token: int
@@ -163,26 +168,28 @@ class Submit(NamedTuple):
 
 
 class Withdraw(NamedTuple):
-    """Take back a submit whose batch has not been taken yet; otherwise nothing happens."""
+    """Cancels a submit that is still queued. It has no effect once the submit is in a batch."""
 
     token: int
 
 
 class Persisted(NamedTuple):
+    """The ``Persist`` with this token is durable."""
+
     token: int
 
 
 class PersistFailed(NamedTuple):
-    """The write was rolled back cleanly: nothing of it is in the store, nor of any later one."""
+    """A write was rolled back cleanly: neither it nor any later write is in the store."""
 
     token: int
     reason: str
 
 
 class PersistUndecided(NamedTuple):
-    """The write failed, and whether it is in the store cannot be known yet.
+    """A write has failed, and it is not yet known whether it reached the store.
 
-    ``Persisted`` or ``PersistFailed`` follows when it can.
+    ``Persisted`` or ``PersistFailed`` follows once the outcome is known.
     """
 
     token: int
@@ -190,7 +197,7 @@ class PersistUndecided(NamedTuple):
 
 
 class Verified(NamedTuple):
-    """For each entry of the ``Verify``: the entry to keep, or None for a bad signature."""
+    """Answers ``Verify``: each entry to accept, in order, or None if its signature is invalid."""
 
     token: int
     entries: list[Entry | None]
@@ -204,7 +211,7 @@ class BlockRead(NamedTuple):
 
 
 class BlocksWritten(NamedTuple):
-    """Answers ``WriteBlocks``. A write that failed is repeated later."""
+    """Answers ``WriteBlocks``. A failed write is retried later."""
 
     is_durable: bool
 
@@ -214,13 +221,13 @@ class LedgerDamaged(NamedTuple):
 
 
 class LoadBlock(NamedTuple):
-    """A reader needs this block, from the store or from another peer. ``BlockLoaded`` follows."""
+    """A reader's request for a ledger block, local or remote. ``BlockLoaded`` answers it."""
 
     reference: Reference
 
 
 class Leave(NamedTuple):
-    """Say goodbye to everyone."""
+    """Shuts the protocol down: sends ``Goodbye`` on every link, and closes it."""
 
 
 Input = (
@@ -249,26 +256,36 @@ Input = (
 
 
 class Persist(NamedTuple):
+    """Write this to the store as one transaction."""
+
     token: int
     write: Write
 
 
 class Verify(NamedTuple):
+    """Check the signatures of these entries."""
+
     token: int
     entries: tuple[Entry, ...]
 
 
 class Send(NamedTuple):
+    """Send a frame. If it is ``droppable``, a full send queue may discard it."""
+
     link: LinkId
     data: bytes
     droppable: bool
 
 
 class SetTimer(NamedTuple):
+    """Deliver ``TimerFired`` at this monotonic time."""
+
     at_us: int
 
 
 class Dial(NamedTuple):
+    """Connect to an address. ``expected`` is the id of the peer there, if it is known."""
+
     address: Address
     expected: PeerId | None
 
@@ -283,14 +300,16 @@ class OpenTunnel(NamedTuple):
 
 
 class DropLink(NamedTuple):
+    """Close a link."""
+
     link: LinkId
     reason: str
     violation: bool = False
-    """Whether the other end broke a rule."""
+    """Whether the remote peer violated the protocol."""
 
 
 class Submitted(NamedTuple):
-    """The commands of a submit are on disk, from ``first_index`` on in entry ``seq``."""
+    """A submit is durable: its commands start at ``first_index`` in entry ``seq``."""
 
     token: int
     entry_id: EntryId
@@ -299,18 +318,20 @@ class Submitted(NamedTuple):
 
 
 class Refused(NamedTuple):
-    """A submit is refused for good."""
+    """A submit has failed permanently."""
 
     token: int
     error: GossipbookError
 
 
 class ReadBlock(NamedTuple):
+    """Read the block with this hash from the ledger's store."""
+
     id: bytes
 
 
 class WriteBlocks(NamedTuple):
-    """Add these to the ledger's store, and delete the blocks with a time before ``horizon_ms``."""
+    """Add blocks to the ledger's store, and delete those dated before ``horizon_ms``."""
 
     blocks: tuple[LedgerBlock, ...]
     horizon_ms: int
@@ -324,6 +345,8 @@ class BlockLoaded(NamedTuple):
 
 
 class Emit(NamedTuple):
+    """Deliver an event to the user."""
+
     event: "Event"
 
 

@@ -1,7 +1,7 @@
-"""One link: the logs that its peer holds, its silence, its clock, and its share of our work.
+"""Per-link state: the remote peer's log lengths, liveness, clock offset and rate limits.
 
-``peering`` decides when a link ends. Of the other peer's logs we know a length per author. It may
-be too high, because a push may be lost; each frontier that is received corrects it.
+``peering`` opens and closes links. The recorded length of a remote log is optimistic, because a
+push may be lost; each frontier that the peer sends corrects it.
 """
 
 from collections.abc import Callable
@@ -22,24 +22,23 @@ ROUND_TRIP_SAMPLES = 5
 MAX_UNANSWERED_PINGS = 64
 
 STALE_LINK_US = 1_500_000
-"""A link that is silent for so long, plus a round trip, loses against a new one to the same
-peer."""
+"""After this much silence, plus a round trip, a new link to the same peer replaces a link."""
 
 SLOW_FRAME_US = 8_000_000
-"""The silence that a requested chunk or ledger block may cause: 32 KiB take this long at 4 kB/s."""
+"""The silence tolerated while a chunk or ledger block is in transit: 32 KiB at 4 kB/s."""
 
 State = TypeVar("State")
 
 
 class FailureDetector:
-    """Measures how suspicious the silence of a link has become: phi, in integers.
+    """A phi accrual failure detector, in integer arithmetic.
 
-    phi = 3 means that a link which lives is silent for so long once in 10^3. Arrivals are taken as
-    a Poisson process, so phi = log10(e) x silence / mean interval. A link that loses much has a
-    larger mean and gets more time.
+    phi = 3 means that a live link is silent for this long once in 10^3 times. Arrivals are modelled
+    as a Poisson process, so phi = log10(e) x silence / mean interval. A lossy link has a larger
+    mean interval, and therefore gets more time.
 
-    After Hayashibara et al., "The phi accrual failure detector" (SRDS 2004), with the exponential
-    form of Cassandra: it needs no logarithm, which would differ between machines.
+    See Hayashibara et al., "The phi accrual failure detector" (SRDS 2004). This is Cassandra's
+    exponential variant, which needs no logarithm and so gives the same result on every machine.
     """
 
     __slots__ = ("_mean_us", "last_us")
@@ -47,49 +46,52 @@ class FailureDetector:
     def __init__(self, now_us: int, *, expected_interval_us: int) -> None:
         self.last_us = now_us
         self._mean_us = expected_interval_us
-        """An exponential mean: each arrival weighs 1/32 of all before it."""
+        """An exponential moving average, in which each new interval has a weight of 1/32."""
 
     def heard(self, now_us: int, *, quantum_us: int) -> None:
-        """Something arrived. Arrivals closer together than ``quantum_us`` count as one:
-        a burst says nothing about how long a silence is normal."""
+        """Record the arrival of a frame. Arrivals less than ``quantum_us`` apart count as one, so
+        that a burst does not shorten the expected interval.
+        """
         interval = now_us - self.last_us
         if interval >= quantum_us:
             self._mean_us += (interval - self._mean_us) // INTERVALS
             self.last_us = now_us
 
     def phi_milli(self, now_us: int) -> int:
-        """The suspicion, in thousandths."""
+        """Return the suspicion level phi, in thousandths."""
         return LOG10_E_MILLI * (now_us - self.last_us) // self._mean_us
 
 
 class ClockOffset:
-    """Measures how far the other clock is ahead of ours: of the latest pings the one that came back
-    fastest tells best."""
+    """An estimate of how far the remote clock is ahead of ours.
+
+    As in NTP, the recent sample with the shortest round trip is taken as the most accurate.
+    """
 
     __slots__ = ("_samples", "offset_us", "round_trip_us")
 
     def __init__(self) -> None:
         self._samples: list[tuple[int, int]] = []  # (round trip us, offset us)
         self.round_trip_us = 0
-        """The shortest of the latest round trips; 0 before the first."""
+        """The shortest recent round trip; 0 before the first sample."""
         self.offset_us: int | None = None
 
     def add(self, *, round_trip_us: int, offset_us: int) -> None:
         self._samples.append((round_trip_us, offset_us))
         del self._samples[:-OFFSET_SAMPLES]
         if abs(offset_us - self._samples[0][1]) > 1_000_000:
-            del self._samples[:-1]  # a clock has jumped: the past says nothing any more
+            del self._samples[:-1]  # a clock has jumped, so the earlier samples are obsolete
         self.round_trip_us, self.offset_us = min(self._samples)
 
     def shift(self, by_us: int) -> None:
-        """Our own clock was set back by so much."""
+        """Adjust the samples after the local clock was set back by ``by_us``."""
         self._samples = [(trip_us, offset_us + by_us) for trip_us, offset_us in self._samples]
         if self.offset_us is not None:
             self.offset_us += by_us
 
 
 class RoundTrips:
-    """Measures a link's round trip by its pings, including the time that they wait in queues."""
+    """A link's round-trip time as measured by pings, including queueing delay."""
 
     __slots__ = ("_samples", "_unanswered", "answered_sent_us", "typical_us")
 
@@ -99,15 +101,16 @@ class RoundTrips:
         self.typical_us = 0
         """The median of the latest round trips; 0 before the first."""
         self.answered_sent_us = -1
-        """When the latest ping that has been answered was sent. On an ordered link, every request
-        before it has been answered, too, or never will be."""
+        """When the latest answered ping was sent. On an ordered link, every earlier request has
+        been answered too, or never will be.
+        """
 
     def sent(self, token: int, now_us: int) -> None:
         self._unanswered[token] = now_us
         drop_oldest(self._unanswered, MAX_UNANSWERED_PINGS)
 
     def answered(self, token: int, now_us: int) -> int | None:
-        """Return the round trip of this ping; None if it is unknown, or a later one came first."""
+        """Record a pong, and return its round trip; None if the ping is unknown or superseded."""
         if token not in self._unanswered:
             return None
         self.answered_sent_us = self._unanswered[token]
@@ -116,19 +119,19 @@ class RoundTrips:
         self.typical_us = sorted(self._samples)[len(self._samples) // 2]
         return self._samples[-1]
 
-    def forget_unanswered(self) -> None:
+    def discard_unanswered(self) -> None:
         """Ignore the pongs to the pings that have been sent so far."""
         self._unanswered.clear()
 
     @property
     def is_awaited(self) -> bool:
-        """Whether the latest ping has not been answered."""
+        """Whether the latest ping is still unanswered."""
         return bool(self._unanswered)
 
 
 @dataclass(slots=True)
 class Link:
-    """One connection to one peer."""
+    """A connection to another peer."""
 
     id: LinkId
     peer_id: PeerId
@@ -136,27 +139,27 @@ class Link:
     dialled: bool
     opened_us: int
     config: InitVar[GossipConfig]
-    process: bytes = b""  # see ``key_use``
+    process: bytes = b""  # see ``duplicate_key``
     via: PeerId | None = None
     """The relay, if this is a tunnel."""
     scope: str = PUBLIC
     is_guest: bool = False
-    """Whether it is beyond our ``link_limit``. Only ``peering`` writes it."""
+    """Whether the link exceeds our ``link_limit``. Only ``peering`` writes this."""
     detector: FailureDetector = field(init=False)
     serving: TokenBucket = field(init=False)  # bytes
     requests: TokenBucket = field(init=False)
     clock: ClockOffset = field(default_factory=ClockOffset)
     trips: RoundTrips = field(default_factory=RoundTrips)
     known: dict[PeerId, int] = field(default_factory=dict)
-    """The length of each author's log there. Only ``fetching`` writes it."""
+    """The length of each author's log at the remote peer. Only ``fetching`` writes this."""
     seal_number: int = -1
-    """Its latest seal; -1 until it has told. Only ``witnessing`` writes it."""
+    """The peer's latest seal; -1 until it announces one. Only the consensus engine writes this."""
     has_told: bool = False
-    """Whether it has told all that it holds, at least once. Only ``anti_entropy`` writes it."""
+    """Whether the peer has reported its whole frontier. Only ``anti_entropy`` writes this."""
     flags: int | None = None
-    """The capabilities in its latest ping; None before the first. Only ``peering`` writes it."""
+    """The capabilities in the peer's latest ping, if any. Only ``peering`` writes this."""
     mesh: int = NO_MESH
-    """The mesh digest in its latest ping. Only ``peering`` writes it."""
+    """The mesh digest in the peer's latest ping. Only ``peering`` writes this."""
     _bulk_asked_us: int = field(default=-2, init=False, repr=False)
     states: "dict[PerLink[Any], Any]" = field(default_factory=dict, repr=False)
 
@@ -167,24 +170,24 @@ class Link:
 
     @property
     def round_trip_us(self) -> int:
-        """The round trip that timeouts follow; 0 before the first ping is answered."""
+        """The round trip on which timeouts are based; 0 before the first pong."""
         return self.trips.typical_us
 
     def expect_bulk(self, now_us: int) -> None:
-        """Note a request that is answered with a large frame."""
+        """Record that a request was sent whose response is a large frame."""
         self._bulk_asked_us = now_us
 
     @property
     def transfer_us(self) -> int:
-        """The silence that is excused while a large frame may be in transit."""
+        """The extra silence to tolerate while a large frame may be in transit."""
         return SLOW_FRAME_US if self._bulk_asked_us >= self.trips.answered_sent_us else 0
 
     def is_stale(self, now_us: int) -> bool:
-        """Return whether it has been silent for longer than a working link is."""
+        """Return whether the link has been silent for longer than a working link would be."""
         return now_us - self.detector.last_us > STALE_LINK_US + self.round_trip_us
 
     def is_heard(self, now_us: int) -> bool:
-        """Return whether it has delivered a ping, and has not fallen silent since."""
+        """Return whether the peer has sent a ping, and the link is not stale."""
         return self.flags is not None and not self.is_stale(now_us)
 
     def has(self, capability: Capability) -> bool:
@@ -201,17 +204,17 @@ class Link:
 
 
 class PerLink(Generic[State]):
-    """One part's own state of each link. The link carries it, so both end together."""
+    """One component's state for each link. It is stored on the link, and so is freed with it."""
 
-    def __init__(self, begin: Callable[[Link], State]) -> None:
-        self._begin = begin
+    def __init__(self, factory: Callable[[Link], State]) -> None:
+        self._factory = factory
 
     def __getitem__(self, link: Link) -> State:
         state: State
         try:
             state = link.states[self]
-        except KeyError:  # another thread may read, too: the first state stays
-            state = link.states.setdefault(self, self._begin(link))
+        except KeyError:  # another thread may race with this one; `setdefault` picks one state
+            state = link.states.setdefault(self, self._factory(link))
         return state
 
     def __setitem__(self, link: Link, state: State) -> None:

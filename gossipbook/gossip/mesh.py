@@ -1,13 +1,13 @@
-"""The witness mesh: which witnesses hear the same broadcasts.
+"""The witness mesh: detects which witnesses receive the same broadcasts.
 
-A witness sends its entries and votes to every linked witness, so forwarding them is wasted unless
-some links are missing. To find out, each witness announces in its pings a digest of the witnesses
-that it hears, itself included. Two witnesses with equal digests are linked to each other and to the
-same others. If a witness is down, all digests change alike. In a bridged partition they differ, and
-the bridge forwards as in an ordinary gossip overlay.
+A witness sends its entries and votes to every linked witness, so forwarding them is redundant
+unless some links are missing. To detect that, each witness announces in its pings a digest of
+itself and the witnesses to which it has a responsive link. Two witnesses with equal digests are
+linked to each other and to the same other witnesses. If a witness is down, all digests change
+alike. In a bridged partition they differ, and the bridge forwards as in an ordinary gossip overlay.
 
-A digest only saves traffic. A false or colliding one delays entries until a proposal or
-anti-entropy names them.
+The digest is only an optimization. A false or colliding digest delays entries until a proposal or
+anti-entropy refers to them.
 """
 
 from collections.abc import Iterable

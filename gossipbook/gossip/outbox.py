@@ -1,8 +1,7 @@
-"""The outputs of one step of the protocol: frames, events, writes, and the time to wake us.
+"""The outbox: collects the outputs of one protocol step, and multiplexes the timers.
 
-Every part of the protocol holds the same ``Outbox``. Outputs leave in the order in which they were
-put in. There is one timer for all parts: each names its own actions, and the driver is told of the
-earliest deadline.
+All components share one ``Outbox``, which keeps their outputs in order. Each component registers
+named timers, and the driver receives a single ``SetTimer`` for the earliest deadline.
 """
 
 from collections.abc import Callable, Iterable
@@ -17,14 +16,14 @@ _NEVER_US = 1 << 62
 
 
 Message: TypeAlias = tuple[Any, ...]
-"""A message between peers: a named tuple. ``messages`` lists every kind."""
+"""A message between peers, as a named tuple. ``protocol/messages.py`` lists every kind."""
 
 
 @dataclass(slots=True)
 class GossipStatistics:
-    """The cost of gossip since the start of one peer.
+    """A peer's gossip traffic counters since it started.
 
-    "Novel" is what taught us something, "duplicate" what we had already.
+    A received entry is "novel" if the peer did not have it yet, and otherwise a "duplicate".
     """
 
     sent_count: dict[str, int] = field(default_factory=dict)  # by kind of message
@@ -35,8 +34,8 @@ class GossipStatistics:
     novel_bytes: int = 0
     duplicate_entries: int = 0
     duplicate_bytes: int = 0
-    refused_messages: int = 0  # the link was dropped for them
-    throttled_requests: int = 0  # ignored: more than the link's bucket allows
+    refused_messages: int = 0  # protocol violations, each of which closed a link
+    throttled_requests: int = 0  # ignored because they exceeded a link's rate limit
     fetch_timeouts: int = 0
     bisections: int = 0
     audits: int = 0
@@ -57,22 +56,22 @@ class GossipStatistics:
 
 
 class Outbox:
-    """The outputs of the step under way, the timers, and the time."""
+    """The outputs of the current step, the timers, and the current time."""
 
     def __init__(self, encode: Callable[[Message], bytes]) -> None:
         self.statistics = GossipStatistics()
         self.clock = NetworkClock()
         self._now = Instant(0, 0)
         self.now_us = 0
-        """Monotonic. It is read more often than anything else."""
+        """The monotonic time of ``now``. It is a plain attribute because it is read very often."""
         self.late_us = 0
-        """By how much timers were overdue when they last ran: long if the processor is busy."""
+        """How late the timers last fired: a measure of CPU load."""
         self._encode = encode
         self._outputs: list[Output] = []
         self._actions: dict[str, Callable[[], None]] = {}
         self._due_us: dict[str, int] = {}
         self._announced_us = _NEVER_US
-        self._is_sooner = False  # something may be due before what was announced
+        self._is_sooner = False  # a timer may be due before `_announced_us`
         self._due_at_once: list[str] = []
         self._last_token = 0
 
@@ -92,7 +91,7 @@ class Outbox:
         """The network-corrected time, in milliseconds since 1970."""
         return self.clock.local_ms(self._now.wall_us)
 
-    # ---------------------------------------------------------------- what is said
+    # ---------------------------------------------------------------- outputs
 
     def send(self, link: LinkId, message: Message, *, droppable: bool = False) -> None:
         data = self._encode(message)
@@ -113,7 +112,9 @@ class Outbox:
         return self._last_token
 
     def take(self) -> list[Output]:
-        """The outputs of this step; the earliest timer is the last of them, if it has changed."""
+        """Return and clear this step's outputs. If the earliest deadline has moved forward, they
+        end with a ``SetTimer``.
+        """
         if self._is_sooner:
             self._is_sooner = False
             earliest_us = min(self._due_us.values(), default=_NEVER_US)
@@ -123,15 +124,15 @@ class Outbox:
         outputs, self._outputs = self._outputs, []
         return outputs
 
-    # ---------------------------------------------------------------- when to wake us
+    # ---------------------------------------------------------------- timers
 
     def add_timer(self, name: str, action: Callable[[], None]) -> None:
-        """``action`` runs when the timer ``name`` is due."""
-        assert name not in self._actions, f"two parts have a timer {name!r}"
+        """Register ``action`` to run whenever the timer ``name`` is due."""
+        assert name not in self._actions, f"timer {name!r} is already registered"
         self._actions[name] = action
 
     def at(self, name: str, at_us: int) -> None:
-        """Run the timer's action at that time, or earlier if it is due earlier already."""
+        """Set the timer to ``at_us``, unless it is already set to an earlier time."""
         if at_us < self._due_us.get(name, _NEVER_US):
             self.reset(name, at_us)
 
@@ -139,7 +140,7 @@ class Outbox:
         self.at(name, self.now_us + delay_us)
 
     def reset(self, name: str, at_us: int | None) -> None:
-        """Run the timer's action at that time and no earlier; with None, not at all."""
+        """Set the timer to ``at_us``, replacing its deadline. None cancels it."""
         if at_us is None:
             self._due_us.pop(name, None)
         else:
@@ -152,20 +153,21 @@ class Outbox:
         return self._due_us.get(name)
 
     def run_timers(self) -> None:
-        """The driver's timer has fired: do what is due."""
+        """Run all timers that are due. Call this when the driver's timer fires."""
         self._announced_us, self._is_sooner = _NEVER_US, True
         self.late_us = self.now_us - min(self._due_us.values(), default=self.now_us)
         self._run([name for name, at_us in self._due_us.items() if at_us <= self.now_us])
 
     def run_at_once(self) -> None:
-        """Do what this step has found to be due already: no timer need be set for it."""
+        """Run the timers that this step has set to the present, without involving the driver."""
         if self._due_at_once:
             due, self._due_at_once = self._due_at_once, []
             self._run(due)
 
     def _run(self, due: Iterable[str]) -> None:
         for name in due:
-            if self._due_us.get(name, _NEVER_US) <= self.now_us:  # an earlier one may have moved it
+            # An earlier action may have reset it.
+            if self._due_us.get(name, _NEVER_US) <= self.now_us:
                 del self._due_us[name]
                 self._actions[name]()
 

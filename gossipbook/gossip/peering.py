@@ -1,11 +1,13 @@
-"""Links to other peers: which to keep, whom to dial next, and which to end.
+"""Overlay management: dials peers, accepts and closes links, and monitors their liveness.
 
-A peer keeps links to all others up to eight, to eight random ones beyond. A link that is silent for
-too long is given up. A peer that breaks a rule loses its link (``punish``) and is banned for a
-minute. Two processes with one key have a link each (``key_use``).
+A peer links to all known peers if there are at most eight, and otherwise to eight random ones.
+Witnesses also link to all other witnesses. Pings feed each link's failure detector and clock
+offset, and a link that stays silent is closed. A peer that violates the protocol loses its link,
+and is banned for a minute. Two processes with the same key get one link each (``duplicate_key``).
 
-Links beyond ``link_limit`` are *guests*. Their pings ask them to leave, which a peer does if it has
-dialled enough others. So an overlay keeps its degree, and a crowd behind NAT keeps its only server.
+Inbound links beyond ``link_limit`` are *guests*. Our pings ask a guest to disconnect, which it does
+if it has enough other outbound links. This bounds the degree of the overlay, without cutting off
+peers behind NAT that can reach only one server.
 """
 
 from collections.abc import Callable, Collection, Iterable
@@ -43,16 +45,16 @@ from gossipbook.replica.replica import Replica
 from gossipbook.util.limits import drop_oldest
 
 DOUBLE_DIAL_US = 3_000_000
-"""Two peers that dial each other at once are through with it after so long."""
+"""Two links with one peer that open within this time are treated as a simultaneous dial."""
 
-LONGEST_EXCUSE_US = 20_000_000
-"""A link's silence counts only after two round trips, in which TCP retransmits, or after this."""
+MAX_SILENCE_GRACE_US = 20_000_000
+"""The cap on the silence that is tolerated for TCP retransmission, which is two round trips."""
 
 SKEW_STEP_US = 5_000_000
-"""By how much a clock beyond the bound has to move until the user is told again."""
+"""How far an out-of-bounds clock offset must change before ``ClockSkew`` is emitted again."""
 
 WITNESS_REDIAL_US = 1_000_000
-"""The time between two looks of a witness for other witnesses that it could dial."""
+"""How often a witness checks for other witnesses that it could dial."""
 
 MAX_PEERS = 64
 MAX_RELAYS_KEPT = 8
@@ -64,7 +66,7 @@ NO_ROOM = (
 
 
 class Ping(NamedTuple):
-    """Asks for a ``Pong``. The token also announces the sender's ``capabilities``."""
+    """Requests a ``Pong``. The token also announces the sender's ``capabilities``."""
 
     token: int
     wall_us: int
@@ -78,7 +80,7 @@ class Pong(NamedTuple):
 
 
 class Peers(NamedTuple):
-    """Peers that the sender knows: (id, address). With none it asks for those of the receiver."""
+    """Peers known to the sender, as (id, address). An empty list requests the receiver's."""
 
     peers: tuple[tuple[PeerId, Address], ...]
 
@@ -87,28 +89,31 @@ class Peers(NamedTuple):
 
     @classmethod
     def read(cls, *fields: Any) -> "Peers":
-        require(len(fields) % 2 == 0 and len(fields) <= 2 * MAX_PEERS, "peers: id and address each")
+        require(
+            len(fields) % 2 == 0 and len(fields) <= 2 * MAX_PEERS,
+            f"Peers must have at most {MAX_PEERS} pairs of id and address",
+        )
         peers = []
         for peer_id, packed in zip(fields[::2], fields[1::2], strict=True):
             address = read_bytes(packed)
             require(
                 0 < len(address) <= MAX_ADDRESS_BYTES,
-                "an address of 1 to 128 bytes",
+                f"a peer address must have 1 to {MAX_ADDRESS_BYTES} bytes",
             )
             peers.append((read_peer_id(peer_id), address))
         return cls(tuple(peers))
 
 
 class Goodbye(NamedTuple):
-    """The sender leaves for good."""
+    """The sender is shutting down."""
 
 
 class KeyInUse(NamedTuple):
-    """Another process with the receiver's key is linked to the sender, and answers."""
+    """Another live process with the receiver's key is linked to the sender."""
 
 
 class Peering:
-    """The links that stand, and the addresses where others may be found."""
+    """Owns the open links, the dials in progress, and the address book."""
 
     def __init__(
         self,
@@ -132,61 +137,63 @@ class Peering:
         self._scope_of = scope_of
         self.links: dict[LinkId, Link] = {}
         self.by_peer: dict[PeerId, Link] = {}
-        """The link to each peer: if two processes have its key, to the one that lives for
-        certain."""
+        """The link to each peer. If two processes share a key, the one that is known to be alive is
+        preferred.
+        """
         self.key_use = KeyUse()
         self.dialling: dict[Address, None] = {}
         self.has_left = False
         self.when_lost: list[Callable[[Link], None]] = []
-        """Called when a link is gone, for what other parts keep of it."""
+        """Called when a link closes, so that other components can release their state for it."""
         self.when_pinged: list[Callable[[Link], None]] = []
-        """Called about once a second for each link, for what may have to be asked again."""
+        """Called for each link about once a second, so that other components can retry requests."""
         self.relays: dict[PeerId, None] = {}
-        """The peers that have carried our latest tunnels."""
+        """The peers that relayed our most recent tunnels."""
         self.reached_ms: dict[str, int] = {}
-        """By scope: when another peer last dialled this one from there."""
+        """The time of the latest inbound connection, by address scope."""
         self._capabilities: Capability = Capability.LEDGER | Capability.SEEKING
         self._mesh = NO_MESH  # as announced in our latest pings
-        self._refused_by: dict[Address, None] = {}  # reported, for lack of room
-        self._unproven: set[Address] = set()  # of the addresses being dialled
+        self._refused_by: dict[Address, None] = {}  # full peers, already reported to the user
+        self._unproven: set[Address] = set()  # the unproven addresses being dialled
         self._has_changed = False
-        self._remembered: dict[PeerId, Address] = {}  # as they stand in the store
+        self._remembered: dict[PeerId, Address] = {}  # as persisted in the store
         self._is_catching_up = True
         self.outgoing_witnesses: tuple[PeerId, ...] = ()
-        """Their signatures may still be needed although they were removed."""
-        self._skew_told_us: int | None = None
-        self._turned_away = False  # a peer, for lack of room, since links were renewed
-        self._suspected_us = 0  # when links were last looked at
-        self._asked_us = -WITNESS_REDIAL_US  # when a link was last asked where a witness is
+        """Removed witnesses whose signatures may still be needed."""
+        self._reported_skew_us: int | None = None
+        self._has_refused_peer = False  # for lack of room, since the last `renew`
+        self._checked_us = 0  # when the failure detectors were last checked
+        self._asked_us = -WITNESS_REDIAL_US  # when witness addresses were last requested
         self.address_book = AddressBook(own_id, config, random)
         for name, action in (
             ("ping", self.ping),
             ("suspect", self.suspect),
             ("dial", self.dial),
-            ("peers", self.tell_peers),
+            ("peers", self.share_peers),
             ("renew", self.renew),
         ):
             outbox.add_timer(name, action)
 
     def start(self) -> None:
-        self._suspected_us = self._outbox.now_us
+        self._checked_us = self._outbox.now_us
 
     def restore(self, peers: Iterable[tuple[PeerId, Address]]) -> None:
-        """Peers that were linked in an earlier life."""
+        """Add the persisted addresses of peers that were linked before the restart."""
         for peer_id, address in peers:
             self._remembered[peer_id] = address
             self.address_book.restore(peer_id, address)
 
     @property
     def _witnesses(self) -> tuple[PeerId, ...]:
-        """Witnesses keep links to all witnesses, beside the others; nobody else has to."""
+        """The witnesses to stay linked to: all if this peer is a witness, otherwise none."""
         witnesses = self._replica.sealed.membership.witnesses
         return witnesses if self._own_id in witnesses else ()
 
     @property
     def _needed(self) -> set[PeerId]:
-        """The peers to redial quickly: missing witnesses and our relays, and without any link also
-        the peers that the user named and the witnesses."""
+        """The peers to redial quickly: missing witnesses and our relays and, if there is no link at
+        all, the bootstrap peers and all witnesses.
+        """
         needed = {*self.missing_witnesses(), *(self.relays if self._witnesses else ())}
         if not self.links:
             needed.update(
@@ -195,12 +202,13 @@ class Peering:
         return needed
 
     def is_in_scope(self, address: Address, scope: str) -> bool:
-        """Return whether an address means the same at both ends of a link with this scope."""
+        """Return whether an address is valid at both ends of a link with this scope."""
         return scope == LOOPBACK or self._scope_of(address) in (PUBLIC, scope)
 
     def may_link(self, peer_id: PeerId, *, dialled: bool) -> bool:
-        """Whether to have a link with this peer. While we catch up, a peer that
-        answers where we dial may have been admitted since."""
+        """Return whether a link to this peer is permitted. While we catch up, a non-member that we
+        dialled is accepted, because it may have been admitted in a seal that we lack.
+        """
         return (
             self._replica.may_write(peer_id)
             or peer_id in self.outgoing_witnesses
@@ -208,60 +216,60 @@ class Peering:
         )
 
     def part_with_strangers(self) -> None:
-        """Members may have been removed, or some peers turn out to be none."""
+        """Close the links that are no longer permitted, as after a membership change."""
         for link in list(self.links.values()):
             if not self.may_link(link.peer_id, dialled=link.dialled):
                 reason = f"{short(link.peer_id)} is not a member"
                 self._outbox.put(DropLink(link.id, reason))
                 self._lose(link, reason)
 
-    def note_caught_up(self, has_caught_up: bool) -> None:
-        """As long as we have not, others may know members that we do not know yet."""
+    def set_caught_up(self, has_caught_up: bool) -> None:
+        """Record whether this peer has caught up. Until then, its member list may be outdated."""
         if self._is_catching_up == has_caught_up:
             self._is_catching_up = not has_caught_up
             self.part_with_strangers()
 
     def still_need(self, witnesses: Iterable[PeerId]) -> None:
-        """The links to these witnesses stay although they may have been removed."""
+        """Permit links to these witnesses, even if they have been removed from the network."""
         self.outgoing_witnesses = tuple(dict.fromkeys(witnesses))
 
     def take_changes(self) -> bool:
-        """Whether links or dials have changed since the last call."""
+        """Return whether links or dials have changed since the last call."""
         has_changed, self._has_changed = self._has_changed, False
         return has_changed
 
     @property
     def is_cut_off(self) -> bool:
-        """Whether others are known, and none is linked."""
+        """Whether other peers are known, but none is linked."""
         return not self.links and len(self.address_book) > 0
 
     @property
     def is_linked_to_everyone(self) -> bool:
-        most = max(self._config.link_target, len(self._witnesses))
-        return max(1, self.address_book.peer_count) <= len(self.links) <= most
+        max_links = max(self._config.link_target, len(self._witnesses))
+        return max(1, self.address_book.peer_count) <= len(self.links) <= max_links
 
     def is_in_mesh(self, link: Link) -> bool:
-        """Return whether both ends of a link are witnesses that hear the same witnesses."""
+        """Return whether both ends of a link are witnesses with the same mesh digest."""
         return link.mesh == self._mesh != NO_MESH
 
     def may_ask(self, link: Link, tokens: int = 1) -> bool:
-        """Take tokens for a question from the link's bucket; a question too many is ignored."""
+        """Charge a request to the link's rate limit. Return False if it must be ignored."""
         granted = link.requests.take(tokens, self._outbox.now_us)
         self._outbox.statistics.throttled_requests += not granted
         return granted
 
     def may_read(self, peer_id: PeerId) -> bool:
-        """Whether a peer may have entries: a member, or a witness that was one until just now."""
+        """Return whether a peer may fetch entries: it is a member, or an outgoing witness."""
         return self._replica.may_write(peer_id) or peer_id in self.outgoing_witnesses
 
-    # ---------------------------------------------------------------- a link begins
+    # ---------------------------------------------------------------- opening links
 
     def on_link_up(self, up: LinkUp) -> Link | None:
-        """The new link, if we want it."""
+        """Accept or refuse a new connection. Return its link, or None if it is refused."""
         now_us = self._outbox.now_us
         if up.dialled and up.address is not None:
             self.dialling.pop(up.address, None)
-        refusal = self._why_not_link(up)
+        refusal = self._refusal_reason(up)
         if refusal is not None:
             self._outbox.put(DropLink(up.link, refusal))
             if up.dialled and up.address is not None:
@@ -275,7 +283,7 @@ class Peering:
         if up.address is not None:
             if up.dialled:
                 self.address_book.reached(up.peer_id, up.address)
-            else:  # it was not dialled there: it only claims the address
+            else:  # an inbound peer's address is only its own claim
                 self.address_book.claimed(up.peer_id, up.address)
             self._remember(up.peer_id, up.address)
         others = self._links_to(up.peer_id)
@@ -290,13 +298,13 @@ class Peering:
         elif len(others) > 1:
             waiting = next(link for link in others if not self.key_use.has_key(link, now_us))
             others.remove(waiting)
-            self._drop(waiting, "yet another process has its key")
+            self._drop(waiting, "a third process uses the same key")
         elif not others and not self._has_room_for(up):
-            self._tell_peers_to(up.link, up.peer_id, up.scope)
+            self._send_peers(up.link, up.peer_id, up.scope)
             token = ping_token(self._capabilities | Capability.FULL, 0)
             self._outbox.send(up.link, Ping(token, self._outbox.now.wall_us))
             self._outbox.put(DropLink(up.link, TURNED_AWAY))
-            self._turned_away = True
+            self._has_refused_peer = True
             return None
         address = up.address if up.dialled else None
         link = Link(up.link, up.peer_id, address, up.dialled, now_us, self._config, up.process)
@@ -312,19 +320,21 @@ class Peering:
         self.key_use.linked(link)
         if known is None and not others:
             self._outbox.emit(PeerUp(up.peer_id))
-        for other in others:  # another process: does it live?
-            other.trips.forget_unanswered()  # their pongs may predate its end
+        for other in others:  # check whether the other process with this key is alive
+            other.trips.discard_unanswered()  # earlier pongs may predate its exit
             self._send_ping(other)
         return link
 
     def _has_room_for(self, up: LinkUp) -> bool:
-        """Witnesses always find room, since they may need this peer as their relay."""
+        """Return whether the link fits the limit. Outbound links and witnesses always fit: a
+        witness may need this peer as its relay.
+        """
         limit = max(self._config.link_limit, self._config.crowd_limit)
         is_witness = up.peer_id in self._replica.sealed.membership.witnesses
         return len(self.links) < limit or up.dialled or is_witness
 
     def _mark_guests(self) -> None:
-        """Make guests of the newest inbound links beyond the limit."""
+        """Mark the newest inbound links beyond ``link_limit`` as guests."""
         links = [link for link in self.links.values() if link.peer_id not in self._witnesses]
         excess = len(links) - self._config.link_limit
         for link in reversed(links):
@@ -332,14 +342,14 @@ class Peering:
             excess -= link.is_guest
 
     def _links_to(self, peer_id: PeerId) -> list[Link]:
-        """One for each process that has the key, the oldest first: at most two."""
+        """Return the links to a peer, oldest first: one per process with its key, at most two."""
         return [link for link in self.links.values() if link.peer_id == peer_id]
 
     def greet(self, link: Link) -> None:
         self._send_ping(link)
-        self._tell_peers_to(link.id, link.peer_id, link.scope)
+        self._send_peers(link.id, link.peer_id, link.scope)
 
-    def _why_not_link(self, up: LinkUp) -> str | None:
+    def _refusal_reason(self, up: LinkUp) -> str | None:
         if up.peer_id == self._own_id:
             return "this is our own peer id"
         if self.has_left:
@@ -351,27 +361,32 @@ class Peering:
         return None
 
     def _remember(self, peer_id: PeerId, address: Address) -> None:
-        """Find it again after a restart, and know then that a peer may have seen our log."""
+        """Persist a peer's address. After a restart it is redialled, and is evidence that another
+        peer may hold our log.
+        """
         if self._remembered.get(peer_id) != address:
             self._remembered[peer_id] = address
             drop_oldest(self._remembered, self._config.address_book_limit)
             self._saver.add_peer(peer_id, address)
 
     def _replaces(self, up: LinkUp, known: Link) -> bool:
-        """Of two links to one peer keep the one dialled by the lower id, or the live one. A direct
-        link outranks a tunnel."""
+        """Return whether a new link replaces the existing link to the same process.
+
+        A direct link is preferred to a tunnel, and a new link to a stale one. After a simultaneous
+        dial, both ends keep the link that the peer with the lower id dialled.
+        """
         if up.via is not None or known.via is not None:
             return known.via is not None or known.is_stale(self._outbox.now_us)
         if up.dialled == known.dialled:
-            return True  # its dialler has given the old one up
+            return True  # the side that dialled has abandoned the old link
         now_us = self._outbox.now_us
         if now_us - known.opened_us > DOUBLE_DIAL_US + 3 * known.round_trip_us:
-            return True  # no double dial: the peer began anew, or another process has its key
+            return True  # not simultaneous: the peer restarted, or another process has its key
         if known.is_stale(now_us):
             return True
         return up.dialled == (self._own_id < up.peer_id)
 
-    # ---------------------------------------------------------------- a link ends
+    # ---------------------------------------------------------------- closing links
 
     def on_link_down(self, down: LinkDown) -> None:
         link = self.links.get(down.link)
@@ -383,18 +398,18 @@ class Peering:
         if link.peer_id not in self.by_peer:
             is_needed = link.peer_id in self._needed
             self.address_book.left(link.peer_id, self._outbox.now_us, is_needed=is_needed)
-        self._tell_down(link, "it left")
+        self._emit_peer_down(link, "it left")
         self._outbox.after("dial", 0)
         self._has_changed = True
 
     def punish(self, link: Link, violation: str) -> None:
-        """The peer broke a rule: it loses this link and is banned for a while."""
+        """Close the link after a protocol violation, and ban its peer for ``ban_us``."""
         reason = self._ban(link, violation)
         self._outbox.put(DropLink(link.id, reason, violation=True))
         self._lose(link, reason)
 
     def leave(self) -> None:
-        """Say goodbye to everyone."""
+        """Send ``Goodbye`` on every link, and close it."""
         self.has_left = True
         for link in list(self.links.values()):
             self._outbox.send(link.id, Goodbye())
@@ -406,32 +421,37 @@ class Peering:
         return f"{short(link.peer_id)} broke a rule: {violation}"
 
     def _lose(self, link: Link, reason: str) -> None:
-        """The link is gone, or shall be."""
-        self._forget(link)
+        """Remove a failed link, back off from its address, and schedule a dial."""
+        self._remove_link(link)
         self._outbox.statistics.links_lost += 1
         if link.address is not None:
-            # A peer that accepts and drops links is full, or knows another process with our key.
-            has_stood = self._outbox.now_us - link.opened_us > self._config.stood_us
-            needed = self._needed if has_stood else self.missing_witnesses()
+            # A peer that drops a link at once is full, or is linked to another process with our
+            # key.
+            was_stable = self._outbox.now_us - link.opened_us > self._config.stood_us
+            needed = self._needed if was_stable else self.missing_witnesses()
             problem = f"the link to {shown(link.address)} was lost: {reason}"
             self._fail(link.address, problem, needed)
         elif link.via is not None:
             self.address_book.retry(link.peer_id)
-        self._tell_down(link, reason)
+        self._emit_peer_down(link, reason)
         self._outbox.after("dial", 0)
         self._has_changed = True
 
-    def _drop(self, link: Link, reason: str, **how: bool) -> None:
-        """End a link that does its duty."""
+    def _drop(self, link: Link, reason: str, **details: bool) -> None:
+        """Close a working link, without counting a failure."""
         self._outbox.put(DropLink(link.id, reason))
-        self._forget(link, **how)
+        self._remove_link(link, **details)
 
-    def _tell_down(self, link: Link, reason: str) -> None:
+    def _emit_peer_down(self, link: Link, reason: str) -> None:
         if link.peer_id not in self.by_peer:
             self._outbox.emit(PeerDown(link.peer_id, reason))
 
-    def _forget(self, link: Link, *, for_good: bool = False, is_replaced: bool = False) -> None:
-        """A link has ended: its process left ``for_good``, or has a newer link."""
+    def _remove_link(
+        self, link: Link, *, for_good: bool = False, is_replaced: bool = False
+    ) -> None:
+        """Remove a closed link. ``for_good``: its process has shut down. ``is_replaced``: its
+        process has a newer link.
+        """
         del self.links[link.id]
         other = next(iter(self._links_to(link.peer_id)), None)
         if self.by_peer.get(link.peer_id) is link:
@@ -441,10 +461,10 @@ class Peering:
         if not is_replaced:
             self.key_use.lost(link, other, for_good=for_good)
         self._correct_clock()
-        for tidy in self.when_lost:
-            tidy(link)
+        for callback in self.when_lost:
+            callback(link)
 
-    # ---------------------------------------------------------------- whom to dial
+    # ---------------------------------------------------------------- dialling
 
     def on_dial_failed(self, failed: DialFailed) -> None:
         self.dialling.pop(failed.address, None)
@@ -459,47 +479,48 @@ class Peering:
         self.address_book.failed(address, now_us, problem, needed=needed, kept=self._witnesses)
 
     def learn(self, address: Address, peer_id: PeerId | None) -> None:
-        """A peer can be dialled there; without ``peer_id`` the user has named the address."""
+        """Add an address, and dial if needed. Without ``peer_id`` it is a bootstrap address."""
         if peer_id is None:
             self.address_book.add_bootstrap(address)
         elif self.may_link(peer_id, dialled=True):
             self.address_book.learn(peer_id, address)
-        self.dial()  # at once: while a peer is dialled, those linked alone confirm nothing
+        self.dial()  # at once: a pending dial keeps the existing links from confirming our log
         self._has_changed = True
 
     def dial(self) -> None:
-        """Keep links to everyone, or to enough random peers."""
+        """Dial the missing witnesses, and enough other peers to reach ``link_target``."""
         if self.has_left:
             return
         now_us, room, book = self._outbox.now_us, self._dial_room(), self.address_book
         missing = self.missing_witnesses()
         if missing or any(link.via for link in self.links.values()):
             self._outbox.after("dial", WITNESS_REDIAL_US)
-            self._ask_for_witnesses(missing)
+            self._request_witness_addresses(missing)
         elif room <= 0:
             return
         linked = {key for key, link in self.by_peer.items() if link.via is None}
         candidates = book.candidates(linked, set(self.dialling), now_us)
-        first = {*self._witnesses, *(self.relays if missing else ())}
-        chosen = [known for known in candidates if known.peer_id in first]
-        rest = [known for known in candidates if known.peer_id not in first]
+        priority = {*self._witnesses, *(self.relays if missing else ())}
+        chosen = [known for known in candidates if known.peer_id in priority]
+        rest = [known for known in candidates if known.peer_id not in priority]
         chosen += self._choose(rest, room - len(chosen))
         for known in chosen:
             self.dialling[known.address] = None
             self._outbox.put(Dial(known.address, known.peer_id))
         if len(chosen) < room or len(candidates) <= room:
             due_us = book.next_due_us(linked, set(self.dialling))
-            if due_us is not None:  # if it is overdue, it is held back: see `_choose`
+            if due_us is not None:  # an overdue address is being throttled: see `_choose`
                 self._outbox.at("dial", due_us if due_us > now_us else now_us + WITNESS_REDIAL_US)
 
     def _choose(self, candidates: list[KnownPeer], room: int) -> list[KnownPeer]:
-        """Choose whom to dial. Those that the user named come first: gossip may bring a flood of
-        addresses. Crowded peers are spared, unless we have too few links."""
+        """Choose up to ``room`` peers to dial. Bootstrap addresses come first, because gossip may
+        flood the address book. Crowded peers are skipped unless we have too few outbound links.
+        """
         now_us = self._outbox.now_us
         if len(self._dialled_links()) >= self._config.links_dialled:
             candidates = [known for known in candidates if known.crowded_until_us <= now_us]
-        named = [known for known in candidates if known.bootstrap]
-        chosen = random_subset(named, max(0, room), self._random)
+        bootstrap = [known for known in candidates if known.bootstrap]
+        chosen = random_subset(bootstrap, max(0, room), self._random)
         others = [known for known in candidates if not known.bootstrap]
         self._unproven &= self.dialling.keys()
         if self.address_book.is_throttled and self.links:
@@ -514,17 +535,17 @@ class Peering:
     def _dialled_links(self) -> list[Link]:
         return [link for link in self.links.values() if link.dialled and link.flags is not None]
 
-    def _ask_for_witnesses(self, missing: list[PeerId]) -> None:
-        """Ask a link that runs 0.3 for addresses. The others forward a ``Seeking``."""
+    def _request_witness_addresses(self, missing: list[PeerId]) -> None:
+        """Request addresses from a peer that runs 0.3, which cannot forward a ``Seeking``."""
         now_us = self._outbox.now_us
         links = [link for link in self.links.values() if not link.has(Capability.SEEKING)]
         is_unknown = None in map(self.address_book.address_of, missing)
         if links and is_unknown and now_us >= self._asked_us + WITNESS_REDIAL_US:
-            self._asked_us = now_us  # the answer may not help: do not ask again with each
+            self._asked_us = now_us  # rate-limited, because each response triggers another `dial`
             self._outbox.send(self._random.choice(links).id, Peers(()))
 
     def missing_witnesses(self) -> list[PeerId]:
-        """The other witnesses that we have no link to, if we are a witness."""
+        """Return the other witnesses to which there is no link; none unless we are a witness."""
         return [
             witness
             for witness in self._witnesses
@@ -532,8 +553,9 @@ class Peering:
         ]
 
     def _dial_room(self) -> int:
-        """The number of peers to dial now. In a large network every peer dials half of its links
-        and is dialled for the other half, so that all have about as many."""
+        """Return the number of peers to dial now. In a large network, half of each peer's links are
+        outbound and half inbound, so that all peers have about the same degree.
+        """
         target = self._config.link_target
         dialled = sum(link.dialled for link in self.links.values()) + len(self.dialling)
         room = target - len(self.links) - len(self.dialling)
@@ -543,20 +565,20 @@ class Peering:
 
     def on_peers(self, link: Link, peers: Peers) -> None:
         if not peers.peers:
-            self._tell_peers_to(link.id, link.peer_id, link.scope)
+            self._send_peers(link.id, link.peer_id, link.scope)
         for peer_id, address in peers.peers:
             if self.may_link(peer_id, dialled=True) and self.is_in_scope(address, link.scope):
                 self.address_book.learn(peer_id, address)
         if self.missing_witnesses() or self._dial_room() > 0:
             self._outbox.after("dial", 0)
 
-    def tell_peers(self) -> None:
+    def share_peers(self) -> None:
         self._outbox.after("peers", jittered(self._config.peers_us, self._random))
         if self.links:
             link = self._random.choice(list(self.links.values()))
-            self._tell_peers_to(link.id, link.peer_id, link.scope)
+            self._send_peers(link.id, link.peer_id, link.scope)
 
-    def _tell_peers_to(self, link: LinkId, peer_id: PeerId, scope: str) -> None:
+    def _send_peers(self, link: LinkId, peer_id: PeerId, scope: str) -> None:
         sample = self.address_book.sample(
             self._config.peers_sample,
             leave_out=peer_id,
@@ -566,12 +588,13 @@ class Peering:
             self._outbox.send(link, Peers(tuple(sample)))
 
     def renew(self) -> None:
-        """In a large network, give up a random link for a new one now and then. A peer that has
-        dialled us may reach no other, so its link goes only if newcomers find no room."""
+        """Periodically replace a random link, to keep a large overlay mixed. An inbound peer may be
+        unable to reach any other, so its link is eligible only if new peers are being refused.
+        """
         self._outbox.after("renew", jittered(self._config.renew_us, self._random))
-        more = self.address_book.peer_count > len(self.links) or self._turned_away
+        more = self.address_book.peer_count > len(self.links) or self._has_refused_peer
         if len(self.links) >= self._config.link_target and more:
-            is_full, self._turned_away = self._turned_away, False
+            is_full, self._has_refused_peer = self._has_refused_peer, False
             links = [
                 link
                 for link in self.links.values()
@@ -579,12 +602,12 @@ class Peering:
             ]
             if not links:
                 return
-            self._exchange(self._random.choice(links), "making room for another peer")
+            self._replace_link(self._random.choice(links), "making room for another peer")
 
-    def _exchange(self, link: Link, reason: str) -> None:
+    def _replace_link(self, link: Link, reason: str) -> None:
         """Drop a working link, and dial another peer instead."""
         self._drop(link, reason)
-        self._tell_down(link, reason)
+        self._emit_peer_down(link, reason)
         self._outbox.after("dial", 0)
 
     def _is_essential(self, link: Link) -> bool:
@@ -593,25 +616,25 @@ class Peering:
             return True
         return link.peer_id in self._witnesses or link.peer_id in self.relays
 
-    # ---------------------------------------------------------------- who is alive
+    # ---------------------------------------------------------------- liveness and clocks
 
     def ping(self) -> None:
         self._outbox.after("ping", jittered(self._config.ping_us, self._random))
         if self._outbox.clock.jump_us and self._outbox.now_us >= self._outbox.clock.judge_us:
-            self._judge_jump()
+            self._resolve_clock_jump()
         self._mark_guests()
         self._mesh = self._current_mesh()
         for link in self.links.values():
             self._send_ping(link)
-            for ask in self.when_pinged:
-                ask(link)
+            for callback in self.when_pinged:
+                callback(link)
 
     def _current_mesh(self) -> int:
         if not self._witnesses:
             return NO_MESH
         links = filter(None, map(self.by_peer.get, self._witnesses))
-        heard = [link.peer_id for link in links if link.is_heard(self._outbox.now_us)]
-        return mesh_digest([self._own_id, *heard])
+        responsive = [link.peer_id for link in links if link.is_heard(self._outbox.now_us)]
+        return mesh_digest([self._own_id, *responsive])
 
     def _send_ping(self, link: Link) -> None:
         flags = self._capabilities | Capability.CROWDED if link.is_guest else self._capabilities
@@ -647,23 +670,23 @@ class Peering:
         """Give up a link to a crowded peer, if enough others remain and nothing depends on it."""
         has_others = len(self._dialled_links()) > max(1, self._config.links_dialled)
         if has_others and not (self._is_catching_up or self._is_essential(link)):
-            self.address_book.crowded(address, self._outbox.now_us)
-            self._exchange(link, "it is crowded, and other peers are linked")
+            self.address_book.mark_crowded(address, self._outbox.now_us)
+            self._replace_link(link, "it is crowded, and other peers are linked")
 
     def on_pong(self, link: Link, pong: Pong) -> None:
-        """The link lives, and tells what time it is there."""
+        """Update the link's round trip and clock offset, and resolve a duplicate key."""
         round_trip_us = link.trips.answered(pong.token, self._outbox.now_us)
         if round_trip_us is None:
             return
         here_us = self._outbox.now.wall_us - self._outbox.clock.jump_us
         offset_us = pong.wall_us + round_trip_us // 2 - here_us
         self._has_changed |= link.clock.offset_us is None
-        # A ping that has waited in a queue in one direction says little about the time.
+        # Asymmetric queueing distorts the offset that a slow ping measures.
         known_us, is_quick = link.clock.offset_us, round_trip_us < self._config.ping_us
         if known_us is None or is_quick or abs(offset_us - known_us) > round_trip_us // 2:
             link.clock.add(round_trip_us=round_trip_us, offset_us=offset_us)
         self._correct_clock()
-        self._tell_skew()
+        self._report_skew()
         others = self._links_to(link.peer_id)
         if len(others) > 1 and self.key_use.answered(link):
             self.by_peer[link.peer_id] = link
@@ -672,51 +695,52 @@ class Peering:
                     self._outbox.send(other.id, KeyInUse())
 
     def _correct_clock(self) -> None:
-        """Correct our clock by those of the links."""
+        """Update the network clock from the clock offsets of the direct links."""
         if self._outbox.clock.is_in_doubt:
-            return  # if we slept, they seem to be hours ahead
+            return  # if this machine was suspended, all peers appear to be hours ahead
         # A relay could shift the clocks of all its tunnels by delaying one direction.
         offsets = [link.clock.offset_us for link in self.links.values() if link.via is None]
         self._outbox.clock.update([offset for offset in offsets if offset is not None])
-        self._settling.schedule_release()  # in the corrected time
+        self._settling.schedule_release()  # its deadline depends on the correction
 
-    def _tell_skew(self) -> None:
-        """Tell the user when our clock leaves the bound, comes back, or jumps beyond it."""
+    def _report_skew(self) -> None:
+        """Emit ``ClockSkew`` when our clock leaves the bound, returns, or jumps outside it."""
         beyond, skew_us = self._outbox.clock.out_of_bounds, self._outbox.clock.skew_us
-        told = self._skew_told_us
-        if beyond != (told is not None) or (
-            told is not None and abs(skew_us - told) > SKEW_STEP_US
+        reported_us = self._reported_skew_us
+        if beyond != (reported_us is not None) or (
+            reported_us is not None and abs(skew_us - reported_us) > SKEW_STEP_US
         ):
-            self._skew_told_us = skew_us if beyond else None
+            self._reported_skew_us = skew_us if beyond else None
             self._outbox.emit(ClockSkew(skew_us, beyond))
 
-    def _judge_jump(self) -> None:
-        """Our wall clock has jumped: believe it, unless most links confirm the time before."""
+    def _resolve_clock_jump(self) -> None:
+        """Accept a jump of our wall clock, unless most links confirm the previous time."""
         clock, links = self._outbox.clock, list(self.links.values())
-        told = [link.clock.offset_us or 0 for link in links if not link.trips.is_awaited]
-        refuting = [offset for offset in told if abs(offset) < abs(offset - clock.jump_us)]
-        if clock.is_in_doubt and 2 * len(refuting) > len(told):
+        offsets = [link.clock.offset_us or 0 for link in links if not link.trips.is_awaited]
+        refuting = [offset for offset in offsets if abs(offset) < abs(offset - clock.jump_us)]
+        if clock.is_in_doubt and 2 * len(refuting) > len(offsets):
             clock.is_in_doubt, clock.judge_us = False, self._outbox.now_us + REFUTED_JUMP_US
         else:
             for link in links:
-                if link.trips.is_awaited:  # it told the time before, and perhaps we slept
+                # Its samples predate the jump, which may have been a suspend.
+                if link.trips.is_awaited:
                     link.clock = ClockOffset()
                 link.clock.shift(-clock.jump_us)
             clock.believe_jump()
         self._correct_clock()
-        self._tell_skew()
+        self._report_skew()
 
     def suspect(self) -> None:
-        """Give up the links whose silence has become too suspicious."""
+        """Close the links that the failure detector suspects."""
         now_us, pause_us = self._outbox.now_us, self._config.ping_us // 4
         self._outbox.after("suspect", pause_us)
-        slept_us = now_us - self._suspected_us - pause_us
-        self._suspected_us = now_us
+        slept_us = now_us - self._checked_us - pause_us
+        self._checked_us = now_us
         if slept_us > self._config.ping_us:
-            return  # we were not running ourselves: what came meanwhile has to be read first
+            return  # this process was paused, so first read what arrived meanwhile
         for link in list(self.links.values()):
-            excused_us = min(2 * link.round_trip_us, LONGEST_EXCUSE_US) + link.transfer_us
-            if link.detector.phi_milli(now_us - excused_us) > self._config.phi_threshold_milli:
+            grace_us = min(2 * link.round_trip_us, MAX_SILENCE_GRACE_US) + link.transfer_us
+            if link.detector.phi_milli(now_us - grace_us) > self._config.phi_threshold_milli:
                 reason = "it has been silent for too long"
                 self._outbox.put(DropLink(link.id, reason))
                 self._lose(link, reason)

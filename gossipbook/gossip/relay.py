@@ -1,12 +1,13 @@
-"""Checks the entries that come in, and passes them on to links that lack them.
+"""Push-based dissemination: verifies incoming entries, and forwards them to peers that lack them.
 
-What comes in is a claim: a signature is checked before anything believes the entry. In the next
-round each log that grew goes, as one run, to a few random links that are not known to have it; the
-others get its head, and fetch it if no link brings it. Deciding in the round and not on arrival
-saves what links have told meanwhile. A push may be lost: anti-entropy puts that right.
+An entry is untrusted until its signature is verified. Forwarding then happens in rounds. In each
+round, the new entries of a log are pushed as one run to a few random links that are not known to
+have them (eager push). The other links receive only the log's head, and fetch the entries unless
+they arrive from elsewhere (lazy push). Choosing the targets per round, instead of on arrival, skips
+links that have announced the entries meanwhile. Pushes may be lost; anti-entropy repairs that.
 
 A witness pushes its own entries to all witnesses. Within its ``mesh`` they are therefore not
-forwarded, and only a few links get their head, as a hint in case the push was lost.
+forwarded, and only a few links receive their head, as a hint in case the push was lost.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -31,18 +32,18 @@ from gossipbook.log.frontier import Head
 from gossipbook.randomness import SeededRandom, random_subset
 from gossipbook.replica.replica import Replica
 
-TELL, PUSH, PUSH_TO_ALL = range(3)
-"""The ways to spread a log that grew: tell every link; push to a few; push to every link."""
+ANNOUNCE, PUSH, PUSH_TO_ALL = range(3)
+"""The dissemination modes: announce the head only, push to a few links, or push to all links."""
 
 HINTED_LINKS = 2
-"""The witnesses, next in key order, that get the head of an entry which was pushed to all."""
+"""How many witnesses, next in key order, receive the head of an entry that was pushed to all."""
 
 SMALL_RUN_BYTES = 1_024
 """Larger runs are only announced to a congested link, which then fetches them at its own pace."""
 
 
 class _Checking(NamedTuple):
-    """Entries whose signatures are being checked, and the link that they came over."""
+    """A batch of entries that awaits signature verification, and the link that delivered it."""
 
     link: LinkId
     reply: bool
@@ -52,7 +53,7 @@ class _Checking(NamedTuple):
 
 
 class Relay:
-    """The entries being checked, and the logs that grew since the last round."""
+    """Verifies received entries, and forwards new ones in rounds."""
 
     def __init__(
         self,
@@ -82,21 +83,23 @@ class Relay:
         self._on_entry = on_entry
         self._checking: dict[int, _Checking] = {}
         self._checking_ids: dict[bytes, None] = {}
-        self._fresh: dict[PeerId, int] = {}  # how to spread each log that grew
-        self._reached: dict[PeerId, int] = {}  # of these, the mesh that has it
+        self._pending: dict[PeerId, int] = {}  # the mode for each log with new entries
+        self._pushed_mesh: dict[PeerId, int] = {}  # the mesh that already has those entries
         self._announced: dict[PeerId, int] = {}  # lengths, as of the last round
         self._last_round_us = -config.frame_gap_us
-        self._own_round_us = 0  # our own entries gather until then
+        self._own_round_us = 0  # our own entries are batched until then
         self.verifying_bytes = PerLink(lambda _: 0)
-        """The size of what the link sent and whose signatures are not checked yet."""
+        """The number of bytes from the link that await signature verification."""
         self._is_complete = PerLink(lambda _: False)
-        """Whether the link pushes its own entries to everyone."""
+        """Whether the remote peer pushes its own entries to every peer."""
         outbox.add_timer("push", self.push)
 
-    # ---------------------------------------------------------------- entries in
+    # ---------------------------------------------------------------- receiving
 
     def on_news(self, link: Link, news: News) -> int:
-        """Take in the entries. Returns the size of those that were new to us."""
+        """Process received entries and heads. Return the size in bytes of the runs with new
+        entries.
+        """
         self._is_complete[link] = news.complete
         fresh: list[Entry] = []
         spans: list[Span] = []
@@ -109,14 +112,14 @@ class Relay:
                 self._fetching.measure(link, span, len(run))
             if not novel:
                 self._outbox.statistics.duplicate_bytes += len(run)
-                self._fetching.got(link, (span,))
+                self._fetching.on_received(link, (span,))
             else:
                 size_bytes += len(run)
                 spans.append(span)
             fresh += novel
         for head in news.heads:
-            if news.reply:  # it does not hold what it was asked for
-                self._fetching.refused(link, head.author)
+            if news.reply:  # the peer lacks the requested entries
+                self._fetching.on_unavailable(link, head.author)
             self.on_head(link, head, reply=news.reply)
             if news.reply:
                 self._fetching.ask_again(link, head.author)
@@ -125,25 +128,25 @@ class Relay:
         return size_bytes
 
     def _novel(self, link: Link, entries: Sequence[Entry]) -> list[Entry]:
-        """The entries of a run that could teach us something; learns what the link holds."""
+        """Return the new entries of a run, and record that the link holds the run."""
         author, first, last = entries[0].author, entries[0].seq, entries[-1]
         if not self._replica.may_write(author):
             if self._replica.members_may_change:
-                return []  # it may know that the author was admitted
+                return []  # the author may have been admitted in a seal that we lack
             raise ProtocolViolation(f"it sent entries of {short(author)}, who is not a member")
         if link.known_length(author) <= last.seq:
             self._fetching.learn(link, author, last.seq + 1)
         log = self._replica.logs.get(author)
         if log is not None and last.seq < log.length and log.id_at(last.seq) == last.id:
             self._outbox.statistics.duplicate_entries += len(entries)
-            return []  # then we have those before it, too
+            return []  # the log is a hash chain, so the earlier entries match too
         novel = [entry for entry in entries if entry.id not in self._checking_ids]
         if log is not None:
             if first < log.length:
                 novel = [entry for entry in novel if log.id_at(entry.seq) != entry.id]
             forked_at = log.forked_at
             if forked_at is not None:
-                # Beyond a fork nothing counts, but an entry right there may prove an earlier one.
+                # Entries after a fork are void, but one at the fork may prove an earlier fork.
                 at_end = forked_at == log.length
                 wanted = self._replica.wanted.get(author, 0)
                 novel = [
@@ -164,7 +167,7 @@ class Relay:
         reply: bool,
         size_bytes: int,
     ) -> None:
-        """Have the signatures checked, in parts: no link waits long for any of them."""
+        """Request signature verification in small batches, so that no link delays the others."""
         if self.verifying_bytes[link] > self._config.verifying_bytes_limit:
             self._outbox.statistics.throttled_requests += 1
             self._fetching.postpone(link, spans)
@@ -185,26 +188,27 @@ class Relay:
             self._outbox.put(Verify(token, batch))
 
     def on_verified(self, verified: Verified) -> tuple[Link | None, bool]:
-        """Take what is signed well. Returns the link it came over, and whether entries of our own
-        were among it."""
+        """Add the validly signed entries to the replica. Return the link that delivered them, if it
+        is still open, and whether any belong to our own log.
+        """
         checked = self._checking.pop(verified.token)
         for entry in checked.entries:
             self._checking_ids.pop(entry.id, None)
         link = self._peering.links.get(checked.link)
         if link is not None:
             self.verifying_bytes[link] -= checked.size_bytes
-        good = [entry for entry in verified.entries if entry is not None]
-        self._outbox.statistics.novel_entries += len(good)
+        valid = [entry for entry in verified.entries if entry is not None]
+        self._outbox.statistics.novel_entries += len(valid)
         self._outbox.statistics.novel_bytes += checked.size_bytes
         error: RemoteError | None = None
         has_own = False
-        if good:
-            added = self._replica.add(good, local_ms=self._outbox.local_ms)
+        if valid:
+            added = self._replica.add(valid, local_ms=self._outbox.local_ms)
             error = added.invalid
             self._saver.add(added.entries, added.proofs)
-            authors = dict.fromkeys([entry.author for entry in good])
+            authors = dict.fromkeys([entry.author for entry in valid])
             for author in authors:
-                self._took(author, link, tell_only=checked.reply)
+                self._on_log_extended(author, link, announce_only=checked.reply)
             if added.entries and self._replica.has_witnesses and not checked.reply:
                 self._on_entry(added.entries[0])
             self._forks.announce(added.proofs)
@@ -212,45 +216,45 @@ class Relay:
                 entry.author == self._own_id for entry in added.entries
             )
             if link is not None and self._replica.has_witnesses:
-                # Who brings an answer has the question, and its author has it for sure.
-                answers = added.entries + self._replica.first_waiting(link.peer_id)
-                for author, length in self._replica.missing_names(answers).items():
+                # The sender of an entry should hold its causal dependencies; its author must.
+                dependents = added.entries + self._replica.first_waiting(link.peer_id)
+                for author, length in self._replica.missing_names(dependents).items():
                     self._fetching.learn(link, author, max(length, link.known_length(author)))
-                    self._fetching.want(author, self._patience_us(link, author), length)
+                    self._fetching.want(author, self._pull_delay_us(link, author), length)
             self._settling.schedule()
             self._settling.schedule_release()
         if link is not None:
-            self._fetching.got(link, checked.spans)
-        if len(good) < len(verified.entries):
+            self._fetching.on_received(link, checked.spans)
+        if len(valid) < len(verified.entries):
             error = BadSignature("it sent an entry that its author did not sign")
             for entry, kept in zip(checked.entries, verified.entries, strict=True):
-                if kept is None:  # the real one may have come meanwhile and been passed over
+                if kept is None:  # a valid copy may have been skipped as a duplicate meanwhile
                     self._fetching.want(entry.author, 0)
         if error is not None and link is not None:
             self._peering.punish(link, str(error))
         return link, has_own
 
-    def _took(self, author: PeerId, link: Link | None, *, tell_only: bool) -> None:
+    def _on_log_extended(self, author: PeerId, link: Link | None, *, announce_only: bool) -> None:
         log = self._replica.logs.get(author)
         if log is None:
             return
         if log.entries:
-            if link is not None and link.peer_id == author and not tell_only:
-                how = TELL if self._reaches_everyone(link) else PUSH
-                self.spread(author, how, reached=link.mesh)
+            if link is not None and link.peer_id == author and not announce_only:
+                mode = ANNOUNCE if self._reaches_everyone(link) else PUSH
+                self.spread(author, mode, reached=link.mesh)
             else:
-                self.spread(author, TELL if tell_only else PUSH)
+                self.spread(author, ANNOUNCE if announce_only else PUSH)
         if log.waiting_count:
             self._fetching.want(author, 0)
         else:
-            self._fetching.reached(author)
+            self._fetching.on_log_extended(author)
 
-    # ---------------------------------------------------------------- what links hold
+    # ---------------------------------------------------------------- announcements
 
     def on_head(
         self, link: Link, head: Head, *, from_frontier: bool = False, reply: bool = False
     ) -> None:
-        """The link tells how much of one log it holds."""
+        """Process a log head that the peer announced: fetch what is missing, or resolve a fork."""
         author, length = head.author, head.length
         if not self._replica.may_write(author):
             if self._replica.members_may_change:
@@ -270,131 +274,146 @@ class Relay:
             and (ours.forked_at is None or ours.forked_at > head.forked_at)
             and self._peering.may_ask(link)
         ):
-            self._outbox.send(link.id, News((), (ours,)))  # it then shows its proof
+            self._outbox.send(link.id, News((), (ours,)))  # the peer responds with its fork proof
         if length > ours.length:
             if ours.forked_at is None or ours.length < ours.forked_at:
-                patience_us = (
-                    self._config.fetch_timeout_us if reply else self._patience_us(link, author)
+                delay_us = (
+                    self._config.fetch_timeout_us if reply else self._pull_delay_us(link, author)
                 )
-                self._fetching.want(author, 0 if from_frontier else patience_us, length)
+                self._fetching.want(author, 0 if from_frontier else delay_us, length)
         elif length and self._replica.logs[author].id_at(length - 1) not in (None, head.head_id):
             self._forks.search(link, author, length - 1)
 
-    def _patience_us(self, link: Link, author: PeerId) -> int:
-        """The time to wait for a push after being told: another link may send it a round later,
-        over a link about as slow as this one. An author in our mesh has sent it already."""
+    def _pull_delay_us(self, link: Link, author: PeerId) -> int:
+        """Return how long to wait for a push before fetching an announced entry.
+
+        Another peer may push it one round later, over a link of similar latency. An author in our
+        mesh has already sent it.
+        """
         direct = self._peering.by_peer.get(author)
         if direct is not None and self._peering.is_in_mesh(direct):
             return max(self._config.pull_us, direct.round_trip_us)
-        on_its_way_us = self._config.frame_gap_us + 2 * link.clock.round_trip_us
-        return max(self._config.pull_us, on_its_way_us)
+        in_transit_us = self._config.frame_gap_us + 2 * link.clock.round_trip_us
+        return max(self._config.pull_us, in_transit_us)
 
-    # ---------------------------------------------------------------- entries out
+    # ---------------------------------------------------------------- forwarding
 
-    def spread(self, author: PeerId, how: int, *, reached: int = NO_MESH) -> None:
-        """A log grew: it goes out with the next round. ``reached``: the digest of the mesh to which
-        its author has pushed it.
+    def spread(self, author: PeerId, mode: int, *, reached: int = NO_MESH) -> None:
+        """Schedule a log's new entries for the next round. ``reached`` is the digest of the mesh to
+        which their author has pushed them.
 
-        Our own entries, and anything after a pause, leave almost at once; under load the rounds in
-        which others' entries are passed on come at regular gaps. Our own gather only if the
-        processor is busy.
+        Our own entries, and any entries after an idle period, are sent almost at once. Under load,
+        other authors' entries are forwarded at regular intervals; our own are batched for longer
+        only if the CPU is busy.
         """
-        self._reached[author] = reached if self._reached.get(author) in (None, reached) else NO_MESH
-        if how <= self._fresh.get(author, -1):
-            return  # the next round is set
-        self._fresh[author] = how
+        self._pushed_mesh[author] = (
+            reached if self._pushed_mesh.get(author) in (None, reached) else NO_MESH
+        )
+        if mode <= self._pending.get(author, -1):
+            return  # already scheduled
+        self._pending[author] = mode
         is_own = author == self._own_id
         not_before_us = self._own_round_us if is_own else self._last_round_us + self._gap_us()
         self._outbox.at("push", max(self._outbox.now_us, not_before_us))
 
     def push_before_leaving(self) -> None:
-        """Push at once the entries of submits that came a moment ago."""
+        """Push our own pending entries without delay, before the peer shuts down."""
         self._own_round_us = 0
         self.push()
 
     def push(self) -> None:
-        """Tell the links what grew, and hand it to some of them."""
-        # Strangers are linked only for what they may know of members: see ``Peering.may_link``.
+        """Run one round: push the new entries to some links, and announce them to the others."""
+        # Non-members are linked only so that we can catch up: see ``Peering.may_link``.
         may_read = self._replica.may_write
         links = [link for link in self._peering.links.values() if may_read(link.peer_id)]
         complete = self._peering.is_linked_to_everyone
         for link, news in self._round(links, complete=complete):
             self._outbox.send(link.id, news, droppable=True)
-        if self._own_id in self._fresh:
+        if self._own_id in self._pending:
             self._outbox.at("push", self._own_round_us)
-        if self._fresh.keys() - {self._own_id}:
+        if self._pending.keys() - {self._own_id}:
             self._outbox.at("push", self._last_round_us + self._gap_us())
 
     def _gap_us(self) -> int:
-        """The least time between two rounds of others' entries. What is only told has been sent to
-        everyone by its author, or was fetched: it may wait longer."""
-        if all(how == TELL for author, how in self._fresh.items() if author != self._own_id):
+        """Return the minimum interval between rounds for other authors' entries. Announcements can
+        wait longer, because their entries were fetched, or pushed to every peer by their author.
+        """
+        if all(
+            mode == ANNOUNCE for author, mode in self._pending.items() if author != self._own_id
+        ):
             return self._config.tell_gap_us
         return self._config.frame_gap_us
 
     def _round(self, links: Sequence[Link], *, complete: bool) -> Iterator[tuple[Link, News]]:
-        """The news for each link that lacks something of what grew."""
+        """Yield the ``News`` for each link that lacks some of the new entries."""
         runs: dict[LinkId, list[bytes]] = {}
         heads: dict[LinkId, list[Head]] = {}
-        for author, how in self._take_fresh().items():
+        for author, mode in self._take_due().items():
             head = self._replica.frontier.get(author)
             lacking = [link for link in links if link.known.get(author, 0) < head.length]
-            covered = self._covered(lacking, self._reached.pop(author))
+            covered = self._covered(lacking, self._pushed_mesh.pop(author))
             others = [link for link in lacking if link.id not in covered]
-            pushed = self._push_run(head, self._choose(others, author, how), runs)
+            pushed = self._push_run(head, self._choose(others, author, mode), runs)
             hinted = self._hinted(covered.values())
             for link in lacking:
                 if link.id in covered and link.id not in hinted:
-                    self._fetching.note_held(link, author, head.length)
+                    self._fetching.record_held(link, author, head.length)
                 elif link.id not in pushed:
                     heads.setdefault(link.id, []).append(head)
         for link in links:
-            its_runs, its_heads = runs.get(link.id, []), heads.get(link.id, [])
-            if its_runs or its_heads:
-                yield link, News(tuple(its_runs), tuple(its_heads[:MAX_HEADS]), complete=complete)
-            for at in range(MAX_HEADS, len(its_heads), MAX_HEADS):
-                more = tuple(its_heads[at : at + MAX_HEADS])
+            link_runs, link_heads = runs.get(link.id, []), heads.get(link.id, [])
+            if link_runs or link_heads:
+                yield link, News(tuple(link_runs), tuple(link_heads[:MAX_HEADS]), complete=complete)
+            for at in range(MAX_HEADS, len(link_heads), MAX_HEADS):
+                more = tuple(link_heads[at : at + MAX_HEADS])
                 yield link, News((), more, complete=complete)
 
-    def _take_fresh(self) -> dict[PeerId, int]:
-        """The logs that grew and are due; between two regular rounds that is our own alone, and if
-        there are witnesses those that it may answer."""
+    def _take_due(self) -> dict[PeerId, int]:
+        """Remove and return the pending logs that are due. Between regular rounds that is only our
+        own log and, with witnesses, the logs on which its entries may causally depend.
+        """
         own, now_us, config = self._own_id, self._outbox.now_us, self._config
         is_regular = now_us >= self._last_round_us + self._gap_us()
-        is_own = own in self._fresh and now_us >= self._own_round_us
+        is_own = own in self._pending and now_us >= self._own_round_us
         if is_own:
             gather_us = min(config.gather_factor * self._outbox.late_us, config.gather_limit_us)
             self._own_round_us = now_us + max(gather_us, config.coalesce_us)
         if is_regular:
             self._last_round_us = now_us
-        has_questions = is_own and self._replica.has_witnesses
+        include_dependencies = is_own and self._replica.has_witnesses
         due = [
             author
-            for author, how in self._fresh.items()
-            if (is_own if author == own else is_regular or (has_questions and how > TELL))
+            for author, mode in self._pending.items()
+            if (
+                is_own
+                if author == own
+                else is_regular or (include_dependencies and mode > ANNOUNCE)
+            )
         ]
-        return {author: self._fresh.pop(author) for author in due}
+        return {author: self._pending.pop(author) for author in due}
 
     def _covered(self, links: list[Link], mesh: int) -> dict[LinkId, Link]:
         """Return the links that a push to this mesh has reached, unless it was lost."""
         return {link.id: link for link in links if link.mesh == mesh != NO_MESH}
 
     def _hinted(self, covered: Iterable[Link]) -> set[LinkId]:
-        """Return the covered links that get the head all the same: so every witness has a few
-        predecessors that hint it."""
+        """Return the covered links that receive the head anyway, so that every witness gets a hint
+        from a few predecessors in key order.
+        """
         ring = sorted(covered, key=lambda link: (link.peer_id < self._own_id, link.peer_id))
         return {link.id for link in ring[:HINTED_LINKS]}
 
     def _reaches_everyone(self, link: Link) -> bool:
-        """Return whether the link pushes its own entries to all peers. A witness's mesh digest
-        shows dead links sooner than its claim does."""
+        """Return whether the remote peer pushes its own entries to all peers. For a witness, the
+        mesh digest reveals dead links sooner than ``News.complete`` does.
+        """
         return self._is_complete[link] and (link.mesh == NO_MESH or self._peering.is_in_mesh(link))
 
-    def _choose(self, lacking: list[Link], author: PeerId, how: int) -> list[Link]:
+    def _choose(self, lacking: list[Link], author: PeerId, mode: int) -> list[Link]:
         """Return the links to push to. A witness's own entries go to every witness, since one that
         lacks them cannot accept the seal."""
-        if how != PUSH:
-            return lacking if how == PUSH_TO_ALL else []
+        if mode != PUSH:
+            return lacking if mode == PUSH_TO_ALL else []
         witnesses = self._replica.sealed.membership.witnesses
         is_broadcast = author == self._own_id and author in witnesses
         always = [link for link in lacking if is_broadcast and link.peer_id in witnesses]
@@ -404,16 +423,16 @@ class Relay:
     def _push_run(
         self, head: Head, chosen: Iterable[Link], runs: dict[LinkId, list[bytes]]
     ) -> set[LinkId]:
-        """Add the log's newest run to the frames of the chosen links; to which it was."""
+        """Add the log's new entries to the chosen links' frames. Return the links served."""
         author, length = head.author, head.length
         log, config, now_us = self._replica.logs[author], self._config, self._outbox.now_us
         announced, self._announced[author] = self._announced.get(author, 0), length
         pushed: set[LinkId] = set()
-        encoded: dict[int, bytes] = {}  # by first seq: most links lack the same
+        encoded: dict[int, bytes] = {}  # by first seq: most links lack the same entries
         for link in chosen:
             known = link.known.get(author, 0)
             if length - known > config.push_entries or known < log.first:
-                continue  # it is told instead, and fetches
+                continue  # the peer receives the head instead, and fetches
             run = encoded.get(known)
             if run is None:
                 entries = log.between(known, length)
@@ -421,13 +440,13 @@ class Relay:
                     continue
                 run = encoded[known] = encode_run(entries)
             if len(run) > config.reply_bytes and known < announced:
-                continue  # a backlog, which it is fetching
+                continue  # a backlog that the peer is already fetching
             if len(run) > SMALL_RUN_BYTES and is_congested(link, now_us, ping_us=config.ping_us):
                 continue
             frame = runs.setdefault(link.id, [])
             if frame and len(run) + sum(map(len, frame)) > config.chunk_bytes:
                 continue
             frame.append(run)
-            self._fetching.note_held(link, author, length)
+            self._fetching.record_held(link, author, length)
             pushed.add(link.id)
         return pushed

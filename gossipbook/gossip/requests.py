@@ -1,7 +1,8 @@
-"""The requests for entries that are under way, and what to ask for next.
+"""Request planning: tracks the requests for entries that are in flight, and chooses the next ones.
 
-Per author a few chunks are on order from different links, each with a deadline, and never beyond
-what that link claims to hold. This file only decides; ``fetching`` sends.
+For each author, a few chunks are requested from different links. Each request has a deadline, and
+stays within the length that its link claims to hold. This module only plans; ``fetching`` sends the
+requests.
 """
 
 from collections.abc import Callable
@@ -21,11 +22,11 @@ _NEVER_US = 1 << 62
 WHOLE_LOG = 1 << 62
 
 BUSY_US = 100_000
-"""When to look again, if every link that could be asked has enough to do."""
+"""The delay before planning again, if every link that has the entries is at its limit."""
 
 
 class Range(NamedTuple):
-    """Entries on order from one link."""
+    """A request in flight: the entries [first, end) of one author, from one link."""
 
     link: LinkId
     first: int
@@ -37,30 +38,30 @@ class Range(NamedTuple):
 
 
 class Offer(NamedTuple):
-    """The most entries of an author that a link's window has room for."""
+    """The number of an author's entries for which a link's window has room."""
 
-    most: int = WHOLE_LOG
+    max_entries: int = WHOLE_LOG
     entry_bytes: int = 0
     mark: Mark = Mark(0, 0)
 
 
 @dataclass(eq=False, repr=False)
 class Requests:
-    """The gaps of all logs, and what is on order to fill them."""
+    """The gaps in all logs, and the requests in flight to fill them."""
 
     _config: GossipConfig
     _random: SeededRandom
-    _due_us: dict[PeerId, int] = field(default_factory=dict)  # authors with a gap: when to ask
-    _wanted: dict[PeerId, int] = field(default_factory=dict)  # of these, how much of the log
+    _due_us: dict[PeerId, int] = field(default_factory=dict)  # by author: when to request
+    _wanted: dict[PeerId, int] = field(default_factory=dict)  # by author: the target length
     on_order: dict[PeerId, list[Range]] = field(default_factory=dict)
-    _link_load: dict[LinkId, int] = field(default_factory=dict)  # entries on order
-    _answered_us: dict[LinkId, int] = field(default_factory=dict)  # when something on order came
-    _expiry_us: int = _NEVER_US  # of the earliest request; may be early
+    _link_load: dict[LinkId, int] = field(default_factory=dict)  # entries in flight
+    _answered_us: dict[LinkId, int] = field(default_factory=dict)  # time of the latest response
+    _expiry_us: int = _NEVER_US  # a lower bound on the earliest deadline
     wake_us: int | None = None
     """When ``expired`` and ``plan`` should be called next; may be early, never late."""
 
     def want(self, author: PeerId, due_us: int, length: int = WHOLE_LOG) -> None:
-        """A link holds so much of ``author``; ask at ``due_us`` if it did not come."""
+        """Schedule a request for the author's log up to ``length``, at ``due_us`` at the latest."""
         known = self._due_us.get(author)
         if length > self._wanted.get(author, 0):
             self._wanted[author] = length
@@ -69,9 +70,10 @@ class Requests:
             if self.wake_us is None or due_us < self.wake_us:
                 self.wake_us = due_us
 
-    def reached(self, author: PeerId, length: int) -> bool:
-        """So much of the log is here. If no more is wanted, nobody need be asked; returns whether
-        ``wake_us`` has changed."""
+    def on_log_extended(self, author: PeerId, length: int) -> bool:
+        """Cancel the scheduled request if the log has reached the wanted length. Return whether
+        ``wake_us`` may have changed.
+        """
         if length < self._wanted.get(author, WHOLE_LOG) or author in self.on_order:
             return False
         due_us = self._due_us.pop(author)
@@ -87,11 +89,11 @@ class Requests:
 
     @property
     def authors(self) -> list[PeerId]:
-        """Those of whom something is missing, on order or not."""
+        """The authors with missing entries, whether requested yet or not."""
         return list(self._due_us | self.on_order)
 
-    def ordered_bytes(self) -> dict[LinkId, int]:
-        """Return the expected size of what is on order from each link."""
+    def requested_bytes(self) -> dict[LinkId, int]:
+        """Return the expected number of bytes in flight on each link."""
         sizes: dict[LinkId, int] = {}
         for request in chain.from_iterable(self.on_order.values()):
             size_bytes = (request.end - request.first) * request.entry_bytes
@@ -101,8 +103,9 @@ class Requests:
     def expired(
         self, now_us: int, may_arrive: Callable[[Range], bool] = lambda _: False
     ) -> list[tuple[PeerId, LinkId]]:
-        """Drop the requests that were not answered in time, and return author and link of each.
-        Those that still ``may_arrive`` get more time."""
+        """Drop the requests that have timed out, and return (author, link) for each. Those that
+        still ``may_arrive`` get more time.
+        """
         if now_us < self._expiry_us:
             return []
         for ranges in self.on_order.values():
@@ -121,8 +124,9 @@ class Requests:
         return late
 
     def _deadline_us(self, request: Range) -> int:
-        """A request waits its turn behind others to the same link: as long as answers come over
-        it, nothing is asked again behind its own first copy. A short queue excuses nothing."""
+        """Return a request's effective deadline. Requests on one link queue behind each other, so
+        the deadline is extended while responses keep arriving, unless the queue is short.
+        """
         answered_us = self._answered_us.get(request.link)
         is_short = self._link_load.get(request.link, 0) <= self._config.quick_fetch_entries
         if answered_us is None or is_short:
@@ -130,9 +134,8 @@ class Requests:
         return max(request.deadline_us, answered_us + self._config.fetch_timeout_us)
 
     def arrived(self, author: PeerId, link: LinkId, first: int, end: int, now_us: int) -> bool:
-        """Entries [first, end) came over ``link``: what they cover is no longer on order.
-
-        Returns whether any of it was.
+        """Record that the entries [first, end) arrived on ``link``. Return whether any of them had
+        been requested from it.
         """
         before = self.on_order.get(author)
         if before is None:
@@ -156,12 +159,12 @@ class Requests:
         return after != before
 
     def drop_overdue(self, author: PeerId, is_overdue: Callable[[Range], bool]) -> None:
-        """Forget some requests before their deadline, so that they can be made again."""
+        """Drop the author's overdue requests before their deadline, so that they can be retried."""
         if author in self.on_order:
             self._keep(author, lambda request: not is_overdue(request))
 
-    def refused(self, author: PeerId, link: LinkId) -> None:
-        """The link does not hold what it was asked for."""
+    def on_unavailable(self, author: PeerId, link: LinkId) -> None:
+        """Drop the requests for an author's entries that the link turns out not to hold."""
         if author in self.on_order:
             self._keep(author, lambda request: request.link != link)
 
@@ -187,52 +190,55 @@ class Requests:
         patience_us: Callable[[LinkId, int], int],
         offer: Callable[[LinkId, PeerId, int], Offer] = lambda *_: Offer(),
     ) -> dict[LinkId, list[tuple[PeerId, int, int]]]:
-        """The requests to send now: (author, first, count) by link.
+        """Return the requests to send now, as (author, first, count) by link.
 
-        ``have`` tells how far our own log reaches, ``claims`` which links claim more, and how far.
-        ``next_missing`` skips what came early and waits for its ancestors: asked for again, it
-        would only come again, at the speed of the link. ``patience_us`` tells how long to wait for
-        so many entries from a link, and ``offer`` how many fit beside the bytes on order from it.
+        - ``have``: the local length of a log.
+        - ``claims``: the links that claim a longer log, with their lengths.
+        - ``next_missing``: skips entries that arrived early and wait for their predecessors, which
+          would otherwise be fetched again in a tight loop.
+        - ``patience_us``: the timeout of a request to a link for a number of entries.
+        - ``offer``: how many entries fit a link's window, given its bytes in flight.
         """
-        asks: dict[LinkId, list[tuple[PeerId, int, int]]] = {}
-        room: dict[LinkId, int] = {}  # entries that may still be asked of a link in this plan
-        config, ordered_bytes = self._config, self.ordered_bytes()
+        planned: dict[LinkId, list[tuple[PeerId, int, int]]] = {}
+        room: dict[LinkId, int] = {}  # entries that this plan may still request from each link
+        config, requested_bytes = self._config, self.requested_bytes()
         for author in [author for author, due in self._due_us.items() if due <= now_us]:
             ranges = self.on_order.get(author, [])
             claimed = claims(author)
             first = have(author)
             while len(ranges) < config.fetches_per_author:
-                first = _first_to_ask(ranges, first, partial(next_missing, author))
-                able = [
+                first = _first_to_request(ranges, first, partial(next_missing, author))
+                eligible = [
                     (link, end, offered)
                     for link, end in claimed
                     if end > first
                     and room.setdefault(link, self._room(link)) > 0
-                    and (offered := offer(link, author, ordered_bytes.get(link, 0))).most > 0
+                    and (offered := offer(link, author, requested_bytes.get(link, 0))).max_entries
+                    > 0
                 ]
-                if not able:
+                if not eligible:
                     break
-                link, end, (most, entry_bytes, mark) = self._random.choice(able)
-                count = min(end - first, room[link], _gap(ranges, first), most)
-                ordered_bytes[link] = ordered_bytes.get(link, 0) + count * entry_bytes
+                link, end, (max_entries, entry_bytes, mark) = self._random.choice(eligible)
+                count = min(end - first, room[link], _gap(ranges, first), max_entries)
+                requested_bytes[link] = requested_bytes.get(link, 0) + count * entry_bytes
                 room[link] -= count
                 self._link_load[link] = self._link_load.get(link, 0) + count
-                asks.setdefault(link, []).append((author, first, count))
+                planned.setdefault(link, []).append((author, first, count))
                 deadline_us = now_us + patience_us(link, count)
                 ranges.append(Range(link, first, first + count, deadline_us, mark, entry_bytes))
                 self.on_order[author] = ranges
             if len(ranges) >= config.fetches_per_author or all(end <= first for _, end in claimed):
-                del self._due_us[author]  # comes back when something arrives or expires
+                del self._due_us[author]  # rescheduled when a request completes or expires
                 del self._wanted[author]
             else:
                 self._due_us[author] = now_us + BUSY_US  # every link is busy
         on_order = chain.from_iterable(self.on_order.values())
         self._expiry_us = min(map(self._deadline_us, on_order), default=_NEVER_US)
         self._set_wake()
-        return asks
+        return planned
 
     def _room(self, link: LinkId) -> int:
-        """The number of entries to ask of a link at once: a chunk, if it is not too busy."""
+        """Return how many entries to request from a link at once: a chunk, or less if busy."""
         config = self._config
         limit = config.chunk_entries * config.fetches_per_link
         return min(config.chunk_entries, limit - self._link_load.get(link, 0))
@@ -249,8 +255,8 @@ class Requests:
                 self._link_load[request.link] -= request.end - request.first
 
 
-def _first_to_ask(ranges: list[Range], first: int, next_missing: Callable[[int], int]) -> int:
-    """The first seq at or after ``first`` that is neither on order nor here already."""
+def _first_to_request(ranges: list[Range], first: int, next_missing: Callable[[int], int]) -> int:
+    """Return the first seq at or after ``first`` that is neither requested nor received."""
     while True:
         after = next_missing(_after(ranges, first))
         if after == first:
@@ -259,7 +265,7 @@ def _first_to_ask(ranges: list[Range], first: int, next_missing: Callable[[int],
 
 
 def _after(ranges: list[Range], first: int) -> int:
-    """The first seq at or after ``first`` that is not on order."""
+    """Return the first seq at or after ``first`` that has not been requested."""
     for request in sorted(ranges, key=lambda request: request.first):
         if request.first <= first < request.end:
             first = request.end
@@ -267,6 +273,6 @@ def _after(ranges: list[Range], first: int) -> int:
 
 
 def _gap(ranges: list[Range], first: int) -> int:
-    """The number of seqs from ``first`` on that are not on order."""
+    """Return the number of consecutive seqs from ``first`` that have not been requested."""
     gaps = [request.first - first for request in ranges if request.first > first]
     return min(gaps, default=1 << 62)

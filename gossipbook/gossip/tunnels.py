@@ -1,17 +1,18 @@
-"""Witnesses find each other by key, and connect through a relay if neither can dial the other.
+"""NAT traversal: witnesses find each other by key, and use a relay if neither can dial the other.
 
-A witness that lacks a link to another floods a signed ``Seeking``, with the relays that it is
-linked to. The first peer on the way adds its address. A witness that lacks a link to the sender
-dials that address, and opens a tunnel::
+A witness that lacks a link to another witness floods a signed ``Seeking``, which lists the relays
+that it is linked to. The first peer on the path adds the witness's address. A witness that lacks a
+link to the sender dials that address, and opens a tunnel::
 
     witness A                   relay                    witness B
         | <------ Seeking ------- | <------ Seeking ------- |
-        | == dials, names B ====> | ------ TunnelCall ----> |
-        |                         | <==== dials, names A == |
+        | == dials, target B ===> | ------ TunnelCall ----> |
+        |                         | <=== dials, target A == |
         | <============ end-to-end TLS, spliced ==========> |
 
-The result is an ordinary link, which a direct one replaces as soon as it forms. The transport opens
-tunnels, and the driver splices them (``peer/junction.py``); this module decides when and where.
+The result is an ordinary link, which is replaced as soon as a direct link forms. This module
+decides when to open a tunnel, and through which relay. The transport opens the two *legs*, and the
+relay's driver splices them (``peer/junction.py``).
 """
 
 from collections.abc import Iterable
@@ -38,43 +39,45 @@ from gossipbook.replica.replica import Replica
 from gossipbook.util.limits import TokenBucket, drop_oldest
 
 MAX_RELAYS = 4
-"""Named in one ``Seeking``. With more, it names others each time."""
+"""The maximum number of relays in one ``Seeking``. With more, each message lists a new sample."""
 
 SEEK_US = 1_000_000
-"""The time before the first ``Seeking``, in which direct links usually form. It then doubles."""
+"""The delay before the first ``Seeking``, in which direct links usually form. It then doubles."""
 LONGEST_SEEK_US = 300_000_000
 LONGEST_STALLED_SEEK_US = 4_000_000
-"""While too few witnesses are linked to finalize anything."""
+"""The maximum interval between ``Seeking`` messages while less than a quorum is linked."""
 MAX_AHEAD_MS = 60_000
 
 DIRECT_FIRST_US = 300_000
-"""The head start of a dial to an address that has not failed."""
+"""The head start that a direct dial gets over a tunnel, if its address has not failed."""
 HIGHER_KEY_WAITS_US = 6_000_000
-"""The witness with the lower key opens the tunnel, so that only one forms. The other tries later,
-since it may be the only one that can reach a common relay."""
+"""The witness with the lower key opens the tunnel, so that only one forms. The other tries after
+this delay, since it may be the only one that can reach a common relay.
+"""
 
 RETRY_US = 1_000_000
 LONGEST_RETRY_US = 30_000_000
-"""The pause before a relay that has failed a pair is used for it again doubles up to this."""
+"""The maximum backoff before a relay is retried for a witness after a failed tunnel."""
 
 SLOW_US = 2_000_000
-"""A tunnel with a longer round trip is moved if there is another relay, since its relay may be
-delaying it."""
+"""A tunnel with a longer round trip is moved to another relay, if there is one, since its relay may
+be delaying it.
+"""
 
 WAIT_US = 30_000_000
-"""At a relay: the longest that a leg waits for the other, and that a tunnel may be silent."""
+"""At a relay: the timeout for a leg that waits for its counterpart, and for a silent tunnel."""
 CALL_AGAIN_US = 1_000_000
 BURST_US = 250_000
-"""A tunnel may be this far ahead of its rate, so that small messages are never delayed."""
+"""The burst allowance of a tunnel's rate limit, so that small messages are never delayed."""
 
 _TAG = b"gossipbook/1 seeking\0"
 
 
 class Seeking(NamedTuple):
-    """A witness lacks links to others, and is linked to these relays.
+    """Announces that a witness lacks links to other witnesses, and lists its relays.
 
-    The signature covers the witness, the time and the relays' keys. Addresses are hints, which a
-    forwarder adds, and empties if they are out of the receiver's scope.
+    The signature covers the witness, the time and the relays' keys. Addresses are unsigned hints: a
+    forwarder adds them, and clears those that are outside the receiver's scope.
     """
 
     witness: PeerId
@@ -90,20 +93,23 @@ class Seeking(NamedTuple):
     def read(
         cls, witness: Any, time_ms: Any, signature: Any, address: Any, *rest: Any
     ) -> "Seeking":
-        require(len(rest) % 2 == 0 and len(rest) <= 2 * MAX_RELAYS, "relays: key and address each")
+        require(
+            len(rest) % 2 == 0 and len(rest) <= 2 * MAX_RELAYS,
+            f"Seeking must have at most {MAX_RELAYS} pairs of relay key and address",
+        )
         pairs = zip(rest[::2], rest[1::2], strict=True)
         relays = tuple((read_peer_id(key), _read_address(hint)) for key, hint in pairs)
         signed = read_peer_id(witness), read_int(time_ms), read_bytes(signature, 64)
         return cls(*signed, _read_address(address), relays)
 
     def signed_bytes(self, network_id: bytes) -> bytes:
-        """Return what the witness signs."""
+        """Return the bytes that the witness signs."""
         keys = b"".join([key for key, _ in self.relays])
         return _TAG + network_id + self.witness + self.time_ms.to_bytes(8, "big") + keys
 
 
 class TunnelCall(NamedTuple):
-    """This witness waits at the sender for a tunnel to the receiver."""
+    """Notifies a witness that ``caller`` is waiting at the sending relay for a tunnel to it."""
 
     caller: PeerId
 
@@ -114,7 +120,7 @@ class TunnelCall(NamedTuple):
 
 @dataclass(eq=False)
 class _Route:
-    """The record of one relay for one other witness."""
+    """The failure count and backoff of one relay, for tunnels to one witness."""
 
     failures: int = 0
     failures_in_a_row: int = 0
@@ -124,19 +130,19 @@ class _Route:
 
 @dataclass(eq=False)
 class _Witness:
-    """The relays and the latest ``Seeking`` of another witness."""
+    """Another witness's latest ``Seeking``, and the state of the routes to it."""
 
     time_ms: int = 0  # of its latest `Seeking`
     heard_us: int | None = None
     budget: TokenBucket = field(default_factory=lambda: TokenBucket(1, 4))
-    relays: dict[PeerId, Address] = field(default_factory=dict)  # that it named last
+    relays: dict[PeerId, Address] = field(default_factory=dict)  # from its latest `Seeking`
     untried: set[PeerId] = field(default_factory=set)
     routes: dict[PeerId, _Route] = field(default_factory=dict)
     not_before_us: int = 0
 
 
 class Tunnels:
-    """The search for missing witnesses, and this peer's service as a relay."""
+    """Searches for missing witnesses, opens tunnels to them, and decides which tunnels to relay."""
 
     def __init__(
         self,
@@ -183,12 +189,12 @@ class Tunnels:
         return None if other is None else other.heard_us
 
     def look(self) -> None:
-        """At the end of each step: have the witnesses changed?"""
+        """Update the missing witnesses if the membership has changed. Runs after each step."""
         membership = self._replica.sealed.membership
         if membership is not self._membership:
             self._membership = membership
             self._others = {
-                key: of for key, of in self._others.items() if key in membership.witnesses
+                key: other for key, other in self._others.items() if key in membership.witnesses
             }
             self._note_missing()
 
@@ -196,19 +202,19 @@ class Tunnels:
         self._note_missing()
         for other in self._others.values():
             if (route := other.routes.get(link.peer_id)) is not None:
-                route.failures_in_a_row = route.not_before_us = 0  # it was offline, or we were
+                route.failures_in_a_row = route.not_before_us = 0  # the relay is reachable again
         if link.via is not None:
             self._route(link.peer_id, link.via).is_opening = False
         elif (
             len(self._peering.links) <= self._config.links_dialled
             or link.peer_id in self._peering.relays
         ):
-            self._seek_soon(0 if self._is_overdue else SEEK_US, anew=True)
+            self._seek_soon(0 if self._is_overdue else SEEK_US, reset_backoff=True)
 
     def _on_lost(self, link: Link) -> None:
         if link.via is not None and link.peer_id in self._witnesses:
-            has_stood = self._outbox.now_us > link.opened_us + 2 * self._config.stood_us
-            if has_stood:
+            was_stable = self._outbox.now_us > link.opened_us + 2 * self._config.stood_us
+            if was_stable:
                 self._route(link.peer_id, link.via).failures_in_a_row = 0
             self._fail(link.peer_id, link.via)
             self._try_linked_relays(link.peer_id)
@@ -230,23 +236,25 @@ class Tunnels:
             key: before.get(key, now_us) for key in self._peering.missing_witnesses()
         }
         if self._missing_us.keys() - before.keys():
-            self._seek_soon(SEEK_US, anew=True)
+            self._seek_soon(SEEK_US, reset_backoff=True)
 
-    def _seek_soon(self, delay_us: int, *, anew: bool = False) -> None:
+    def _seek_soon(self, delay_us: int, *, reset_backoff: bool = False) -> None:
         if self._missing_us and not self._peering.has_left:
-            self._seek_us = SEEK_US if anew else self._seek_us
+            self._seek_us = SEEK_US if reset_backoff else self._seek_us
             self._outbox.at("seek", max(self._outbox.now_us + delay_us, self._sought_us + SEEK_US))
 
     def _seek(self) -> None:
         if not self._missing_us:
             return
         links = self._links_for_seeking()
-        if not links:  # the first ping of a new link may be on its way
-            self._seek_soon(SEEK_US // 8 if self._has_silent_link else LONGEST_STALLED_SEEK_US)
+        if not links:  # the first ping of a new link may be in transit
+            self._seek_soon(
+                SEEK_US // 8 if self._has_link_without_ping else LONGEST_STALLED_SEEK_US
+            )
             return
         self._sought_us = self._outbox.now_us
         self._signed_ms = max(self._signed_ms + 1, self._outbox.local_ms)
-        unsigned = Seeking(self._own_id, self._signed_ms, b"", b"", self._relays_to_name())
+        unsigned = Seeking(self._own_id, self._signed_ms, b"", b"", self._relays_to_advertise())
         signature = self._keypair.sign(unsigned.signed_bytes(self._replica.genesis.network_id))
         self._forward(unsigned._replace(signature=signature), links)
         membership = self._replica.sealed.membership
@@ -256,7 +264,7 @@ class Tunnels:
         self._seek_us = min(2 * self._seek_us, longest_us)
 
     @property
-    def _has_silent_link(self) -> bool:
+    def _has_link_without_ping(self) -> bool:
         return any(link.flags is None for link in self._peering.links.values())
 
     def _links_for_seeking(self) -> list[Link]:
@@ -268,14 +276,15 @@ class Tunnels:
             and self._peering.may_read(link.peer_id)
         ]
 
-    def _relays_to_name(self) -> tuple[tuple[PeerId, Address], ...]:
-        """Return linked relays. Those that we dialled come first: they are known to be
-        reachable."""
+    def _relays_to_advertise(self) -> tuple[tuple[PeerId, Address], ...]:
+        """Return a sample of the linked relays. Those that we dialled come first, because they are
+        known to be reachable.
+        """
         links = [link for link in self._links_for_seeking() if link.has(Capability.RELAY)]
         links = self._random.sample(links, len(links)) if self._can_open else []
         links.sort(key=lambda link: not link.dialled)
-        named = [(link.peer_id, self._address_of(link.peer_id)) for link in links]
-        return tuple([(key, address) for key, address in named if address][:MAX_RELAYS])
+        relays = [(link.peer_id, self._address_of(link.peer_id)) for link in links]
+        return tuple([(key, address) for key, address in relays if address][:MAX_RELAYS])
 
     def _forward(self, seeking: Seeking, links: Iterable[Link]) -> None:
         for link in links:
@@ -299,20 +308,24 @@ class Tunnels:
         if not verify(
             key, seeking.signed_bytes(self._replica.genesis.network_id), seeking.signature
         ):
-            raise BadSignature("it sent a Seeking that its witness did not sign")
+            raise BadSignature("it sent a Seeking with an invalid signature")
         other.budget.take(1, now_us)
         other.time_ms, other.heard_us = seeking.time_ms, now_us
         seeking = self._in_scope(seeking, link)
         if key in self._peering.by_peer:
             seeking = seeking._replace(address=self._address_of(key))
-        others = [to for to in self._links_for_seeking() if to is not link and to.peer_id != key]
+        others = [
+            target
+            for target in self._links_for_seeking()
+            if target is not link and target.peer_id != key
+        ]
         self._forward(seeking, others)
         other.relays = {relay: hint for relay, hint in seeking.relays if relay != self._own_id}
         if key in self._missing_us:
             self._answer(seeking, other)
 
     def _answer(self, seeking: Seeking, other: _Witness) -> None:
-        """Dial a missing witness that has shown up, and open a tunnel to it unless that works."""
+        """Dial a missing witness whose ``Seeking`` has arrived, and fall back to a tunnel."""
         key, book = seeking.witness, self._peering.address_book
         if seeking.address:
             book.learn(key, seeking.address)
@@ -322,7 +335,7 @@ class Tunnels:
         self._outbox.after("dial", 0)
         self._outbox.after("tunnel", 0)
         if key < self._own_id or self._outbox.now_us > self._sought_us + LONGEST_STALLED_SEEK_US:
-            self._seek_soon(0)  # it needs our relays, or at least the proof that we are online
+            self._seek_soon(0)  # the witness needs our relays, or at least proof that we are online
 
     # ---------------------------------------------------------------- opening tunnels
 
@@ -346,8 +359,9 @@ class Tunnels:
                 self._outbox.after("tunnel", 1)
 
     def _rank(self, witness: PeerId, relay: PeerId) -> tuple[int, bool, int]:
-        """Prefer relays that have failed least, then those that we dialled. The rest spreads the
-        pairs over the relays."""
+        """Return a relay's sort key: fewest failures first, then relays that we dialled. The last
+        element spreads pairs of witnesses across relays.
+        """
         link = self._peering.by_peer.get(relay)
         is_unproven = link is None or not link.dialled
         return (
@@ -374,7 +388,9 @@ class Tunnels:
         return True
 
     def on_call(self, link: Link, call: TunnelCall) -> None:
-        """Meet a witness at this relay. No relay can replace a link that works by calling both."""
+        """Open our leg of a tunnel that another witness has requested. The call is ignored if a
+        working link exists, so a relay cannot displace one.
+        """
         caller, witnesses = call.caller, self._witnesses
         if not (self._can_open and self._own_id in witnesses and caller in witnesses):
             return
@@ -397,15 +413,15 @@ class Tunnels:
         route.failures_in_a_row += 1
         route.not_before_us = self._outbox.now_us + pause_us
 
-    def _try_linked_relays(self, witness: PeerId, *, but: PeerId | None = None) -> None:
+    def _try_linked_relays(self, witness: PeerId, *, excluding: PeerId | None = None) -> None:
         other = self._others.setdefault(witness, _Witness())
-        other.untried = other.relays.keys() & self._peering.by_peer.keys() - {but}
+        other.untried = other.relays.keys() & self._peering.by_peer.keys() - {excluding}
         self._outbox.after("tunnel", 1)
 
     def _move_if_slow(self, link: Link) -> None:
-        is_settled = self._outbox.now_us > link.opened_us + LONGEST_RETRY_US
-        if _is_slow_tunnel(link) and is_settled and self._own_id < link.peer_id:
-            self._try_linked_relays(link.peer_id, but=link.via)
+        is_established = self._outbox.now_us > link.opened_us + LONGEST_RETRY_US
+        if _is_slow_tunnel(link) and is_established and self._own_id < link.peer_id:
+            self._try_linked_relays(link.peer_id, excluding=link.via)
 
     def _route(self, witness: PeerId, relay: PeerId) -> _Route:
         routes = self._others.setdefault(witness, _Witness()).routes
@@ -423,12 +439,12 @@ class Tunnels:
     # ---------------------------------------------------------------- as a relay
 
     def may_relay(self, caller: PeerId, target: PeerId) -> bool:
-        """Return whether these two may have a tunnel here: only current witnesses may."""
+        """Return whether this peer relays between these two: both must be current witnesses."""
         pair = {caller, target} - {self._own_id}
         return self._can_relay and len(pair) == 2 and pair <= {*self._witnesses}
 
     def can_call(self, target: PeerId) -> bool:
-        """Return whether this witness can be asked to come. A relay never dials on request."""
+        """Return whether the witness is linked and can be called. A relay never dials it."""
         link = self._peering.by_peer.get(target)
         return link is not None and link.via is None and link.has(Capability.TUNNELS)
 
@@ -440,8 +456,11 @@ class Tunnels:
         *,
         is_awaited: bool,
     ) -> str | None:
-        """Return why this relay refuses a new leg; None if it takes it. ``legs`` are the caller and
-        target of those that it has. ``is_awaited``: the target's leg waits for this one."""
+        """Return why this relay refuses a new leg, or None if it accepts it.
+
+        ``legs`` has the (caller, target) of each existing leg. ``is_awaited`` is set if the
+        target's leg is already waiting for this one.
+        """
         if not self.may_relay(caller, target):
             return "this peer relays only between current witnesses, if at all"
         if is_awaited:
@@ -462,5 +481,7 @@ def _is_slow_tunnel(link: Link) -> bool:
 
 def _read_address(field: Any) -> Address:
     address = read_bytes(field)
-    require(len(address) <= MAX_ADDRESS_BYTES, f"an address of up to {MAX_ADDRESS_BYTES} bytes")
+    require(
+        len(address) <= MAX_ADDRESS_BYTES, f"an address must have at most {MAX_ADDRESS_BYTES} bytes"
+    )
     return address

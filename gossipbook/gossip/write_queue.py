@@ -13,9 +13,9 @@ from gossipbook.replica.stored import Write
 
 
 class Saver:
-    """Writes others' entries, fork proofs and where peers are: one transaction takes many.
+    """Batches received entries, fork proofs, peer addresses and other state into transactions.
 
-    Our own entries do not wait here: see ``own_log``.
+    The peer's own entries are written without delay: see ``save_own``.
     """
 
     def __init__(
@@ -26,13 +26,13 @@ class Saver:
         self._config = config
         self._outbox = outbox
         self.own_token: int | None = None
-        """The write of our own entry that is under way."""
+        """The token of the write of our own entry, while one is in flight."""
         self.is_failing = False
-        """Whether the latest write failed. It is tried again until one succeeds."""
+        """Whether the latest write failed. Writes are retried until one succeeds."""
         self._unsaved: list[Write] = []
-        self._then: list[Callable[[], None]] = []  # once what is unsaved is written
-        self._when_saved: dict[int, list[Callable[[], None]]] = {}
-        self._under_way: dict[int, Write] = {}
+        self._callbacks: list[Callable[[], None]] = []  # to run once `_unsaved` is durable
+        self._callbacks_by_token: dict[int, list[Callable[[], None]]] = {}
+        self._in_flight: dict[int, Write] = {}
         outbox.add_timer("persist", lambda: self.save(is_probe=self.is_failing))
 
     def add(self, entries: Sequence[Entry] = (), proofs: Sequence[ForkProof] = ()) -> None:
@@ -41,10 +41,11 @@ class Saver:
             self._outbox.after("persist", self._config.persist_us)
 
     def save_now(self, write: Write, then: Callable[[], None]) -> None:
-        """Write this at once, with all that waits, and go on once it is on the disk; if a write
-        fails it is tried again."""
+        """Write this and everything queued at once, and call ``then`` when it is durable. A failed
+        write is retried.
+        """
         self._unsaved.append(write)
-        self._then.append(then)
+        self._callbacks.append(then)
         self.save()
 
     def add_write(self, write: Write) -> None:
@@ -56,39 +57,41 @@ class Saver:
         self._outbox.after("persist", self._config.persist_us)
 
     def save(self, *, is_probe: bool = False) -> None:
-        """Write all that has gathered and still counts; a probe is written if there is nothing."""
+        """Write the queued batch, without entries that have left the logs since. With ``is_probe``,
+        write even an empty batch, to test whether the store has recovered.
+        """
         unsaved, self._unsaved = Write.merged([Write(), *self._unsaved]), []
         logs = self._replica.logs
-        counting = [
+        current = [
             entry
             for entry in unsaved.entries
             if (log := logs.get(entry.author)) is not None and log.holds(entry)
         ]
-        if self.own_token is not None:  # ours in flight may stand where these do
-            own = [entry for entry in counting if entry.author == self._own_id]
+        if self.own_token is not None:  # our entry in flight may have the same seq as one of these
+            own = [entry for entry in current if entry.author == self._own_id]
             self._unsaved.append(Write(own))
-            counting = [entry for entry in counting if entry.author != self._own_id]
+            current = [entry for entry in current if entry.author != self._own_id]
         high_water = self._replica.clock.high_water
-        write = unsaved._replace(entries=counting, clock_high_water=high_water)
+        write = unsaved._replace(entries=current, clock_high_water=high_water)
         entries, proofs, _, peers, signed, *rest = write
         if any((entries, proofs, peers, signed, *rest)) or is_probe:
             token = self._outbox.next_token()
-            self._under_way[token] = write
-            self._when_saved[token], self._then = self._then, []
+            self._in_flight[token] = write
+            self._callbacks_by_token[token], self._callbacks = self._callbacks, []
             self._outbox.put(Persist(token, write))
 
     def save_own(self, write: Write) -> None:
-        """Write an entry of our own; what came before it stands before it on the disk."""
+        """Write one of our own entries, after everything that is already queued."""
         self.save()
         self.own_token = self._outbox.next_token()
         self._outbox.put(Persist(self.own_token, write))
 
     def saved(self, token: int) -> bool:
-        """The write is on the disk. Returns whether it was that of our own entry."""
+        """Record that a write is durable. Return whether it was the write of our own entry."""
         self.is_failing = False
-        self._under_way.pop(token, None)
-        for go_on in self._when_saved.pop(token, ()):
-            go_on()
+        self._in_flight.pop(token, None)
+        for callback in self._callbacks_by_token.pop(token, ()):
+            callback()
         if token != self.own_token:
             return False
         self.own_token = None
@@ -96,12 +99,15 @@ class Saver:
         return True
 
     def failed(self, first_token: int) -> bool:
-        """This write failed, and all that were handed over after it: they are tried again, except
-        for that of our own entry. Returns whether it was among them."""
+        """Record that this write and all later ones failed, and queue them again. The write of our
+        own entry is not retried; return whether it was among them.
+        """
         self.is_failing = True
-        lost = [token for token in self._under_way if token >= first_token]
-        self._unsaved[:0] = [self._under_way.pop(token) for token in lost]
-        self._then[:0] = [then for token in lost for then in self._when_saved.pop(token)]
+        lost = [token for token in self._in_flight if token >= first_token]
+        self._unsaved[:0] = [self._in_flight.pop(token) for token in lost]
+        self._callbacks[:0] = [
+            then for token in lost for then in self._callbacks_by_token.pop(token)
+        ]
         self._outbox.after("persist", self._config.persist_retry_us)
         if self.own_token is None or self.own_token < first_token:
             return False

@@ -1,12 +1,11 @@
-"""Backfill: completes this peer's copy of the ledger in the background, and loads blocks for
-readers.
+"""Ledger backfill: completes this peer's copy in the background, and loads blocks for readers.
 
-A *pass* walks from the roots in the oldest checkpoint through every block, newest first. It reads
-each block from the store, which also finds corrupt ones, and fetches those that are missing. There
-is one after each start, state sync and repair. It runs only while the peer has caught up, and
-holds a few references in memory however long the ledger is.
+A *pass* traverses every block of the ledger, newest first, from the roots in the oldest checkpoint.
+It reads each block from the store, which also detects corruption, and fetches those that are
+missing. A pass begins after each start, state sync and repair. It runs only while the peer is
+caught up, and holds only a few references in memory, however long the ledger is.
 
-The pass also finds the trades of own orders that closed while the peer was offline
+The pass also finds the trades of this peer's orders that closed while it was offline
 (``replica/missed_orders.py``).
 """
 
@@ -29,11 +28,11 @@ BLOCKS_AT_ONCE = 4
 
 RETRY_US = 5_000_000
 LONGEST_RETRY_US = 600_000_000
-"""Blocks that no link has are asked for again, at intervals that double, and after a new link."""
+"""Blocks that no link has are retried with exponential backoff, and after a new link opens."""
 
 
 class _Visit(NamedTuple):
-    """A block to look for. The least is the newest."""
+    """A block to load. Newer blocks sort first."""
 
     minus_time_ms: int
     symbol: str
@@ -45,7 +44,7 @@ class _Pass:
     queue: list[_Visit] = field(default_factory=list)  # a heap
     loading: int = 0
     seen_bytes: int = 0
-    gaps: dict[_Visit, int] = field(default_factory=dict)  # with the trades that each hides
+    gaps: dict[_Visit, int] = field(default_factory=dict)  # with the number of trades missing
     anchored: set[Reference] = field(default_factory=set)
 
     def add(self, symbol: str, reference: Reference) -> None:
@@ -53,7 +52,7 @@ class _Pass:
 
 
 class Backfill:
-    """The pass in progress."""
+    """Runs the backfill pass, and loads blocks on demand."""
 
     def __init__(
         self,
@@ -73,7 +72,7 @@ class Backfill:
         self._checkpoints = checkpoints
         self._catching_up = catching_up
         self._max_bytes = max_bytes
-        """For a ledger in bounded memory: a pass ends after so many bytes."""
+        """The number of bytes after which a pass ends, for a ledger in bounded memory."""
         self._pass = _Pass()
         self._retry_us = RETRY_US
         self._step_us = 0  # the earliest time of the next step
@@ -83,7 +82,7 @@ class Backfill:
 
     @property
     def is_running(self) -> bool:
-        """Whether there are blocks that have yet to be looked for."""
+        """Whether the pass still has blocks to load."""
         return bool(self._pass.queue or self._pass.loading)
 
     @property
@@ -92,7 +91,7 @@ class Backfill:
         return sum(self._pass.gaps.values())
 
     def restart(self) -> None:
-        """Begin a new pass. Blocks after the oldest checkpoint are made from the logs."""
+        """Begin a new pass. Blocks after the oldest checkpoint are built from the logs instead."""
         self._pass, extension = _Pass(), self._replica.checkpoints[0].extension
         ledgers = extension.ledgers if extension else ()
         for market, ledger in zip(self._replica.genesis.markets, ledgers, strict=False):
@@ -100,7 +99,7 @@ class Backfill:
                 self._pass.add(market.symbol, root)
 
     def on_load(self, load: LoadBlock) -> None:
-        """Load a block for a reader, whatever the pass is doing."""
+        """Load a block for a reader, independently of the pass."""
         reference = load.reference
         self._load(reference, lambda data: self._outbox.put(BlockLoaded(reference.id, data)))
 
@@ -110,7 +109,7 @@ class Backfill:
             self._outbox.after("retry gaps", RETRY_US)
 
     def look(self) -> None:
-        """At the end of each step: schedule the next block."""
+        """Schedule the next block of the pass. Runs after each step."""
         if self._may_step:
             self._outbox.at("backfill", max(self._step_us, self._outbox.now_us + 1))
 
@@ -137,7 +136,7 @@ class Backfill:
             self._drop_anchors_if_complete()
 
     def _is_wanted(self, visit: _Visit) -> bool:
-        """Return whether this peer keeps the block, or needs it for the outcome of its orders."""
+        """Return whether this peer retains the block, or needs it for the outcome of its orders."""
         span = visit.reference.span
         has_room = self._max_bytes is None or self._pass.seen_bytes < self._max_bytes
         return (has_room and span.latest_ms >= self._local.horizon_ms) or any(
@@ -148,7 +147,7 @@ class Backfill:
     def _load(self, reference: Reference, then: OnBlock) -> None:
         def on_fetched(data: bytes | None) -> None:
             if data is not None:
-                self._local.keep(LedgerBlock(reference.id, reference.span.latest_ms, data))
+                self._local.add_fetched(LedgerBlock(reference.id, reference.span.latest_ms, data))
             then(data)
 
         def on_read(data: bytes | None) -> None:
@@ -162,7 +161,7 @@ class Backfill:
     def _visit(self, current: _Pass, visit: _Visit, data: bytes | None) -> None:
         current.loading -= 1
         if data is None and not self._catching_up.is_done:
-            heappush(current.queue, visit)  # the peers that have it may be among those lost
+            heappush(current.queue, visit)  # the links that have the block may have been lost
             return
         if data is None:
             self._note_gap(current, visit)

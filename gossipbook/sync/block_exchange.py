@@ -1,12 +1,12 @@
-"""Fetches ledger blocks from linked peers, and serves ours::
+"""Block exchange: fetches ledger blocks by hash from linked peers, and serves local ones::
 
-    a peer                                  any peer with the capability
+    requester                               any peer with Capability.LEDGER
        | -- GetBlock: the hash ---------------> |
-       | <-- Block: its bytes, or none -------- |   the hash is the whole proof
+       | <-- Block: its bytes, or none -------- |   verified against the hash
 
-A link carries one request at a time, so a vote waits behind one block at most, and requests have a
-budget of their own, so they use up none of that of votes. A fetch fails when every link has denied
-the block, or at its deadline.
+A link carries one request at a time, so a vote queues behind at most one block. Block requests have
+their own rate limit, so they cannot exhaust that of votes. A fetch fails when every link has
+reported the block missing, or at its deadline.
 """
 
 from dataclasses import dataclass, field
@@ -31,23 +31,24 @@ from gossipbook.sync.local_blocks import LocalBlocks, OnBlock
 from gossipbook.util.limits import TokenBucket
 
 PACE_US = 5_000
-"""The least time between two requests on one link: at most some 3 MB/s."""
+"""The minimum interval between two requests on one link, which allows about 3 MB/s."""
 
 ANSWER_TIMEOUT_US = 1_000_000
-"""After this time, plus two round trips, the next link is asked. A late answer still counts."""
+"""After this long, plus two round trips, the next link is tried. A late response is accepted."""
 
 LINK_WAIT_US = 5_000_000
-"""The time for which a fetch waits for links that may be about to form."""
+"""How long a fetch without any source waits for new links to open."""
 
 DEADLINE_US = 20_000_000
-"""Plus two round trips. The time in which a fetch queues behind other blocks does not count."""
+"""The timeout of a fetch, plus two round trips. Time spent queued behind other blocks is excluded.
+"""
 
-LOOK_US = 250_000
+POLL_US = 250_000
 MAX_READS_PER_LINK = 4
 
 
 class GetBlock(NamedTuple):
-    """Asks for the ledger block with this hash."""
+    """Requests the ledger block with this hash."""
 
     id: bytes
 
@@ -65,7 +66,8 @@ class Block(NamedTuple):
     @classmethod
     def read(cls, id: Any, data: Any) -> "Block":
         require(
-            len(read_bytes(data)) <= MAX_BLOCK_BYTES, f"a block has up to {MAX_BLOCK_BYTES} bytes"
+            len(read_bytes(data)) <= MAX_BLOCK_BYTES,
+            f"a ledger block must have at most {MAX_BLOCK_BYTES} bytes",
         )
         return cls(read_bytes(id, 32), data)
 
@@ -73,23 +75,23 @@ class Block(NamedTuple):
 @dataclass(eq=False)
 class _Fetch:
     began_us: int
-    waiting: list[tuple[int, OnBlock]] = field(default_factory=list)  # each since when
-    asked: dict[LinkId, int] = field(default_factory=dict)  # how often
+    waiting: list[tuple[int, OnBlock]] = field(default_factory=list)  # (since when, callback)
+    asked: dict[LinkId, int] = field(default_factory=dict)  # the number of attempts per link
     denied: set[LinkId] = field(default_factory=set)
-    next_us: int = 0  # when to ask another link
+    next_us: int = 0  # when to try another link
 
 
 @dataclass(eq=False)
 class _LinkState:
     budget: TokenBucket = field(default_factory=lambda: TokenBucket(2 * 1_000_000 // PACE_US))
-    reads: int = 0  # for its requests
+    reads: int = 0  # store reads in progress for the link's requests
     asked_us: int = 0
     is_awaited: bool = False
-    free_us: int = 0  # when it may be asked again
+    free_us: int = 0  # the earliest time of our next request
 
 
 class BlockExchange:
-    """The blocks that are being fetched."""
+    """Fetches blocks from links, and answers their requests."""
 
     def __init__(
         self, *, outbox: Outbox, random: SeededRandom, peering: Peering, local: LocalBlocks
@@ -103,7 +105,7 @@ class BlockExchange:
         outbox.add_timer("fetch blocks", self._advance)
 
     def fetch(self, id: bytes, then: OnBlock) -> None:
-        """Ask the links for a block, one after another."""
+        """Request a block from one link after another, and pass the result to ``then``."""
         self._wait_for(id, self._outbox.now_us, then)
 
     def _wait_for(self, id: bytes, since_us: int, then: OnBlock) -> None:
@@ -124,14 +126,14 @@ class BlockExchange:
             elif now_us >= fetch.next_us:
                 self._ask(id, fetch, [link for link in links if link.has(Capability.LEDGER)])
         if self._fetches:
-            self._outbox.after("fetch blocks", LOOK_US)
+            self._outbox.after("fetch blocks", POLL_US)
 
     def _may_link(self, fetch: _Fetch) -> bool:
         is_linking = not self._peering.links or bool(self._peering.dialling)
         return is_linking and self._outbox.now_us < fetch.began_us + LINK_WAIT_US
 
     def _ask(self, id: bytes, fetch: _Fetch, links: list[Link]) -> None:
-        """Ask a free link among those that were asked least."""
+        """Send the request to an idle link, among those with the fewest attempts."""
         if not links:
             return
         now_us, attempts = self._outbox.now_us, min(fetch.asked.get(link.id, 0) for link in links)
@@ -152,7 +154,7 @@ class BlockExchange:
         self._outbox.send(link.id, GetBlock(id))
 
     def _is_free(self, link: Link) -> bool:
-        """Return whether the link may be asked: no large block can still be on its way."""
+        """Return whether the link can take a request: no earlier block can still be in transit."""
         state, now_us = self._states[link], self._outbox.now_us
         is_overdue = now_us >= state.asked_us + timeout_us(link, TRANSFER_TIMEOUT_US)
         is_idle = not state.is_awaited or is_lost(link, state.asked_us) or is_overdue
@@ -168,7 +170,7 @@ class BlockExchange:
             fetch.next_us = 0
         elif block_id(block.data) != block.id:
             fetch.next_us = 0
-            raise ProtocolViolation("a ledger block that does not have the requested hash")
+            raise ProtocolViolation("it sent a ledger block that does not match the requested hash")
         else:
             for queued in self._fetches.values():
                 if not queued.asked:
@@ -178,7 +180,9 @@ class BlockExchange:
         self._outbox.after("fetch blocks", 0)
 
     def _finish(self, id: bytes, data: bytes | None) -> None:
-        """Callers that joined a failed fetch get their own: its denials may predate them."""
+        """Complete a fetch. If it failed, retry for the callers that joined it later, because the
+        negative responses may predate their calls.
+        """
         fetch = self._fetches.pop(id)
         for since_us, then in fetch.waiting:
             if data is None and since_us > fetch.began_us:

@@ -1,13 +1,15 @@
-"""Lets the past be forgotten once the witnesses have signed what it came to.
+"""Checkpoint certification: collects votes on checkpoints, and prunes history once one is
+certified.
 
-Every peer sums up history after the same seals (``replica/checkpoint.py``). The witnesses sign the
-root of such a checkpoint. With the signatures of a quorum it is *vouched for*, and what came a
-checkpoint interval before it is pruned, from memory and disk. So a peer that was away for a moment
-still gets entries; one that lacks what all others have dropped takes over a checkpoint
-(``joining``).
+Every peer takes a snapshot of the replicated state after the same seals
+(``replica/checkpoint.py``). Each witness signs the root of that checkpoint, and the signatures of a
+quorum certify it (``Vouched``). History is then pruned from memory and disk, up to one checkpoint
+interval before it. A peer that was briefly offline can therefore still fetch entries; a peer that
+needs pruned entries installs a checkpoint instead (``state_sync``).
 
-If another witness signs another root, memory is damaged somewhere. Then a peer makes its checkpoint
-again from the one before. If that comes out otherwise, it goes on from there.
+A vote for a different root means that some peer is corrupt or Byzantine. This peer then recomputes
+its checkpoint from the previous one, and installs the result if it differs. If the result is
+unchanged but a quorum has signed another root, it fetches the certified checkpoint.
 """
 
 from collections.abc import Iterable
@@ -30,12 +32,14 @@ from gossipbook.sync.retention import PIN_US, Pins
 
 MAX_STATE_VOTES = 900
 MAX_ROOTS = 4
-"""Different roots that one witness may sign for a checkpoint; a healed memory signs another. The
-oldest of more is dropped: a liar may sign the true one, too, and others then count on that."""
+"""The number of different roots kept per witness and checkpoint; a witness signs a second one after
+repairing its state. Beyond this limit the oldest is dropped, not the newest: a Byzantine witness
+may also sign the correct root, and other peers may rely on that vote.
+"""
 
 
 class StateVotes(NamedTuple):
-    """Signatures of checkpoints by witnesses."""
+    """Witnesses' signatures on checkpoint roots."""
 
     votes: tuple[Vote, ...]
 
@@ -45,13 +49,17 @@ class StateVotes(NamedTuple):
     @classmethod
     def read(cls, votes: Any) -> "StateVotes":
         read = unpack_votes(read_bytes(votes))
-        require(0 < len(read) <= MAX_STATE_VOTES, f"1 to {MAX_STATE_VOTES} votes a message")
-        require(all(vote.kind == STATE for vote in read), "votes on states")
+        require(
+            0 < len(read) <= MAX_STATE_VOTES, f"StateVotes must have 1 to {MAX_STATE_VOTES} votes"
+        )
+        require(
+            all(vote.kind == STATE for vote in read), "StateVotes must have only checkpoint votes"
+        )
         return cls(read)
 
 
 class Checkpoints:
-    """The signatures that checkpoints have."""
+    """Signs checkpoints, collects their certificates, and prunes history."""
 
     def __init__(
         self,
@@ -70,20 +78,22 @@ class Checkpoints:
         self._peering = peering
         self._keypair = keypair
         self.vouched: dict[int, Vouched] = {}
-        """Those known to be right, by number. Votes are kept if a newcomer needs them."""
-        self.wrong: tuple[int, bytes] | None = None
-        """A checkpoint that we have wrong, and its right root: it is to be taken over."""
-        self.mended: Checkpoint | None = None
-        """One that turned out to be wrong here, as it should have been."""
+        """The certified checkpoints, by number. Their votes are kept only if state sync needs them.
+        """
+        self.mismatch: tuple[int, bytes] | None = None
+        """The number and certified root of a checkpoint that differs locally, and must be fetched.
+        """
+        self.repaired: Checkpoint | None = None
+        """A recomputed checkpoint that differs from the original, and must be installed."""
         self._votes: dict[int, dict[tuple[PeerId, SealId], Vote]] = {}
-        """On checkpoints that are not vouched for yet."""
-        self._checked: dict[int, None] = {}
-        """Those that we have made again."""
+        """The votes on checkpoints that are not certified yet."""
+        self._recomputed: dict[int, None] = {}
+        """The numbers of the checkpoints that have been recomputed."""
         self._seen: Checkpoint | None = None
         self.pins = Pins()
         outbox.add_timer("prune", self.prune)
         self.latest_of = PerLink(lambda _: 0)
-        """The checkpoint up to which the link knows all to be right."""
+        """The checkpoint up to which all of the remote peer's checkpoints are certified."""
 
     def restore(self, stored: StoredState) -> None:
         genesis = self._replica.genesis
@@ -92,7 +102,7 @@ class Checkpoints:
 
     @property
     def number(self) -> int:
-        """The latest checkpoint up to which all that we have are vouched for."""
+        """The number of the latest checkpoint up to which all local checkpoints are certified."""
         latest = 0
         for checkpoint in self._replica.checkpoints:
             if checkpoint.number not in self.vouched:
@@ -101,17 +111,17 @@ class Checkpoints:
         return latest
 
     def signers_of(self, number: int) -> tuple[PeerId, ...]:
-        """The witnesses that decided on the seal of a vouched checkpoint."""
+        """Return the witnesses that finalized the seal of a certified checkpoint."""
         before = max((known for known in self.vouched if known < number), default=number)
         return self.vouched[before].witnesses
 
     @property
     def unsigned_count(self) -> int:
-        """The number of checkpoints that wait for signatures."""
+        """The number of local checkpoints that are not certified yet."""
         return sum(c.number not in self.vouched for c in self._replica.checkpoints)
 
     def look(self) -> None:
-        """At the end of each step: is there a new checkpoint to sign?"""
+        """Sign new checkpoints, or check them against known certificates. Runs after each step."""
         newest = self._replica.checkpoints[-1]
         if newest is self._seen:
             return
@@ -121,10 +131,10 @@ class Checkpoints:
             if known is None:
                 self._sign(checkpoint)
             elif known._replace(votes=()) != checkpoint.vouched:
-                self._notice_damage(checkpoint, known.root(self._replica.genesis.network_id))
+                self._on_mismatch(checkpoint, known.root(self._replica.genesis.network_id))
             elif self.number < checkpoint.number:
-                self._vouch(known)  # we heard of it before we had it, and those before it
-        # After a restart, too: without those who were removed there may be no quorum.
+                self._certify(known)  # the certificate arrived first; it covers earlier ones too
+        # Removed witnesses may be needed for a quorum, also after a restart.
         self._peering.still_need(
             signer
             for checkpoint in self._replica.checkpoints
@@ -132,9 +142,9 @@ class Checkpoints:
             for signer in checkpoint.signers
         )
 
-    def begin_anew(self) -> None:
-        """History goes on from another checkpoint."""
-        self.wrong = self.mended = self._seen = None
+    def reset(self) -> None:
+        """Discard the pending votes and repairs, because another checkpoint is being installed."""
+        self.mismatch = self.repaired = self._seen = None
         self._votes.clear()
 
     # ---------------------------------------------------------------- signing
@@ -167,7 +177,7 @@ class Checkpoints:
         if not wanted or not self._peering.may_ask(link, 1 + len(wanted) // 16):
             return
         if not all(vote.is_good(self._replica.genesis.network_id) for vote in wanted):
-            raise BadSignature("it sent a vote that its witness did not sign")
+            raise BadSignature("it sent a checkpoint vote with an invalid signature")
         for vote in wanted:
             votes = self._votes.setdefault(vote.number, {})
             known = [key for key in votes if key[0] == vote.witness]
@@ -178,7 +188,7 @@ class Checkpoints:
             self._count(checkpoints[number])
 
     def _count(self, checkpoint: Checkpoint) -> None:
-        """Has a quorum signed one root? Has a witness signed another than ours?"""
+        """Certify the checkpoint if a quorum has signed our root, or handle a conflicting root."""
         genesis, ours = self._replica.genesis, checkpoint.vouched
         root = ours.root(genesis.network_id)
         by_root: dict[SealId, list[Vote]] = {}
@@ -187,30 +197,32 @@ class Checkpoints:
         needed = votes_needed(genesis, checkpoint.signers)
         signed = [value for value, votes in by_root.items() if len(votes) >= needed]
         if root in signed:
-            self._vouch(ours._replace(votes=tuple(by_root[SealId(root)])))
+            self._certify(ours._replace(votes=tuple(by_root[SealId(root)])))
         elif any(value != root for value in by_root):
-            if checkpoint.number not in self._checked:
-                self._checked[checkpoint.number] = None
-                self._make_again(checkpoint)
+            if checkpoint.number not in self._recomputed:
+                self._recomputed[checkpoint.number] = None
+                self._recompute(checkpoint)
             elif signed:
-                self._notice_damage(checkpoint, signed[0])
+                self._on_mismatch(checkpoint, signed[0])
 
-    def _vouch(self, vouched: Vouched) -> None:
-        """A checkpoint is right; so are those before it, on whose roots it rests."""
-        news = [vouched]
+    def _certify(self, vouched: Vouched) -> None:
+        """Record a certificate, prune, and forward its votes. It also certifies the earlier
+        checkpoints, on whose roots its root depends.
+        """
+        certified = [vouched]
         checkpoints = self._replica.checkpoints
-        news += [
+        certified += [
             earlier.vouched
             for earlier in checkpoints
             if earlier.number < vouched.number
             and earlier.number not in self.vouched
             and earlier.witnesses == earlier.signers
         ]
-        self.keep(news)
+        self.add_certified(certified)
         self.prune()
         for link in list(self._peering.links.values()):
             if self.latest_of[link] < vouched.number:
-                self._tell_votes(link)
+                self._send_votes(link)
         if self.unsigned_count == 0:
             self._peering.still_need(())
             self._peering.part_with_strangers()
@@ -232,19 +244,20 @@ class Checkpoints:
             self.save_beginning()
 
     def on_seal_number(self, link: Link, number: int) -> None:
-        """Prune what a syncing peer no longer needs, now that this is its latest seal."""
+        """Advance a syncing peer's pin to its latest seal, and prune what it no longer needs."""
         if self.pins.advance(link.peer_id, number, self._outbox.now_us, latest=self.number):
             self.prune()
 
     def save_beginning(self) -> None:
-        """Our history begins with another checkpoint, or we remember more beside it."""
+        """Persist the oldest retained checkpoint, together with its local metadata."""
         beginning = self._replica.to_store(self._replica.checkpoints[0])
         self._saver.add_write(Write(checkpoint=beginning))
 
-    def keep(self, news: Iterable[Vouched]) -> None:
-        """These are right. A newcomer needs the votes on the latest, and on those at which the
-        witnesses changed."""
-        for vouched in news:
+    def add_certified(self, certified: Iterable[Vouched]) -> None:
+        """Record and persist certified checkpoints. Votes are kept only for the latest one and for
+        those at which the witnesses changed, which state sync needs.
+        """
+        for vouched in certified:
             self._votes.pop(vouched.number, None)
             self.vouched[vouched.number] = vouched
         numbers = sorted(self.vouched)
@@ -255,17 +268,17 @@ class Checkpoints:
             if vouched.votes and vouched.witnesses == self.vouched[before].witnesses:
                 self.vouched[number] = vouched._replace(votes=())
                 dropped.append(self.vouched[number])
-        self._saver.add_write(Write(vouched=[*news, *dropped]))
+        self._saver.add_write(Write(vouched=[*certified, *dropped]))
 
-    # ---------------------------------------------------------------- telling
+    # ---------------------------------------------------------------- sending votes
 
     def on_number(self, link: Link, latest: int) -> None:
-        """The link tells up to which checkpoint it knows all to be right."""
+        """Record the peer's latest certified checkpoint, and send it the votes that it lacks."""
         self.latest_of[link] = latest
-        self._tell_votes(link)
+        self._send_votes(link)
 
-    def _tell_votes(self, link: Link) -> None:
-        """The signatures that the link lacks, as far as we know."""
+    def _send_votes(self, link: Link) -> None:
+        """Send the checkpoint votes that the peer may lack."""
         known = [
             vote
             for number, vouched in self.vouched.items()
@@ -276,32 +289,39 @@ class Checkpoints:
         if known:
             self._outbox.send(link.id, StateVotes(tuple(known[:MAX_STATE_VOTES])))
 
-    # ---------------------------------------------------------------- damage
+    # ---------------------------------------------------------------- corruption
 
-    def _make_again(self, checkpoint: Checkpoint) -> None:
-        """A witness signed another state. It may lie, so make ours again: if that comes out
-        otherwise, our memory was damaged."""
-        again = self._replica.made_again(checkpoint)
-        if again.vouched != checkpoint.vouched:
-            right = again.vouched.root(self._replica.genesis.network_id)
-            self._tell_difference(checkpoint, right, "it has been worked out anew")
-            self.mended = again
+    def _recompute(self, checkpoint: Checkpoint) -> None:
+        """Recompute a checkpoint for which a witness has signed another root. The witness may be
+        Byzantine; our state was corrupt only if the result differs from the original.
+        """
+        recomputed = self._replica.made_again(checkpoint)
+        if recomputed.vouched != checkpoint.vouched:
+            correct_root = recomputed.vouched.root(self._replica.genesis.network_id)
+            self._report_repair(checkpoint, correct_root, "the checkpoint has been recomputed")
+            self.repaired = recomputed
 
-    def _notice_damage(self, checkpoint: Checkpoint, right: bytes) -> None:
-        """The witnesses signed another state than ours: our memory is wrong, or our program."""
-        if self.wrong is None:
-            self.wrong = checkpoint.number, right
-            signed = "the witnesses signed another state, which is taken over"
-            self._tell_difference(checkpoint, right, signed)
+    def _on_mismatch(self, checkpoint: Checkpoint, correct_root: bytes) -> None:
+        """Handle a certified root that differs from ours: our state is corrupt, or our software
+        differs.
+        """
+        if self.mismatch is None:
+            self.mismatch = checkpoint.number, correct_root
+            detail = "the witnesses certified a different checkpoint, which will be installed"
+            self._report_repair(checkpoint, correct_root, detail)
 
-    def tell_unreadable(self, checkpoint: Checkpoint, detail: str) -> None:
-        """Tell the user that the witnesses signed a state that we cannot read."""
+    def report_unreadable(self, checkpoint: Checkpoint, detail: str) -> None:
+        """Emit a ``Divergence`` for a certified checkpoint that this peer cannot decode."""
         root = checkpoint.vouched.root(self._replica.genesis.network_id)
-        self._tell("unresolved", checkpoint.number, b"", root, detail)
+        self._emit_divergence("unresolved", checkpoint.number, b"", root, detail)
 
-    def _tell_difference(self, checkpoint: Checkpoint, right: bytes, detail: str) -> None:
+    def _report_repair(self, checkpoint: Checkpoint, correct_root: bytes, detail: str) -> None:
         ours = checkpoint.vouched.root(self._replica.genesis.network_id)
-        self._tell("healed", checkpoint.number, ours, right, detail)
+        self._emit_divergence("healed", checkpoint.number, ours, correct_root, detail)
 
-    def _tell(self, status: str, cut: int, ours: bytes, right: bytes, detail: str) -> None:
-        self._outbox.emit(Divergence(status, None, cut, None, None, None, ours, right, detail))
+    def _emit_divergence(
+        self, status: str, cut: int, ours: bytes, correct_root: bytes, detail: str
+    ) -> None:
+        self._outbox.emit(
+            Divergence(status, None, cut, None, None, None, ours, correct_root, detail)
+        )

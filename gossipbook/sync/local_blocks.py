@@ -1,8 +1,8 @@
-"""This peer's copy of the ledger: reads blocks, writes new ones, and applies retention.
+"""The local copy of the ledger: reads blocks, writes new ones, and applies retention.
 
-The peer's own blocks are written once their checkpoint is certified, and history is pruned only
-after that write. So after a crash every block is on disk, or can be made again from the logs. These
-writes bypass the write queue of entries and votes, and never delay it.
+Locally built blocks are written once their checkpoint is certified, and history is pruned only
+after that write. After a crash, every block is therefore on disk or can be rebuilt from the logs.
+These writes bypass the write queue of entries and votes, and never delay it.
 """
 
 from collections.abc import Callable
@@ -20,11 +20,11 @@ OnBlock: TypeAlias = Callable[[bytes | None], None]
 """Receives a verified block, or None if it is unavailable."""
 
 MAX_UNWRITTEN = 32
-"""Backfill pauses while so many fetched blocks wait for the disk."""
+"""Backfill pauses while this many fetched blocks are waiting to be written."""
 
 
 class LocalBlocks:
-    """The reads and the one write in flight."""
+    """Tracks the block reads in flight, and issues one write at a time."""
 
     def __init__(
         self,
@@ -52,7 +52,7 @@ class LocalBlocks:
 
     @property
     def horizon_ms(self) -> int:
-        """Blocks with an earlier time are not kept. It follows the seals, not the local clock."""
+        """The time before which blocks are deleted. It follows the seals, not the local clock."""
         return 0 if self._keep_ms is None else max(0, self._replica.sealed.time_ms - self._keep_ms)
 
     @property
@@ -60,7 +60,7 @@ class LocalBlocks:
         return len(self._fetched) >= MAX_UNWRITTEN
 
     def read(self, block_id: bytes, then: OnBlock) -> None:
-        """Look for a block in memory and in the store."""
+        """Read a block from memory or from the store, and pass the result to ``then``."""
         block = self._fetched.get(block_id) or self._replica.unwritten.get(block_id)
         if block is not None:
             then(block.data)
@@ -73,14 +73,14 @@ class LocalBlocks:
         for then in self._reading.pop(read.id, ()):
             then(read.data)
 
-    def keep(self, block: LedgerBlock) -> None:
-        """Write a block that another peer has sent, unless retention excludes it."""
+    def add_fetched(self, block: LedgerBlock) -> None:
+        """Queue a fetched block for writing, unless it is older than the retention period."""
         if block.time_ms >= self.horizon_ms:
             self._fetched[block.id] = block
-            drop_oldest(self._fetched, 2 * MAX_UNWRITTEN)  # readers fetch on while the disk fails
+            drop_oldest(self._fetched, 2 * MAX_UNWRITTEN)  # readers keep fetching while writes fail
 
     def look(self) -> None:
-        """At the end of each step: start the next write."""
+        """Start the next write, if there is one. Runs after each step."""
         if self._writing is not None or self._outbox.now_us < self._retry_us:
             return
         if not (self._fetched or self._replica.unwritten or self._keep_ms is not None):

@@ -1,20 +1,22 @@
-"""Have we caught up: is everything here that the links held when they told us?
+"""Catch-up tracking: decides when to emit ``CaughtUp`` and ``FellBehind``.
 
-A link tells what it holds when it opens. Whatever of that is missing here, the link *owes* us. A
-peer has caught up once no link owes it anything; entries that come in while trading are owed by
-nobody. When something that a link told of later has been missing for a second (a partition has
-healed, say), the peer is behind until the links have brought what they owe by then.
+When a link opens, the remote peer reports its frontier. The entries and seals in it that are
+missing here are that link's *backlog*. This peer has caught up once every backlog is empty; entries
+that arrive in normal trading are not part of any backlog. If entries that are announced later stay
+missing for a second, as after a partition heals, the peer has fallen behind until it has received
+the new backlogs.
 
-What is here may still be held back, because it is dated ahead of our clock. If it is due by the
-clocks of the links, ours is slow, and we have not caught up: the books lack orders that the others
-see. One link is enough to keep a newcomer waiting, but not to let a peer fall behind.
+Fetching a large backlog takes time, during which trading continues. The backlog is therefore
+refilled with what the link has announced since, until it drains within a second. On slow lines,
+four round trips replace that second.
 
-Paying a large debt takes time, in which the others trade on. So the link then owes what it has
-announced since, until it pays within a second. On slow lines, that "second" is four round trips.
+A received entry may still be held back because it is dated ahead of our clock. If it is due by the
+other peers' clocks, ours is slow, and we have not caught up: our books lack orders that theirs
+have. One link's clock can delay catching up, but only the median can make a peer fall behind.
 
-A Byzantine link must not hold a peer up. So a link has five seconds and two round trips to bring
-what it owes, and the bytes that arrive earn more time. A link that runs out of time is ignored, but
-only if another link owes nothing, and never while a certified checkpoint is being fetched.
+A Byzantine peer must not be able to block catching up. A link has five seconds plus two round trips
+to deliver its backlog, and each byte delivered extends that. A link that times out is ignored, but
+only if another link's backlog is empty, and never while a certified checkpoint is being fetched.
 """
 
 from collections.abc import Iterable
@@ -36,22 +38,22 @@ from gossipbook.sync.state_sync import Joining
 from gossipbook.sync.trade_totals import AgreedSums
 
 MAX_LAG_US = 1_000_000
-"""A clock that is slow by less than this holds nothing back for long enough to matter."""
+"""A clock that is slow by less than this does not hold entries back for long enough to matter."""
 
 
 @dataclass(slots=True)
-class _Debt:
-    """Entries that a link told of and that are missing here, and the time it has to bring them."""
+class _Backlog:
+    """The entries and seals that a link has announced but we lack, and its deadline for them."""
 
     asked_us: int
-    """When it was last asked to tell what it holds."""
+    """When the link's frontier was last requested."""
     until_us: int
     lengths: dict[PeerId, int] | None = None
-    """By author; None before it has told."""
+    """The target length of each incomplete log; None until the link has reported its frontier."""
     seal_number: int = -1
-    owed_us: int = 0
-    """When the debt was last brought up to date."""
-    is_given_up: bool = False
+    refilled_us: int = 0
+    """When the backlog was last refilled from the link's announcements."""
+    has_timed_out: bool = False
 
 
 class CatchingUp:
@@ -81,33 +83,33 @@ class CatchingUp:
         self._anti_entropy = anti_entropy
         self._joining = joining
         self._own = own
-        self._looked_us = 0
-        knows_no_other = own.permission.is_confirmed and len(peering.address_book) == 0
-        self.is_done = knows_no_other and self._has_own_log
-        """A peer that knows no other has caught up as soon as it has its own log."""
-        self._lacks_only_own_log = knows_no_other and not self.is_done
-        self._debts = PerLink(
-            lambda link: _Debt(link.opened_us, link.opened_us + self._config.patience_us)
+        self._checked_us = 0
+        is_alone = own.permission.is_confirmed and len(peering.address_book) == 0
+        self.is_done = is_alone and self._has_own_log
+        """Whether this peer has caught up. Without any known peer, it needs only its own log."""
+        self._lacks_only_own_log = is_alone and not self.is_done
+        self._backlogs = PerLink(
+            lambda link: _Backlog(link.opened_us, link.opened_us + self._config.patience_us)
         )
-        outbox.add_timer("catch up", self.go_on)
+        outbox.add_timer("catch up", self._check_caught_up)
 
     @property
     def _has_own_log(self) -> bool:
-        """Whether our own orders are all here, as far as they ever will be."""
+        """Whether our own log is confirmed, and has all the entries that it will recover."""
         permission = self._own.permission
         return permission.is_confirmed and (permission.has_ended or not self._own.has_late_entries)
 
     def look(self) -> None:
-        """At the end of each step: has the answer changed?"""
+        """Record new backlogs, or detect that this peer has fallen behind. Runs after each step."""
         if self._peering.has_left:
             return
-        self._peering.note_caught_up(self.is_done)
+        self._peering.set_caught_up(self.is_done)
         if not self.is_done:
             for link in self._peering.links.values():
-                debt = self._debts[link]
-                if link.has_told and debt.lengths is None:  # in this step
-                    self._owe(link, link.known)
-                    debt.until_us = self._outbox.now_us + self._config.patience_us
+                backlog = self._backlogs[link]
+                if link.has_told and backlog.lengths is None:  # its frontier arrived in this step
+                    self._refill(link, link.known)
+                    backlog.until_us = self._outbox.now_us + self._config.patience_us
             if self._lacks_only_own_log and self._has_own_log:
                 self._lacks_only_own_log = False
                 self._outbox.after("catch up", 0)
@@ -116,16 +118,17 @@ class CatchingUp:
         elif self._peering.is_cut_off:
             self._fall_behind("no link is left")
         elif self._joining.is_behind:
-            self._fall_behind("others have pruned what is missing here, so a checkpoint is fetched")
+            self._fall_behind("peers have pruned the missing entries; fetching a checkpoint")
         elif not self._own.permission.is_confirmed:
-            self._fall_behind("a peer knows more of our own log than we do")
-        elif self._outbox.now_us >= self._looked_us + self._config.missing_us:
-            self._look_for_gaps()
+            self._fall_behind("another peer holds more of our own log than we do")
+        elif self._outbox.now_us >= self._checked_us + self._config.missing_us:
+            self._check_for_gaps()
 
-    def go_on(self) -> None:
-        """See whether we have caught up, and ask the links again that have not told what they hold.
+    def _check_caught_up(self) -> None:
+        """Emit ``CaughtUp`` if every backlog is drained; otherwise request the missing frontiers.
 
-        A link that is being dialled may know more than those that stand: it is given a second.
+        A peer that is still being dialled may have more than the linked peers, so it gets a grace
+        period of a second.
         """
         if self.is_done or self._peering.is_cut_off:
             return
@@ -133,123 +136,124 @@ class CatchingUp:
         grace_us = max(self._config.confirm_grace_us, 2 * slowest_round_trip_us(links))
         grace_over_us = grace_us + min((link.opened_us for link in links), default=0)
         is_dialling = self._peering.dialling and now_us < grace_over_us
-        unpaid = [link for link in links if not self._has_paid(link)]
-        is_given_up = [self._gives_up(link) for link in unpaid]
-        is_through = not unpaid or (all(is_given_up) and len(unpaid) < len(links))
+        pending = [link for link in links if not self._has_paid(link)]
+        has_timed_out = [self._check_timeout(link) for link in pending]
+        has_everything = not pending or (all(has_timed_out) and len(pending) < len(links))
         is_waiting = is_dialling or self._agreed_sums.is_awaited or self._joining.is_behind
         is_late = self._holds_due(self._outbox.clock.skew_us)
-        if is_through and self._has_own_log and not (is_waiting or is_late):
+        if has_everything and self._has_own_log and not (is_waiting or is_late):
             self._settling.settle()
             if not self._replica.needs_settling:
                 self.is_done = True
                 self._outbox.emit(CaughtUp())
                 return
         for link in links:
-            debt = self._debts[link]
+            backlog = self._backlogs[link]
             # Until the round trip is known, the pause doubles.
-            pause_us = round_trip_us(link) or min(debt.asked_us - link.opened_us, MAX_LAG_US)
+            pause_us = round_trip_us(link) or min(backlog.asked_us - link.opened_us, MAX_LAG_US)
             if (
                 not link.has_told
-                and now_us >= debt.asked_us + self._config.tell_retry_us + pause_us
+                and now_us >= backlog.asked_us + self._config.tell_retry_us + pause_us
             ):
-                debt.asked_us = now_us
+                backlog.asked_us = now_us
                 self._anti_entropy.ask_for_all(link)
         self._outbox.after("catch up", self._config.tell_retry_us)
 
     def restart(self) -> None:
-        """Begin anew after a state sync: the links owe what follows the checkpoint."""
+        """Reset all backlogs after a state sync: only later history is still missing."""
         now_us = self._outbox.now_us
         for link in self._peering.links.values():
-            self._debts[link] = _Debt(now_us, now_us + self._config.patience_us)
+            self._backlogs[link] = _Backlog(now_us, now_us + self._config.patience_us)
 
-    def _look_for_gaps(self) -> None:
-        """Has something that a link told of been missing since the last look, a second ago?"""
-        self._looked_us = self._outbox.now_us
+    def _check_for_gaps(self) -> None:
+        """Fall behind if entries have been missing since the last check, or our clock is slow."""
+        self._checked_us = self._outbox.now_us
         incomplete, is_behind = self._fetching.incomplete_authors, False
         for link in self._peering.links.values():
-            if not self._debts[link].is_given_up and self._is_old(link, round_trip_us(link)):
-                is_behind |= self._still_owes(link)  # since the last look
-                self._owe(link, incomplete)
+            if not self._backlogs[link].has_timed_out and self._is_old(link, round_trip_us(link)):
+                is_behind |= self._has_missing_entries(link)  # left over from the previous check
+                self._refill(link, incomplete)
         if is_behind:
-            self._fall_behind("something that others hold has been missing for a second")
+            self._fall_behind("entries that other peers hold have been missing for a second")
         elif self._holds_due(self._outbox.clock.median_us):
             self._fall_behind("this machine's clock is slow, so orders of others are held back")
 
     def _holds_due(self, ahead_us: int) -> bool:
-        """Whether entries are held back here that are due by clocks so far ahead of this
-        machine's."""
+        """Return whether a held-back entry would be due on a clock that is ``ahead_us`` ahead."""
         due_ms, clock = self._replica.next_release_ms, self._outbox.clock
         if due_ms is None or ahead_us <= clock.correction_us + MAX_LAG_US:
             return False
         return due_ms <= self._outbox.local_ms + (ahead_us - clock.correction_us) // 1_000
 
     def took_something(self) -> None:
-        """Entries or seals have come in: that may have been the last."""
+        """Schedule a check after entries or seals arrive, since they may complete the catch-up."""
         if not self.is_done:
             self._outbox.after("catch up", self._config.coalesce_us)
 
     def brought(self, link: Link, size_bytes: int) -> None:
-        """The link has sent this many bytes that were new to us. If it pays a debt with them, all
-        links earn time, since they may share our line."""
-        debt, now_us, config = self._debts[link], self._outbox.now_us, self._config
+        """Extend the link's deadline for delivering new bytes. If they reduce its backlog, extend
+        the deadlines of all links, since they may share our bandwidth.
+        """
+        backlog, now_us, config = self._backlogs[link], self._outbox.now_us, self._config
         earned_us, limit_us = size_bytes * config.patience_us_per_byte, now_us + config.patience_us
         if self.is_done:
             return
-        if debt.is_given_up:  # it is slow, but delivers
-            debt.is_given_up, debt.until_us = False, now_us - 2 * round_trip_us(link)
-        is_paying = bool(debt.lengths) or debt.seal_number > self._replica.sealed.number
-        for other in self._peering.links.values() if is_paying else (link,):
-            debt = self._debts[other]
-            debt.until_us = min(debt.until_us + earned_us, limit_us)
+        if backlog.has_timed_out:  # the link is slow, but working
+            backlog.has_timed_out, backlog.until_us = False, now_us - 2 * round_trip_us(link)
+        reduces_backlog = bool(backlog.lengths) or backlog.seal_number > self._replica.sealed.number
+        for other in self._peering.links.values() if reduces_backlog else (link,):
+            backlog = self._backlogs[other]
+            backlog.until_us = min(backlog.until_us + earned_us, limit_us)
 
     def _fall_behind(self, reason: str) -> None:
         self.is_done = False
         for link in self._peering.links.values():
-            self._debts[link].until_us = self._outbox.now_us + self._config.patience_us
+            self._backlogs[link].until_us = self._outbox.now_us + self._config.patience_us
         self._outbox.emit(FellBehind(reason))
 
     def _has_paid(self, link: Link) -> bool:
-        """Return whether all that the link had announced a moment ago is here."""
-        if not link.has_told or self._debts[link].lengths is None or not self._is_settled(link):
+        """Return whether everything that the link had announced until a moment ago has arrived."""
+        if not link.has_told or self._backlogs[link].lengths is None or not self._is_drained(link):
             return False
-        if self._is_old(link, min(link.clock.round_trip_us, round_trip_us(link))):  # no queues
-            self._owe(link, link.known)
-        return self._is_settled(link)
+        # Without queueing delay.
+        if self._is_old(link, min(link.clock.round_trip_us, round_trip_us(link))):
+            self._refill(link, link.known)
+        return self._is_drained(link)
 
-    def _is_settled(self, link: Link) -> bool:
-        debt = self._debts[link]
-        if debt.seal_number < 0:  # its first comparison was lost
-            debt.seal_number = link.seal_number
-        has_seals = min(debt.seal_number, link.seal_number) <= self._replica.sealed.number
-        return not self._still_owes(link) and has_seals
+    def _is_drained(self, link: Link) -> bool:
+        backlog = self._backlogs[link]
+        if backlog.seal_number < 0:  # the link's first ``Compare`` was lost
+            backlog.seal_number = link.seal_number
+        has_seals = min(backlog.seal_number, link.seal_number) <= self._replica.sealed.number
+        return not self._has_missing_entries(link) and has_seals
 
     def _is_old(self, link: Link, trip_us: int) -> bool:
-        """Return whether there has been time to announce, request and send what the link owes."""
-        age_us = self._outbox.now_us - self._debts[link].owed_us
+        """Return whether the link has had time to announce and deliver its backlog."""
+        age_us = self._outbox.now_us - self._backlogs[link].refilled_us
         return age_us >= max(self._config.missing_us, 4 * trip_us)
 
-    def _gives_up(self, link: Link) -> bool:
-        debt = self._debts[link]
-        debt.is_given_up |= self._outbox.now_us > timeout_us(link, debt.until_us)
-        return debt.is_given_up
+    def _check_timeout(self, link: Link) -> bool:
+        backlog = self._backlogs[link]
+        backlog.has_timed_out |= self._outbox.now_us > timeout_us(link, backlog.until_us)
+        return backlog.has_timed_out
 
-    def _owe(self, link: Link, authors: Iterable[PeerId]) -> None:
-        debt = self._debts[link]
-        debt.owed_us, debt.seal_number = self._outbox.now_us, link.seal_number
-        owed = debt.lengths = debt.lengths or {}
+    def _refill(self, link: Link, authors: Iterable[PeerId]) -> None:
+        backlog = self._backlogs[link]
+        backlog.refilled_us, backlog.seal_number = self._outbox.now_us, link.seal_number
+        missing = backlog.lengths = backlog.lengths or {}
         for author in authors:
             length = link.known_length(author)
             if self._lacks(author, length):
-                owed.setdefault(author, length)
+                missing.setdefault(author, length)
 
-    def _still_owes(self, link: Link) -> bool:
-        debt = self._debts[link]
-        owed = debt.lengths or {}
-        debt.lengths = {a: length for a, length in owed.items() if self._lacks(a, length)}
-        return bool(debt.lengths)
+    def _has_missing_entries(self, link: Link) -> bool:
+        backlog = self._backlogs[link]
+        missing = backlog.lengths or {}
+        backlog.lengths = {a: length for a, length in missing.items() if self._lacks(a, length)}
+        return bool(backlog.lengths)
 
     def _lacks(self, author: PeerId, length: int) -> bool:
-        """Whether entries of ``author`` below ``length`` count and are not here."""
+        """Return whether any valid entry of ``author`` below ``length`` is missing."""
         ours = self._replica.head(author)
         if self._replica.is_closed(author):
             return False

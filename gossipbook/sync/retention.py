@@ -1,8 +1,8 @@
-"""State sync, server side: postpones pruning while a peer fetches a checkpoint and what follows it.
+"""State sync, server side: postpones pruning while a peer fetches a checkpoint and later history.
 
 A *pin* starts at the checkpoint that a peer was offered or is fetching, and follows the seal number
-that the peer announces. It ends when the peer has reached our latest checkpoint, has been idle for
-a minute, or is too far behind.
+that the peer announces. It is released when the peer has reached our latest checkpoint, has been
+idle for a minute, or is too far behind.
 """
 
 from collections.abc import Sequence
@@ -26,19 +26,19 @@ class _Pin(NamedTuple):
 
 
 class Pins:
-    """The seal after which each syncing peer needs our history."""
+    """For each syncing peer, the seal after which it needs our history."""
 
     def __init__(self) -> None:
         self._pins: dict[PeerId, _Pin] = {}
 
     def pin(self, peer_id: PeerId, number: int, now_us: int) -> None:
-        """Keep this checkpoint for the peer."""
+        """Retain this checkpoint for the peer."""
         self._pins.pop(peer_id, None)
         self._pins[peer_id] = _Pin(number, now_us + PIN_US)
         drop_oldest(self._pins, MAX_PINS)
 
     def offer(self, peer_id: PeerId, number: int, now_us: int) -> None:
-        """Keep this checkpoint, unless the peer is fetching another."""
+        """Retain this checkpoint for the peer, unless it already has a pin."""
         if self._live(peer_id, now_us) is None:
             self.pin(peer_id, number, now_us)
 
@@ -60,7 +60,7 @@ class Pins:
         return True
 
     def oldest_needed(self, checkpoints: Sequence[int], now_us: int) -> int | None:
-        """Return the oldest of these consecutive checkpoints that must stay, if any."""
+        """Return the oldest of these consecutive checkpoints that must be retained, if any."""
         self._pins = {peer: pin for peer, pin in self._pins.items() if now_us < pin.until_us}
         allowed = checkpoints[-1 - MAX_PINNED_INTERVALS :]
         pinned = [pin.number for pin in self._pins.values() if pin.number >= allowed[0]]

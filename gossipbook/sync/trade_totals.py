@@ -1,21 +1,22 @@
-"""Brings all peers to the same sums of what each author traded (``replica/trade_sums.py``).
+"""Certified trade totals: makes all peers agree on how much each author has traded.
 
-No peer can check sums of trades that all peers have forgotten. So the witnesses sign theirs at each
-checkpoint. More of them than may lie have to sign the same, or none of them counts::
+A peer cannot recompute the totals (``replica/trade_sums.py``) of trades that all peers have pruned.
+So the witnesses sign their totals at each checkpoint, and a peer accepts totals that at least f + 1
+witnesses have signed, where f is the number that may be Byzantine::
 
-    a peer                                              any peer
-       | -- GetSumVotes: what was signed at 812? -------> |
-       | <-- SumVotes: digests, with signatures --------- |
-       | -- GetSums: those with this digest, part 0 ----> |  if ours differ, or are not complete
-       | <-- SumsPart ----------------------------------- |  32 KiB each, checked when all are here
+    requester                                           any peer
+       | -- GetSumVotes: checkpoint 812 ----------------> |
+       | <-- SumVotes: signed digests ------------------- |
+       | -- GetSums: digest, part 0 --------------------> |  if ours differ, or are incomplete
+       | <-- SumsPart ----------------------------------- |  32 KiB each, verified when complete
 
-If no sums are known to enough witnesses, counting begins anew: after an update from a version that
-kept none, or if too many of them lost their stores. A witness that has looked for sums in vain
-signs that nothing is counted yet at this checkpoint. Once a quorum says so, these are the sums of
-all.
+If too few witnesses have the totals, counting restarts from zero. This happens after an update from
+a version that kept no totals, or if too many witnesses lost their stores. A witness that finds no
+certified totals votes for a *reset*: empty totals that start at this checkpoint. A reset needs a
+full quorum.
 
-All this ends with the upgrade seal, after which checkpoints hold the sums. That seal names the sums
-at the checkpoint before it by their digest, and a peer that lacks them fetches them first.
+This protocol ends with the upgrade seal, after which checkpoints contain the totals. That seal has
+the digest of the totals at the preceding checkpoint, and a peer that lacks them fetches them first.
 """
 
 from collections.abc import Iterable
@@ -41,42 +42,49 @@ from gossipbook.replica.trade_sums import TradeSums, digest_of, most_bytes
 from gossipbook.sync.checkpoints import Checkpoints
 from gossipbook.util.limits import drop_oldest
 
-ASK_US = 250_000
-"""The longest that a question may take; then another link is asked."""
+POLL_US = 250_000
+"""The interval at which unanswered requests are checked and repeated."""
 
-LOOK_AGAIN_US = 2_000_000
-LONGEST_GAP_US = 64_000_000
-"""A peer that has sums looks whether the witnesses signed the same: its memory may be damaged, and
-newcomers ask it for the signatures. If there are too few, it looks again, ever more seldom."""
+RECHECK_US = 2_000_000
+MAX_RECHECK_US = 64_000_000
+"""A peer that has totals still checks them against the witnesses' votes: its state may be corrupt,
+and new peers request the votes from it. With too few votes it retries, with exponential backoff
+between these bounds.
+"""
 
-BEGIN_ANEW_US = 10_000_000
-"""The time for which a witness looks for the sums of others before it says that there are none. One
-that has sums says so, too, after three times as long: nothing is counted yet is always true."""
+RESET_AFTER_US = 10_000_000
+"""How long a witness without totals searches for them before voting for a reset. A witness with
+uncertified totals does so after three times as long, which is safe: empty totals are always
+correct.
+"""
 
 AWAIT_US = 5_000_000
-"""The longest that catching up waits for the sums of forgotten trades."""
+"""The maximum time for which missing totals delay ``CaughtUp``."""
 
 PART_BYTES: Final = 32_768
 PARTS_AT_ONCE = 2
-"""Votes wait behind these."""
+"""The number of parts in flight. It is small because votes queue behind them."""
 
 PART_TIMEOUT_US = 4_000_000
-"""On a link of 16 kB/s a part takes 2 s, and another may be before it."""
+"""On a 16 kB/s link a part takes 2 s, and may be queued behind another."""
 
-ASK_AGAIN_US = 1_000_000
-"""The time that the first link has for the first part, besides two round trips."""
+FIRST_PART_TIMEOUT_US = 1_000_000
+"""The first link's timeout for the first part, in addition to two round trips."""
 
 MAX_VOTES: Final = 256
 MAX_VOTES_EACH = 4
-"""Different sums that one witness may sign at a checkpoint: what it had, what it took over, and
-that there are none."""
+"""The number of votes kept per witness and checkpoint. A correct witness may sign its own totals,
+those that it adopted, and a reset.
+"""
 
 _VOTE = Struct(">QQ32s32s64s")
 _VOTE_TAG = b"gossipbook/1 sum vote\0"
 
 
 class SumVote(NamedTuple):
-    """A witness says that the sums at a checkpoint have this digest, counted since another."""
+    """A witness's signature on the digest of the trade totals from checkpoint ``since`` to
+    checkpoint ``number``.
+    """
 
     number: int
     since: int
@@ -88,7 +96,7 @@ class SumVote(NamedTuple):
         return self._replace(signature=keypair.sign(self._message(network_id)))
 
     def is_good(self, network_id: bytes) -> bool:
-        """Whether the witness signed it."""
+        """Return whether the signature is valid."""
         return verify(self.witness, self._message(network_id), self.signature)
 
     def _message(self, network_id: bytes) -> bytes:
@@ -96,13 +104,13 @@ class SumVote(NamedTuple):
 
 
 class GetSumVotes(NamedTuple):
-    """Asks what witnesses signed of the sums at a checkpoint."""
+    """Requests the witnesses' votes on the trade totals at a checkpoint."""
 
     number: int
 
 
 class SumVotes(NamedTuple):
-    """Signatures of sums by witnesses."""
+    """Witnesses' votes on trade totals."""
 
     votes: tuple[SumVote, ...]
 
@@ -114,14 +122,17 @@ class SumVotes(NamedTuple):
         try:
             votes = tuple(SumVote(*fields) for fields in _VOTE.iter_unpack(read_bytes(packed)))
         except StructError:
-            raise ProtocolViolation(f"votes on sums take {_VOTE.size} bytes each") from None
-        require(0 < len(votes) <= MAX_VOTES, f"1 to {MAX_VOTES} votes a message")
-        require(all(vote.since <= vote.number for vote in votes), "no sums since a later one")
+            raise ProtocolViolation(f"each vote in SumVotes must have {_VOTE.size} bytes") from None
+        require(0 < len(votes) <= MAX_VOTES, f"SumVotes must have 1 to {MAX_VOTES} votes")
+        require(
+            all(vote.since <= vote.number for vote in votes),
+            "trade totals must not start later than their checkpoint",
+        )
         return cls(votes)
 
 
 class GetSums(NamedTuple):
-    """Asks for one part of the sums with this digest."""
+    """Requests the part at index ``place`` of the trade totals with this digest."""
 
     number: int
     digest: bytes
@@ -133,7 +144,7 @@ class GetSums(NamedTuple):
 
 
 class SumsPart(NamedTuple):
-    """One part of so many."""
+    """Answers ``GetSums`` with one of ``part_count`` parts."""
 
     digest: bytes
     place: int
@@ -142,30 +153,34 @@ class SumsPart(NamedTuple):
 
     @classmethod
     def read(cls, digest: Any, place: Any, count: Any, data: Any) -> "SumsPart":
-        require(len(read_bytes(data)) <= PART_BYTES, f"a part has up to {PART_BYTES} bytes")
+        require(
+            len(read_bytes(data)) <= PART_BYTES, f"SumsPart must have at most {PART_BYTES} bytes"
+        )
         part = cls(read_bytes(digest, 32), read_int(place), read_int(count), data)
-        require(part.place < part.part_count, "a part that is one of them")
+        require(
+            part.place < part.part_count, "the index of a SumsPart must be below its part count"
+        )
         return part
 
 
 @dataclass(eq=False)
 class _Download:
-    """Sums that enough witnesses have signed, on their way from one link."""
+    """The download of certified totals from one link."""
 
     number: int
     since: int
     digest: bytes
     link: LinkId
     until_us: int
-    patience_us: int = ASK_AGAIN_US
-    """For the first part. It grows from link to link: the first may have none, or be slow."""
+    first_timeout_us: int = FIRST_PART_TIMEOUT_US
+    """The timeout for the first part. It doubles with each link tried, since links may be slow."""
     count: int = 1
     asked_us: dict[int, int] = field(default_factory=dict)
     parts: dict[int, bytes] = field(default_factory=dict)
 
 
 class AgreedSums:
-    """The sums that the witnesses signed at the latest checkpoint, and ours beside them."""
+    """Votes on the trade totals at the latest checkpoint, and adopts the certified ones."""
 
     def __init__(
         self,
@@ -185,25 +200,24 @@ class AgreedSums:
         self._peering = peering
         self._keypair = keypair
         self._checkpoints = checkpoints
-        self._links: dict[LinkId, None] = {}  # that know these messages
+        self._links: dict[LinkId, None] = {}  # the links that understand these messages
         self._votes: dict[int, dict[SumVote, SumVote]] = {}  # by checkpoint
         self._refused: dict[bytes, None] = {}
         self._download: _Download | None = None
-        self._required: tuple[int, int, bytes] | None = (
-            None  # number, since, digest: by an upgrade seal
-        )
+        self._required: tuple[int, int, bytes] | None = None
+        """The (number, since, digest) of missing totals that a final upgrade seal requires."""
         self._pinned_at = 0  # the number of an upgrade seal that we voted for
         self._seen: object = None
-        self._gap_us = 0  # until it looks again; 0 once it has seen enough
-        self._looking_since_us = 0
+        self._recheck_us = 0  # the current backoff; 0 once our totals are certified
+        self._checking_since_us = 0
         self._lacking_since_us: int | None = None
         self._encoded: tuple[TradeSums, int, bytes, bytes] | None = None
-        outbox.add_timer("sums", self.go_on)
+        outbox.add_timer("sums", self._advance)
         peering.when_lost.append(lambda link: self._links.pop(link.id, None))
 
     @property
     def is_awaited(self) -> bool:
-        """Whether the sums are not here, and may come any moment."""
+        """Whether the totals are missing, and catching up should still wait for them."""
         if self._replica.past.is_agreed:
             return False
         since_us = self._lacking_since_us
@@ -211,36 +225,37 @@ class AgreedSums:
 
     @property
     def _slack_us(self) -> int:
-        """The time for asking first for votes and then for sums, twice, on the slowest link."""
+        """The time for two attempts to request votes and then totals, on the slowest link."""
         return 4 * slowest_round_trip_us(self._peering.links.values())
 
     def greet(self, link: Link) -> None:
-        """The other side knows these messages."""
+        """Register a new link, and request its votes if any are needed."""
         self._links[link.id] = None
-        if self._gap_us or not self._replica.past.is_agreed:
-            self._gap_us = LOOK_AGAIN_US
+        if self._recheck_us or not self._replica.past.is_agreed:
+            self._recheck_us = RECHECK_US
             self._outbox.after("sums", 0)
 
     def look(self) -> None:
-        """At the end of each step: is there another checkpoint with signatures, or have we gone on
-        from one?"""
+        """Schedule a check if the totals are missing, or the certified checkpoints have changed.
+        Runs after each step.
+        """
         if not self._replica.past.is_agreed and self._outbox.due_us("sums") is None:
-            self._outbox.after("sums", ASK_US if self._lacking_since_us else 0)
+            self._outbox.after("sums", POLL_US if self._lacking_since_us else 0)
         if self._checkpoints.vouched is not self._seen:
             self._seen = self._checkpoints.vouched
-            self._gap_us = LOOK_AGAIN_US
-            self._looking_since_us = self._outbox.now_us
-            self._outbox.after("sums", ASK_US)
+            self._recheck_us = RECHECK_US
+            self._checking_since_us = self._outbox.now_us
+            self._outbox.after("sums", POLL_US)
 
-    def go_on(self) -> None:
-        """Sign our sums, compare them with what others signed, and ask on."""
+    def _advance(self) -> None:
+        """Sign our totals, count the votes, and request the votes or totals that are missing."""
         past, number = self._replica.past, self._checkpoints.number
         if self._replica.is_upgraded:
             self._download = self._required = None
             return
         if self._required is not None:
             self._download = self._download or _Download(*self._required, link=-1, until_us=0)
-            self._go_on_fetching(self._download)
+            self._request_parts(self._download)
             return
         if past.is_agreed:
             self._lacking_since_us = None
@@ -250,28 +265,30 @@ class AgreedSums:
             self._sign(number)
             self._count(number)
         if self._download is not None:
-            self._go_on_fetching(self._download)
+            self._request_parts(self._download)
         elif not past.is_agreed:
-            self._ask(number, list(self._links))  # the votes count for one checkpoint only
-            self._outbox.after("sums", ASK_US)
-        elif number and self._gap_us:
-            self._ask(number, list(self._links))
-            self._outbox.after("sums", self._gap_us)
-            self._gap_us = min(2 * self._gap_us, LONGEST_GAP_US)
+            # Votes are valid for one checkpoint only.
+            self._request_votes(number, list(self._links))
+            self._outbox.after("sums", POLL_US)
+        elif number and self._recheck_us:
+            self._request_votes(number, list(self._links))
+            self._outbox.after("sums", self._recheck_us)
+            self._recheck_us = min(2 * self._recheck_us, MAX_RECHECK_US)
 
-    def _ask(self, number: int, links: Iterable[LinkId]) -> None:
+    def _request_votes(self, number: int, links: Iterable[LinkId]) -> None:
         for link_id in links if number else ():
             self._outbox.send(link_id, GetSumVotes(number))
 
     # ---------------------------------------------------------------- the upgrade seal
 
     def pin(self, seal: UpgradeSeal) -> None:
-        """Keep our sums while this seal, which we vote for, may become final: others may need
-        them."""
+        """Keep our totals unchanged while this seal, which we vote for, may become final: other
+        peers may need to fetch them.
+        """
         self._pinned_at = seal.number
 
     def obtain(self, seal: UpgradeSeal) -> bool:
-        """Return whether the sums that this final seal names are here. If not, fetch them."""
+        """Return whether we have the totals that this final seal refers to. If not, fetch them."""
         past, number = self._replica.past, self._replica.checkpoints[-1].number
         required = number, seal.sums_since, seal.sums_digest
         if required == self._required:
@@ -281,7 +298,7 @@ class AgreedSums:
             self._outbox.after("sums", 0)
             return False
         if not past.is_agreed or sums != past.sums_at(number):
-            self._take_over(number, sums)
+            self._adopt(number, sums)
         return True
 
     @property
@@ -289,40 +306,41 @@ class AgreedSums:
         is_pinned = self._pinned_at == self._replica.sealed.number + 1
         return self._replica.is_upgraded or self._required is not None or is_pinned
 
-    # ---------------------------------------------------------------- what witnesses sign
+    # ---------------------------------------------------------------- voting
 
     def _groups(self, number: int) -> list[tuple[PeerId, ...]]:
-        """Those who decided up to a checkpoint, and those who decide from there on."""
+        """Return the witness sets before and after a checkpoint; only one if they are equal."""
         successors = self._checkpoints.vouched[number].witnesses
         return list(dict.fromkeys([self._checkpoints.signers_of(number), successors]))
 
     def _sign(self, number: int) -> None:
-        """As a witness: say what the sums are; and that there are none, if we looked in vain or too
-        few others know them."""
+        """As a witness, vote for our totals, and for a reset if none were certified in time."""
         past, genesis = self._replica.past, self._replica.genesis
         if not any(self._own_id in group for group in self._groups(number)):
             return
         known = past.sums_at(number) if past.is_agreed else None
-        for sums in (known, self._none_yet(number) if self._has_looked_in_vain() else None):
+        for sums in (known, self._empty_totals(number) if self._should_vote_for_reset() else None):
             if sums is not None:
                 digest = self._encode(number, sums)[1]
                 vote = SumVote(number, sums.since, digest, self._own_id)
                 if vote not in self._votes.get(number, ()):
-                    self._note(vote, vote.signed_by(self._keypair, genesis.network_id))
+                    self._add_vote(vote, vote.signed_by(self._keypair, genesis.network_id))
 
-    def _has_looked_in_vain(self) -> bool:
+    def _should_vote_for_reset(self) -> bool:
         now_us, since_us = self._outbox.now_us, self._lacking_since_us
         if self._is_decided_by_seal:
             return False
         if self._replica.past.is_agreed:
-            return self._gap_us > 0 and now_us >= self._looking_since_us + 3 * BEGIN_ANEW_US
+            return self._recheck_us > 0 and now_us >= self._checking_since_us + 3 * RESET_AFTER_US
         if len(self._peering.address_book) == 0:
-            return True  # there is nobody to ask
-        is_long_ago = since_us is not None and now_us >= since_us + BEGIN_ANEW_US + self._slack_us
-        return is_long_ago and len(self._peering.links) > 0
+            return True  # there is no other peer to ask
+        has_timed_out = (
+            since_us is not None and now_us >= since_us + RESET_AFTER_US + self._slack_us
+        )
+        return has_timed_out and len(self._peering.links) > 0
 
-    def _none_yet(self, number: int) -> TradeSums | None:
-        """The sums if counting begins with this checkpoint."""
+    def _empty_totals(self, number: int) -> TradeSums | None:
+        """Return the totals after a reset at this checkpoint; None if it has been pruned."""
         for checkpoint in self._replica.checkpoints:
             if checkpoint.number == number:
                 time_ms = checkpoint.state(self._replica.genesis).time_ms
@@ -330,73 +348,74 @@ class AgreedSums:
         return None
 
     def _encode(self, number: int, sums: TradeSums) -> tuple[bytes, bytes]:
-        """The sums as bytes, and their digest."""
+        """Return the encoded totals and their digest. The latest result is cached."""
         if self._encoded is None or self._encoded[0] is not sums or self._encoded[1] != number:
             encoded = sums.encode()
             digest = digest_of(self._replica.genesis, number, encoded)
             self._encoded = sums, number, encoded, digest
         return self._encoded[2:]
 
-    def _note(self, question: SumVote, vote: SumVote) -> None:
+    def _add_vote(self, unsigned: SumVote, vote: SumVote) -> None:
         votes = self._votes.setdefault(vote.number, {})
         of_witness = [known for known in votes if known.witness == vote.witness]
         if len(of_witness) >= MAX_VOTES_EACH:
             del votes[of_witness[0]]
-        votes[question] = vote
+        votes[unsigned] = vote
         first = self._replica.checkpoints[0].number
         self._votes = {number: votes for number, votes in self._votes.items() if number >= first}
 
-    def on_get_votes(self, link: Link, question: GetSumVotes) -> None:
-        if question.number not in self._checkpoints.vouched:
+    def on_get_votes(self, link: Link, request: GetSumVotes) -> None:
+        if request.number not in self._checkpoints.vouched:
             return
-        self._sign(question.number)
-        if votes := self._votes.get(question.number):
+        self._sign(request.number)
+        if votes := self._votes.get(request.number):
             self._outbox.send(link.id, SumVotes(tuple(votes.values())[:MAX_VOTES]))
 
     def on_votes(self, link: Link, message: SumVotes) -> None:
         latest, network_id = self._checkpoints.number, self._replica.genesis.network_id
-        news = [
-            (question, vote)
+        new_votes = [
+            (unsigned, vote)
             for vote in message.votes
             if vote.number == latest > 0
-            and (question := vote._replace(signature=b"")) not in self._votes.get(latest, ())
+            and (unsigned := vote._replace(signature=b"")) not in self._votes.get(latest, ())
             and any(vote.witness in group for group in self._groups(latest))
         ]
-        if not news or not self._peering.may_ask(link, 1 + len(news) // 16):
+        if not new_votes or not self._peering.may_ask(link, 1 + len(new_votes) // 16):
             return
-        if not all(vote.is_good(network_id) for _, vote in news):
-            raise BadSignature("it sent a vote on sums that its witness did not sign")
-        for question, vote in news:
-            self._note(question, vote)
+        if not all(vote.is_good(network_id) for _, vote in new_votes):
+            raise BadSignature("it sent a vote on trade totals with an invalid signature")
+        for unsigned, vote in new_votes:
+            self._add_vote(unsigned, vote)
         self._count(latest)
 
-    # ---------------------------------------------------------------- what counts
+    # ---------------------------------------------------------------- counting votes
 
     def _count(self, number: int) -> None:
-        """Have enough witnesses signed the same sums? Are they ours?"""
+        """Count the votes, and adopt or fetch the certified totals if they differ from ours."""
         found = self._signed_by_enough(number)
         ours, past = self._replica.past.sums_at(number), self._replica.past
         if not found or ours is None or self._is_decided_by_seal:
             return
         known = ours.since, self._encode(number, ours)[1]
         if past.is_agreed and (known in found or known[0] < found[0][0]):
-            self._gap_us = 0
+            self._recheck_us = 0
             return
         if known in found:
-            self._take_over(number, ours)
+            self._adopt(number, ours)
             return
         since, digest = found[0]
         if since == number:
-            self._take_over(number, self._none_yet(number))
+            self._adopt(number, self._empty_totals(number))
         elif self._download is None or self._download.digest != digest:
             self._download = _Download(number, since, digest, link=-1, until_us=0)
-            self._go_on_fetching(self._download)
+            self._request_parts(self._download)
 
     def _signed_by_enough(self, number: int) -> list[tuple[int, bytes]]:
-        """(since, digest) of the sums that count, those that reach back furthest first.
+        """Return (since, digest) of each certified set of totals, those with the earliest start
+        first.
 
-        Any witness can truly say that nothing is counted yet. So that counts only if a quorum says
-        it: then too few witnesses are left who know more.
+        Any witness can truthfully vote for a reset, so a reset needs a quorum, which shows that too
+        few witnesses remain to certify older totals. Other totals need f + 1 votes.
         """
         before = self._replica.genesis.continues
         if before is not None and before.number == number and before.sums_digest:
@@ -414,14 +433,14 @@ class AgreedSums:
                     found.append((since, digest))
         return sorted(set(found))
 
-    def _take_over(self, number: int, sums: TradeSums | None) -> None:
+    def _adopt(self, number: int, sums: TradeSums | None) -> None:
         past = self._replica.past
-        wrong = past.sums_at(number)
-        if sums is None or wrong is None:
-            return  # we have gone on from a later checkpoint
-        if past.is_agreed and wrong.since == sums.since:
-            detail = "the sums of what authors traded were wrong; those of the witnesses count"
-            ours, theirs = (self._encode(number, of)[1] for of in (wrong, sums))
+        current = past.sums_at(number)
+        if sums is None or current is None:
+            return  # a later checkpoint has been installed meanwhile
+        if past.is_agreed and current.since == sums.since:
+            detail = "the local trade totals were wrong, and were replaced by the certified ones"
+            ours, theirs = (self._encode(number, totals)[1] for totals in (current, sums))
             self._outbox.emit(
                 Divergence("healed", None, number, None, None, None, ours, theirs, detail)
             )
@@ -431,17 +450,17 @@ class AgreedSums:
             self._outbox.emit(update)
         self._lacking_since_us = None
         self._checkpoints.save_beginning()
-        self._outbox.after("sums", 0)  # as a witness, sign them, too
+        self._outbox.after("sums", 0)  # a witness then votes for them too
 
-    def _kept(self, number: int) -> Checkpoint | None:
-        """The checkpoint with this number, unless it is forgotten."""
-        return next((one for one in self._replica.checkpoints if one.number == number), None)
+    def _retained_checkpoint(self, number: int) -> Checkpoint | None:
+        """Return the checkpoint with this number; None if it has been pruned."""
+        return next((kept for kept in self._replica.checkpoints if kept.number == number), None)
 
     # ---------------------------------------------------------------- fetching
 
-    def _go_on_fetching(self, download: _Download) -> None:
-        """Ask one link for the parts that are missing; if it is too slow, begin with another."""
-        if self._kept(download.number) is None:
+    def _request_parts(self, download: _Download) -> None:
+        """Request the missing parts from one link. If it times out, start over with another."""
+        if self._retained_checkpoint(download.number) is None:
             self._download = self._required = None
             self._outbox.after("sums", 0)
             return
@@ -450,67 +469,68 @@ class AgreedSums:
             others = [link for link in self._links if link != download.link] or list(self._links)
             if not others:
                 self._download = None
-                self._outbox.after("sums", ASK_US)
+                self._outbox.after("sums", POLL_US)
                 return
             download.link = self._random.choice(others)
             link = self._peering.links[download.link]
-            download.until_us = now_us + timeout_us(link, download.patience_us)
-            download.patience_us = min(2 * download.patience_us, PART_TIMEOUT_US)
+            download.until_us = now_us + timeout_us(link, download.first_timeout_us)
+            download.first_timeout_us = min(2 * download.first_timeout_us, PART_TIMEOUT_US)
             download.count, download.asked_us, download.parts = 1, {}, {}
         missing = [place for place in range(download.count) if place not in download.parts]
         for place in missing[:PARTS_AT_ONCE]:
             asked_us = download.asked_us.get(place)
             if asked_us is None or is_lost(self._peering.links[download.link], asked_us):
                 download.asked_us[place] = now_us
-                question = GetSums(download.number, download.digest, place)
-                self._outbox.send(download.link, question)
-        self._outbox.after("sums", ASK_US)
+                request = GetSums(download.number, download.digest, place)
+                self._outbox.send(download.link, request)
+        self._outbox.after("sums", POLL_US)
 
-    def on_get_sums(self, link: Link, question: GetSums) -> None:
-        sums = self._replica.past.sums_at(question.number)
+    def on_get_sums(self, link: Link, request: GetSums) -> None:
+        sums = self._replica.past.sums_at(request.number)
         if sums is None or not self._replica.past.is_agreed:
             return
-        encoded, digest = self._encode(question.number, sums)
-        data = encoded[question.place * PART_BYTES : (question.place + 1) * PART_BYTES]
-        if digest == question.digest and data and link.serving.take(len(data), self._outbox.now_us):
+        encoded, digest = self._encode(request.number, sums)
+        data = encoded[request.place * PART_BYTES : (request.place + 1) * PART_BYTES]
+        if digest == request.digest and data and link.serving.take(len(data), self._outbox.now_us):
             count = -(-len(encoded) // PART_BYTES)
-            self._outbox.send(link.id, SumsPart(digest, question.place, count, data))
+            self._outbox.send(link.id, SumsPart(digest, request.place, count, data))
 
     def on_part(self, link: Link, part: SumsPart) -> None:
         download = self._download
         if download is None or (link.id, part.digest) != (download.link, download.digest):
             return
         if self._replica.is_upgraded or part.place in download.parts:
-            return  # a repeated part must not extend the link's time
-        checkpoint = self._kept(download.number)
+            return  # a duplicate part must not extend the timeout
+        checkpoint = self._retained_checkpoint(download.number)
         if checkpoint is None:
-            self._go_on_fetching(download)
+            self._request_parts(download)
             return
-        most = most_bytes(self._replica.genesis, len(checkpoint.begins))
+        max_bytes = most_bytes(self._replica.genesis, len(checkpoint.begins))
         require(
-            (part.part_count - 1) * PART_BYTES <= most, "sums of more authors than have written"
+            (part.part_count - 1) * PART_BYTES <= max_bytes,
+            "its trade totals are too large for the number of authors",
         )
         download.count = part.part_count
         download.parts[part.place] = part.data
         download.until_us = self._outbox.now_us + timeout_us(link, PART_TIMEOUT_US)
         if len(download.parts) < part.part_count:
-            self._go_on_fetching(download)
+            self._request_parts(download)
             return
         self._download = None
         encoded = b"".join([download.parts[place] for place in sorted(download.parts)])
         if digest_of(self._replica.genesis, download.number, encoded) != download.digest:
-            raise ProtocolViolation("sums that are not those that the witnesses signed")
+            raise ProtocolViolation("its trade totals do not match the certified digest")
         try:
             sums = TradeSums.decode(encoded, self._replica.genesis)
-            is_right = sums.since == download.since and (
+            is_valid = sums.since == download.since and (
                 sums.since > 0 or sums.adds_up_to(checkpoint.traded)
             )
         except EncodingError:
-            is_right = False
-        if is_right:
+            is_valid = False
+        if is_valid:
             if self._required is not None or not self._is_decided_by_seal:
-                self._take_over(download.number, sums)
-        else:  # the witnesses lie, or run another program
+                self._adopt(download.number, sums)
+        else:  # the witnesses are Byzantine, or run other software
             self._refused[download.digest] = None
             drop_oldest(self._refused, MAX_VOTES)
             self._outbox.after("sums", 0)
