@@ -22,8 +22,8 @@ from e2e.proxy import FaultProxy
 from e2e.ways import CLEAR, Way, Ways
 
 import gossipbook as gb
-from gossipbook.cli.commands.ask import exchange
 from gossipbook.cli.demo.processes import ProcessFailed, check_stores
+from gossipbook.cli.prompt.control_socket import exchange
 
 FIRST = ("alice", "bob", "carol", "dave", "erin")
 MARKETS = "TEA", "RICE"

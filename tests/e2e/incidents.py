@@ -168,7 +168,7 @@ async def _fill(club: Club, machine: Machine) -> None:
         except OSError:
             pass
     try:
-        await until_said("make room", lambda: club.tell([machine]))
+        await until_said("make room|free disk space", lambda: club.tell([machine]))
     finally:
         ballast.unlink()
     await club.until_well()
@@ -322,7 +322,7 @@ async def admitted(club: Club, random: Random) -> None:
     machine.network.write_bytes(club.machines[0].network.read_bytes())
     club.machines.append(machine)
     await begin_anew(club, machine)
-    line = advice("witnesses have to type `(.*?)`", machine.peer.logged())[1]
+    line = advice("witnesses must type `(.*?)`", machine.peer.logged())[1]
     await approve(club, line, machine)
     club.trade(machine)
 
