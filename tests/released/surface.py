@@ -178,7 +178,7 @@ def _members(made: type, described: Description) -> dict[str, Description]:
     members = dict[str, Description]()
     for base in reversed(made.__mro__):
         if base.__module__.startswith("gossipbook"):
-            attributes = [*_set_at_first(base), *vars(base).get("__annotations__", ())]
+            attributes = [*_set_at_first(base), *inspect.get_annotations(base)]
             members |= {name: {"is": "attribute"} for name in attributes}
             members |= {name: _member(value) for name, value in vars(base).items()}
     return {
