@@ -16,10 +16,10 @@ from pathlib import Path
 from random import Random
 
 import trio
-from e2e.ledger import Broken, Ledger
+from e2e.conditions import CLEAR, Way, Ways
+from e2e.history import Broken, Ledger
 from e2e.machines import TODAY, Answer, Machine
 from e2e.proxy import FaultProxy
-from e2e.ways import CLEAR, Way, Ways
 
 import gossipbook as gb
 from gossipbook.cli.demo.processes import ProcessFailed, check_stores

@@ -15,8 +15,8 @@ from typing import TypeAlias
 
 import trio
 from e2e.club import Club, say
+from e2e.conditions import Way
 from e2e.machines import Machine
-from e2e.ways import Way
 
 import gossipbook as gb
 from gossipbook.cli.demo.processes import ProcessFailed

@@ -23,7 +23,7 @@ from pathlib import Path
 from random import Random
 
 import trio
-from e2e.ways import Ways
+from e2e.conditions import Ways
 
 CHUNK_BYTES = 65_536
 CHUNKS_UNDER_WAY = 64

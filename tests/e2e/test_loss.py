@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 import trio
 from e2e.club import Club, founded
+from e2e.conditions import Way
+from e2e.history import Broken, Ledger
 from e2e.incidents import HELD, SWALLOWED
-from e2e.ledger import Broken, Ledger
 from e2e.machines import Machine
-from e2e.ways import Way
 from support.virtual_time import real_time
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="proxies find diallers by /proc")

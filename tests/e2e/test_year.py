@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 import trio
+from e2e.conditions import Way
 from e2e.machines import TODAY
-from e2e.ways import Way
 from e2e.year import RELEASED, live
 
 MISHAPS = ("key_lost", "market_listed", "two_disks_lost")

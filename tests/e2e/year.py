@@ -33,9 +33,9 @@ import trio
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from e2e.club import founded
+from e2e.conditions import Way
 from e2e.incidents import MISHAPS, NETWORK
 from e2e.machines import TODAY, source_of
-from e2e.ways import Way
 
 RELEASED = "ec9ea32"
 QUORUM = 4
