@@ -1,9 +1,9 @@
-"""How the pages of ``docs/`` become a site: Sphinx reads Markdown, and docstrings as they stand.
+"""Sphinx configuration: builds the site from the Markdown pages and the docstrings.
 
-The docstrings are written to be read in the source. What Sphinx would want otherwise is settled
-here and not there: a name between single backticks is code, and a link if the reference has it; an
-indented drawing stays a drawing; fields that a signature already shows are not listed again.
-Warnings are errors (``-W``), so a page that is left out or points nowhere fails the build::
+Docstrings are written to be read in the source, so this file adapts them for Sphinx: a name in
+single backticks is code, and links to the reference if it is listed there; an indented diagram is a
+literal block; fields that a signature shows are not listed again. Warnings are errors (``-W``), so
+an orphaned page or a broken link fails the build::
 
     make docs        # python -m sphinx -W --keep-going -b html docs docs/_build/html
 """
@@ -21,7 +21,7 @@ from pygments.lexers.special import TextLexer
 import gossipbook
 
 sys.path.append(str(Path(__file__).parent))
-from write_reference import MADE_BY_THE_LIBRARY, for_the_site
+from write_reference import PRIVATE_CONSTRUCTORS, to_sphinx_source
 
 if TYPE_CHECKING:
     from docutils.nodes import Element, TextElement
@@ -48,7 +48,7 @@ autodoc_member_order = "bysource"
 autodoc_typehints_format = "short"
 
 html_theme = "furo"
-html_extra_path = ["story.html"]  # a page of its own: `gossipbook demo --page`
+html_extra_path = ["story.html"]  # a standalone page, written by `gossipbook demo --page`
 html_title = f"gossipbook {release}"
 html_copy_source = False
 html_show_sphinx = False
@@ -56,18 +56,18 @@ html_show_sphinx = False
 
 def setup(app: Sphinx) -> None:
     app.connect("source-read", show_whole_docstrings)
-    app.connect("autodoc-process-signature", show_how_it_is_called)
+    app.connect("autodoc-process-signature", adjust_signature)
     app.connect("autodoc-skip-member", skip_fields_of_named_tuples)
-    app.connect("autodoc-process-docstring", keep_drawings)
-    app.connect("missing-reference", link_where_users_import_from)
+    app.connect("autodoc-process-docstring", mark_literal_blocks)
+    app.connect("missing-reference", resolve_public_name)
     app.add_lexer("hex", TextLexer)  # the byte dumps of reference/wire.md
 
 
 def show_whole_docstrings(app: Sphinx, page: str, source: list[str]) -> None:
-    source[0] = for_the_site(source[0])
+    source[0] = to_sphinx_source(source[0])
 
 
-def show_how_it_is_called(
+def adjust_signature(
     app: Sphinx,
     what: str,
     name: str,
@@ -76,8 +76,8 @@ def show_how_it_is_called(
     arguments: str | None,
     returned: str | None,
 ) -> tuple[str | None, str | None] | None:
-    """No constructor where users have no use for it; ``async with`` where it says generator."""
-    if what == "class" and (name in MADE_BY_THE_LIBRARY or getattr(obj, "_is_protocol", False)):
+    """Hide private constructors, and show async context managers as such, not as iterators."""
+    if what == "class" and (name in PRIVATE_CONSTRUCTORS or getattr(obj, "_is_protocol", False)):
         return "", None
     is_context_manager = isasyncgenfunction(unwrap(obj)) and not isasyncgenfunction(obj)
     if is_context_manager and returned is not None:
@@ -88,11 +88,11 @@ def show_how_it_is_called(
 def skip_fields_of_named_tuples(
     app: Sphinx, what: str, name: str, obj: object, skip: bool, options: object
 ) -> bool | None:
-    """The signature shows them; each would say "Alias for field number 0"."""
+    """Skip the fields, which the signature shows; each would read "Alias for field number 0"."""
     return True if type(obj).__name__ == "_tuplegetter" else None
 
 
-def keep_drawings(
+def mark_literal_blocks(
     app: Sphinx, what: str, name: str, obj: object, options: object, lines: list[str]
 ) -> None:
     """Make an indented block after a paragraph literal, as ``::`` at the paragraph's end would."""
@@ -108,10 +108,10 @@ def keep_drawings(
     lines[:] = marked
 
 
-def link_where_users_import_from(
+def resolve_public_name(
     app: Sphinx, env: BuildEnvironment, node: pending_xref, contents: TextElement
 ) -> Element | None:
-    """A type alias is named by the module that defines it, and listed under ``gossipbook``."""
+    """Link a type alias, which annotations qualify by its defining module, to its public name."""
     name = node["reftarget"].rpartition(".")[2]
     if node["refdomain"] != "py" or name not in gossipbook.__all__:
         return None
