@@ -1,9 +1,10 @@
-"""Two peers in an asyncio program: one listens while both trade.
+"""Two peers trade in an asyncio program, and one subscribes to the trades.
 
     python examples/beside_asyncio.py
 
-``gossipbook.aio`` runs them on trio, in a thread of its own. A call that was cancelled may have
-placed its order: so bob gives his an id, and asks for its receipts after a timeout.
+``gossipbook.aio`` runs the peers on trio, in a separate thread. A cancelled call may still have
+placed its order, so Bob gives his order a ``client_id`` (idempotency key). After a timeout he can
+look up its receipts, and retry safely.
 """
 
 import asyncio
@@ -41,22 +42,22 @@ async def listen(alice: aio.Peer) -> None:
         async for update in updates:
             for event in update.events:
                 if isinstance(event, gb.Trade):
-                    print(f"alice is told: {event.quantity} traded at {event.price}")
+                    print(f"alice receives: {event.quantity} traded at {event.price}")
                     return
 
 
 async def buy(bob: aio.Peer) -> None:
-    wish = gb.LimitOrder("TEA", "buy", price="9.55", quantity=4)
+    bid = gb.LimitOrder("TEA", "buy", price="9.55", quantity=4)
     client_id = time.time_ns()  # for later calls: max(client_id + 1, time.time_ns())
     try:
         async with asyncio.timeout(0.001):  # far too short
-            await bob.place(wish, client_id=client_id)
+            await bob.place(bid, client_id=client_id)
     except TimeoutError:
         receipts = await bob.receipts(client_id)
-        print(f"bob has given up; placed all the same: {len(receipts)}")
-    print("bob places:", await bob.place(wish, client_id=client_id))  # if it is not there yet
+        print(f"bob has timed out; orders placed anyway: {len(receipts)}")
+    print("bob places:", await bob.place(bid, client_id=client_id))  # never placed twice
     book = await bob.book("TEA")
-    print(f"in his book {book.asks[0].quantity} are left")
+    print(f"remaining in bob's book: {book.asks[0].quantity}")
 
 
 if __name__ == "__main__":

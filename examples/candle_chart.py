@@ -1,10 +1,10 @@
-"""A candle chart that corrects itself: a line a minute, and another where the past has changed.
+"""A candle chart in the terminal: one line per minute, redrawn if late orders change that minute.
 
     python examples/candle_chart.py
 
-Three simulated peers trade for six minutes, and one of them is cut off for a while. When the
-network heals, its orders come in late, and the minutes they change are drawn again. On a live peer,
-``peer.subscribe("TEA", aggregate=Candles(...))`` gives the same changes as a stream.
+Three simulated peers trade for six minutes, and one of them is partitioned for a while. When the
+partition heals, its orders arrive late, and the affected candles are printed again. On a live peer,
+``peer.subscribe("TEA", aggregate=Candles(...))`` streams the same changes.
 """
 
 import random
@@ -17,8 +17,8 @@ TEA = gb.Market("TEA", tick_size="0.05")
 
 
 def draw(candle: Candle, note: str = "") -> None:
-    """A thin line from the lowest price to the highest, a thick one from open to close."""
-    line = "(all trades were taken back)"
+    """Print a thin line from the low to the high, and a thick one from the open to the close."""
+    line = "(all trades were busted)"
     if candle.volume:
         prices = candle.low, *sorted([candle.open, candle.close]), candle.high
         low, start, end, high = (round(20 * (price - 9)) for price in prices)
@@ -30,15 +30,15 @@ def main() -> None:
     cluster = gb.sim.Cluster(
         gb.Genesis("candles", [TEA]), peers=3, seed=1, witnesses=1, watched=True
     )
-    chance, candles, newest, read = random.Random(1), Candles(timedelta(minutes=1)), None, 0
+    rng, candles, newest, read = random.Random(1), Candles(timedelta(minutes=1)), None, 0
     for second in range(0, 360, 3):
         if second == 120:
             cluster.partition({2})
         if second == 270:
             cluster.heal()
-        side, price = chance.choice(["buy", "sell"]), TEA.round_price(chance.gauss(10, 0.2), "buy")
-        order = gb.LimitOrder("TEA", side, price=price, quantity=chance.randint(1, 9))
-        cluster.submit(chance.randrange(3), order)
+        side, price = rng.choice(["buy", "sell"]), TEA.round_price(rng.gauss(10, 0.2), "buy")
+        order = gb.LimitOrder("TEA", side, price=price, quantity=rng.randint(1, 9))
+        cluster.submit(rng.randrange(3), order)
         cluster.run_for(3)
         updates = cluster.peers[0].updates[read:]
         read += len(updates)

@@ -2,7 +2,7 @@
 
     python examples/classroom_auction.py
 
-Buyers get cash and know what a mug is worth to them. Sellers get mugs and know what one costs them.
+Buyers get cash and a private value per mug. Sellers get mugs and a private cost per mug.
 The teacher is the only witness: she opens and closes the rounds, and raises the funds for the
 second. Bots play the students. Sid also tries to sell mugs that he does not have, and to sell after
 the close. Every peer rejects that, so the settlement from the ledger overdraws nobody.
@@ -15,7 +15,7 @@ import trio
 
 import gossipbook as gb
 
-VALUES = {"bea": 10, "ben": 8}  # private: the network knows neither values nor costs
+VALUES = {"bea": 10, "ben": 8}  # private: neither values nor costs are sent to the network
 COSTS = {"sam": 4, "sid": 6}
 KEYS = {name: gb.Keypair.generate() for name in ("teacher", *VALUES, *COSTS)}
 IDS = {name: key.peer_id for name, key in KEYS.items()}
@@ -26,21 +26,21 @@ GENESIS = gb.Genesis("class", [MUG], members=IDS, witnesses=[IDS["teacher"]])
 
 
 def endowments(round_number: int) -> dict[gb.PeerId, gb.Funds]:
-    """Each round brings a buyer 15 in cash, and a seller 2 mugs. Funds are totals."""
+    """Return the cumulative funds: each round adds 15 in cash per buyer, and 2 mugs per seller."""
     buyers = {IDS[name]: gb.Funds(cash=15 * round_number) for name in VALUES}
     sellers = {IDS[name]: gb.Funds(quantity=2 * round_number) for name in COSTS}
     return buyers | sellers
 
 
 async def change_terms(peers: dict[str, gb.Peer], terms: gb.Market) -> None:
-    """Approve new terms as the teacher, and wait until they hold for everybody."""
+    """Approve new terms as the teacher, and wait until every peer has applied them."""
     await peers["teacher"].approve(gb.ListMarket(terms))
     while any(peer.genesis.market("MUG").closes != terms.closes for peer in peers.values()):
         await trio.sleep(0.01)
 
 
 async def quote(name: str, peer: gb.Peer, margin: int) -> None:
-    """A bot's turn: withdraw its order, and quote one mug at this margin if its funds allow."""
+    """Cancel a bot's order, and quote one mug at this margin if its funds allow."""
     await peer.cancel_orders("MUG")
     left = peer.available("MUG")
     if name in VALUES and left.cash >= VALUES[name] - margin:
@@ -68,7 +68,7 @@ async def play_round(peers: dict[str, gb.Peer], number: int) -> None:
 
 
 async def settle(peer: gb.Peer) -> None:
-    """Print the final trades and what they come to. Any member's peer gives the same result."""
+    """Print the final trades and each member's totals. Any peer gives the same result."""
     mugs, cash = Counter(), Counter()
     print("ledger")
     for trade in await peer.ledger("MUG"):

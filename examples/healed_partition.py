@@ -1,11 +1,11 @@
-"""A network breaks, both halves go on trading, and when it heals one trade is taken back.
+"""Both sides of a partition keep trading, and one trade is busted (rolled back) when it heals.
 
     python examples/healed_partition.py
 
-Alice bids for five. Then Bob is cut off, and he and Carol both sell her the same five. Each half
-sees one trade and knows nothing of the other. Bob is the witness of this network, so his trade is
-final at once. Carol's is not, and when the network heals it is busted. Her subscription tells her
-so, and her order rests in the book instead.
+Alice bids for five. Then Bob is partitioned from the others, and he and Carol both sell to that
+bid. Each side sees only its own trade. Bob is the only witness (validator), so his trade is final
+at once. Carol's is tentative, and is busted when the partition heals. Her subscription reports
+this, and her order rests in the book instead.
 """
 
 import trio
@@ -35,22 +35,22 @@ async def trade_through_a_partition(
 ) -> None:
     await alice.place(gb.LimitOrder("TEA", "buy", price="9.50", quantity=5))
     await gb.wait_until_equal([alice, bob, carol])
-    print("alice bids for 5 TEA at 9.50, and everybody has heard of it")
+    print("alice bids for 5 TEA at 9.50, and all peers have the order")
 
-    async with trio.open_nursery() as nursery:  # ends when Carol has lost her trade
+    async with trio.open_nursery() as nursery:  # ends when Carol's trade is busted
         network.partition(["bob"])
-        print("\nthe network breaks: bob is cut off from alice and carol")
+        print("\npartition: bob is cut off from alice and carol")
         offer = gb.LimitOrder("TEA", "sell", price="9.50", quantity=5)
         await bob.place(offer)  # returns when the result is final
-        await carol.submit(offer)  # returns at once: her half has no witness
+        await carol.submit(offer)  # returns at once: her side has no witness
         for seller in (bob, carol):
             (trade,) = seller.trades("TEA")
             print(f"  {NAMES[seller.peer_id]} sells, and sees: {describe(trade)}")
 
-        nursery.start_soon(tell_until_busted, carol)
+        nursery.start_soon(print_until_busted, carol)
         await trio.sleep(0.2)
         network.heal()
-        print("\nthe network heals")
+        print("\nthe partition heals")
 
     await gb.wait_until_equal([alice, bob, carol])
     (trade,), (resting,) = alice.trades("TEA"), alice.book("TEA").orders
@@ -59,17 +59,17 @@ async def trade_through_a_partition(
     print(f"{NAMES[resting.order_id.author]} still offers {resting.quantity} at {resting.price}")
 
 
-async def tell_until_busted(peer: gb.Peer) -> None:
-    """Print every trade that happened or is taken back, up to the first that is taken back."""
+async def print_until_busted(peer: gb.Peer) -> None:
+    """Print new and busted trades, until the first one is busted."""
     name = NAMES[peer.peer_id]
     async with peer.subscribe("TEA") as updates:
         async for update in updates:
             busted = [event for event in update.undone if isinstance(event, gb.Trade)]
             for trade in busted:
-                print(f"  {name} is told: busted, {describe(trade)}")
+                print(f"  {name} receives: busted, {describe(trade)}")
             for event in update.events:
                 if isinstance(event, gb.Trade):
-                    print(f"  {name} is told: traded, {describe(event)}")
+                    print(f"  {name} receives: traded, {describe(event)}")
             if busted:
                 return
 

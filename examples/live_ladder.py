@@ -1,11 +1,11 @@
-"""A live ladder of one market, made of nothing but the differences that ``Depth`` tells.
+"""A live price ladder, built only from the incremental updates of ``Depth``.
 
     python examples/live_ladder.py
 
-Three peers trade at random, and one of them is cut off for a while: Ann, the witness, so that what
-the others trade meanwhile is not final. A fourth peer only watches. Its ladder never asks for the
-book: it puts the new quantity at each price that changes, also when the network heals and trades
-are busted. In the end it is compared with the book, level by level.
+Three peers trade at random. Ann, the only witness (validator), is partitioned for a while, so the
+others' trades stay tentative. A fourth peer only watches. Its ladder never reads the book: it sets
+the new quantity at each price that changes, also when the partition heals and trades are busted
+(rolled back). At the end, the ladder is compared with the book, level by level.
 """
 
 import random
@@ -22,7 +22,7 @@ GENESIS = gb.Genesis(
     "live ladder", [gb.Market("TEA", tick_size="0.05")], witnesses=[KEYS["ann"].peer_id]
 )
 MIDDLE, TICK = Decimal("10.00"), Decimal("0.05")
-COMMANDS_PER_ACT = 25
+COMMANDS_PER_PHASE = 25
 
 Quantities = dict[Decimal, Decimal]  # by price
 
@@ -73,7 +73,7 @@ async def watch_a_market(network: gb.MemoryNetwork, watcher: gb.Peer, *traders: 
 
         network.partition(["ann"])
         await everybody_trades(traders, seed=2)
-        show("ann is cut off, and goes on trading", bids, asks)
+        show("ann is cut off, and keeps trading", bids, asks)
 
         network.heal()
         await gb.wait_until_equal([watcher, *traders])
@@ -81,12 +81,12 @@ async def watch_a_market(network: gb.MemoryNetwork, watcher: gb.Peer, *traders: 
         while (bids, asks) != tuple(
             {level.price: level.quantity for level in side} for side in (book.bids, book.asks)
         ):
-            await trio.sleep(0.01)  # the last differences are still being read
+            await trio.sleep(0.01)  # the last updates are still being read
         show("the network has healed, and the ladder equals the book", bids, asks)
         nursery.cancel_scope.cancel()
 
     counts = watcher.statistics()
-    print(f"\n{counts.trades} trades stand, {counts.busted_trades} were busted on the way")
+    print(f"\n{counts.trades} trades stand, {counts.busted_trades} were busted")
 
 
 async def everybody_trades(traders: tuple[gb.Peer, ...], seed: int) -> None:
@@ -95,19 +95,19 @@ async def everybody_trades(traders: tuple[gb.Peer, ...], seed: int) -> None:
             nursery.start_soon(trade, trader, random.Random(10 * seed + number))
 
 
-async def trade(trader: gb.Peer, chance: random.Random) -> None:
-    """Place orders around the middle, and amend or cancel some of them."""
-    for _ in range(COMMANDS_PER_ACT):
-        await trio.sleep(chance.uniform(0.005, 0.025))
-        resting, quantity, draw = trader.orders("TEA"), chance.randint(1, 9), chance.random()
+async def trade(trader: gb.Peer, rng: random.Random) -> None:
+    """Place orders around the mid price, and amend or cancel some of them."""
+    for _ in range(COMMANDS_PER_PHASE):
+        await trio.sleep(rng.uniform(0.005, 0.025))
+        resting, quantity, draw = trader.orders("TEA"), rng.randint(1, 9), rng.random()
         if resting and draw < 0.15:
-            await trader.submit(gb.CancelOrder(chance.choice(resting).order_id))
+            await trader.submit(gb.CancelOrder(rng.choice(resting).order_id))
         elif resting and draw < 0.3:
-            order_id = chance.choice(resting).order_id
+            order_id = rng.choice(resting).order_id
             await trader.submit(gb.ReplaceOrder(order_id, quantity=quantity))
         else:
-            side, sign = chance.choice([("buy", -1), ("sell", 1)])
-            price = MIDDLE + sign * chance.randint(-3, 5) * TICK
+            side, sign = rng.choice([("buy", -1), ("sell", 1)])
+            price = MIDDLE + sign * rng.randint(-3, 5) * TICK
             await trader.submit(gb.LimitOrder("TEA", side, price=price, quantity=quantity))
 
 

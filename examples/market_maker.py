@@ -1,11 +1,11 @@
-"""A market maker: it bids and offers around a price, and leans against what it holds.
+"""A market maker that quotes around a fair value, and skews its quotes against its inventory.
 
     python examples/market_maker.py
 
-New quotes replace the old ones in one entry, so that the market is never without. They end after a
-while, so that nobody trades with a maker that has died. The more the maker has bought, the lower it
-quotes; a quote costs the same after a minute and after a month. Its customer is another peer that
-buys and sells at random, and waits for the final result each time.
+New quotes replace the old ones atomically, in one entry, so the market always has quotes. They
+expire after 30 s, in case the maker crashes. The more the maker has bought, the lower it quotes.
+The time to compute a quote does not grow with the trading history. The customer is another peer
+that buys and sells at random, and waits for each final result.
 """
 
 import random
@@ -23,7 +23,7 @@ GENESIS = gb.Genesis(
 
 
 async def quote(maker: gb.Peer, value: float) -> None:
-    """Bid for ten and offer ten around what tea is worth, in place of the quotes before."""
+    """Replace the maker's quotes with a bid and an ask for ten each, around ``value``."""
     held = maker.position("TEA").quantity
     quotes: list[gb.Command] = [gb.CancelOrder(order.order_id) for order in maker.orders("TEA")]
     for side, distance in (("buy", -0.1), ("sell", 0.1)):
@@ -38,7 +38,7 @@ async def quote(maker: gb.Peer, value: float) -> None:
 
 
 async def main() -> None:
-    network, chance, value = gb.MemoryNetwork(), random.Random(1), 10.0
+    network, rng, value = gb.MemoryNetwork(), random.Random(1), 10.0
     at_maker, at_customer = network.transport("maker"), network.transport("customer")
     async with (
         gb.open_peer(GENESIS, MAKER, transport=at_maker) as maker,
@@ -47,11 +47,11 @@ async def main() -> None:
         for _ in range(10):
             await quote(maker, value)
             await gb.wait_until_equal([maker, customer])
-            side, quantity = chance.choice(["buy", "sell"]), chance.randint(1, 10)
+            side, quantity = rng.choice(["buy", "sell"]), rng.randint(1, 10)
             result = await customer.place(gb.MarketOrder("TEA", side, quantity=quantity))
             print(f"  the customer has placed: {result}")
             await gb.wait_until_equal([maker, customer])
-            value += chance.gauss(0, 0.05)
+            value += rng.gauss(0, 0.05)
         await maker.cancel_orders("TEA")
         print(f"{len(maker.fills('TEA'))} fills, {len(maker.orders())} orders left")
 

@@ -1,12 +1,12 @@
-"""Your own rules and your own bot, tried against random orders, partitions and crashes.
+"""A property test of your own invariants and bot, under random orders, partitions and crashes.
 
     python examples/own_invariant.py            (needs: pip install -e '.[testing]')
 
 ``ClusterMachine`` is a state machine that Hypothesis drives: peers in simulated time trade, lose
-messages, are cut off, crash and come back. Subclass it and say in ``must_hold`` what must always
-hold, in the midst of all that; Hypothesis looks for a story in which it does not, and tells the
-shortest it finds. To see one, begin ``bot_turn`` with ``self.ordered = self.spent()``: a bot that
-forgets its open orders.
+messages, are partitioned, crash and restart. Subclass it, and assert your invariants in
+``must_hold``. Hypothesis searches for a run that violates one, and reports the shortest that it
+finds. To see a failure, begin ``bot_turn`` with ``self.ordered = self.spent()``, which makes the
+bot ignore its open orders.
 """
 
 from decimal import Decimal
@@ -26,7 +26,7 @@ class Exchange(ClusterMachine):
     bot_peers = (0,)  # Hypothesis' orders come from peers 1 and 2
     witnesses = 1  # the first peer, which never crashes
 
-    stories = trades = 0  # over all stories, to see that something was tried
+    runs = trades = 0  # totals over all runs, to show that the test did some work
 
     def __init__(self) -> None:
         super().__init__()
@@ -34,7 +34,7 @@ class Exchange(ClusterMachine):
         self.ordered = Decimal(0)
 
     def bot_turn(self) -> None:
-        """Join the best bid for tea with one more, as long as the budget lasts."""
+        """Join the best bid for TEA with a quantity of one, while the budget lasts."""
         bid = self.bot.book("TEA").best_bid
         if bid is not None and self.ordered + bid.price <= BUDGET:
             self.cluster.submit(0, gb.LimitOrder("TEA", "buy", price=bid.price, quantity=1))
@@ -53,8 +53,8 @@ class Exchange(ClusterMachine):
                         assert book.best_bid.price < book.best_ask.price, f"crossed: {book}"
 
     def teardown(self) -> None:
-        super().teardown()  # all faults end, all peers agree, and it must hold once more
-        Exchange.stories += 1
+        super().teardown()  # ends all faults, waits for convergence, and checks again
+        Exchange.runs += 1
         Exchange.trades += sum(len(self.bot.trades(name)) for name in ("TEA", "JAM"))
 
 
@@ -68,4 +68,4 @@ if __name__ == "__main__":
             max_examples=20, stateful_step_count=30, deadline=None, database=None, derandomize=True
         ),
     )
-    print(f"{Exchange.stories} stories with {Exchange.trades} trades: both rules held")
+    print(f"{Exchange.runs} runs with {Exchange.trades} trades: both invariants held")

@@ -1,11 +1,11 @@
-"""A position keeper: who holds how much, and with what gain, also after a trade is busted.
+"""A position keeper: each member's position and profit, corrected when a trade is busted.
 
     python examples/position_keeper.py
 
-Bob is cut off and sells to Alice, and a little later Carol sells to the same bid. Bob is the
-witness of this network: his trade is final at once, and hers is busted when the network heals. Then
-she holds nothing any more. A program that acts on positions reads only the final ones:
-``subscribe("TEA", aggregate=Positions(), final=True)``.
+Bob is partitioned from the others and sells to Alice's bid; a little later, Carol sells to the same
+bid. Bob is the only witness (validator), so his trade is final at once. Carol's is busted (rolled
+back) when the partition heals, and her position returns to zero. A program that acts on positions
+should read only final ones: ``subscribe("TEA", aggregate=Positions(), final=True)``.
 """
 
 from contextlib import AsyncExitStack

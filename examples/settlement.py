@@ -1,10 +1,10 @@
-"""A treasurer who turns every final trade into one payment, although she is often offline.
+"""Settlement: a treasurer who is often offline turns each final trade into exactly one payment.
 
     python examples/settlement.py
 
-She reads the ledger page by page, and commits the payments of a page together with its ``next``
-cursor. So a crash neither loses nor repeats a trade. While she is offline, JAM is listed and the
-trades that she misses are pruned from the logs; her peer fetches them from the others' ledgers.
+She reads the ledger page by page, and commits a page's payments together with its ``next`` cursor,
+so a crash neither loses nor repeats a trade. While she is offline, JAM is listed and the trades
+that she misses are pruned from the logs; her peer fetches them from the others' ledgers.
 """
 
 import sqlite3
@@ -31,7 +31,7 @@ CREATE TABLE IF NOT EXISTS payments (trade TEXT PRIMARY KEY, buyer TEXT, seller 
 async def settle(peer: gb.Peer, books: sqlite3.Connection) -> None:
     """Record a payment for each final trade that has none yet."""
     cursors = dict(books.execute("SELECT market, next FROM cursors"))
-    for market in [market.symbol for market in peer.genesis.markets]:  # also those listed since
+    for market in [market.symbol for market in peer.genesis.markets]:  # including new listings
         while page := await peer.ledger(market, cursors.get(market), limit=1_000):
             with books:  # one transaction
                 books.executemany("INSERT INTO payments VALUES (?, ?, ?, ?)", map(payment, page))

@@ -1,16 +1,16 @@
-"""A program that embeds a peer and trades on a signal: who is more eager, buyers or sellers?
+"""A program that embeds a peer and trades on a signal: the order book's imbalance.
 
     python examples/signal_trader.py
 
-A maker keeps bidding and offering around a price that wanders; before it rises he bids for more
-than he offers, before it falls the other way round. The trader, a peer of its own at the other end
-of a TLS link, follows `subscribe`. When much more is bid than offered at the best prices it buys,
-and offers what it bought a little higher. When the balance tips before anybody takes that offer, it
-cancels the offer and sells at the bid.
+A maker quotes around a drifting price. It bids for more than it offers while the price is rising,
+and the reverse while it is falling. The trader is a separate peer, linked over TLS, that follows
+`subscribe`. When bids far outweigh asks at the best levels, it buys, and offers the same quantity
+at a higher price. If the imbalance reverses before that offer is filled, it cancels the offer and
+sells at the bid.
 
-It keeps no state of its own: what it holds and what it offers it asks its own peer. And it acts on
-final results only: ``place`` returns when nobody can take back what an order has traded. The
-maker's peer is the witness that this needs.
+The trader keeps no state: it reads its position and open orders from its peer. It acts only on
+final results: ``place`` returns once an order's trades can no longer be rolled back. This needs a
+witness (validator), which is the maker's peer.
 """
 
 import random
@@ -27,8 +27,8 @@ GENESIS = gb.Genesis(
 TICK = Decimal("0.05")
 SECONDS = 4
 
-LEVELS = 3  # of each side count for the signal
-EAGER = Decimal("0.3")  # from -1, all is offered, to +1, all is bid
+LEVELS = 3  # price levels per side that count for the signal
+THRESHOLD = Decimal("0.3")  # of the imbalance, which ranges from -1 (only asks) to +1 (only bids)
 SIZE = 5
 PROFIT = 2 * TICK
 
@@ -37,58 +37,61 @@ PROFIT = 2 * TICK
 
 
 def imbalance(peer: gb.Peer) -> Decimal:
-    """How much more is bid than offered at the best prices, from -1 to +1."""
+    """Return the imbalance of the best levels, from -1 (only asks) to +1 (only bids)."""
     bids, asks = (sum(level.quantity for level in side) for side in peer.depth("TEA", LEVELS))
     return Decimal(bids - asks) / (bids + asks) if bids + asks else Decimal(0)
 
 
 async def trade_on_signal(peer: gb.Peer) -> None:
-    """Look at every change of the market, and act on it."""
+    """Evaluate the signal after every market update, and trade on it."""
     async with peer.subscribe("TEA") as updates:
         async for _ in updates:
             (bids, asks), held = peer.depth("TEA", 1), peer.position("TEA").quantity
             signal = imbalance(peer)
-            if held <= 0 and signal > EAGER and asks:
+            if held <= 0 and signal > THRESHOLD and asks:
                 await buy(peer, asks[0].price, signal)
-            elif held > 0 and signal < -EAGER and bids:
-                await give_up(peer, bids[0].price, signal)
+            elif held > 0 and signal < -THRESHOLD and bids:
+                await close_position(peer, bids[0].price, signal)
 
 
 async def buy(peer: gb.Peer, price: Decimal, signal: Decimal) -> None:
-    """Take what is offered at this price, and offer it again at a higher one."""
+    """Buy at this price, and offer the filled quantity at a higher one."""
     bought = await peer.place(limit("buy", price, SIZE, "ioc"))
-    if bought.filled:  # else somebody was quicker
+    if bought.filled:  # otherwise another order took the ask first
         offer = price + PROFIT
         print(f"{signal:+.2f}   buys {bought.filled} at {bought.average_price}, offers at {offer}")
         await peer.place(limit("sell", offer, bought.filled))
 
 
-async def give_up(peer: gb.Peer, price: Decimal, signal: Decimal) -> None:
-    """Cancel the offer, and sell what is left for what is bid."""
+async def close_position(peer: gb.Peer, price: Decimal, signal: Decimal) -> None:
+    """Cancel the offer, and sell the remaining position at the bid."""
     for cancelled in await peer.cancel_orders("TEA"):
         await peer.wait_until_final(cancelled)
     held = peer.position("TEA", final=True).quantity
-    if held > 0:  # else the cancel came too late
+    if held > 0:  # otherwise the offer was filled before the cancel
         print(f"{signal:+.2f}   cancels the offer, sells {held} at {price}")
         await peer.place(limit("sell", price, held, "ioc"))
 
 
-# ---------------------------------------------------------------- its counterpart
+# ---------------------------------------------------------------- the maker
 
 
-async def make_market(peer: gb.Peer, chance: random.Random) -> None:
-    """Quote around a price that wanders for a while one way, then the other."""
-    middle, way = Decimal("10.00"), 1
+async def make_market(peer: gb.Peer, rng: random.Random) -> None:
+    """Quote around a price that drifts, and reverses its direction at random."""
+    middle, direction = Decimal("10.00"), 1
     while True:
-        if chance.random() < 0.15:
-            way = -way
-        if chance.random() < 0.4:
-            middle += way * TICK
-        # All in one entry: nobody ever sees the market without quotes.
-        commands: list[gb.Command] = [gb.CancelOrder(one.order_id) for one in peer.orders("TEA")]
+        if rng.random() < 0.15:
+            direction = -direction
+        if rng.random() < 0.4:
+            middle += direction * TICK
+        # One entry is atomic, so no peer ever sees the market without quotes.
+        commands: list[gb.Command] = [
+            gb.CancelOrder(order.order_id) for order in peer.orders("TEA")
+        ]
         for side, sign in (("buy", -1), ("sell", 1)):
             for level in (1, 2, 3):
-                quantity = chance.randint(8, 12) * (1 if sign == way else 3)  # fewer where it goes
+                # The book is thinner on the side towards which the price moves.
+                quantity = rng.randint(8, 12) * (1 if sign == direction else 3)
                 commands.append(limit(side, middle + sign * level * TICK, quantity))
         await peer.submit(commands)
         await trio.sleep(0.05)
@@ -100,21 +103,21 @@ def limit(
     return gb.LimitOrder("TEA", side, price=price, quantity=quantity, time_in_force=time_in_force)
 
 
-# ---------------------------------------------------------------- what happens
+# ---------------------------------------------------------------- running both
 
 
 async def main() -> None:
     opening_maker = gb.open_peer(GENESIS, MAKER, transport=gb.TlsTransport("127.0.0.1:0"))
     async with opening_maker as maker:
-        assert maker.address is not None  # for it listens
+        assert maker.address is not None  # because it listens
         opening_own = gb.open_peer(
             GENESIS,
             gb.Keypair.generate(),
-            transport=gb.TlsTransport(),  # dials, and listens nowhere
+            transport=gb.TlsTransport(),  # outbound connections only
             bootstrap=[maker.address],
         )
         async with opening_own as own:
-            await own.wait_until_caught_up()  # before it looks at prices
+            await own.wait_until_caught_up()  # before it reads prices
             with trio.move_on_after(SECONDS):
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(make_market, maker, random.Random(4))

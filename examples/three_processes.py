@@ -1,14 +1,14 @@
-"""A market of three processes: each has a peer and a store on disk, and TLS links to the others.
+"""A market of three processes, each with a peer, a store on disk and TLS links to the others.
 
     python examples/three_processes.py
 
-Alice's process starts this program twice more, for Bob and for Carol. They read the network from a
-file and are told her address: they find each other through her. Each places a few orders, waits
-until their results are final, and matches everybody's for itself. In the end all three print the
-same root. Alice is the witness, so she stays until the others have ended.
+Alice's process starts this program twice more, for Bob and Carol. They read the network file,
+bootstrap from her address, and discover each other through her. Each process places a few orders,
+waits until the results are final, and matches all orders locally. At the end, all three print the
+same Merkle root. Alice is the witness (validator), so she stays until the others have exited.
 
-On three machines it is the same program: listen where the others can reach you, such as
-"0.0.0.0:7000", and give them that address and the file of the network.
+The same program works on three machines: listen on a reachable address, such as "0.0.0.0:7000", and
+give the others your address and the network file.
 """
 
 import random
@@ -26,21 +26,21 @@ ORDERS = 10  # by each of the three
 SIDES: tuple[gb.Side, ...] = ("buy", "sell")
 
 
-async def take_part(name: str, folder: str, contacts: list[str]) -> None:
-    """One process: a peer that trades until all three know everything."""
+async def run_peer(name: str, folder: str, contacts: list[str]) -> None:
+    """Run one peer, which trades and then waits until the orders of all three are final."""
     keypair = gb.Keypair.load_or_create(f"{folder}/{name}.key")
     if not contacts:
         gb.Genesis("three", [TEA], witnesses=[keypair.peer_id]).save(f"{folder}/three.network")
     opening = gb.open_peer(
         gb.Genesis.load(f"{folder}/three.network"),
         keypair,
-        transport=gb.TlsTransport("127.0.0.1:0"),  # at any free port
+        transport=gb.TlsTransport("127.0.0.1:0"),  # any free port
         bootstrap=contacts,
         store=f"{folder}/{name}.db",
     )
     async with opening as peer, trio.open_nursery() as nursery:
         if not contacts:
-            assert peer.address is not None  # for it listens
+            assert peer.address is not None  # because it listens
             for other in OTHERS:
                 nursery.start_soon(start_process, other, folder, peer.address)
         with trio.fail_after(60):
@@ -56,17 +56,17 @@ async def start_process(name: str, folder: str, address: str) -> None:
     await trio.run_process([sys.executable, __file__, name, folder, address])
 
 
-async def trade(peer: gb.Peer, chance: random.Random) -> None:
+async def trade(peer: gb.Peer, rng: random.Random) -> None:
     for _ in range(ORDERS):
-        side = chance.choice(SIDES)
-        price = Decimal("9.50") + chance.randint(-5, 5) * Decimal("0.05")
-        await peer.place(gb.LimitOrder("TEA", side, price=price, quantity=chance.randint(1, 9)))
+        side = rng.choice(SIDES)
+        price = Decimal("9.50") + rng.randint(-5, 5) * Decimal("0.05")
+        await peer.place(gb.LimitOrder("TEA", side, price=price, quantity=rng.randint(1, 9)))
 
 
 if __name__ == "__main__":
     if len(sys.argv) > 1:
         own_name, folder, address = sys.argv[1:]
-        trio.run(take_part, own_name, folder, [address])
+        trio.run(run_peer, own_name, folder, [address])
     else:
         with TemporaryDirectory() as folder:
-            trio.run(take_part, "alice", folder, [])
+            trio.run(run_peer, "alice", folder, [])

@@ -1,9 +1,10 @@
-"""Two peers, one trade: each works out the same book for itself.
+"""Two peers make one trade, and each computes the same book independently.
 
     python examples/two_peers.py
 
-Alice offers tea and Bob buys some. Nobody stands between them: each peer matches the two orders
-on its own. Both are witnesses, so what they agree on is final: nobody can take the trade back.
+Alice offers tea and Bob buys some. There is no central exchange: each peer matches the two orders
+itself. Both are witnesses (validators), so once they agree, the trade is final and can never be
+rolled back.
 """
 
 import trio

@@ -1,8 +1,8 @@
-"""Each example runs as a newcomer would run it, and what it builds holds beyond its own story.
+"""Runs each example as a newcomer would, and checks its output.
 
-Every file runs in a process of its own, in real time. Those whose peers are alone with trio run
-again in virtual time, several times over, since there chance falls differently. The trader is meant
-to be copied, so it is tested like a part of the library.
+Every file runs in its own process, in real time. Those that need only trio and a memory network
+also run several times in virtual time, to vary the scheduling and latencies. The signal trader is
+meant to be copied, so it is tested like library code.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ import gossipbook as gb
 ROOT = Path(__file__).parent.parent
 EXAMPLES = sorted(path.name for path in (ROOT / "examples").glob("*.py"))
 APP = "fastapi_app.py"
-"""A web server runs it."""
+"""The one example that a web server runs, and that prints nothing."""
 NOTEBOOK = ROOT / "examples/notebook.ipynb"
 
 
@@ -50,7 +50,7 @@ NAMES = "two_peers", "healed_partition", "live_ladder", "market_maker", "positio
 IN_VIRTUAL_TIME = [load(name) for name in NAMES]
 own_invariant, signal_trader = load("own_invariant"), load("signal_trader")
 
-TALES = {
+OUTPUTS = {
     "two_peers.py": r"""
 alice: sell 10 at 9\.50 in TEA: resting
 bob:   buy 4 at 9\.60 in TEA: filled; 9\.50 on average
@@ -58,16 +58,16 @@ alice sees 4 traded at 9\.50, 6 still offered, root ([0-9a-f]{16})
 bob   sees 4 traded at 9\.50, 6 still offered, root \1
 """,
     "healed_partition.py": r"""
-alice bids for 5 TEA at 9\.50, and everybody has heard of it
+alice bids for 5 TEA at 9\.50, and all peers have the order
 
-the network breaks: bob is cut off from alice and carol
+partition: bob is cut off from alice and carol
   bob sells, and sees: bob to alice, 5 at 9\.50, final
   carol sells, and sees: carol to alice, 5 at 9\.50
-  carol is told: traded, carol to alice, 5 at 9\.50
+  carol receives: traded, carol to alice, 5 at 9\.50
 
-the network heals
-  carol is told: busted, carol to alice, 5 at 9\.50
-  carol is told: traded, bob to alice, 5 at 9\.50
+the partition heals
+  carol receives: busted, carol to alice, 5 at 9\.50
+  carol receives: traded, bob to alice, 5 at 9\.50
 
 all three agree: bob to alice, 5 at 9\.50, final
 carol still offers 5 at 9\.50
@@ -75,11 +75,11 @@ carol still offers 5 at 9\.50
     "live_ladder.py": r"""
 everybody trades
 (  ask +\d+\.\d\d  #+ \d+\n)+(  bid +\d+\.\d\d  #+ \d+\n)+
-ann is cut off, and goes on trading
+ann is cut off, and keeps trading
 (  ask +\d+\.\d\d  #+ \d+\n)+(  bid +\d+\.\d\d  #+ \d+\n)+
 the network has healed, and the ladder equals the book
 (  ask +\d+\.\d\d  #+ \d+\n)+(  bid +\d+\.\d\d  #+ \d+\n)+
-[1-9]\d* trades stand, [1-9]\d* were busted on the way
+[1-9]\d* trades stand, [1-9]\d* were busted
 """,
     "market_maker.py": r"""
 (worth +\d+\.\d\d, +-?\d+ held: bids \d+\.\d[05], offers \d+\.\d[05]
@@ -139,68 +139,68 @@ holds [05], cash [+-]\d+\.\d\d
 both hold the same book, root [0-9a-f]{16}
 """,
     "own_invariant.py": r"""
-\d\d stories with [1-9]\d+ trades: both rules held
+\d\d runs with [1-9]\d+ trades: both invariants held
 """,
     "beside_asyncio.py": r"""
-alice is told: 4 traded at 9\.50
 alice places: sell 10 at 9\.50 in TEA: resting
-bob has given up; placed all the same: [01]
+alice receives: 4 traded at 9\.50
+bob has timed out; orders placed anyway: [01]
 bob places: buy 4 at 9\.55 in TEA: filled; 9\.50 on average
 both peers are closed, and the thread has ended
-in his book 6 are left
+remaining in bob's book: 6
 """,
 }
-"""What each example prints, as a pattern over all of it."""
+"""A pattern for each example's whole output."""
 
 SORTED = {"beside_asyncio.py", "three_processes.py"}
-"""Here tasks or processes print side by side: the tale is that of the sorted lines."""
+"""Examples whose tasks or processes print concurrently: the pattern matches the sorted lines."""
 
 
-def check_tale(name: str, printed: str) -> None:
-    told = "".join(sorted(printed.splitlines(keepends=True))) if name in SORTED else printed
-    assert re.fullmatch(TALES[name].strip(), told.strip()), printed
+def check_output(name: str, printed: str) -> None:
+    output = "".join(sorted(printed.splitlines(keepends=True))) if name in SORTED else printed
+    assert re.fullmatch(OUTPUTS[name].strip(), output.strip()), printed
 
 
 # ---------------------------------------------------------------- every example runs
 
 
-def test_every_example_is_known_here_and_in_its_readme() -> None:
-    assert sorted([*TALES, APP]) == EXAMPLES
+def test_every_example_is_tested_and_listed_in_the_readme() -> None:
+    assert sorted([*OUTPUTS, APP]) == EXAMPLES
     listed = re.findall(r"\(([a-z_]+\.(?:py|ipynb))\)", (ROOT / "examples/README.md").read_text())
     assert sorted(listed) == sorted([*EXAMPLES, NOTEBOOK.name])
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", TALES)
-def test_the_example_tells_its_tale(name: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("name", OUTPUTS)
+def test_example_prints_expected_output(name: str, tmp_path: Path) -> None:
     program = ROOT / "examples" / name
-    # Unbuffered, a line and its end are two writes, and another process may write in between.
+    # Unbuffered, a line and its newline are two writes, and another process may write in between.
     done = run_python("-W", "error", program, cwd=tmp_path, PYTHONUNBUFFERED="")
     assert done.returncode == 0, done.stderr
     assert done.stderr == ""
-    check_tale(name, done.stdout)
+    check_output(name, done.stdout)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("example", IN_VIRTUAL_TIME, ids=NAMES)
-def test_the_tale_is_the_same_in_virtual_time(
+def test_example_prints_expected_output_in_virtual_time(
     example: ModuleType, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for _ in range(5):
         trio.run(example.main, clock=MockClock(autojump_threshold=0))
-        check_tale(Path(str(example.__file__)).name, capsys.readouterr().out)
+        check_output(Path(str(example.__file__)).name, capsys.readouterr().out)
 
 
 @pytest.mark.long
-def test_a_bot_that_forgets_its_open_orders_is_found() -> None:
-    class Forgetful(own_invariant.Exchange):  # type: ignore[name-defined, misc]
+def test_property_test_catches_bot_that_ignores_open_orders() -> None:
+    class IgnoresOpenOrders(own_invariant.Exchange):  # type: ignore[name-defined, misc]
         def bot_turn(self) -> None:
             self.ordered = self.spent()
             super().bot_turn()
 
     with pytest.raises(AssertionError, match="the bot spent"):
         run_state_machine_as_test(
-            Forgetful,
+            IgnoresOpenOrders,
             settings=settings(deadline=None, database=None, phases=[Phase.generate]),
         )
 
@@ -208,8 +208,8 @@ def test_a_bot_that_forgets_its_open_orders_is_found() -> None:
 # ---------------------------------------------------------------- the notebook
 
 
-def test_the_cells_of_the_notebook_run_in_turn_and_show_the_market() -> None:
-    """As ipykernel runs them: in the main thread, inside a loop of asyncio."""
+def test_notebook_cells_run_in_order_and_display_the_market() -> None:
+    """The cells run as in ipykernel: in the main thread, inside an asyncio event loop."""
     cells = json.loads(NOTEBOOK.read_text())["cells"]
     sources = ["".join(cell["source"]) for cell in cells if cell["cell_type"] == "code"]
     names: dict[str, Any] = {}
@@ -220,20 +220,20 @@ def test_the_cells_of_the_notebook_run_in_turn_and_show_the_market() -> None:
 
     book, trades, candles = asyncio.run(notebook())
     assert "closed" in repr(names["peer"])
-    peer = names["peer"]._peer  # that of trio, which can be read in every thread by now
+    peer = names["peer"]._peer  # the trio peer, which any thread may read once it is closed
     bids, asks = peer.depth("TEA", 3)
     rows = re.findall(r"<tr><td>([\d.]+)</td>", book._repr_html_())
     prices = [str(level.price) for level in [*asks[::-1], *bids]]
     assert len(prices) == 6 and " ".join(prices) in " ".join(rows)
-    stand = peer.trades("TEA")
-    assert list(trades["price"]) == [float(trade.price) for trade in stand[-5:]]
-    assert sum(candles["volume"]) == sum(trade.quantity for trade in stand) > 0
+    all_trades = peer.trades("TEA")
+    assert list(trades["price"]) == [float(trade.price) for trade in all_trades[-5:]]
+    assert sum(candles["volume"]) == sum(trade.quantity for trade in all_trades) > 0
 
 
 # ---------------------------------------------------------------- the web service
 
 
-def test_the_web_service_places_orders_and_shows_the_book() -> None:
+def test_web_service_places_orders_and_returns_the_book() -> None:
     app = load("fastapi_app").app
 
     async def trade() -> None:
@@ -241,8 +241,8 @@ def test_the_web_service_places_orders_and_shows_the_book() -> None:
             offer = {"side": "sell", "price": "9", "quantity": "10"}
             placed = await client.post("/orders", params=offer)
             assert placed.json() == "sell 10 at 9 in TEA: resting"
-            wish = {"side": "buy", "price": "10", "quantity": "4"}
-            placed = await client.post("/orders", params=wish)
+            bid = {"side": "buy", "price": "10", "quantity": "4"}
+            placed = await client.post("/orders", params=bid)
             assert placed.json() == "buy 4 at 10 in TEA: filled; 9 on average"
             book = await client.get("/book")
             assert book.json() == {"bids": [], "asks": [["9", "6", 1]]}
@@ -254,7 +254,7 @@ def test_the_web_service_places_orders_and_shows_the_book() -> None:
 
 
 def client_of(app: Any) -> httpx.AsyncClient:
-    """A client that calls the app in this process, without a socket."""
+    """Return a client that calls the app in this process, without a socket."""
     return httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://tea")
 
 
@@ -294,14 +294,14 @@ def limit(side: Any, price: str, quantity: int) -> gb.LimitOrder:
 
 
 def account(peer: gb.Peer) -> tuple[Decimal, Decimal]:
-    """What it holds, and what came in less what was paid."""
+    """Return the peer's position and cash balance in TEA."""
     position = peer.position("TEA")
     return position.quantity, position.cash
 
 
 @asynccontextmanager
 async def traders_in(network: gb.MemoryNetwork) -> AsyncIterator[list[gb.Peer]]:
-    """Peers of a maker, of a rival, and of a trader that does not run yet."""
+    """Open the peers of a maker, a rival and a trader, without starting the trader's strategy."""
     async with AsyncExitStack() as stack:
         peers = []
         for name in ("maker", "rival", "trader"):
@@ -318,16 +318,16 @@ async def traders_in(network: gb.MemoryNetwork) -> AsyncIterator[list[gb.Peer]]:
 
 @asynccontextmanager
 async def maker_and_trader() -> AsyncIterator[tuple[gb.Peer, gb.Peer]]:
-    """A maker's peer, and that of a trader that runs."""
-    playing = traders_in(gb.MemoryNetwork())
-    async with playing as (maker, _, trader), trio.open_nursery() as nursery:
+    """Open the peers of a maker and a trader, and run the trader's strategy."""
+    opening = traders_in(gb.MemoryNetwork())
+    async with opening as (maker, _, trader), trio.open_nursery() as nursery:
         nursery.start_soon(signal_trader.trade_on_signal, trader)
         yield maker, trader
         nursery.cancel_scope.cancel()
 
 
 @virtual_time
-async def test_the_signal_weighs_the_best_levels_only() -> None:
+async def test_imbalance_counts_only_the_best_levels() -> None:
     async with gb.open_peer(signal_trader.GENESIS, gb.Keypair.generate()) as peer:
         assert signal_trader.imbalance(peer) == 0
         await peer.submit([limit("buy", price, 5) for price in ("9.90", "9.85", "9.80")])
@@ -338,7 +338,7 @@ async def test_the_signal_weighs_the_best_levels_only() -> None:
 
 
 @virtual_time
-async def test_the_trader_buys_when_much_is_bid_and_its_offer_is_taken() -> None:
+async def test_trader_buys_on_bid_imbalance_and_sells_at_a_profit() -> None:
     async with maker_and_trader() as (maker, trader):
         await maker.submit([limit("buy", "9.95", 20), limit("sell", "10.00", 10)])
         await trio.sleep(1)
@@ -351,7 +351,7 @@ async def test_the_trader_buys_when_much_is_bid_and_its_offer_is_taken() -> None
 
 
 @virtual_time
-async def test_the_trader_gives_up_when_the_balance_tips() -> None:
+async def test_trader_closes_its_position_when_the_imbalance_reverses() -> None:
     async with maker_and_trader() as (maker, trader):
         await maker.submit([limit("buy", "9.95", 20), limit("sell", "10.00", 10)])
         await trio.sleep(1)
@@ -365,13 +365,13 @@ async def test_the_trader_gives_up_when_the_balance_tips() -> None:
 
 
 @virtual_time
-async def test_what_the_trader_has_bought_is_not_taken_by_an_earlier_order() -> None:
+async def test_final_purchase_is_not_busted_by_an_earlier_order() -> None:
     network = gb.MemoryNetwork()
     async with traders_in(network) as (maker, rival, trader):
         await maker.submit(limit("sell", "10.00", 5))
         await trio.sleep(1)
         network.partition(["rival"])
-        earlier = await rival.submit(limit("buy", "10.00", 5))  # and nobody hears of it
+        earlier = await rival.submit(limit("buy", "10.00", 5))  # no other peer receives it yet
         assert account(rival) == (5, Decimal("-50.00"))
         await trio.sleep(1)
         await signal_trader.buy(trader, Decimal("10.00"), Decimal(1))

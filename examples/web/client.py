@@ -1,4 +1,4 @@
-"""Places an order at a peer, and follows its market until the order is final. No package needed.
+"""Places an order at a peer, and follows its market until the order is final. No dependencies.
 
 python client.py http://127.0.0.1:8080 TOKEN BTC-USD 64000
 """
@@ -10,14 +10,14 @@ from urllib.request import Request, urlopen
 
 url, token, market, price = sys.argv[1:]
 headers = {"Authorization": f"Bearer {token}"}
-with urlopen(Request(f"{url}/api/peer", headers=headers)) as answer:
-    last_id = int(json.load(answer)["last_client_id"] or 0)
+with urlopen(Request(f"{url}/api/peer", headers=headers)) as response:
+    last_id = int(json.load(response)["last_client_id"] or 0)
 
 order = {"market": market, "side": "buy", "price": price, "quantity": "2"}
-# The id makes the request safe to repeat. It rises even if the clock was set back.
+# The client id makes the request safe to retry. It increases even if the clock was set back.
 order["client_id"] = max(last_id + 1, time.time_ns())
-with urlopen(Request(f"{url}/api/orders", json.dumps(order).encode(), headers)) as answer:
-    placed = json.load(answer)
+with urlopen(Request(f"{url}/api/orders", json.dumps(order).encode(), headers)) as response:
+    placed = json.load(response)
 print(f"the order is {placed['state']}")
 
 with urlopen(Request(f"{url}/api/stream?market={market}", headers=headers)) as stream:
@@ -27,6 +27,6 @@ with urlopen(Request(f"{url}/api/stream?market={market}", headers=headers)) as s
         message = json.loads(line[6:])
         if message["type"] == "snapshot" and message["bids"]:
             print(f"the best bid is {message['bids'][0][0]}")
-        if any(one["id"] == placed["id"] and one["final"] for one in message.get("orders", [])):
+        if any(own["id"] == placed["id"] and own["final"] for own in message.get("orders", [])):
             print("and it is final")
             break

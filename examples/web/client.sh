@@ -6,7 +6,7 @@
 url=$1 token=$2 market=$3 price=$4
 auth="Authorization: Bearer $token"
 
-# The id makes the request safe to repeat. It rises even if the clock was set back.
+# The client id makes the request safe to retry. It increases even if the clock was set back.
 last=$(curl --silent "$url/api/peer" --header "$auth" | sed -n 's/.*"last_client_id": *"\([0-9]*\)".*/\1/p')
 now=$(date +%s)000000000
 id=$((now > ${last:-0} ? now : last + 1))

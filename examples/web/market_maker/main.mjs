@@ -1,9 +1,9 @@
 // A market maker that keeps an exact position through crashes. Node 18.11 or newer, no packages.
 //
-// Each round it reads its new final fills, works out a bid and an ask around --price, and makes its
-// open orders equal to them in one batch. It remembers no orders, so a round also repairs whatever
-// a crash, a lost response or a rolled-back trade has left. Give it a key of its own: it cancels
-// all other orders of that key in its market. Ctrl-C cancels the quotes and ends it.
+// In each round it reads its new final fills, computes a bid and an ask around --price, and updates
+// its open orders to match in one batch. It keeps no order state, so a round also recovers from a
+// crash, a lost response or a rolled-back trade. Give it a dedicated key: it cancels all other
+// orders of that key in its market. Ctrl-C cancels the quotes and exits.
 
 import fs from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -14,7 +14,7 @@ import { State } from "./state.mjs";
 
 const USAGE = `usage: node main.mjs --url http://127.0.0.1:8080 --token-file peer.db.token --state FOLDER
            --market TEA --price 10 --spread 0.1 --size 5 --limit 50 [--pause-ms 500]`;
-const QUOTE_LIFETIME_S = 60; // the quotes of a dead bot end by themselves
+const QUOTE_LIFETIME_S = 60; // so that the quotes expire if the bot crashes
 
 const options = readOptions();
 const { market } = options;
@@ -79,14 +79,14 @@ function quotes(tick, lot) {
   ].filter((quote) => quote.price > 0n && quote.quantity > 0n);
 }
 
-/** Cancels and places in one entry. An order that is right already keeps its place in the queue. */
+/** Cancels and places in one entry. An order that already matches keeps its time priority. */
 async function requote(wanted, lastClientId) {
   const open = await api.get("orders", { market });
   const kept = wanted.map((quote) => open.find((order) => matches(order, quote)));
   const commands = [
     ...open.filter((order) => !kept.includes(order)).map(({ id }) => ({ action: "cancel", id })),
     ...wanted.filter((_, index) => !kept[index]).map(placement),
-  ].slice(0, 256); // the most that a batch takes; the next round does the rest
+  ].slice(0, 256); // the batch size limit; the next round does the rest
   if (!commands.length) return;
   const body = { commands, client_id: state.nextClientId(lastClientId) };
   const { orders } = await api.request("POST", "batch", { body });

@@ -2,7 +2,7 @@
 //
 // state.json has the fills cursor, the position at that cursor, the length of the journal at that
 // cursor, and the last client id. One rename replaces them together. fills.jsonl is the journal,
-// one fill per line. Lines beyond the saved length do not count: they are cut off, and read again.
+// one fill per line. Lines beyond the saved length are truncated, and their fills fetched again.
 
 import fs from "node:fs";
 import { join } from "node:path";
@@ -17,10 +17,10 @@ export class State {
     const path = join(folder, "state.json");
     this.#folder = folder;
     this.#saved = fs.existsSync(path) ? JSON.parse(fs.readFileSync(path, "utf8")) : null;
-    this.#appendToJournal(""); // cuts off what a crash has left
+    this.#appendToJournal(""); // truncates lines that a crash left uncommitted
   }
 
-  /** The key, network and market whose fills it counts; undefined before the first start. */
+  /** The key, network and market of this state; undefined before the first start. */
   get account() {
     return this.#saved?.account;
   }
@@ -37,7 +37,7 @@ export class State {
     return parse(this.#saved.cash);
   }
 
-  /** Begins with a final position, which the peer returns with the cursor that belongs to it. */
+  /** Initializes the state from a final position and the fills cursor at that position. */
   begin(account, { quantity, cash, next }) {
     this.#save({ account, cursor: next, quantity, cash, journalBytes: 0, clientId: "0" });
   }
