@@ -1,7 +1,7 @@
-"""Friends who trade with each other all the time, whatever becomes of their machines.
+"""End-to-end harness: a club of peer processes that trade continuously while faults are injected.
 
-Each trader writes one order after the other, with a client id that rises. If the order is refused,
-or the process dies before it answers, the same line is written again, until it is acknowledged.
+Each trader places one order after another, with increasing client ids. If an order is refused, or
+the process dies before it responds, the trader retries the same command until it is acknowledged.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from pathlib import Path
 from random import Random
 
 import trio
-from e2e.conditions import CLEAR, Way, Ways
-from e2e.history import Broken, Ledger
+from e2e.conditions import CLEAR, Condition, ConditionTable
+from e2e.history import History, Violation
 from e2e.machines import TODAY, Answer, Machine
 from e2e.proxy import FaultProxy
 
@@ -25,31 +25,37 @@ import gossipbook as gb
 from gossipbook.cli.demo.processes import ProcessFailed, check_stores
 from gossipbook.cli.prompt.control_socket import exchange
 
-FIRST = ("alice", "bob", "carol", "dave", "erin")
+FOUNDERS = ("alice", "bob", "carol", "dave", "erin")
 MARKETS = "TEA", "RICE"
-WELL_WITHIN_S = 60.0
-LOOK_S = 0.25
+HEALTHY_WITHIN_S = 60.0
+POLL_S = 0.25
 SWEEP_S = 3.0
-SWEPT = 500
-"""More than happens between two sweeps, also after a stall."""
+SWEEP_LIMIT = 500
+"""Orders and trades to read per sweep: more than occur between two, even after a stall."""
 LEDGER_PAGE = 10_000
 
 
 class Club:
-    """The machines, their traders, and what these were told. ``founded`` makes one."""
+    """The machines, their traders, and the history that these observed. See ``open_club``."""
 
     def __init__(
-        self, folder: Path, nursery: trio.Nursery, usual: Way, *, orders_per_s: float, seed: int
+        self,
+        folder: Path,
+        nursery: trio.Nursery,
+        default: Condition,
+        *,
+        orders_per_s: float,
+        seed: int,
     ) -> None:
         self.folder = folder
-        self.ways = Ways(usual)
+        self.conditions = ConditionTable(default)
         self.has_witnesses = True
         self.machines: list[Machine] = []
         self.symbols = [*MARKETS]
         self.ticks = defaultdict[str, Decimal](lambda: Decimal(1))
-        self.ledger = Ledger()
+        self.history = History()
         self.refusals: dict[str, str] = {}
-        """What each trader was told last instead of an acknowledgement."""
+        """Each trader's latest error, unless an order was acknowledged since."""
         self._nursery = nursery
         self._orders_per_s = orders_per_s
         self._seed = seed
@@ -58,11 +64,11 @@ class Club:
 
     @property
     def running(self) -> list[Machine]:
-        return [machine for machine in self.machines if machine.runs]
+        return [machine for machine in self.machines if machine.is_running]
 
-    async def buy(self, name: str, software: Path = TODAY) -> Machine:
-        """A new machine, with an empty disk and no key, which does not belong to the club yet."""
-        proxy = FaultProxy(name, self.ways, pids=self._pids, seed=self._seed)
+    async def new_machine(self, name: str, software: Path = TODAY) -> Machine:
+        """Return a new machine with an empty disk and no key. It is not yet in ``machines``."""
+        proxy = FaultProxy(name, self.conditions, pids=self._pids, seed=self._seed)
         await self._nursery.start(proxy.run)
         return Machine(self.folder, proxy, software)
 
@@ -70,38 +76,38 @@ class Club:
         return {machine.name: machine.peer.process.pid for machine in self.running}
 
     async def start(self, machine: Machine, *options: str) -> None:
-        """The same command each time, as it stands in a service file."""
+        """Start a peer that joins all others, always with the same command, like a service."""
         others = [other.proxy.address for other in self.machines if other is not machine]
         await machine.start("--join", *others, *options)
 
-    # ---------------------------------------------------------------- the network between them
+    # ---------------------------------------------------------------- network faults
 
-    def isolate(self, group: Sequence[Machine], way: Way) -> None:
-        """Put this way between the group and all others."""
+    def isolate(self, group: Sequence[Machine], condition: Condition) -> None:
+        """Apply a link condition between the group and all other machines."""
         others = [machine.name for machine in self.machines if machine not in group]
-        self.ways.set_both(way, [machine.name for machine in group], others)
+        self.conditions.set_both(condition, [machine.name for machine in group], others)
 
     def cut(self, machine: Machine) -> None:
-        """Break every connection of a machine, whoever dialled."""
+        """Reset all inbound and outbound connections of a machine."""
         machine.proxy.cut()
         for other in self.machines:
             other.proxy.cut(dialler=machine.name)
 
     def heal(self) -> None:
-        """The usual way everywhere, and all can be dialled."""
-        self.ways.heal()
+        """Restore the default condition on all links, and accept connections everywhere."""
+        self.conditions.heal()
         for machine in self.machines:
             machine.proxy.listen_again()
 
     # ---------------------------------------------------------------- trading
 
     def trade(self, machine: Machine) -> None:
-        """Let its user place orders from now on."""
+        """Start the machine's trader."""
         self._traders[machine] = trio.CancelScope()
         self._nursery.start_soon(self._trade, machine, self._traders[machine])
 
-    def retire(self, machine: Machine) -> None:
-        """Its user trades no more."""
+    def stop_trading(self, machine: Machine) -> None:
+        """Stop the machine's trader."""
         self._traders.pop(machine).cancel()
 
     async def _trade(self, machine: Machine, scope: trio.CancelScope) -> None:
@@ -112,11 +118,11 @@ class Club:
                 price, symbol = random.randint(95, 105), random.choice(self.symbols)
                 line = f"{side} {amount} {price} in {symbol} id {client_id}"
                 while not await self._place(machine, client_id, line):
-                    await trio.sleep(LOOK_S)
+                    await trio.sleep(POLL_S)
                 await trio.sleep(random.expovariate(self._orders_per_s))
 
     async def _place(self, machine: Machine, client_id: int, line: str) -> bool:
-        """Whether the order was acknowledged."""
+        """Place an order, and return whether it was acknowledged."""
         try:
             order = (await machine.ask(line))["order"]
         except ProcessFailed:
@@ -125,105 +131,116 @@ class Club:
             self.refusals[machine.name] = str(error)
             return False
         self.refusals.pop(machine.name, None)
-        self.ledger.acknowledge(order["id"].split("/")[1], client_id, order)
+        self.history.acknowledge(order["id"].split("/")[1], client_id, order)
         return True
 
     async def watch(self) -> None:
-        """Write down what the peers tell their users, for ever."""
+        """Sweep all running peers in turn, until cancelled."""
         while True:
             for machine in self.running:
                 with suppress(ProcessFailed, gb.UsageError):
                     await self.sweep(machine)
                 await trio.sleep(SWEEP_S / len(self.machines))
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
 
     async def sweep(self, machine: Machine) -> None:
-        """Write down what a peer tells its user about orders and trades."""
-        orders = await machine.ask(f"orders all {SWEPT}")
-        self.ledger.note_orders(machine.name, orders["orders"])
+        """Record the orders and trades that a peer reports."""
+        orders = await machine.ask(f"orders all {SWEEP_LIMIT}")
+        self.history.record_orders(machine.name, orders["orders"])
         for symbol in self.symbols:
-            trades = await machine.ask(f"trades {SWEPT} in {symbol}")
-            self.ledger.note_trades(trades["trades"])
+            trades = await machine.ask(f"trades {SWEEP_LIMIT} in {symbol}")
+            self.history.record_trades(trades["trades"])
 
-    # ---------------------------------------------------------------- is all well?
+    # ---------------------------------------------------------------- health
 
-    async def until_well(self, within_s: float = WELL_WITHIN_S) -> float:
-        """How many seconds it takes until each running peer can sign, is linked, knows the books,
-        and tells of new seals if there are witnesses. Raises Broken with all that the peers say."""
+    async def until_healthy(self, within_s: float = HEALTHY_WITHIN_S) -> float:
+        """Wait until each running peer is healthy, and return the seconds that this took.
+
+        A healthy peer can sign, has a link, has caught up and, if there are witnesses, reports a
+        new seal. On timeout, raises ``Violation`` with the peers' diagnostics.
+        """
         start_s, before = trio.current_time(), dict[Machine, int]()
         with trio.move_on_after(within_s):
             for machine in self.running:
-                while not await self._is_well(machine, before):
-                    await trio.sleep(LOOK_S)
+                while not await self._is_healthy(machine, before):
+                    await trio.sleep(POLL_S)
             return trio.current_time() - start_s
-        raise Broken(f"not well after {within_s:g} s:\n{await self.tell()}")
+        raise Violation(f"not healthy after {within_s:g} s:\n{await self.diagnostics()}")
 
-    async def _is_well(self, machine: Machine, before: dict[Machine, int]) -> bool:
+    async def _is_healthy(self, machine: Machine, before: dict[Machine, int]) -> bool:
         status = await machine.ask("status")
         seals = before.setdefault(machine, status["seals"])
         is_final = status["seals"] > seals and not status["finality_stalled"]
         is_current = status["can_sign"] and status["caught_up"] and status["links"] > 0
         return is_current and (is_final or not self.has_witnesses)
 
-    async def tell(self, machines: Iterable[Machine] = ()) -> str:
-        """All that a user sees who asks what is wrong, at some peers or at all."""
-        told = []
+    async def diagnostics(self, machines: Iterable[Machine] = ()) -> str:
+        """Return the status, members, health and latest order error of these peers, or of all."""
+        parts = []
         for machine in machines or self.running:
             lines = ("status", "members", "health")
-            told += [f"{machine.name}> {line}\n{await say(machine, line)}" for line in lines]
+            parts += [
+                f"{machine.name}> {line}\n{await ask_as_text(machine, line)}" for line in lines
+            ]
             refusal = self.refusals.get(machine.name)
-            told += [f"{machine.name}'s latest order: {refusal}"] if refusal else []
-        return "\n".join(told)
+            parts += [f"{machine.name}'s latest order: {refusal}"] if refusal else []
+        return "\n".join(parts)
 
-    # ---------------------------------------------------------------- the end
+    # ---------------------------------------------------------------- final checks
 
-    async def end(self, within_s: float = WELL_WITHIN_S) -> float:
-        """Let all friends stop trading, and then their peers: how many seconds it takes until these
-        have equal books, all of it final. Every order that was acknowledged has to be accounted
-        for, all ledgers have to be equal, and the stores have to amount to what the peers told.
-        Raises AssertionError."""
+    async def finish(self, within_s: float = HEALTHY_WITHIN_S) -> float:
+        """Stop trading, wait for equal and final books, check the outcome, and stop the peers.
+
+        Returns the seconds until convergence. Raises AssertionError unless every acknowledged order
+        is accounted for, all ledgers are equal, and each store replays to the root that its peer
+        reported.
+        """
         for machine in [*self._traders]:
-            self.retire(machine)
-        start_s, told = trio.current_time(), dict[Machine, Answer]()
+            self.stop_trading(machine)
+        start_s, statuses = trio.current_time(), dict[Machine, Answer]()
         with trio.move_on_after(within_s):
-            while not self._are_equal(told.values()):
-                await trio.sleep(LOOK_S)
-                told = {machine: await machine.ask("status") for machine in self.running}
-        if not self._are_equal(told.values()):
-            raise Broken(f"not settled after {within_s:g} s:\n{await self.tell()}")
+            while not self._are_equal(statuses.values()):
+                await trio.sleep(POLL_S)
+                statuses = {machine: await machine.ask("status") for machine in self.running}
+        if not self._are_equal(statuses.values()):
+            raise Violation(f"not converged after {within_s:g} s:\n{await self.diagnostics()}")
         took_s = trio.current_time() - start_s
-        forked = [machine.name for machine, status in told.items() if status["fork_proofs"]]
-        assert not forked, f"{forked} hold proof that a key has two histories"
+        forked = [machine.name for machine, status in statuses.items() if status["fork_proofs"]]
+        assert not forked, f"{forked} hold a fork proof"
         for machine in self.running:
             await self.sweep(machine)
-        self.ledger.check_trades(await self._find_open())
+        self.history.check_trades(await self._find_open())
         for symbol in self.symbols if self.has_witnesses else ():
             pages = [await _read_ledger(machine, symbol) for machine in self.running]
-            self.ledger.check_ledgers(symbol, pages)
+            self.history.check_ledgers(symbol, pages)
         for machine in self.machines:
             await machine.stop()
-        check_stores({machine.peer: status["root"] for machine, status in told.items()})
+        check_stores({machine.peer: status["root"] for machine, status in statuses.items()})
         for log in self.folder.glob("*.log"):
-            assert "Traceback" not in log.read_text(), f"an exception is in {log}"
+            assert "Traceback" not in log.read_text(), f"{log} contains a traceback"
         return took_s
 
-    def _are_equal(self, told: Collection[Answer]) -> bool:
-        roots = {(status["root"], status["frontier_root"]) for status in told}
-        is_final = all(status["all_final"] for status in told) or not self.has_witnesses
+    def _are_equal(self, statuses: Collection[Answer]) -> bool:
+        roots = {(status["root"], status["frontier_root"]) for status in statuses}
+        is_final = all(status["all_final"] for status in statuses) or not self.has_witnesses
         return len(roots) == 1 and is_final
 
     async def _find_open(self) -> dict[str, Decimal]:
-        """How much is filled of each order that has not ended. Raises Broken for one that nobody
-        knows."""
+        """Return the filled quantity of each order without a final outcome.
+
+        Raises ``Violation`` if an acknowledged order is unknown to every peer.
+        """
         filled, lost = dict[str, Decimal](), []
-        for order_id in self.ledger.unfinished:
+        for order_id in self.history.unfinished:
             if order := await self._find(order_id):
                 filled[order_id] = Decimal(order["filled"])
-            elif not self.ledger.is_forgotten(order_id):
-                lost.append(f"{self.ledger.latest[order_id]:9} {order_id}")
+            elif not self.history.may_be_pruned(order_id):
+                lost.append(f"{self.history.latest[order_id]:9} {order_id}")
         if lost:
-            told = "\n".join(lost)
-            raise Broken(f"{len(lost)} acknowledged orders are lost, and were last told as\n{told}")
+            orders = "\n".join(lost)
+            raise Violation(
+                f"{len(lost)} acknowledged orders are lost; their last states:\n{orders}"
+            )
         return filled
 
     async def _find(self, order_id: str) -> Answer | None:
@@ -235,7 +252,7 @@ class Club:
 
 
 async def _read_ledger(machine: Machine, symbol: str) -> Answer:
-    """A market's whole ledger, as one page."""
+    """Return a market's whole ledger as one page."""
     whole = page = await machine.ask(f"ledger {LEDGER_PAGE} in {symbol}")
     while len(page["trades"]) == LEDGER_PAGE:
         page = await machine.ask(f"ledger {LEDGER_PAGE} in {symbol} from {page['next']}")
@@ -243,8 +260,8 @@ async def _read_ledger(machine: Machine, symbol: str) -> Answer:
     return whole
 
 
-async def say(machine: Machine, line: str) -> str:
-    """What `gossipbook ask` prints, as a person reads it; also if it fails."""
+async def ask_as_text(machine: Machine, line: str) -> str:
+    """Return the text that `gossipbook ask` prints for a command, or its error."""
     try:
         reply = await trio.to_thread.run_sync(exchange, str(machine.store), line)
     except gb.UsageError as error:
@@ -253,22 +270,21 @@ async def say(machine: Machine, line: str) -> str:
 
 
 @asynccontextmanager
-async def founded(
+async def open_club(
     folder: Path,
     software: Path = TODAY,
     *,
     has_witnesses: bool = True,
-    usual: Way = CLEAR,
+    default: Condition = CLEAR,
     orders_per_s: float = 2.0,
     seed: int = 0,
 ) -> AsyncIterator[Club]:
-    """Five friends who trade, and all decide what is final, or nobody does. At the end all
-    processes are gone."""
+    """Run five trading peers, of which all or none are witnesses. Kills the processes on exit."""
     async with trio.open_nursery() as nursery:
-        club = Club(folder, nursery, usual, orders_per_s=orders_per_s, seed=seed)
+        club = Club(folder, nursery, default, orders_per_s=orders_per_s, seed=seed)
         club.has_witnesses = has_witnesses
         try:
-            await _found(club, software)
+            await _start_founders(club, software)
             nursery.start_soon(club.watch)
             yield club
         finally:
@@ -278,9 +294,11 @@ async def founded(
                     await machine.kill()
 
 
-async def _found(club: Club, software: Path) -> None:
-    club.machines = [await club.buy(name, software) for name in FIRST]
-    members = {one.name: gb.Keypair.load_or_create(one.key).peer_id for one in club.machines}
+async def _start_founders(club: Club, software: Path) -> None:
+    club.machines = [await club.new_machine(name, software) for name in FOUNDERS]
+    members = {
+        machine.name: gb.Keypair.load_or_create(machine.key).peer_id for machine in club.machines
+    }
     witnesses = None if club.has_witnesses else []
     markets = [gb.Market(symbol) for symbol in MARKETS]
     genesis = gb.Genesis("club", markets, members, witnesses=witnesses, checkpoint_every=2048)

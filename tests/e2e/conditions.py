@@ -1,17 +1,16 @@
-"""What the network does to bytes on their way from one peer to another, as a table to change.
+"""The link conditions that the fault proxies apply between pairs of peers.
 
-    sender, receiver  ->  Way(delay, rate, held, swallowed, how long connections last)
+    sender, receiver  ->  Condition(delay, rate, held, blackholed, connection lifetime)
 
-All proxies of one test look into the same table. A connection between A and B is under two ways,
-A to B and B to A, whoever dialled; so a partition may have one direction only. TCP repairs lost
-segments, so there is no loss here. What a network that fails does to a TCP connection:
+All proxies of a test share one table. Each direction of a connection has its own condition,
+whichever side dialled, so a partition can be one-way. There is no packet loss, because TCP
+retransmits. The faults that a TCP connection can observe are:
 
-- it is slow, or becomes slow: ``delay_s``, ``bytes_per_s``
-- it goes dead without a word and comes back, all bytes still under way: ``held``. That is what a
-  cable pulled out and plugged in again does; the bytes are sent again.
-- it goes dead for good, though neither end learns of it: ``swallowed``. That is a router on the
-  way that was restarted and has forgotten the connection; of what comes later, TLS has no use.
-- it breaks, and both ends learn of it: ``lasts_s`` here, ``FaultProxy.cut``
+- latency and limited bandwidth: ``delay_s``, ``bytes_per_s``
+- a silent outage after which all bytes arrive, as when a cable is replugged: ``held``
+- a silent loss of data, as when a router restarts and loses the connection's state: ``blackholed``.
+  It is permanent, because TLS cannot use the bytes after a gap.
+- a reset that both ends see: ``lasts_s``, and ``FaultProxy.cut``
 """
 
 from __future__ import annotations
@@ -24,54 +23,54 @@ import trio
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
-    """How bytes travel in one direction."""
+class Condition:
+    """The condition of a link in one direction."""
 
     delay_s: tuple[float, float] = (0.0, 0.0)
-    """Least and most; each chunk draws its own, but none overtakes another."""
+    """Minimum and maximum. Each chunk draws its own delay, but chunks are never reordered."""
     bytes_per_s: float = inf
     held: bool = False
-    """Nothing goes on; what comes in waits. New connections are accepted, and that is all."""
-    swallowed: bool = False
-    """What comes in is gone, the end of the stream, too."""
+    """Buffer all data without forwarding it. New connections are accepted, but go no further."""
+    blackholed: bool = False
+    """Discard all data, and the end of the stream."""
     lasts_s: tuple[float, float] | None = None
-    """A connection made while this holds breaks after so long, least and most."""
+    """Minimum and maximum time after which a connection made under this condition is reset."""
 
 
-CLEAR = Way()
+CLEAR = Condition()
 
 
-class Ways:
-    """The table. Peers that nobody said anything about are on the ``usual`` way."""
+class ConditionTable:
+    """The condition for each sender and receiver; ``default`` where none was set."""
 
-    def __init__(self, usual: Way = CLEAR) -> None:
-        self.usual = usual
-        self._ways: dict[tuple[str, str], Way] = {}
+    def __init__(self, default: Condition = CLEAR) -> None:
+        self.default = default
+        self._conditions: dict[tuple[str, str], Condition] = {}
         self._changes = trio.lowlevel.ParkingLot()
 
-    def between(self, sender: str, receiver: str) -> Way:
-        return self._ways.get((sender, receiver), self.usual)
+    def between(self, sender: str, receiver: str) -> Condition:
+        return self._conditions.get((sender, receiver), self.default)
 
-    def set(self, way: Way, sender: str, receiver: str) -> None:
-        """From now on, for what comes in: what is delayed already stays so."""
-        self._ways[sender, receiver] = way
+    def set(self, condition: Condition, sender: str, receiver: str) -> None:
+        """Set the condition of one direction. Data that is already delayed keeps its delay."""
+        self._conditions[sender, receiver] = condition
         self._changes.unpark_all()
 
-    def set_both(self, way: Way, left: Iterable[str], right: Iterable[str]) -> None:
-        """In both directions between every one of ``left`` and every other one of ``right``."""
+    def set_both(self, condition: Condition, left: Iterable[str], right: Iterable[str]) -> None:
+        """Set the condition in both directions between each of ``left`` and each of ``right``."""
         right = list(right)
         for a in left:
             for b in right:
                 if a != b:
-                    self.set(way, a, b)
-                    self.set(way, b, a)
+                    self.set(condition, a, b)
+                    self.set(condition, b, a)
 
     def heal(self) -> None:
-        """The usual way everywhere. What was held goes on."""
-        self._ways.clear()
+        """Restore the default condition everywhere, which releases held data."""
+        self._conditions.clear()
         self._changes.unpark_all()
 
     async def until_open(self, sender: str, receiver: str) -> None:
-        """Return once nothing is held there."""
+        """Wait until this direction is not held."""
         while self.between(sender, receiver).held:
             await self._changes.park()

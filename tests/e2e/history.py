@@ -1,9 +1,10 @@
-"""What traders were told, so that it can be held against what becomes of it.
+"""Records the results that peers report to traders, and checks them for consistency.
 
-Three promises are checked. An order that was acknowledged is never lost: it rests, or somebody says
-how it ended. What is final stays: neither a trade nor the end of an order changes. And an order
-that was written again with its client id is the same order. In the end all peers have the same
-ledger, with every final trade that was reported since it began.
+- Durability: an acknowledged order is never lost. It rests, or a peer reports its outcome.
+- Finality: final trades and final order outcomes never change.
+- Idempotency: a retry with the same client id returns the same order.
+- Agreement: all peers end with the same ledger, which contains every final trade that was reported
+  since its first trade.
 """
 
 from __future__ import annotations
@@ -17,65 +18,73 @@ from typing import TypeAlias
 from e2e.machines import Answer
 
 OrderId: TypeAlias = str
-END = ("state", "filled", "remaining", "reason")
-ENDED_WITH_ITS_KEY = ("cancelled",)
+OUTCOME_FIELDS = ("state", "filled", "remaining", "reason")
+CANCELLED_WITH_KEY = ("cancelled",)
 
 
-class Broken(AssertionError):
-    """A promise of the product did not hold."""
+class Violation(AssertionError):
+    """A guarantee of the product was violated."""
 
 
 @dataclass
-class Ledger:
-    """All orders and final trades of which any user was told."""
+class History:
+    """All orders and final trades that any peer has reported."""
 
-    ends: dict[OrderId, tuple[str, ...] | None] = field(default_factory=dict)
-    """Each acknowledged order: how it ended for good; None while that is open."""
-    forgetful: set[str] = field(default_factory=set)
-    """The keys that have lost a disk, or were lost with it."""
+    outcomes: dict[OrderId, tuple[str, ...] | None] = field(default_factory=dict)
+    """The final outcome of each acknowledged order; None until it has one."""
+    lost_stores: set[str] = field(default_factory=set)
+    """The keys whose store was lost."""
     latest: dict[OrderId, str] = field(default_factory=dict)
-    """The state of each order that its author was told last."""
+    """The latest state of each order, as reported by its author's peer."""
     trades: dict[tuple[str, ...], Decimal] = field(default_factory=dict)
-    """Each final trade that anybody was told, and its quantity."""
+    """The quantity of each final trade that any peer has reported."""
     final_ids: dict[str, dict[str, tuple[Decimal, Decimal]]] = field(default_factory=dict)
     """By market, the price and quantity of each final trade that was reported with an id."""
     traded: set[OrderId] = field(default_factory=set)
-    """The orders of which anybody was told a trade, final or not."""
+    """The orders that appear in any reported trade, final or tentative."""
     by_client_id: dict[tuple[str, int], OrderId] = field(default_factory=dict)
 
     def acknowledge(self, author: str, client_id: int, order: Answer) -> None:
-        """A peer has taken this order."""
+        """Record that a peer has accepted an order."""
         order_id = order["id"]
         if self.by_client_id.setdefault((author, client_id), order_id) != order_id:
-            raise Broken(f"{author}'s order {client_id} was placed twice: {order}")
-        self.ends.setdefault(order_id, None)
+            raise Violation(f"{author}'s order {client_id} was placed twice: {order}")
+        self.outcomes.setdefault(order_id, None)
         self.latest.setdefault(order_id, order["state"])
 
-    def end_key(self, author: str) -> None:
-        """The witnesses have ended this key, and so its orders that were open."""
+    def retire_key(self, author: str) -> None:
+        """Record that a key was removed or replaced, which cancels its open orders."""
         for order_id in self.unfinished:
             if order_id.split("/")[1] == author and self.latest[order_id] == "open":
-                self.ends[order_id] = ENDED_WITH_ITS_KEY
+                self.outcomes[order_id] = CANCELLED_WITH_KEY
 
-    def is_forgotten(self, order_id: OrderId) -> bool:
-        """Whether an order had ended, as somebody was told, and only a disk that is lost now could
-        say how: others forget that at a checkpoint."""
+    def may_be_pruned(self, order_id: OrderId) -> bool:
+        """Return whether an order's outcome may be unknown because its author's store was lost.
+
+        This holds for orders that were reported as closed or traded: other peers prune closed
+        orders at a checkpoint.
+        """
         had_ended = self.latest[order_id] != "open" or order_id in self.traded
-        return had_ended and order_id.split("/")[1] in self.forgetful
+        return had_ended and order_id.split("/")[1] in self.lost_stores
 
-    def note_orders(self, who: str, orders: Iterable[Answer]) -> None:
-        """A peer says how its own orders are."""
+    def record_orders(self, peer_name: str, orders: Iterable[Answer]) -> None:
+        """Record the state of a peer's own orders, and check that no final outcome has changed."""
         for order in orders:
             order_id, state = order["id"], order["state"]
             self.latest[order_id] = state
-            if order.get("final") and state != "open" and order_id in self.ends:
-                end, known = tuple(str(order.get(key)) for key in END), self.ends[order_id]
-                if known not in (None, ENDED_WITH_ITS_KEY, end):
-                    raise Broken(f"{order_id} ended for good as {known}, and {who} says {end} now")
-                self.ends[order_id] = end
+            if order.get("final") and state != "open" and order_id in self.outcomes:
+                end, known = (
+                    tuple(str(order.get(key)) for key in OUTCOME_FIELDS),
+                    self.outcomes[order_id],
+                )
+                if known not in (None, CANCELLED_WITH_KEY, end):
+                    raise Violation(
+                        f"final outcome of {order_id} was {known}; {peer_name} reports {end}"
+                    )
+                self.outcomes[order_id] = end
 
-    def note_trades(self, trades: Iterable[Answer]) -> None:
-        """A peer says that these trades happened."""
+    def record_trades(self, trades: Iterable[Answer]) -> None:
+        """Record the trades that a peer reports."""
         for trade in trades:
             self.traded |= {trade["taker"], trade["maker"]}
             if trade["final"]:
@@ -86,36 +95,39 @@ class Ledger:
 
     @property
     def unfinished(self) -> list[OrderId]:
-        return [order_id for order_id, end in self.ends.items() if end is None]
+        return [order_id for order_id, end in self.outcomes.items() if end is None]
 
     def check_trades(self, filled: dict[OrderId, Decimal]) -> None:
-        """Everything final that was told to somebody is part of what was filled in the end;
-        ``filled`` says so of the orders that are open."""
-        told = defaultdict[OrderId, Decimal](Decimal)
+        """Check that each order's filled quantity covers all of its reported final trades.
+
+        ``filled`` has the filled quantities of the orders without a final outcome.
+        """
+        reported = defaultdict[OrderId, Decimal](Decimal)
         for (taker, maker, *_), quantity in self.trades.items():
             for order_id in (taker, maker):
-                told[order_id] += quantity
-        filled = filled | {of: Decimal(end[1]) for of, end in self.ends.items() if end and end[1:]}
-        for order_id, quantity in told.items():
+                reported[order_id] += quantity
+        filled = filled | {
+            key: Decimal(end[1]) for key, end in self.outcomes.items() if end and end[1:]
+        }
+        for order_id, quantity in reported.items():
             if order_id in filled and filled[order_id] < quantity:
-                raise Broken(
-                    f"final trades of {order_id} were taken back: {quantity} were told, "
+                raise Violation(
+                    f"final trades of {order_id} were rolled back: {quantity} were reported, "
                     f"{filled[order_id]} are left"
                 )
 
     def check_ledgers(self, symbol: str, pages: Sequence[Answer]) -> None:
-        """These are the whole ledgers of all peers. They may lack only the trades before their
-        beginning."""
+        """Check that all peers' ledgers are equal, and lack only trades from before they begin."""
         first, *others = [
             (page["first"], [(trade["id"], _terms(trade)) for trade in page["trades"]])
             for page in pages
         ]
         if any(other != first for other in others):
             extents = [(number, len(trades)) for number, trades in (first, *others)]
-            raise Broken(f"the ledgers of {symbol} differ; (first trade, length): {extents}")
+            raise Violation(f"the ledgers of {symbol} differ; (first trade, length): {extents}")
         missing = self.final_ids.get(symbol, {}).items() - set(first[1])
         if len(missing) > first[0]:
-            raise Broken(
+            raise Violation(
                 f"the ledger of {symbol} begins with trade {first[0]}, and lacks {missing}"
             )
 

@@ -1,7 +1,8 @@
-"""What befalls the machines of a club, and operators who do what they read, and nothing else.
+"""Incidents for the end-to-end harness, resolved only by following the product's own advice.
 
-Each mishap causes its trouble, asks the product what is wrong, and types what that says. If nothing
-helpful is said, it raises ``NoAdvice`` with all that was printed.
+Each incident injects a fault, reads the diagnostics, and runs the commands that they suggest. If
+the expected remedy is not printed, it raises ``NoAdvice`` with the output. Incidents start after
+all peers are upgraded, so the patterns match only the current version's messages.
 """
 
 from __future__ import annotations
@@ -14,67 +15,71 @@ from random import Random
 from typing import TypeAlias
 
 import trio
-from e2e.club import Club, say
-from e2e.conditions import Way
+from e2e.club import Club, ask_as_text
+from e2e.conditions import Condition
 from e2e.machines import Machine
 
 import gossipbook as gb
 from gossipbook.cli.demo.processes import ProcessFailed
 
-Mishap: TypeAlias = Callable[[Club, Random], Awaitable[None]]
+Incident: TypeAlias = Callable[[Club, Random], Awaitable[None]]
 
-SOON_S = 30.0
-"""Within this time trouble has to show."""
-LOOK_S = 0.5
+REPORTED_WITHIN_S = 30.0
+"""The time within which a fault must be reported."""
+POLL_S = 0.5
 SMALL_DISK_BYTES = 24 << 20
 
 
 class NoAdvice(AssertionError):
-    """Something is wrong, and nothing that the product says helps."""
+    """The product's output contains no working remedy for a fault."""
 
 
 def advice(pattern: str, text: str) -> re.Match[str]:
-    """The words that say what to do."""
+    """Return the match of a remedy in the text, ignoring line breaks. Raises ``NoAdvice``."""
     if found := re.search(pattern, " ".join(text.split())):
         print(f"{'':11}read: {found[0]:.120}")
         return found
-    raise NoAdvice(f"nothing says {pattern!r}. Printed was:\n{text}")
+    raise NoAdvice(f"no match for {pattern!r} in the output:\n{text}")
 
 
-async def until_said(pattern: str, read: Callable[[], Awaitable[str]]) -> re.Match[str]:
-    """The advice, once it is printed."""
+async def until_printed(pattern: str, read: Callable[[], Awaitable[str]]) -> re.Match[str]:
+    """Poll ``read`` until its output contains the remedy, and return the match."""
     text = ""
-    with trio.move_on_after(SOON_S):
+    with trio.move_on_after(REPORTED_WITHIN_S):
         while not re.search(pattern, " ".join((text := await read()).split())):
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
     return advice(pattern, text)
 
 
-async def rest(club: Club, machine: Machine) -> None:
-    """Before a disk or a key is lost, let its user pause until others have the latest order, and
-    look once more at how the orders stand."""
-    club.retire(machine)
+async def prepare_for_loss(club: Club, machine: Machine) -> None:
+    """Prepare for the loss of a disk or key: stop the trader, let its latest order replicate, and
+    record the state of its orders.
+    """
+    club.stop_trading(machine)
     await trio.sleep(1.0)
     await club.sweep(machine)
-    club.ledger.forgetful.add((await machine.ask("whoami"))["peer_id"])
+    club.history.lost_stores.add((await machine.ask("whoami"))["peer_id"])
 
 
-async def begin_anew(club: Club, machine: Machine) -> None:
-    """Start a peer with an empty store, and a network file that lacks the markets listed since."""
+async def start_with_empty_store(club: Club, machine: Machine) -> None:
+    """Start a peer with an empty store, and wait until it is linked or refused as a non-member.
+
+    Its network file lacks the markets that were listed after the genesis.
+    """
     await club.start(machine)
 
     async def read() -> str:
         links = (await machine.ask("status"))["links"]
         return f"{links} links\n{machine.peer.logged()}"
 
-    await until_said("[1-9] links|does not count this one as a member", read)
+    await until_printed("[1-9] links|does not count this one as a member", read)
 
 
 # ---------------------------------------------------------------- processes and disks
 
 
 async def killed(club: Club, random: Random) -> None:
-    """kill -9 of one or two processes, which are started again."""
+    """Kill one or two processes with SIGKILL, and restart them."""
     victims = random.sample(club.machines, random.randint(1, 2))
     for machine in victims:
         await machine.kill()
@@ -84,59 +89,59 @@ async def killed(club: Club, random: Random) -> None:
 
 
 async def disk_lost(club: Club, random: Random) -> None:
-    """A disk is replaced, and the same command started again."""
+    """Erase a disk, and restart its peer with the same command."""
     machine = random.choice(club.machines)
-    await rest(club, machine)
+    await prepare_for_loss(club, machine)
     await machine.kill()
     machine.lose_disk()
-    await begin_anew(club, machine)
+    await start_with_empty_store(club, machine)
     club.trade(machine)
 
 
 async def two_disks_lost(club: Club, random: Random) -> None:
-    """So many witnesses forget how they voted that nothing can become final."""
+    """Erase two witnesses' votes so that finality stalls, then continue the network as advised."""
     victims = random.sample(club.machines, 2)
     for machine in victims:
-        await rest(club, machine)
+        await prepare_for_loss(club, machine)
     for machine in victims:
         await machine.kill()
         machine.lose_disk()
     for machine in victims:
-        await begin_anew(club, machine)
+        await start_with_empty_store(club, machine)
         club.trade(machine)
-    remember = [machine for machine in club.machines if machine not in victims]
-    last_word, go_on = (
-        await until_said(
+    intact = [machine for machine in club.machines if machine not in victims]
+    last_word, continuation = (
+        await until_printed(
             "`gossipbook (last-word .*?)`.*`gossipbook (continue .*?)`",
-            lambda: club.tell(remember[:1]),
+            lambda: club.diagnostics(intact[:1]),
         )
     ).groups()
-    maker, *others = remember
-    for machine in remember:
+    initiator, *others = intact
+    for machine in intact:
         await machine.stop()
-    words = [await _type(machine, last_word) for machine in others]
-    go_on = go_on.removesuffix(" --word ...")
-    await _type(maker, go_on, *(f"--word={word}" for word in words))
+    words = [await _run_advised(machine, last_word) for machine in others]
+    continuation = continuation.removesuffix(" --word ...")
+    await _run_advised(initiator, continuation, *(f"--word={word}" for word in words))
     for machine in victims:
         await machine.stop()
-    file = maker.home / "next.network"
-    for machine in (maker, *others, *victims):
+    file = initiator.home / "next.network"
+    for machine in (initiator, *others, *victims):
         machine.network.write_bytes(file.read_bytes())
         await club.start(machine)
     file.unlink()
 
 
-async def _type(machine: Machine, command: str, *more: str) -> str:
-    """Carry out a command that was read, with this machine's files in it."""
+async def _run_advised(machine: Machine, command: str, *more: str) -> str:
+    """Run a suggested command, with this machine's files in place of STORE and KEY."""
     files = {"STORE": str(machine.store), "KEY": str(machine.key)}
     try:
         return await machine.command(*(files.get(word, word) for word in command.split()), *more)
     except gb.UsageError as error:
-        raise NoAdvice(f"`gossipbook {command}` was read somewhere, and fails:\n{error}") from None
+        raise NoAdvice(f"`gossipbook {command}` was suggested, but fails:\n{error}") from None
 
 
 async def disk_full(club: Club, random: Random) -> None:
-    """A store moves to a small disk, which something else fills."""
+    """Move a store to a small tmpfs, and fill that. Only restarts the peer if mounting fails."""
     machine = random.choice(club.machines)
     await machine.stop()
     kept = machine.disk.rename(machine.home / "large")
@@ -168,17 +173,17 @@ async def _fill(club: Club, machine: Machine) -> None:
         except OSError:
             pass
     try:
-        await until_said("make room|free disk space", lambda: club.tell([machine]))
+        await until_printed("make room|free disk space", lambda: club.diagnostics([machine]))
     finally:
         ballast.unlink()
-    await club.until_well()
+    await club.until_healthy()
 
 
 # ---------------------------------------------------------------- clocks
 
 
 async def clock_wrong(club: Club, random: Random) -> None:
-    """A clock jumps by seconds or minutes, until somebody reads that it has to be set."""
+    """Step a clock by seconds or minutes. Beyond a minute, expect the advice to set it."""
     machine = random.choice(club.machines)
     ahead_s = random.choice([-1, 1]) * random.choice([3.0, 40.0, 90.0, 600.0])
     machine.set_clock(ahead_s)
@@ -186,10 +191,10 @@ async def clock_wrong(club: Club, random: Random) -> None:
         begin = len(machine.peer.logged())
 
         async def read() -> str:
-            return f"{await club.tell([machine])}\n{machine.peer.logged()[begin:]}"
+            return f"{await club.diagnostics([machine])}\n{machine.peer.logged()[begin:]}"
 
         try:
-            await until_said("set (it|the clock)|NTP", read)
+            await until_printed("set (it|the clock)|NTP", read)
         finally:
             machine.set_clock(0.0)
     else:
@@ -200,45 +205,45 @@ async def clock_wrong(club: Club, random: Random) -> None:
 # ---------------------------------------------------------------- the network
 
 
-SWALLOWED, HELD = Way(swallowed=True), Way(held=True)
-SLOW = Way(delay_s=(0.03, 0.12), bytes_per_s=100_000)
-BRIEF = Way(delay_s=(0.0, 0.02), lasts_s=(0.1, 1.0))
+BLACKHOLED, HELD = Condition(blackholed=True), Condition(held=True)
+SLOW = Condition(delay_s=(0.03, 0.12), bytes_per_s=100_000)
+FLAPPING = Condition(delay_s=(0.0, 0.02), lasts_s=(0.1, 1.0))
 
 
-def isolated(way: Way) -> Mishap:
-    """For some seconds some of the friends are linked to the others in this way only."""
+def isolated(condition: Condition) -> Incident:
+    """Return an incident that applies this condition between a group and the rest for seconds."""
 
     async def isolate(club: Club, random: Random) -> None:
         group = random.sample(club.machines, random.randint(1, len(club.machines) // 2))
-        club.isolate(group, way)
-        if way is BRIEF:
+        club.isolate(group, condition)
+        if condition is FLAPPING:
             club.cut(group[0])
-        await _meanwhile(club, random)
+        await _wait_and_heal(club, random)
 
     return isolate
 
 
-async def heard_by_nobody(club: Club, random: Random) -> None:
-    """What one machine sends waits; what others send to it arrives."""
+async def one_way_partition(club: Club, random: Random) -> None:
+    """Hold back all that one machine sends, while it still receives."""
     machine = random.choice(club.machines)
     for other in club.machines:
-        club.ways.set(HELD, machine.name, other.name)
-    await _meanwhile(club, random)
+        club.conditions.set(HELD, machine.name, other.name)
+    await _wait_and_heal(club, random)
 
 
-async def not_dialled(club: Club, random: Random) -> None:
-    """A machine loses its links, and refuses whoever dials it, or does not answer at all."""
+async def unreachable(club: Club, random: Random) -> None:
+    """Reset a machine's connections, and refuse or ignore new inbound ones."""
     machine = random.choice(club.machines)
     if random.random() < 0.5:
         machine.proxy.refuse()
     else:
-        await machine.proxy.be_deaf()
+        await machine.proxy.drop_syns()
     club.cut(machine)
-    await _meanwhile(club, random)
+    await _wait_and_heal(club, random)
 
 
-async def _meanwhile(club: Club, random: Random) -> None:
-    """The network stays as it is for seconds, and some processes may be killed and come back."""
+async def _wait_and_heal(club: Club, random: Random) -> None:
+    """Leave a network fault in place for seconds, perhaps kill and restart peers, then heal it."""
     await trio.sleep(random.uniform(0.5, 4.0))
     if random.random() < 0.5:
         await killed(club, random)
@@ -249,62 +254,68 @@ async def _meanwhile(club: Club, random: Random) -> None:
 
 
 async def approve(club: Club, line: str, about: Machine | None = None) -> None:
-    """A witness types a line, and others the line that its answer names, until it is done. The
-    machine that it is ``about`` has no say."""
+    """Approve a change at one witness, then run the suggested command at others until it is done.
+
+    The machine ``about``, which the change concerns, does not approve.
+    """
     first, *others = [machine for machine in club.machines if machine is not about]
-    text = await say(first, line)
+    text = await ask_as_text(first, line)
     for machine in others:
         if "done" in text:
             return
-        text = await say(machine, advice("by witnesses who type `(.*?)`", text)[1])
+        text = await ask_as_text(machine, advice("by witnesses who type `(.*?)`", text)[1])
     if "counts once it is final" in text or "waits for the witnesses" in text:  # a busy machine
-        await club.until_well()
+        await club.until_healthy()
     elif "done" not in text:
-        raise NoAdvice(f"all have typed `{line}`, and the last was told:\n{text}")
+        raise NoAdvice(f"all witnesses approved `{line}`, but the last printed:\n{text}")
 
 
 async def key_lost(club: Club, random: Random) -> None:
-    """A key file is gone when the process starts again: its owner goes on with a new key."""
+    """Delete a key file, then follow the advice to generate a new key and replace the old one."""
     machine = random.choice(club.machines)
-    await rest(club, machine)
+    await prepare_for_loss(club, machine)
     key = (await machine.ask("whoami"))["peer_id"]
     await machine.stop()
     machine.key.unlink()
     advice("make one with `gossipbook keygen", await _refusal(club, machine))
     await machine.command("keygen", str(machine.key))
-    said = advice(
+    remedy = advice(
         "give the new one a new store.*`(replace-key .*?)`", await _refusal(club, machine)
     )
     machine.lose_disk()
-    await begin_anew(club, machine)
-    await approve(club, said[1], machine)
-    club.ledger.end_key(key)
+    await start_with_empty_store(club, machine)
+    await approve(club, remedy[1], machine)
+    club.history.retire_key(key)
     club.trade(machine)
 
 
 async def _refusal(club: Club, machine: Machine) -> str:
-    """What a peer says that does not start."""
+    """Start a peer that must fail to start, and return its output."""
     try:
         await club.start(machine)
-    except ProcessFailed as said:
-        return str(said)
-    raise NoAdvice(f"{machine.name}'s peer starts as if nothing had happened")
+    except ProcessFailed as error:
+        return str(error)
+    raise NoAdvice(f"{machine.name}'s peer started although it should have failed")
 
 
 async def same_key_twice(club: Club, random: Random) -> None:
-    """A new machine starts with the key and an empty disk while the old one still runs. One of the
-    two is stopped; if it is the old one, it comes back later with its old store."""
+    """Start a second process with the same key and an empty disk, then stop one of the two.
+
+    If the old process is stopped, it later restarts with its outdated store.
+    """
     old = random.choice(club.machines)
-    new = await club.buy(f"{old.name}-new")
+    new = await club.new_machine(f"{old.name}-new")
     try:
         new.key.write_bytes(old.key.read_bytes())
         new.key.chmod(0o600)
         new.network.write_bytes(old.network.read_bytes())
-        await begin_anew(club, new)
-        await until_said("another process uses this key; stop one", lambda: club.tell([new]))
+        await start_with_empty_store(club, new)
+        await until_printed(
+            "another process uses this key; stop one", lambda: club.diagnostics([new])
+        )
         if is_old := random.random() < 0.5:
             await old.stop()
-            await until_said("can sign +yes", lambda: say(new, "status"))
+            await until_printed("can sign +yes", lambda: ask_as_text(new, "status"))
             await new.ask("buy 1 95 in TEA")
         await new.stop()
         if is_old:
@@ -315,33 +326,32 @@ async def same_key_twice(club: Club, random: Random) -> None:
 
 
 async def admitted(club: Club, random: Random) -> None:
-    """One more friend joins."""
+    """Admit a new member with the command that its log suggests."""
     count = len([*club.folder.glob("friend-*.log")])
-    machine = await club.buy(f"friend-{count + 1}")
+    machine = await club.new_machine(f"friend-{count + 1}")
     await machine.command("keygen", str(machine.key))
     machine.network.write_bytes(club.machines[0].network.read_bytes())
     club.machines.append(machine)
-    await begin_anew(club, machine)
+    await start_with_empty_store(club, machine)
     line = advice("witnesses must type `(.*?)`", machine.peer.logged())[1]
     await approve(club, line, machine)
     club.trade(machine)
 
 
 async def removed(club: Club, random: Random) -> None:
-    """A friend leaves for good."""
+    """Remove a member permanently."""
     leaver = random.choice(club.machines)
     key = (await leaver.ask("whoami"))["peer_id"]
-    await rest(club, leaver)
+    await prepare_for_loss(club, leaver)
     await approve(club, f"remove {key}", leaver)
-    club.ledger.end_key(key)
+    club.history.retire_key(key)
     await trio.sleep(2.0)
     await leaver.stop()
     club.machines.remove(leaver)
 
 
 async def market_listed(club: Club, random: Random) -> None:
-    """The witnesses agree on one more market, and all trade in it. One friend is offline meanwhile,
-    and returns with the same command and files."""
+    """List a new market while one peer is offline; it returns with the same command and files."""
     symbol, absent = f"TEA-{len(club.symbols)}", random.choice(club.machines)
     await absent.stop()
     await approve(club, f"list {symbol}", absent)
@@ -350,26 +360,26 @@ async def market_listed(club: Club, random: Random) -> None:
 
 
 async def units_refined(club: Club, random: Random) -> None:
-    """The witnesses halve a market's tick size."""
+    """Halve a market's tick size."""
     symbol = random.choice(club.symbols)
     club.ticks[symbol] /= 2
     await approve(club, f"list {symbol} tick {club.ticks[symbol]:f}")
 
 
-NETWORK: dict[str, Mishap] = {
+NETWORK: dict[str, Incident] = {
     "killed": killed,
     "slow": isolated(SLOW),
-    "brief": isolated(BRIEF),
-    "parted": isolated(HELD),
-    "swallowed": isolated(SWALLOWED),
-    "heard_by_nobody": heard_by_nobody,
-    "not_dialled": not_dialled,
+    "flapping": isolated(FLAPPING),
+    "partitioned": isolated(HELD),
+    "blackholed": isolated(BLACKHOLED),
+    "one_way_partition": one_way_partition,
+    "unreachable": unreachable,
 }
-"""What happens to links and processes. Nobody has to do anything about it."""
+"""Link and process faults, from which peers recover without an operator."""
 
-MISHAPS: dict[str, Mishap] = NETWORK | {
-    mishap.__name__: mishap
-    for mishap in (
+INCIDENTS: dict[str, Incident] = NETWORK | {
+    incident.__name__: incident
+    for incident in (
         disk_lost,
         two_disks_lost,
         disk_full,

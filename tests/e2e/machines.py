@@ -1,13 +1,13 @@
-"""The computers of a few friends, each with a `gossipbook peer` process, as a person would run it.
+"""Simulated hosts, each of which runs a real `gossipbook peer` process.
 
-A machine keeps its key, its disk, its port and its clock when its process ends. All of them can be
-lost or be wrong. The process runs any version of the program, from the folder with its source.
+A machine's key, disk, port and clock outlive its process. A test can delete the key or the disk,
+block the port, and skew the clock. The process runs any version, from a source folder.
 
-    club/               one folder for all
+    club/               shared by all machines
       alice/me.key      the key
-      alice/disk/me.db  the store; the disk can be lost, or be small
-      alice/clock       how many seconds its clock is ahead
-      alice.log         what the process has logged
+      alice/disk/me.db  the store; the disk can be erased, or replaced by a small one
+      alice/clock       the clock's offset, in seconds ahead
+      alice.log         the process's log
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from gossipbook.cli.demo.processes import PeerProcess, ProcessFailed
 Answer: TypeAlias = dict[str, Any]
 
 TODAY = Path(__file__).parent.parent.parent
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 
 LAUNCHER = """
 import mmap, struct, sys, time
@@ -43,10 +43,10 @@ main()
 
 
 class Machine:
-    """One friend's computer, behind a proxy through which all others dial it."""
+    """One member's host, behind a proxy through which all other peers dial it."""
 
     def __init__(self, folder: Path, proxy: FaultProxy, software: Path = TODAY) -> None:
-        """``software``: the folder with the source of the version that runs here."""
+        """``software`` is the source folder of the version to run."""
         self.name = proxy.name
         self.proxy = proxy
         self.software = software
@@ -60,91 +60,94 @@ class Machine:
         self.clock = self.home / "clock"
         self.clock.write_bytes(struct.pack("d", 0.0))
         self.peer = PeerProcess(self.name, network=self.network, key=self.key, store=self.store)
-        # -P: the source in the working directory must not take the place of ``software``
+        # -P keeps the source in the working directory from shadowing ``software``.
         self.peer.program = [sys.executable, "-P", "-c", LAUNCHER, str(self.clock)]
         self.peer.log = self.log
-        self.runs = False
-        self._asking = trio.Lock()
+        self.is_running = False
+        self._prompt_lock = trio.Lock()
 
     def set_clock(self, ahead_s: float) -> None:
-        """From now on the process sees a clock that is so much ahead."""
+        """Set the process's clock this many seconds ahead of real time."""
         with self.clock.open("r+b") as file:
             file.write(struct.pack("d", ahead_s))
 
     async def start(self, *options: str) -> None:
-        """Start the peer; returns once its prompt answers. Raises ProcessFailed with its log."""
-        assert not self.runs, f"{self.name} runs"
+        """Start the peer, and wait for its prompt. Raises ProcessFailed with its log."""
+        assert not self.is_running, f"{self.name} is already running"
         self.peer.environment = self._environment
         where = "--listen", self.proxy.target_address, "--advertise", self.proxy.address
-        async with self._asking:  # so the log of a start that fails comes here, not to a trader
+        async with self._prompt_lock:  # so that a failed start raises here, and not in a trader
             self.peer.start(*where, *options)
-            self.runs = True
+            self.is_running = True
             await self._answer("whoami")
 
     async def ask(self, line: str) -> Answer:
-        """The answer to a command. Raises UsageError if it is refused, and ProcessFailed."""
-        async with self._asking:
-            if not self.runs:
-                raise ProcessFailed(f"{self.name} does not run")
+        """Send a prompt command, and return its JSON response.
+
+        Raises UsageError if the command is refused, and ProcessFailed if the process has exited.
+        """
+        async with self._prompt_lock:
+            if not self.is_running:
+                raise ProcessFailed(f"{self.name} is not running")
             return await self._answer(line)
 
     async def _answer(self, line: str) -> Answer:
         try:
             return await in_thread(self.peer.ask, line)
         except ProcessFailed:
-            self.runs = False
+            self.is_running = False
             raise
 
     async def kill(self) -> None:
-        """SIGKILL; returns when it is gone."""
-        if self.runs:
-            self.signal(signal.SIGKILL)  # it may be asked something
-            async with self._asking:
-                self.runs = False
+        """Send SIGKILL, and wait until the process has exited."""
+        if self.is_running:
+            self.signal(signal.SIGKILL)  # before the lock, which a pending command may hold
+            async with self._prompt_lock:
+                self.is_running = False
                 await in_thread(self.peer.kill)
 
     async def stop(self) -> None:
-        """Let it say goodbye."""
-        async with self._asking:
-            if self.runs:
-                self.runs = False
+        """Shut the peer down cleanly."""
+        async with self._prompt_lock:
+            if self.is_running:
+                self.is_running = False
                 await in_thread(self.peer.leave)
 
     def signal(self, number: signal.Signals) -> None:
         self.peer.process.send_signal(number)
 
-    async def command(self, *words: str) -> str:
-        """What `gossipbook WORDS` prints here, on stdout. Raises UsageError."""
-        ended = await trio.run_process(
-            [sys.executable, "-m", "gossipbook", *words],
+    async def command(self, *arguments: str) -> str:
+        """Run `gossipbook ARGUMENTS` on this machine, and return its stdout. Raises UsageError."""
+        result = await trio.run_process(
+            [sys.executable, "-m", "gossipbook", *arguments],
             capture_stdout=True,
             capture_stderr=True,
             check=False,
             cwd=self.home,
             env=self._environment,
         )
-        if ended.returncode:
-            raise gb.UsageError(ended.stderr.decode().strip())
-        return ended.stdout.decode().strip()
+        if result.returncode:
+            raise gb.UsageError(result.stderr.decode().strip())
+        return result.stdout.decode().strip()
 
     @property
     def _environment(self) -> dict[str, str]:
         return {**os.environ, "PYTHONPATH": str(self.software)}
 
     def lose_disk(self) -> None:
-        """Put an empty one in its place."""
+        """Delete all files on the disk."""
         for file in self.disk.iterdir():
             file.unlink()
 
 
 async def in_thread(call: Any, *arguments: Any) -> Any:
-    """Call to the end, also if the caller is cancelled: a prompt's answers come in turn."""
-    with trio.fail_after(PATIENCE_S, shield=True):
+    """Run a blocking call, shielded from cancellation so that responses match their commands."""
+    with trio.fail_after(TIMEOUT_S, shield=True):
         return await trio.to_thread.run_sync(call, *arguments, abandon_on_cancel=True)
 
 
 def source_of(commit: str, folder: Path) -> Path:
-    """The folder with the program as it was at a commit."""
+    """Extract the package at a commit into a new folder, and return the folder."""
     archive = ["git", "archive", commit, "gossipbook"]
     source = subprocess.run(archive, cwd=TODAY, stdout=subprocess.PIPE, check=True).stdout
     folder.mkdir()

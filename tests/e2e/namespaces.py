@@ -15,7 +15,7 @@ PATH = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
 ENVIRONMENT = {**os.environ, "PATH": PATH}
 TOOLS = "unshare", "nsenter", "ip", "tc", "nft"
 LAPTOP_IP = "192.168.0.2"
-"""The same in every home."""
+"""The same private address behind every router."""
 
 FIREWALL = """
 table ip router {
@@ -27,16 +27,16 @@ table ip router {
 
 
 def why_unavailable():
-    """Return why this machine cannot build such a network; None if it can."""
+    """Return why this machine cannot build the test network; None if it can."""
     if missing := [tool for tool in TOOLS if not shutil.which(tool, path=PATH)]:
         return f"it needs {', '.join(missing)}"
     probe = "unshare", "--net", "nft", "--file", "-"
-    ended = subprocess.run(probe, input=FIREWALL.encode(), capture_output=True, env=ENVIRONMENT)
-    return "it needs root, and NAT in the kernel" if ended.returncode else None
+    result = subprocess.run(probe, input=FIREWALL.encode(), capture_output=True, env=ENVIRONMENT)
+    return "it needs root, and NAT in the kernel" if result.returncode else None
 
 
 class Namespace:
-    """``prefix`` is the command line that runs a program in it."""
+    """A network namespace. ``prefix`` is the command line that runs a program in it."""
 
     def __init__(self, stack):
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}

@@ -1,15 +1,16 @@
-"""A TCP proxy in front of one peer, through which all others dial it, and which fails on order.
+"""A fault-injecting TCP proxy in front of one peer, through which all others dial it.
 
     dialler --- connection ---> FaultProxy "bob" --- connection ---> the port on which bob listens
-                                  |  Ways.between("alice", "bob")  ->
-                                  |  Ways.between("bob", "alice")  <-
+                                  |  ConditionTable.between("alice", "bob")  ->
+                                  |  ConditionTable.between("bob", "alice")  <-
 
-Bytes go through as ``Ways`` says for this pair of peers (``ways.py``). Besides, a proxy breaks
-connections (``cut``, with RST at both ends), and its own port can refuse (RST) or be deaf: a SYN
-then gets no answer at all, as on a machine that is switched off.
+Bytes are forwarded under the link condition of each pair of peers (``conditions.py``). A proxy can
+also reset connections (``cut``, with RST at both ends), refuse new ones (RST), or drop SYNs as a
+machine that is switched off does.
 
-Who dials is found by the process that has the other end of the connection (Linux only). Chance
-comes from a seed; how it falls together with real time does not. It knows nothing of TLS or peers.
+The dialler is identified by the process that owns the connection's other end (Linux only). Random
+choices are seeded, but their interleaving with real time is not reproducible. The proxy does not
+parse TLS or the peer protocol.
 """
 
 from __future__ import annotations
@@ -23,40 +24,41 @@ from pathlib import Path
 from random import Random
 
 import trio
-from e2e.conditions import Ways
+from e2e.conditions import ConditionTable
 
 CHUNK_BYTES = 65_536
-CHUNKS_UNDER_WAY = 64
-"""So much fits into a direction; then the sender is kept waiting, as by a full window."""
+CHUNKS_IN_FLIGHT = 64
+"""The chunks that one direction buffers before the sender blocks, as on a full TCP window."""
 BACKLOG = 128
 SYN_ANSWERED_S = 0.1
-"""A loopback connection that takes longer to be made is in nobody's backlog."""
+"""A loopback connection that takes longer than this was not admitted to the backlog."""
 
-STRANGER = "?"
-"""The dialler that nobody knows the name of."""
+UNKNOWN_DIALLER = "?"
+"""The name of a dialler that cannot be identified."""
 
 Chunk = tuple[float, bytes]
-"""When it may go on, on trio's clock, and what; nothing for the end of the stream."""
+"""The time to forward it, on trio's clock, and the data, which is empty at the end of the stream.
+"""
 
 
 class FaultProxy:
-    """The proxy. ``run`` serves until it is cancelled; then everything is broken off."""
+    """One peer's proxy. ``run`` serves until it is cancelled, then resets all connections."""
 
     def __init__(
         self,
         name: str,
-        ways: Ways,
+        conditions: ConditionTable,
         *,
         pids: Callable[[], Mapping[str, int]],
         seed: int = 0,
     ) -> None:
-        """``pids``: the processes that may dial, by the names that ``ways`` has for them."""
+        """``pids`` returns the processes that may dial, by their names in ``conditions``."""
         self.name = name
-        self.ways = ways
+        self.conditions = conditions
         self._pids = pids
         self._random = Random(f"proxy {name} {seed}")
-        # Nobody else is given the port behind the proxy while this socket, which does not listen,
-        # is open; a listener with SO_REUSEADDR can use it.
+        # This socket reserves the port behind the proxy. It never listens, so a listener with
+        # SO_REUSEADDR can still bind the port.
         self._keeper = socket.socket()
         self._keeper.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         self._keeper.bind(("127.0.0.1", 0))
@@ -72,18 +74,18 @@ class FaultProxy:
 
     @property
     def address(self) -> str:
-        """Where others dial."""
+        """The address that other peers dial."""
         return f"127.0.0.1:{self.port}"
 
     @property
     def target_address(self) -> str:
-        """Where the peer has to listen."""
+        """The address on which the peer must listen."""
         return f"127.0.0.1:{self.target[1]}"
 
     @property
     def connections(self) -> list[ProxiedConnection]:
-        """Those that stand."""
-        return [one for one in self._connections if not one.closed]
+        """The open connections."""
+        return [connection for connection in self._connections if not connection.closed]
 
     async def run(self, task_status: trio.TaskStatus[None]) -> None:
         await self._socket.bind(("127.0.0.1", 0))
@@ -96,14 +98,14 @@ class FaultProxy:
                     await self._may_accept.wait()
                     with trio.CancelScope() as self._accepting:
                         accepted, (_, port) = await self._socket.accept()
-                        self._take(nursery, accepted, port)
+                        self._accept(nursery, accepted, port)
         finally:
             self._close_fillers()
             self.cut()
             self._socket.close()
             self._keeper.close()
 
-    def _take(self, nursery: trio.Nursery, accepted: trio.socket.SocketType, port: int) -> None:
+    def _accept(self, nursery: trio.Nursery, accepted: trio.socket.SocketType, port: int) -> None:
         stream = trio.SocketStream(accepted)
         filler = self._fillers.pop(port, None)
         if filler is not None:
@@ -119,18 +121,20 @@ class FaultProxy:
     # ---------------------------------------------------------------- faults
 
     def cut(self, *, dialler: str | None = None) -> int:
-        """Break all connections, or those that ``dialler`` made; how many there were."""
-        broken = [one for one in self.connections if dialler in (None, one.dialler)]
-        for one in broken:
-            one.cut()
+        """Reset all connections, or those that ``dialler`` made, and return their number."""
+        broken = [
+            connection for connection in self.connections if dialler in (None, connection.dialler)
+        ]
+        for connection in broken:
+            connection.cut()
         return len(broken)
 
     def refuse(self) -> None:
-        """Reset whoever dials."""
+        """Reset each new connection."""
         self._refusing = True
 
-    async def be_deaf(self) -> None:
-        """Answer no SYN: the backlog is as short as it can be, and full."""
+    async def drop_syns(self) -> None:
+        """Make the kernel drop SYNs, by shrinking the backlog to its minimum and filling it."""
         self._may_accept = trio.Event()
         self._accepting.cancel()
         self._socket.listen(0)
@@ -147,32 +151,32 @@ class FaultProxy:
         raise RuntimeError(f"the backlog of port {self.port} took {BACKLOG} connections")
 
     def listen_again(self) -> None:
-        """Neither refuse nor be deaf."""
+        """Accept connections again after ``refuse`` or ``drop_syns``."""
         self._refusing = False
         self._socket.listen(BACKLOG)
         self._close_fillers()
         self._may_accept.set()
 
     def _close_fillers(self) -> None:
-        """They are still in the backlog: `_take` knows them by their ports."""
+        """Close the fillers. They stay in the backlog, where `_accept` recognizes their ports."""
         for filler in self._fillers.values():
             filler.close()
 
 
 @dataclass(eq=False)
 class ProxiedConnection:
-    """A connection that somebody made to a proxy, and the one that the proxy made in turn."""
+    """An inbound connection to a proxy, and the matching connection to the peer behind it."""
 
     proxy: FaultProxy
     _near: trio.SocketStream
     dialler: str
-    _chance: float
+    _fraction: float
     closed: bool = False
     _far: trio.SocketStream | None = None
     _scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
     async def run(self) -> None:
-        """Carry bytes until both streams have ended or one is broken."""
+        """Forward bytes until both streams have ended or one is reset."""
         try:
             with self._scope:
                 await self._run()
@@ -180,32 +184,34 @@ class ProxiedConnection:
             self.cut()
 
     async def _run(self) -> None:
-        ways, listener = self.proxy.ways, self.proxy.name
-        lasts_s = ways.between(self.dialler, listener).lasts_s
+        conditions, listener = self.proxy.conditions, self.proxy.name
+        lasts_s = conditions.between(self.dialler, listener).lasts_s
         if lasts_s is not None:
-            self._scope.deadline = trio.current_time() + _between(lasts_s, self._chance)
-        await ways.until_open(self.dialler, listener)
+            self._scope.deadline = trio.current_time() + _between(lasts_s, self._fraction)
+        await conditions.until_open(self.dialler, listener)
         try:
             self._far = await trio.open_tcp_stream(*self.proxy.target)
         except OSError:
-            return  # nobody listens: broken off, which is all that a dialler can be told
+            return  # the peer is not listening, so `run` resets the dialler's connection
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._carry, self._near, self._far, self.dialler, listener)
-            nursery.start_soon(self._carry, self._far, self._near, listener, self.dialler)
+            nursery.start_soon(self._forward, self._near, self._far, self.dialler, listener)
+            nursery.start_soon(self._forward, self._far, self._near, listener, self.dialler)
         self.closed = True
         for stream in (self._near, self._far):
-            stream.socket.close()  # with what is still in its buffers
+            stream.socket.close()  # no RST, so buffered data is still delivered
 
-    async def _carry(
+    async def _forward(
         self, source: trio.SocketStream, sink: trio.SocketStream, sender: str, receiver: str
     ) -> None:
-        arrived, leaving = trio.open_memory_channel[Chunk](CHUNKS_UNDER_WAY)
+        arrived, leaving = trio.open_memory_channel[Chunk](CHUNKS_IN_FLIGHT)
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._read, source, arrived, sender, receiver)
                 nursery.start_soon(self._write, leaving, sink, sender, receiver)
         except* (trio.BrokenResourceError, trio.ClosedResourceError):
-            await self.proxy.ways.until_open(sender, receiver)  # news of it is held, too
+            await self.proxy.conditions.until_open(
+                sender, receiver
+            )  # a held link also delays the reset
             self.cut()
 
     async def _read(
@@ -215,16 +221,16 @@ class ProxiedConnection:
         sender: str,
         receiver: str,
     ) -> None:
-        random, leaves_s = Random(self._chance), 0.0
+        random, leaves_s = Random(self._fraction), 0.0
         while True:
             data = await source.receive_some(CHUNK_BYTES)
-            way = self.proxy.ways.between(sender, receiver)
-            if not way.swallowed:
-                due_s = trio.current_time() + _between(way.delay_s, random.random())
-                leaves_s = max(leaves_s, due_s) + len(data) / way.bytes_per_s
+            condition = self.proxy.conditions.between(sender, receiver)
+            if not condition.blackholed:
+                due_s = trio.current_time() + _between(condition.delay_s, random.random())
+                leaves_s = max(leaves_s, due_s) + len(data) / condition.bytes_per_s
                 await arrived.send((leaves_s, data))
             if not data:
-                if way.swallowed:
+                if condition.blackholed:
                     await trio.sleep_forever()
                 return
 
@@ -237,14 +243,14 @@ class ProxiedConnection:
     ) -> None:
         async for leaves_s, data in leaving:
             await trio.sleep_until(leaves_s)
-            await self.proxy.ways.until_open(sender, receiver)
+            await self.proxy.conditions.until_open(sender, receiver)
             if not data:
                 await sink.send_eof()
                 return
             await sink.send_all(data)
 
     def cut(self) -> None:
-        """Break it: both ends are reset."""
+        """Reset both ends."""
         self.closed = True
         self._scope.cancel()
         for stream in (self._near, self._far):
@@ -253,8 +259,7 @@ class ProxiedConnection:
 
 
 def process_at(port: int, pids: Mapping[str, int], *, dialled: int) -> str:
-    """The name of the process, out of those given, that has dialled a loopback port from this
-    one."""
+    """Return the name of the process in ``pids`` that has dialled ``dialled`` from ``port``."""
     wanted = f"socket:[{_inode_of(port, dialled)}]"
     for name, pid in pids.items():
         try:
@@ -263,12 +268,14 @@ def process_at(port: int, pids: Mapping[str, int], *, dialled: int) -> str:
                     return name
         except OSError:
             continue  # it has ended
-    return STRANGER
+    return UNKNOWN_DIALLER
 
 
 def _inode_of(port: int, dialled: int) -> int:
-    """Of the socket that is connected from one port to the other; 0 where there is none. The port
-    alone does not tell: others may use it, too, to dial elsewhere."""
+    """Return the inode of the socket that connects the two loopback ports, or 0 if there is none.
+
+    The source port alone is ambiguous: another socket may use it for a different destination.
+    """
     ends = [f"0100007F:{number:04X}" for number in (port, dialled)]
     for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
         fields = line.split()
@@ -284,13 +291,13 @@ def _target(file: os.DirEntry[str]) -> str:
         return ""  # closed meanwhile
 
 
-def _between(bounds: tuple[float, float], chance: float) -> float:
+def _between(bounds: tuple[float, float], fraction: float) -> float:
     low, high = bounds
-    return low + (high - low) * chance
+    return low + (high - low) * fraction
 
 
 def _reset(stream: trio.SocketStream) -> None:
-    """Close it with RST, whatever is still in its buffers."""
+    """Close a stream with RST, discarding its buffers."""
     if stream.socket.fileno() != -1:
         stream.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         stream.socket.close()

@@ -1,4 +1,4 @@
-"""Processes lose one of them, and take it back; the others trade on as if nothing had been."""
+"""Real processes detect the loss of a peer, keep trading, and reconnect when it returns."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 import trio
-from e2e.club import Club, founded
-from e2e.conditions import Way
-from e2e.history import Broken, Ledger
-from e2e.incidents import HELD, SWALLOWED
+from e2e.club import Club, open_club
+from e2e.conditions import Condition
+from e2e.history import History, Violation
+from e2e.incidents import BLACKHOLED, HELD
 from e2e.machines import Machine
 from support.virtual_time import real_time
 
@@ -20,11 +20,11 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="proxies find di
 
 ORDERS_PER_S = 10.0
 LIMIT_S = 120.0
-"""For what takes seconds: a test machine may be busy."""
+"""A generous timeout for steps that take seconds, since the test machine may be busy."""
 
 
 async def until_linked(machines: Sequence[Machine], count: int) -> None:
-    """Return when each has so many links."""
+    """Wait until each peer has exactly ``count`` links."""
     with trio.fail_after(LIMIT_S):
         for machine in machines:
             while (await machine.ask("status"))["links"] != count:
@@ -32,10 +32,10 @@ async def until_linked(machines: Sequence[Machine], count: int) -> None:
 
 
 async def until_more_orders(club: Club, count: int) -> None:
-    """Return when so many more orders were acknowledged."""
-    wanted = len(club.ledger.ends) + count
+    """Wait until ``count`` more orders are acknowledged."""
+    wanted = len(club.history.outcomes) + count
     with trio.fail_after(LIMIT_S):
-        while len(club.ledger.ends) < wanted:
+        while len(club.history.outcomes) < wanted:
             await trio.sleep(0.1)
 
 
@@ -47,15 +47,15 @@ async def until_more_orders(club: Club, count: int) -> None:
         ("killed", True),
         ("held", False),
         pytest.param("stopped", False, marks=pytest.mark.long),
-        pytest.param("swallowed", True, marks=pytest.mark.long),
+        pytest.param("blackholed", True, marks=pytest.mark.long),
     ],
 )
-async def test_a_lost_peer_is_dropped_and_taken_back(
+async def test_lost_peer_is_dropped_and_reconnects(
     tmp_path: Path, loss: str, has_witnesses: bool
 ) -> None:
-    """It is the one from which all others heard of each other."""
+    """The lost peer is the first one, through which the others discovered each other."""
     options = {"has_witnesses": has_witnesses, "orders_per_s": ORDERS_PER_S}
-    async with founded(tmp_path, **options) as club:
+    async with open_club(tmp_path, **options) as club:
         await until_linked(club.machines, 4)
         lost, *others = club.machines
         if loss == "killed":
@@ -63,7 +63,7 @@ async def test_a_lost_peer_is_dropped_and_taken_back(
         elif loss == "stopped":
             lost.signal(signal.SIGSTOP)
         else:
-            club.isolate([lost], HELD if loss == "held" else SWALLOWED)
+            club.isolate([lost], HELD if loss == "held" else BLACKHOLED)
         await until_linked(others, 3)
         await until_more_orders(club, 50)
         if loss == "killed":
@@ -72,54 +72,55 @@ async def test_a_lost_peer_is_dropped_and_taken_back(
             lost.signal(signal.SIGCONT)
         else:
             await until_linked([lost], 0)
-            await lost.ask("buy 1 95 in TEA")  # its own log was confirmed: it trades on, alone
+            # Its own log head is confirmed, so it trades while partitioned.
+            await lost.ask("buy 1 95 in TEA")
             club.heal()
         await until_linked(club.machines, 4)
-        await club.until_well(LIMIT_S)
-        await club.end(LIMIT_S)
+        await club.until_healthy(LIMIT_S)
+        await club.finish(LIMIT_S)
 
 
 @pytest.mark.long
 @real_time
-async def test_a_peer_that_is_killed_while_it_fetches_goes_on_from_its_store(
+async def test_peer_killed_while_fetching_resumes_from_its_store(
     tmp_path: Path,
 ) -> None:
-    """It has a new disk. Of the addresses that it knows, one does not answer and one refuses."""
-    async with founded(tmp_path, orders_per_s=100.0) as club:
+    """The peer starts with an empty disk. One bootstrap address is silent, and one refuses."""
+    async with open_club(tmp_path, orders_per_s=100.0) as club:
         await until_more_orders(club, 600)
         for machine in club.machines:
-            club.retire(machine)
-        deaf, refusing, *_, empty = club.machines
-        await deaf.proxy.be_deaf()
+            club.stop_trading(machine)
+        silent, refusing, *_, empty = club.machines
+        await silent.proxy.drop_syns()
         refusing.proxy.refuse()
         await empty.kill()
         empty.lose_disk()
-        club.isolate([empty], Way(bytes_per_s=20_000))
+        club.isolate([empty], Condition(bytes_per_s=20_000))
         await club.start(empty)
         with trio.fail_after(LIMIT_S):
             while (await empty.ask("status"))["entries"] < 50:
                 await trio.sleep(0.02)
         club.isolate([empty], HELD)
-        await empty.ask("wait seconds 1")  # then what has come is on the disk
+        await empty.ask("wait seconds 1")  # let it persist the entries that it has received
         await empty.kill()
         await club.start(empty)
-        assert 50 <= (await empty.ask("status"))["entries"] < 600, "it was killed half-way"
+        assert 50 <= (await empty.ask("status"))["entries"] < 600, "the peer was killed mid-fetch"
         club.heal()
         await until_linked([empty], 4)
-        await club.end(LIMIT_S)
+        await club.finish(LIMIT_S)
 
 
-def test_a_broken_promise_is_noticed_by_what_users_were_told() -> None:
+def test_history_detects_duplicate_orders_and_changed_final_results() -> None:
     order = {"id": "TEA/alice/1", "state": "open"}
     filled = order | {"state": "filled", "final": True, "filled": "2", "remaining": "0"}
     trade = {"taker": "TEA/bob/1", "maker": order["id"], "time": "noon", "price": "9"}
-    ledger = Ledger()
-    ledger.acknowledge("alice", 1, order)
-    with pytest.raises(Broken, match="placed twice"):
-        ledger.acknowledge("alice", 1, order | {"id": "TEA/alice/2"})
-    ledger.note_orders("alice", [filled])
-    with pytest.raises(Broken, match="ended for good"):
-        ledger.note_orders("alice", [filled | {"filled": "1"}])
-    ledger.note_trades([trade | {"final": True, "quantity": "3"}])
-    with pytest.raises(Broken, match="taken back: 3 were told, 2 are left"):
-        ledger.check_trades({})
+    history = History()
+    history.acknowledge("alice", 1, order)
+    with pytest.raises(Violation, match="placed twice"):
+        history.acknowledge("alice", 1, order | {"id": "TEA/alice/2"})
+    history.record_orders("alice", [filled])
+    with pytest.raises(Violation, match="final outcome of"):
+        history.record_orders("alice", [filled | {"filled": "1"}])
+    history.record_trades([trade | {"final": True, "quantity": "3"}])
+    with pytest.raises(Violation, match="rolled back: 3 were reported, 2 are left"):
+        history.check_trades({})

@@ -11,7 +11,7 @@ from gossipbook.cli.demo.processes import PeerProcess
 pytestmark = pytest.mark.long
 
 HOMES = "ben", "cat", "dan", "eve"
-PATIENCE_S = 120
+TIMEOUT_S = 120
 
 
 class Friends:
@@ -40,7 +40,7 @@ class Friends:
         self.peers.pop(name).kill()
 
     def tunnels(self, name):
-        """Return whether each link of this peer is a tunnel, by the other's name."""
+        """Return whether each link of this peer is a tunnel, by the remote peer's name."""
         links = {link["peer_id"]: link for link in self.peers[name].ask("peers")["peers"]}
         return {
             other: links[key.hex()]["via"] is not None
@@ -52,11 +52,11 @@ class Friends:
         answers = [peer.ask("members") for peer in self.peers.values()]
         return all(member["votes"] for answer in answers for member in answer["members"])
 
-    def until(self, condition, what):
-        deadline = time.monotonic() + PATIENCE_S
+    def until(self, condition, description):
+        deadline = time.monotonic() + TIMEOUT_S
         while not condition():
             logs = (f"\n--- {name}\n{peer.logged()}" for name, peer in self.peers.items())
-            assert time.monotonic() < deadline, what + "".join(logs)
+            assert time.monotonic() < deadline, description + "".join(logs)
             time.sleep(0.2)
 
     def trade(self, seller, buyer, *, final_count):
@@ -83,7 +83,7 @@ def friends(tmp_path):
                 friends.kill(name)
 
 
-def test_friends_behind_routers_trade_with_the_defaults(friends):
+def test_members_behind_nat_trade_with_default_settings(friends):
     for name in friends.machines:
         friends.start(name)
     friends.trade("ben", "eve", final_count=1)

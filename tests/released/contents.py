@@ -1,8 +1,8 @@
-"""What a peer says it holds, as JSON; and whether a later version says the same.
+"""Describes a peer's state as JSON, and compares it with a release's description.
 
-Only public names are used here, and ``contents`` uses those of the first release: a release writes
-its stores and this side by side (``write.py``), and every later version is asked again
-(``test_stored_data.py``).
+Only public names are used, and ``contents`` uses only those of the first release. A release writes
+this JSON next to each store (``write.py``), and every later version must report the same state from
+that store (``test_stored_data.py``).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import gossipbook as gb
 
 
 def contents(peer: Any, order_ids: Iterable[str]) -> dict[str, Any]:
-    """All that can be read from a peer and does not depend on its links or on the time."""
+    """Return all readable state of a peer that depends neither on its links nor on the time."""
     membership = peer.membership
     return {
         "network": peer.genesis.name,
@@ -68,7 +68,7 @@ def holdings(peer: Any) -> dict[str, Any]:
 
 
 async def placed(peer: gb.Peer, client_ids: Iterable[int]) -> dict[str, list[str]]:
-    """The orders of each call that the peer remembers by its client id."""
+    """Return the order ids that the peer has recorded for each client id."""
     placed: dict[str, list[str]] = {}
     for client_id in client_ids:
         try:
@@ -81,13 +81,13 @@ async def placed(peer: gb.Peer, client_ids: Iterable[int]) -> dict[str, list[str
 
 
 def described(genesis: gb.Genesis) -> dict[str, Any]:
-    """All that a network file says."""
+    """Return the contents of a network file as JSON."""
     named = {key.hex(): name for key, name in genesis.names.items()}
     return {**plain(genesis), "names": named, "network_id": genesis.network_id.hex()}
 
 
 def plain(value: Any) -> Any:
-    """The value as JSON has it: fields by name, bytes in hexadecimal, numbers as they are read."""
+    """Convert a value to JSON: fields by name, bytes in hexadecimal, decimals as strings."""
     match value:
         case gb.OrderId() | Decimal() | datetime():
             return str(value)
@@ -107,8 +107,7 @@ def plain(value: Any) -> Any:
 
 
 def differences(expected: Any, found: Any, where: str = "") -> list[str]:
-    """Where a later version says something else. It may say more of a thing, but of no more things:
-    new keys of an object count for nothing, new items of a list do."""
+    """Return one line per difference. Objects may have new keys, but lists no new items."""
     if isinstance(expected, dict) and isinstance(found, dict):
         lost = [f"{where}.{key} is gone" for key in expected if key not in found]
         return lost + [

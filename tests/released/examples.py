@@ -1,6 +1,6 @@
 """An example of every ``PeerEvent``, with all optional fields set.
 
-They are constructed, because several occur only with damaged memory or Byzantine peers.
+They are constructed, because several occur only with corrupt memory or Byzantine peers.
 """
 
 from __future__ import annotations

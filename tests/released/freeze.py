@@ -5,7 +5,11 @@ Run it once for each release, with the release's own code (``-P`` keeps this che
     mkdir /tmp/release && git archive RELEASE gossipbook | tar -x -C /tmp/release
     PYTHONPATH=/tmp/release:tests .venv/bin/python -P -m released.freeze tests/released/RELEASE
 
-The folder never changes afterwards. The tests beside this file find it by its contents.
+The writers import some internal modules by their current paths, so ``tests/`` must have the same
+module layout as the release. To reproduce an older folder, run the writers from a checkout of the
+commit that added it: 7db127d for 0339918, and b371c46 for ec9ea32.
+
+A release's folder never changes. The tests in this directory discover it by its files.
 """
 
 from __future__ import annotations

@@ -185,7 +185,7 @@ async def _errors(client: Client) -> None:
 
 
 async def _cannot_sign(described: Described) -> None:
-    """Describe the responses of a peer that no other has confirmed, then of a closed one."""
+    """Describe the responses of a peer whose log head is unconfirmed, then of a closed one."""
     transport = gb.MemoryNetwork().transport("alice")
     async with gb.open_peer(GENESIS, KEYS["alice"], transport=transport, bootstrap=["bob"]) as peer:
         await _health(peer, "unhealthy", described)

@@ -26,7 +26,8 @@ def metrics() -> dict[str, dict[str, Any]]:
         if statuses := {sample.labels.get("status") for sample in family.samples} - {None}:
             values["status"] = sorted(statuses)
         if kinds := {sample.labels.get("kind") for sample in family.samples} - {None}:
-            # A short run sends only some kinds. It shows that the label is the class name.
+            # A short run sends only some kinds, but enough to show that the label is the class
+            # name.
             assert kinds <= message_kinds, f"{family.name} has the kinds {kinds - message_kinds}"
             values["kind"] = sorted(message_kinds)
         for sample in family.samples:

@@ -13,7 +13,7 @@ import gossipbook as gb
 from gossipbook.market_data import Aggregate, Candles, Depth, Positions, Windows
 
 AFTER_EXPIRY = datetime(2026, 1, 2, tzinfo=UTC)
-"""By then the orders that stand for an hour have expired."""
+"""A time by which the orders with a lifetime of an hour have expired."""
 
 
 def readout(value: Any) -> Any:
@@ -45,7 +45,7 @@ def readout(value: Any) -> Any:
 
 
 def resume(aggregate: Aggregate[Any], updates: Iterable[gb.Update]) -> dict[str, Any]:
-    """Feed the rest of its stream to an aggregate, and return all that it reports on the way."""
+    """Feed the rest of its stream to an aggregate, and return everything that it reports."""
     report = {
         "pending": readout(aggregate.changes()),
         "before": state_of(aggregate),

@@ -21,16 +21,16 @@ CONTINUED_STORES = [path for path in STORES if path.name in ("continued.db.gz", 
 
 
 class Released(NamedTuple):
-    """A copy of a store, and what its release says of it."""
+    """An unpacked copy of a store, and the state that its release read from it."""
 
     store: Path
     tape: Path
-    said: dict[str, Any]
+    recorded: dict[str, Any]
     genesis: gb.Genesis
     keypair: gb.Keypair
 
     def opening(self, at_s: float = READ_AT_S, **options: Any) -> Any:
-        """Its peer, by default with nobody to talk to."""
+        """Return a context manager that opens the store's peer, by default without a transport."""
         options["store"] = self.store
         if self.store.stem in ("archive", "continued"):
             options["keep"] = "all"
@@ -42,12 +42,12 @@ class Released(NamedTuple):
 
 def load_store(packed: Path, folder: Path) -> Released:
     """Unpack a store into ``folder``, and read the files that belong to it."""
-    beside = packed.with_suffix("")
-    said = json.loads(beside.with_suffix(".json").read_text())
-    keypair = gb.Keypair.from_seed(bytes.fromhex(said["seed"]))
-    network_file = said.get("network_file", f"{said['peer']['network']}.network")
+    base = packed.with_suffix("")
+    recorded = json.loads(base.with_suffix(".json").read_text())
+    keypair = gb.Keypair.from_seed(bytes.fromhex(recorded["seed"]))
+    network_file = recorded.get("network_file", f"{recorded['peer']['network']}.network")
     genesis = gb.Genesis.load(packed.parent / network_file)
-    return Released(unpack(packed, folder), beside.with_suffix(".tape"), said, genesis, keypair)
+    return Released(unpack(packed, folder), base.with_suffix(".tape"), recorded, genesis, keypair)
 
 
 def unpack(packed: Path, folder: Path) -> Path:
@@ -63,7 +63,7 @@ def named(path: Path) -> str:
 
 
 def command(*arguments: object) -> str:
-    """What a command prints on stdout."""
+    """Run a subcommand in this process, and return its stdout."""
     result = CliRunner().invoke(gossipbook, [str(argument) for argument in arguments])
     assert result.exit_code == 0, result.output
     return result.stdout

@@ -1,9 +1,11 @@
-"""What programs of users rest on: public names, arguments, fields, methods, options of commands.
+"""The public API surface: names, arguments, fields, methods, and the options of commands.
 
-``surface`` describes it as JSON, one line a name, and ``broken`` says where a later version no
-longer carries a program that was written for an earlier one. More may be offered at any time:
-names, methods, arguments with a default, fields with a default at the end of a dataclass. What
-users unpack (named tuples) or write themselves (protocols) may not grow, either.
+``surface`` describes it as JSON, one line per name, and ``broken`` lists the changes that would
+break a program written for an earlier version. Additions are allowed: names, methods, arguments
+with a default, and fields with a default at the end of a dataclass. Named tuples, which users
+unpack, and protocols, which users implement, may not grow.
+
+It imports the current module layout; ``freeze.py`` explains how to describe an older release.
 """
 
 from __future__ import annotations
@@ -21,8 +23,9 @@ from typing import Any, Literal, NewType, Union, get_args, get_origin
 import click
 
 Description = dict[str, Any]
-"""Of one name: what it ``is``, and as it applies, what it ``takes``, its ``fields`` in order, the
-``bases`` that can be caught, the ``values`` that it can have, its ``abstract`` methods."""
+"""One name's kind (``is``) and, where they apply, its arguments (``takes``), its ``fields`` in
+order, its exception ``bases``, its possible ``values`` and its ``abstract`` methods.
+"""
 
 MODULES = (
     "gossipbook",
@@ -35,7 +38,7 @@ MODULES = (
     "gossipbook.testing",
     "gossipbook.transport.interface",
 )
-BESIDES = (
+OTHER_NAMES = (
     "gossipbook.aio.open_peer",
     "gossipbook.aio.Peer",
     "gossipbook.aio.Subscription",
@@ -68,9 +71,9 @@ BESIDES = (
     "gossipbook.sim.strategies.resolve",
     "gossipbook.transport.memory.NetworkCounters",
 )
-"""What users get in their hands from those modules, or find in the reference."""
+"""Names outside ``MODULES`` that the public API returns, or that the reference lists."""
 
-MADE_FOR_USERS = (
+PRIVATE_CONSTRUCTORS = (
     "gossipbook.Book",
     "gossipbook.Keypair",
     "gossipbook.MemoryTransport",
@@ -82,10 +85,10 @@ MADE_FOR_USERS = (
     "gossipbook.sim.SimulatedPeer",
     "gossipbook.testing.LiveCluster",
 )
-"""Users get these from functions; what makes them may take other arguments."""
+"""Classes that users receive from functions, so their constructors may change."""
 
 TUNED = ("gossipbook.GossipConfig", "gossipbook.ReplicaSettings")
-"""Defaults that may change: they trade bytes for time, and decide nothing."""
+"""Classes whose defaults may change: they trade bandwidth for latency, and affect no result."""
 
 _SPECIAL = (
     *("__aenter__", "__aexit__", "__aiter__", "__anext__", "__call__"),
@@ -96,23 +99,25 @@ _SPECIAL = (
 
 
 def surface() -> dict[str, Description]:
-    """Every public name, and every command."""
+    """Describe every public name, subcommand and prompt command."""
     names = dict[str, Description]()
     for module in MODULES:
-        for name, value in _offered(import_module(module)):
+        for name, value in _exported(import_module(module)):
             names |= _described(f"{module}.{name}", value)
-    for path in BESIDES:
+    for path in OTHER_NAMES:
         module, _, name = path.rpartition(".")
         names |= _described(path, getattr(import_module(module), name))
     from gossipbook.cli.app import gossipbook
     from gossipbook.cli.prompt.commands import prompt
 
-    names |= {f"$ gossipbook {name}": _command(of) for name, of in gossipbook.commands.items()}
-    return names | {f"> {name}": _command(of) for name, of in prompt.commands.items()}
+    names |= {
+        f"$ gossipbook {name}": _command(command) for name, command in gossipbook.commands.items()
+    }
+    return names | {f"> {name}": _command(command) for name, command in prompt.commands.items()}
 
 
-def _offered(module: ModuleType) -> Iterator[tuple[str, Any]]:
-    """What a module lists as its own, or defines without an underscore."""
+def _exported(module: ModuleType) -> Iterator[tuple[str, Any]]:
+    """Return the names in a module's ``__all__``, or else its definitions without an underscore."""
     names = getattr(module, "__all__", None)
     if names is None:
         names = []
@@ -126,18 +131,18 @@ def _offered(module: ModuleType) -> Iterator[tuple[str, Any]]:
 
 
 def _described(path: str, value: Any) -> dict[str, Description]:
-    """A name, and what can be reached by it."""
+    """Describe a name and, for a module or class, its members."""
     if isinstance(value, ModuleType):
-        inner = [_described(f"{path}.{name}", item) for name, item in _offered(value)]
+        inner = [_described(f"{path}.{name}", item) for name, item in _exported(value)]
         return {path: {"is": "module"}} | {
-            name: told for one in inner for name, told in one.items()
+            name: description for names in inner for name, description in names.items()
         }
     if isinstance(value, type):
-        made = _class(value)
-        if path in MADE_FOR_USERS:
-            del made["takes"]
-        members = sorted(_members(value, made).items())
-        return {path: made} | {f"{path}.{name}": told for name, told in members}
+        described = _class(value)
+        if path in PRIVATE_CONSTRUCTORS:
+            del described["takes"]
+        members = sorted(_members(value, described).items())
+        return {path: described} | {f"{path}.{name}": member for name, member in members}
     if isinstance(value, NewType):
         return {path: {"is": "type"}}
     if callable(value) and not _is_alias(value):
@@ -155,45 +160,45 @@ def _type_name(value: Any) -> str:
     return value.__name__ if isinstance(value, type) else str(value)
 
 
-def _class(made: type) -> Description:
-    """How to make one, what it can be caught as, what a pattern or an unpacking finds in it."""
-    bases = [base.__name__ for base in made.__mro__[1:] if issubclass(base, Exception)]
+def _class(cls: type) -> Description:
+    """Describe a class: its constructor, exception bases, ordered fields and abstract methods."""
+    bases = [base.__name__ for base in cls.__mro__[1:] if issubclass(base, Exception)]
     if bases:
         return {"is": "exception", "bases": bases}
-    if getattr(made, "_is_protocol", False):
+    if getattr(cls, "_is_protocol", False):
         return {"is": "protocol"}
-    described: Description = {"is": "class", "takes": _arguments(made)}
-    if fields := getattr(made, "_fields", None):
+    described: Description = {"is": "class", "takes": _arguments(cls)}
+    if fields := getattr(cls, "_fields", None):
         described |= {"is": "named tuple", "fields": [*fields]}
-    elif is_dataclass(made):
-        matched: tuple[str, ...] = made.__match_args__  # type: ignore[attr-defined]
+    elif is_dataclass(cls):
+        matched: tuple[str, ...] = cls.__match_args__  # type: ignore[attr-defined]
         described |= {"is": "dataclass", "fields": [*matched]}
-    if abstract := getattr(made, "__abstractmethods__", None):
+    if abstract := getattr(cls, "__abstractmethods__", None):
         described["abstract"] = sorted(abstract)
     return described
 
 
-def _members(made: type, described: Description) -> dict[str, Description]:
-    """Methods, properties and what ``__init__`` sets, also those of our own bases."""
+def _members(cls: type, described: Description) -> dict[str, Description]:
+    """Describe a class's methods and attributes, including those of its bases in gossipbook."""
     members = dict[str, Description]()
-    for base in reversed(made.__mro__):
+    for base in reversed(cls.__mro__):
         if base.__module__.startswith("gossipbook"):
-            attributes = [*_set_at_first(base), *inspect.get_annotations(base)]
+            attributes = [*_set_in_init(base), *inspect.get_annotations(base)]
             members |= {name: {"is": "attribute"} for name in attributes}
             members |= {name: _member(value) for name, value in vars(base).items()}
     return {
-        name: told
-        for name, told in members.items()
+        name: description
+        for name, description in members.items()
         if name not in described.get("fields", ())
         and (name in _SPECIAL or not name.startswith("_"))
     }
 
 
-def _set_at_first(made: type) -> list[str]:
-    """The public attributes that ``__init__`` gives an object."""
-    if "__init__" not in vars(made) or hasattr(made, "__dataclass_fields__"):
+def _set_in_init(cls: type) -> list[str]:
+    """Return the public attributes that ``__init__`` assigns."""
+    if "__init__" not in vars(cls) or hasattr(cls, "__dataclass_fields__"):
         return []
-    source = inspect.getsource(vars(made)["__init__"])
+    source = inspect.getsource(vars(cls)["__init__"])
     return re.findall(r"^\s+self\.([a-z]\w*)(?:: [^=]+)? = ", source, re.MULTILINE)
 
 
@@ -202,11 +207,11 @@ def _member(value: Any) -> Description:
         return _function(value.__func__) | {"is": "function of the class"}
     if inspect.isfunction(value):
         return _function(MethodType(value, object()))  # omits the receiver, whatever its name
-    return {"is": "attribute"}  # also a property: both are read in one way
+    return {"is": "attribute"}  # or a property, which callers read in the same way
 
 
 def _function(value: Any) -> Description:
-    """The arguments, and whether the call is awaited, entered or iterated over."""
+    """Describe a function's arguments, and whether its call is awaited or entered."""
     inner = inspect.unwrap(value)
     kind = "function"
     if inner is not value and inspect.isasyncgenfunction(inner):
@@ -219,23 +224,23 @@ def _function(value: Any) -> Description:
 
 
 def _arguments(value: Any) -> list[str]:
-    """As they stand in a definition: ``["path", "*", "keep='recent'"]``."""
+    """Return the parameters as written in a definition: ``["path", "*", "keep='recent'"]``."""
     try:
         parameters = inspect.signature(value).parameters.values()
     except ValueError:
         return []
-    told, by_name = list[str](), False
-    for one in parameters:
-        if one.name in ("self", "cls"):
+    arguments, by_name = list[str](), False
+    for parameter in parameters:
+        if parameter.name in ("self", "cls"):
             continue
-        if one.kind is one.KEYWORD_ONLY and not by_name:
+        if parameter.kind is parameter.KEYWORD_ONLY and not by_name:
             by_name = True
-            told.append("*")
-        by_name |= one.kind is one.VAR_POSITIONAL
-        stars = {one.VAR_POSITIONAL: "*", one.VAR_KEYWORD: "**"}.get(one.kind, "")
-        default = "" if one.default is one.empty else f"={_shown(one.default)}"
-        told.append(f"{stars}{one.name}{default}")
-    return told
+            arguments.append("*")
+        by_name |= parameter.kind is parameter.VAR_POSITIONAL
+        stars = {parameter.VAR_POSITIONAL: "*", parameter.VAR_KEYWORD: "**"}.get(parameter.kind, "")
+        default = "" if parameter.default is parameter.empty else f"={_shown(parameter.default)}"
+        arguments.append(f"{stars}{parameter.name}{default}")
+    return arguments
 
 
 def _shown(default: object) -> str:
@@ -244,18 +249,18 @@ def _shown(default: object) -> str:
 
 
 def _command(command: click.Command) -> Description:
-    """Arguments by place, options by each of their names, with the values they can be given."""
+    """Describe a command's positional arguments and options, with the values that they accept."""
     arguments, options = list[str](), dict[str, str]()
-    for one in command.params:
-        values = "|".join(one.type.choices) if isinstance(one.type, click.Choice) else "VALUE"
-        if isinstance(one, click.Argument):
-            text = values if "|" in values else (one.name or "").upper()
-            text += "..." * (one.nargs != 1)
-            arguments.append(text if one.required else f"[{text}]")
-        elif isinstance(one, click.Option):
-            given = "" if one.is_flag else " ".join([values] * one.nargs)
-            for name in (*one.opts, *one.secondary_opts):
-                options[name] = f"{given}{' (required)' * one.required}"
+    for param in command.params:
+        values = "|".join(param.type.choices) if isinstance(param.type, click.Choice) else "VALUE"
+        if isinstance(param, click.Argument):
+            text = values if "|" in values else (param.name or "").upper()
+            text += "..." * (param.nargs != 1)
+            arguments.append(text if param.required else f"[{text}]")
+        elif isinstance(param, click.Option):
+            given = "" if param.is_flag else " ".join([values] * param.nargs)
+            for name in (*param.opts, *param.secondary_opts):
+                options[name] = f"{given}{' (required)' * param.required}"
     return {"is": "command", "arguments": arguments, "options": options}
 
 
@@ -263,29 +268,31 @@ def _command(command: click.Command) -> Description:
 
 
 def broken(old: Mapping[str, Description], new: Mapping[str, Description]) -> list[str]:
-    """What a program written for the old surface can stumble over, one line each."""
+    """Return one line for each change that can break a program written for the old surface."""
     lines = [f"{name} is gone" for name in old if name not in new]
     for name in old:
         if name in new:
-            lines += [f"{name}: {what}" for what in _changes(name, old[name], new[name])]
-    for name, told in new.items():
-        if old.get(name.rpartition(".")[0], {}).get("is") == "protocol" and told != old.get(name):
-            lines.append(f"{name}: users have written this protocol as it was, and nobody else may")
+            lines += [f"{name}: {change}" for change in _changes(name, old[name], new[name])]
+    for name, description in new.items():
+        if old.get(name.rpartition(".")[0], {}).get("is") == "protocol" and description != old.get(
+            name
+        ):
+            lines.append(f"{name}: users implement this protocol, so it must not change")
     return lines
 
 
 def _changes(name: str, old: Description, new: Description) -> Iterator[str]:
     if old["is"] != new["is"]:
-        yield f"it was {_a(old['is'])}, and is {_a(new['is'])}"
+        yield f"it was {_with_article(old['is'])}, and is {_with_article(new['is'])}"
         return
     if old["is"] == "command":
         yield from _changed_command(old, new)
         return
-    for part, what in (("bases", "is no longer a"), ("values", "can no longer be")):
-        yield from (f"it {what} {one}" for one in old.get(part, ()) if one not in new[part])
-    for one in new.get("abstract", ()):
-        if one not in old.get("abstract", ()):
-            yield f"users' subclasses have no {one}, which has to be there now"
+    for key, change in (("bases", "is no longer a"), ("values", "can no longer be")):
+        yield from (f"it {change} {item}" for item in old.get(key, ()) if item not in new[key])
+    for method in new.get("abstract", ()):
+        if method not in old.get("abstract", ()):
+            yield f"{method} is a new abstract method, which users' subclasses lack"
     before, after = old.get("fields", []), new.get("fields", [])
     if old["is"] == "named tuple" and before != after:
         yield f"code unpacks it into {', '.join(before)}; its fields are {', '.join(after)}"
@@ -296,33 +303,33 @@ def _changes(name: str, old: Description, new: Description) -> Iterator[str]:
 
 
 def _changed_arguments(old: list[str], new: list[str], *, tuned: bool) -> Iterator[str]:
-    """Where a call that was right is no longer, or means something else."""
+    """Yield the changes that make a valid call fail, or change its meaning."""
     before, after = _read(old), _read(new)
-    for name, (place, default) in before.items():
+    for name, (position, default) in before.items():
         if name not in after:
             yield f"the argument {name} is gone"
             continue
-        place_now, default_now = after[name]
-        if place is not None and place_now != place:
-            yield f"the argument {name} was number {place + 1}, and is {place_now}"
+        position_now, default_now = after[name]
+        if position is not None and position_now != position:
+            yield f"the argument {name} was number {position + 1}, and is {position_now}"
         if default is not None and default_now is None:
-            yield f"the argument {name} could be left out"
+            yield f"the argument {name} is no longer optional"
         elif default is not None and default_now != default and not tuned:
-            yield f"without the argument {name} it was {default}, and is {default_now}"
+            yield f"the default of {name} was {default}, and is {default_now}"
     for name, (_, default) in after.items():
         if name not in before and default is None and not name.startswith("*"):
             yield f"the argument {name} is new and has no default"
 
 
 def _read(arguments: list[str]) -> dict[str, tuple[int | None, str | None]]:
-    """Place (None where it is given by name) and default of each argument."""
+    """Return each argument's position (None if it is keyword-only) and default."""
     read = dict[str, tuple[int | None, str | None]]()
     by_name = False
-    for place, text in enumerate(arguments):
+    for position, text in enumerate(arguments):
         name, has_default, default = text.partition("=")
         by_name |= name.startswith("*")
         if name != "*":
-            read[name] = (None if by_name else place, default if has_default else None)
+            read[name] = (None if by_name else position, default if has_default else None)
     return read
 
 
@@ -331,7 +338,7 @@ def _changed_command(old: Description, new: Description) -> Iterator[str]:
     if (
         len(before) > len(after)
         or not all(map(_still_takes, before, after))
-        or any(not one.startswith("[") for one in after[len(before) :])
+        or any(not argument.startswith("[") for argument in after[len(before) :])
     ):
         yield f"its arguments were {' '.join(before)}, and are {' '.join(after)}"
     for option, values in old["options"].items():
@@ -342,20 +349,22 @@ def _changed_command(old: Description, new: Description) -> Iterator[str]:
             yield f"the option {option} took {values!r}, and takes {now!r}"
     for option, values in new["options"].items():
         if "(required)" in values and "(required)" not in old["options"].get(option, ""):
-            yield f"the option {option} has to be given now"
+            yield f"the option {option} is now required"
 
 
 def _still_takes(before: str, after: str) -> bool:
-    """Whether an argument can be given every value that it could, or be left out if it could."""
+    """Return whether an argument accepts all its old values, and is still optional if it was."""
     was, now = (set(argument.strip("[]").split("|")) for argument in (before, after))
     return was <= now and before.startswith("[") <= after.startswith("[")
 
 
-def _a(kind: str) -> str:
+def _with_article(kind: str) -> str:
     return f"an {kind}" if kind[0] in "aeiou" else f"a {kind}"
 
 
 def one_line_each(described: Mapping[str, Any]) -> str:
-    """JSON for people: a line for each name."""
-    lines = [f" {json.dumps(name)}: {json.dumps(told)}" for name, told in described.items()]
+    """Format a mapping as JSON with one line per name, for readable diffs."""
+    lines = [
+        f" {json.dumps(name)}: {json.dumps(description)}" for name, description in described.items()
+    ]
     return "{\n" + ",\n".join(lines) + "\n}\n"

@@ -1,7 +1,7 @@
 """Stores that a release left behind after a continuation or a listing, or in the middle of one.
 
 ``write_continued.py`` wrote them. ``test_stored_data.py`` also opens the continued and the listed
-store, trades on with them and replays their tapes.
+store, resumes trading with them and replays their tapes.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ ENDINGS = sorted(HERE.glob("*/ends-at-listing"))
 @pytest.mark.parametrize("packed", CONTINUED_STORES, ids=named)
 async def test_store_opens_with_the_first_network_file(packed: Path, tmp_path: Path) -> None:
     released = load_store(packed, tmp_path)
-    first = gb.Genesis.load(packed.parent / released.said["first_network_file"])
-    expected = released.said["peer"]
+    first = gb.Genesis.load(packed.parent / released.recorded["first_network_file"])
+    expected = released.recorded["peer"]
     async with released._replace(genesis=first).opening() as peer:
         assert differences(expected, contents(peer, expected["orders"])) == []
 
@@ -40,33 +40,33 @@ def test_tools_find_the_same_book_and_at_least_the_same_trades(
 ) -> None:
     """0339918 reads only the tail of such a store, so its counts are lower bounds."""
     released = load_store(packed, tmp_path)
-    said, before = released.said, released.store.read_bytes()
+    recorded, before = released.recorded, released.store.read_bytes()
     for earlier in packed.parent.glob(f"{packed.stem}.until-*.gz"):
         unpack(earlier, tmp_path)  # the archive is replayed from the state at its end
 
     audit = json.loads(command("audit", released.store, "--json"))
     for key in ("sound", "problems", "network_id", "peer_id", "frontier_root", "book_root"):
-        assert audit[key] == said["audit"][key], key
+        assert audit[key] == recorded["audit"][key], key
     members = json.loads(command("members", released.store, "--json"))
-    assert differences(said["members"], members) == []
+    assert differences(recorded["members"], members) == []
 
     replayed, trades = record_and_replay(released.store)
-    assert replayed["ok"] and replayed["book_root"] == said["replay"]["book_root"]
-    assert set(trades) >= set(said["trades"])
-    assert released.store.read_bytes() == before, "reading changes nothing"
+    assert replayed["ok"] and replayed["book_root"] == recorded["replay"]["book_root"]
+    assert set(trades) >= set(recorded["trades"])
+    assert released.store.read_bytes() == before, "reading must not modify the store"
 
 
 @pytest.mark.parametrize("packed", ARCHIVES, ids=named)
 def test_until_file_keeps_the_history_of_the_first_network(packed: Path, tmp_path: Path) -> None:
     archive = unpack(packed, tmp_path)
-    said = json.loads(packed.with_suffix(".json").read_text())
+    recorded = json.loads(packed.with_suffix(".json").read_text())
     for tool in ("audit", "members"):
-        assert differences(said[tool], json.loads(command(tool, archive, "--json"))) == []
+        assert differences(recorded[tool], json.loads(command(tool, archive, "--json"))) == []
     replayed, trades = record_and_replay(archive)
-    assert differences(said["replay"], replayed) == []
-    assert trades == said["trades"]
+    assert differences(recorded["replay"], replayed) == []
+    assert trades == recorded["trades"]
     released_tape = json.loads(command("replay", packed.with_suffix(".tape"), "--json"))
-    assert differences(said["replay"], released_tape) == []
+    assert differences(recorded["replay"], released_tape) == []
 
 
 def record_and_replay(store: Path) -> tuple[dict[str, Any], list[str]]:
@@ -98,7 +98,7 @@ async def test_peer_completes_the_listing_and_keeps_its_holdings(
 
 @virtual_time
 @pytest.mark.parametrize("folder", ENDINGS, ids=named)
-async def test_witnesses_trade_on_after_the_interrupted_listing(
+async def test_witnesses_resume_trading_after_the_interrupted_listing(
     folder: Path, tmp_path: Path
 ) -> None:
     network = gb.MemoryNetwork(seed=1)

@@ -32,7 +32,7 @@ def load(folder: Path, group: str) -> tuple[dict[str, Any], dict[str, Any]]:
 
 
 @pytest.mark.parametrize("group", ["definitions", "results", "events"])
-def test_values_read_the_same(folder: Path, group: str) -> None:
+def test_unpickled_values_have_the_same_attributes(folder: Path, group: str) -> None:
     values, expected = load(folder, group)
     assert differences(expected, {name: readout(value) for name, value in values.items()}) == []
 

@@ -1,4 +1,4 @@
-"""Programs that were written for a release run with this version: what they name is still there."""
+"""Backward compatibility: the API, JSON output, HTTP API and metrics of each release remain."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ def releases(file: str) -> Any:
 
 
 @releases("surface.json")
-def test_what_a_release_offered_is_still_there(path: Path) -> None:
+def test_released_api_is_still_supported(path: Path) -> None:
     lines = broken(json.loads(path.read_text()), current_surface())
     assert not lines, "\n".join(lines)
 
 
 @releases("printed.json")
-def test_what_a_release_printed_for_programs_has_the_same_keys(path: Path) -> None:
+def test_command_line_json_keeps_its_keys(path: Path) -> None:
     lines = [*lost(json.loads(path.read_text()), current_printed())]
     assert not lines, "\n".join(lines)
 
@@ -69,7 +69,7 @@ def test_metrics_keep_their_names_types_and_labels(path: Path) -> None:
 
 
 def test_surface_includes_every_name_in_the_reference() -> None:
-    """Otherwise the next release would leave it unprotected: add it to ``surface.py``."""
+    """A name that ``surface.py`` omits would be unprotected after the next release."""
     documented = set[str]()
     for page in REFERENCE.glob("*.md"):
         module = "gossipbook"
@@ -82,12 +82,12 @@ def test_surface_includes_every_name_in_the_reference() -> None:
 
 
 def test_conversations_use_every_prompt_command() -> None:
-    """Otherwise the next release would leave its JSON unprotected: add it to ``printed.py``."""
+    """The JSON of a command that ``printed.py`` omits would be unprotected in the next release."""
     commands = {name for name in current_surface() if name.startswith("> ")}
     assert commands - current_printed().keys() == {"> quit"}
 
 
-def test_services_have_their_first_names_too() -> None:
+def test_services_are_importable_from_their_original_paths() -> None:
     from gossipbook import lan
     from gossipbook import metrics as first_metrics
     from gossipbook.services import lan as same_lan
@@ -97,7 +97,7 @@ def test_services_have_their_first_names_too() -> None:
     assert first_metrics.serve is same_metrics.serve
 
 
-# ------------------------------------------------------------------ that it would be noticed
+# ------------------------------------------------------------------ tests of the comparison
 
 OPEN = {"is": "function", "takes": ["path", "*", "keep='recent'"]}
 PAIR = {"is": "named tuple", "takes": ["price", "size"], "fields": ["price", "size"]}
@@ -108,11 +108,11 @@ WAIT = {"is": "command", "arguments": ["peers|trades", "[VALUE]"], "options": {}
 
 
 @pytest.mark.parametrize(
-    ("old", "change", "says"),
+    ("old", "change", "message"),
     [
         (OPEN, {"takes": ["file", "*", "keep='recent'"]}, "the argument path is gone"),
-        (OPEN, {"takes": ["path", "*", "keep"]}, "the argument keep could be left out"),
-        (OPEN, {"takes": ["path", "*", "keep='all'"]}, "without the argument keep it was 'recent'"),
+        (OPEN, {"takes": ["path", "*", "keep"]}, "the argument keep is no longer optional"),
+        (OPEN, {"takes": ["path", "*", "keep='all'"]}, "the default of keep was 'recent'"),
         (OPEN, {"takes": ["*", "path", "keep='recent'"]}, "the argument path was number 1"),
         (OPEN, {"takes": ["path", "size", "*", "keep='recent'"]}, "size is new and has no default"),
         (OPEN, {"is": "async function"}, "it was a function, and is an async function"),
@@ -128,12 +128,12 @@ WAIT = {"is": "command", "arguments": ["peers|trades", "[VALUE]"], "options": {}
         (WAIT, {"arguments": ["peers|trades", "VALUE"]}, "its arguments were peers|trades"),
     ],
 )
-def test_a_change_that_breaks_programs_is_told(
-    old: dict[str, Any], change: dict[str, Any], says: str
+def test_breaking_change_is_reported(
+    old: dict[str, Any], change: dict[str, Any], message: str
 ) -> None:
     assert broken({"it": old}, {"it": old}) == []
-    told = broken({"it": old}, {"it": old | change})
-    assert any(says in line for line in told), told
+    lines = broken({"it": old}, {"it": old | change})
+    assert any(message in line for line in lines), lines
 
 
 @pytest.mark.parametrize(
@@ -146,18 +146,18 @@ def test_a_change_that_breaks_programs_is_told(
         (READ, {"arguments": ["STORE", "[KEY]"], "options": {"--keep": "all|recent|none"}}),
     ],
 )
-def test_more_may_be_offered(old: dict[str, Any], change: dict[str, Any]) -> None:
+def test_compatible_addition_is_allowed(old: dict[str, Any], change: dict[str, Any]) -> None:
     assert broken({"it": old}, {"it": old | change, "more": PAIR}) == []
 
 
-def test_a_protocol_that_users_implement_does_not_grow() -> None:
+def test_extended_protocol_is_reported() -> None:
     old, method = {"Store": STORE, "Store.open": OPEN}, {"is": "function", "takes": []}
     assert broken(old, old | {"Store.close": method}), "users' stores have no such method"
     longer = OPEN | {"takes": [*OPEN["takes"], "size=0"]}
-    assert broken(old, old | {"Store.open": longer}), "users' stores do not take it"
+    assert broken(old, old | {"Store.open": longer}), "users' stores do not accept the argument"
 
 
-def test_a_key_that_programs_read_is_missed() -> None:
+def test_removed_or_retyped_json_key_is_reported() -> None:
     old = {"> buy": {"price": "string", "end": "null"}}
     assert [*lost(old, {"> buy": {"price": "null", "end": "string", "more": "string"}})] == []
     assert [*lost(old, {"> buy": {"price": "number"}})] == [

@@ -69,7 +69,7 @@ async def test_witness_of_a_continued_network_upgrades_its_archive(
 async def test_witnesses_upgrade_after_a_listing_by_the_old_version(
     folder: Path, alice_store: str, tmp_path: Path
 ) -> None:
-    """Bob's store ends at the listing. Alice's does too, or has traded on across checkpoints."""
+    """Bob's store ends at the listing. Alice's does too, or has later trades and checkpoints."""
     genesis = gb.Genesis.load(folder.parent / "exchange.network")
     packed = {"alice": folder.parent / alice_store, "bob": folder / "bob.db.gz"}
     network, peers = gb.MemoryNetwork(seed=1), list[gb.Peer]()

@@ -1,4 +1,4 @@
-"""Market data as a user wrote it for 0339918. Pickles name these classes, so they never change."""
+"""Custom aggregates as a user wrote them for 0339918. Pickles refer to them: never change them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class Turnover:
 
 
 class Volume(Aggregate[Decimal]):
-    """The quantity that was traded in all."""
+    """The total traded quantity."""
 
     def __init__(self) -> None:
         self.quantity = Decimal(0)

@@ -1,8 +1,9 @@
-"""A store as a user wrote it for ec9ea32. It stays as it is: later versions have to run it.
+"""A custom store as a user wrote it for ec9ea32. Do not change its code: later versions must run
+it.
 
-It appends each write to a file, as a pickle, and reads them all when it is opened. So it rests on
-more than the interface: on the number and order of the fields of ``Write``, on their names, on the
-arguments of ``StoredState``, and on what entries, seals and votes look like when they are pickled.
+It appends each write to a file as a pickle, and reads them all when it is opened. It therefore
+depends on more than the interface: the number, order and names of the fields of ``Write``, the
+arguments of ``StoredState``, and the pickled form of entries, seals and votes.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from gossipbook.replica.stored import StoredState, Write
 
 
 class PickledStore:
-    """For ``open_peer(store=PickledStore(path))``."""
+    """A store for ``open_peer(store=PickledStore(path))``."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -53,7 +54,7 @@ class OpenPickledStore:
         peers: dict[gb.PeerId, bytes] = {}
         high_water = own_length = 0
         checkpoint = None
-        votes_from = 1 << 62  # of a new store nobody knows how it voted
+        votes_from = 1 << 62  # a new store has no record of earlier votes
         while self._file.peek(1):
             (
                 more_entries,

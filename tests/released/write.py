@@ -1,14 +1,14 @@
-"""Writes what users of a release have on their disks: stores, tapes, network files and key files;
-and beside each, as JSON, what that release reads from it.
+"""Writes a release's stores, tapes, network files and key files, each with the JSON of its
+contents.
 
-It uses public names only. Time is trio's virtual one, which begins in 2026; keys come from fixed
-seeds. Three networks:
+``freeze.py`` runs it with the release's code. It uses only public names, trio's virtual time (which
+starts in 2026), and keys from fixed seeds. There are three networks:
 
-    club    one witness, members change, a checkpoint every few commands
-            -> witness (keeps what is recent), archive (keeps all), and users-store
-    board   four witnesses; one of them goes on alone, and a member has forked its log
+    club    one witness, membership changes, a checkpoint every few commands
+            -> witness (prunes), archive (keeps all), and users-store
+    board   four witnesses, of which one keeps trading alone; a member has forked its log
             -> unsealed
-    open    everybody may write, nothing is ever final, and somebody has forked his log
+    open    any key may write, nothing becomes final, and an author has forked its log
             -> no-witnesses
 """
 
@@ -77,7 +77,7 @@ symbol = "ETH-USD"
 """
 
 READ_AT_S = datetime(2026, 1, 1, 0, 30, tzinfo=UTC).timestamp()
-"""When the stores are opened again: before the order that stands for an hour has ended."""
+"""The time at which the stores are reopened: before the one-hour order expires."""
 
 LONG = datetime(2100, 1, 1, tzinfo=UTC)
 
@@ -106,16 +106,18 @@ class Desk:
         return await self._stack.enter_async_context(opening)
 
     async def submit(self, peer: gb.Peer, *commands: gb.Command) -> gb.Receipt:
-        """Submit them as one entry, under a client id; the receipt of the last."""
+        """Submit commands as one entry with a new client id, and return the last receipt."""
         self.client_ids.append(1_000 + len(self.client_ids))
         receipts = await peer.submit(commands, client_id=self.client_ids[-1])
-        placed = [str(one.order_id) for one in receipts if one.order_id == one.command_id]
+        placed = [
+            str(receipt.order_id) for receipt in receipts if receipt.order_id == receipt.command_id
+        ]
         self.order_ids += placed
         return receipts[-1]
 
     async def all_kinds(self, maker: gb.Peer, taker: gb.Peer) -> None:
-        """Orders that rest, that end at a time, and that ended in each way there is."""
-        rests = await self.submit(
+        """Place orders that rest, that expire later, and that close for each possible reason."""
+        resting = await self.submit(
             maker,
             limit("sell", "64000.01", "0.500"),
             limit("sell", "64100", "2", expires=LONG),
@@ -137,7 +139,7 @@ class Desk:
         await self.submit(
             maker,
             gb.ReplaceOrder(changed.order_id, price="57500", quantity="3", expires=LONG),
-            gb.CancelOrder(rests.order_id),
+            gb.CancelOrder(resting.order_id),
         )
         ethereum = gb.LimitOrder("ETH-USD", "buy", price="2000.05", quantity=7)
         await self.submit(maker, ethereum, ethereum)
@@ -145,7 +147,7 @@ class Desk:
         await gb.wait_until_equal([maker, taker])
 
     async def fork(self, name: str, seen_by: gb.Peer) -> None:
-        """Do what the documentation warns of: go on with an old copy of a store."""
+        """Fork a log by running a peer from its store, and then from an outdated copy of it."""
         store, old = (self.folder / f"{self.genesis.name}.{name}{end}" for end in (".db", ".old"))
         async with gb.open_peer(self.genesis, KEYS[name], store=store, alone=True) as peer:
             await self.submit(peer, limit("buy", "100", "1"))
@@ -166,7 +168,7 @@ def limit(side: gb.Side, price: str, quantity: str, **options: Any) -> gb.LimitO
 
 
 async def club(folder: Path) -> Desk:
-    """Carol is removed while an order of hers rests, Dave is admitted, and history is forgotten."""
+    """Remove Carol while her order rests, admit Dave, and trade until history is pruned."""
     async with AsyncExitStack() as stack:
         desk = Desk(CLUB, folder, stack)
         alice = await desk.open("alice", store=folder / "witness.db")
@@ -194,7 +196,7 @@ async def club(folder: Path) -> Desk:
 
 
 async def board(folder: Path) -> Desk:
-    """Half of the witnesses leave, and Alice goes on with what nobody can make final."""
+    """Stop all witnesses but Alice, who then places orders that cannot become final."""
     async with AsyncExitStack() as stack:
         desk = Desk(BOARD, folder, stack)
         alice = await desk.open("alice", store=folder / "unsealed.db")
@@ -233,47 +235,47 @@ STORES: dict[str, tuple[gb.Genesis, str]] = {
 
 
 async def read_again(path: Path, genesis: gb.Genesis, owner: str, desk: Desk) -> dict[str, Any]:
-    """What the release says of a store that it opens, with no other peer there."""
+    """Open a copy of a store without other peers, and return the state that the release reads."""
     copy = shutil.copy(path, f"{path}.copy")
     store = PickledStore(Path(copy)) if path.stem == "users-store" else copy
     clock = clock_from(READ_AT_S)
     async with gb.open_peer(genesis, KEYS[owner], store=store, alone=True, clock=clock) as peer:
-        said = contents(peer, desk.order_ids)
+        recorded = contents(peer, desk.order_ids)
         calls = await placed(peer, desk.client_ids)
-    return {"seed": KEYS[owner].seed.hex(), "peer": said, "calls": calls}
+    return {"seed": KEYS[owner].seed.hex(), "peer": recorded, "calls": calls}
 
 
 def clock_from(start_s: float) -> Callable[[], float]:
-    """A wall clock that shows this now, and goes on with trio's."""
+    """Return a wall clock that starts at ``start_s`` and advances with trio's clock."""
     begin_s = trio.current_time()
     return lambda: start_s + trio.current_time() - begin_s
 
 
 def command(*arguments: str | Path) -> str:
-    """What a command of the release prints."""
+    """Run a subcommand of the release in a new process, and return its stdout."""
     called = [sys.executable, "-P", "-m", "gossipbook", *map(str, arguments)]
     return subprocess.run(called, check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
-def run(story: Callable[..., Awaitable[Any]], *arguments: Any) -> Any:
-    return trio.run(story, *arguments, clock=MockClock(autojump_threshold=0))
+def run(scenario: Callable[..., Awaitable[Any]], *arguments: Any) -> Any:
+    return trio.run(scenario, *arguments, clock=MockClock(autojump_threshold=0))
 
 
 def write_stores(folder: Path, scratch: Path) -> None:
-    for story, names in (
+    for scenario, names in (
         (club, ["witness", "archive", "users-store"]),
         (board, ["unsealed"]),
         (open_to_all, ["no-witnesses"]),
     ):
-        desk = run(story, scratch)
+        desk = run(scenario, scratch)
         for name in names:
             store = scratch / f"{name}.db"
             if name != "users-store":
                 merge_wal(store)
-            said = run(read_again, store, *STORES[name], desk)
+            recorded = run(read_again, store, *STORES[name], desk)
             if name != "users-store":
-                said |= read_by_tools(store, folder / f"{name}.tape", scratch / "trades.csv")
-            write_json(folder / f"{name}.json", said)
+                recorded |= read_by_tools(store, folder / f"{name}.tape", scratch / "trades.csv")
+            write_json(folder / f"{name}.json", recorded)
             write_packed(folder / f"{name}.db.gz", store.read_bytes())
 
 
@@ -283,22 +285,22 @@ def write_key(folder: Path) -> None:
 
 
 def read_by_tools(store: Path, tape: Path, trades: Path) -> dict[str, Any]:
-    """Write a tape, and tell what the commands say of the two."""
+    """Record a tape, and return the JSON reports on the store and the tape, and its trades."""
     command("record", store, "--output", tape)
     reports = {
         "audit": command("audit", store, "--json"),
         "members": command("members", store, "--json"),
         "replay": command("replay", tape, "--json", "--trades", trades),
     }
-    said: dict[str, Any] = {name: json.loads(report) for name, report in reports.items()}
-    for report in said.values():
+    recorded: dict[str, Any] = {name: json.loads(report) for name, report in reports.items()}
+    for report in recorded.values():
         for path in ("store", "tape"):
             report.pop(path, None)
-    return {**said, "trades": trades.read_text().splitlines()}
+    return {**recorded, "trades": trades.read_text().splitlines()}
 
 
 def write_networks(folder: Path) -> None:
-    """Network files, and one made by the command from a TOML."""
+    """Write the network files, including one that `gossipbook genesis` builds from TOML."""
     for genesis in (CLUB, BOARD, OPEN):
         genesis.save(folder / f"{genesis.name}.network")
     (folder / "written.toml").write_text(TOML)
@@ -316,6 +318,6 @@ def write_packed(path: Path, data: bytes) -> None:
 
 
 def merge_wal(store: Path) -> None:
-    """Have the store in one file."""
+    """Merge the write-ahead log into the store's main file."""
     with closing(sqlite3.connect(store)) as connection:
         connection.execute("PRAGMA wal_checkpoint(TRUNCATE)")

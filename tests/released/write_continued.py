@@ -1,9 +1,11 @@
-"""Writes the stores of networks that were continued or listed a market, and JSON beside them.
+"""Writes the stores of networks that were continued or listed a market, each with its JSON.
 
-fair        continued with ``continue_network``, which adds a market; trading and checkpoints
-            follow -> continued (keeps all), and continued.db.until-N
-exchange    lists a market with ``ListMarket``; trading and checkpoints follow
-            -> listed, and ends-at-listing/, whose peers stopped right after the listing's seal
+``freeze.py`` runs it with the release's code. There are two networks:
+
+    fair        continued with ``continue_network``, which adds a market; trading and checkpoints
+                follow -> continued (keeps all), and continued.db.until-N
+    exchange    lists a market with ``ListMarket``; trading and checkpoints follow
+                -> listed, and ends-at-listing/, whose peers stopped right after the listing's seal
 """
 
 from __future__ import annotations
@@ -120,7 +122,7 @@ async def trade_across_checkpoints(desk: Desk, maker: gb.Peer, taker: gb.Peer) -
 
 
 async def until_listed(*peers: gb.Peer) -> None:
-    await until(lambda: all(NEW_MARKET in peer.genesis.markets for peer in peers), "it is listed")
+    await until(lambda: all(NEW_MARKET in peer.genesis.markets for peer in peers), "the listing")
 
 
 def write_store(folder: Path, store: Path, desk: Desk, *, first: gb.Genesis) -> None:
@@ -156,6 +158,6 @@ def copy_open_store(store: Path, copy: Path) -> None:
 
 
 def archive_of(store: Path) -> Path:
-    """Return the ``.until-N`` file beside a store."""
+    """Return the ``.until-N`` file next to a store."""
     (archive,) = store.parent.glob(f"{store.name}.until-*[0-9]")
     return archive

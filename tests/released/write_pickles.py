@@ -1,11 +1,11 @@
-"""Writes the pickles that users of a release keep, and beside each the JSON that it reads from it.
+"""Writes a release's pickles, each with the JSON of the values that the release reads from it.
 
-    definitions   networks, markets, commands and changes of members
-    results       all that a peer returns
+    definitions   networks, markets, commands and membership changes
+    results       every type that a peer returns
     events        book events, updates and peer events
     aggregates    each class in the middle of a stream, and the rest of that stream
 
-Each pickle is a dict of values by name.
+Each pickle is a dict of values by name. ``freeze.py`` runs this module with the release's code.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ GENESIS = gb.Genesis(
 
 
 class Recording(NamedTuple):
-    """What Alice's peer returned and emitted."""
+    """The results and updates of Alice's peer."""
 
     results: dict[str, Any]
     updates: list[gb.Update]

@@ -1,4 +1,4 @@
-"""The code of 0.3, from git's history."""
+"""Fixtures that extract release 0.3 from git's history."""
 
 import shutil
 import subprocess

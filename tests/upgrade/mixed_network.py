@@ -53,8 +53,10 @@ def fills(trades: Iterable[Any]) -> list[Fill]:
 
 
 class MixedNetwork:
-    """The members ``NAMES``, each with a store file; the first are witnesses. Every start uses the
-    original network file."""
+    """The members ``NAMES``, each with a store file; the first ``witnesses`` are witnesses.
+
+    Every start uses the original network file.
+    """
 
     def __init__(
         self, old: ModuleType, folder: Path, nursery: trio.Nursery, *, witnesses: int, loss: float
@@ -74,7 +76,7 @@ class MixedNetwork:
         self.versions: dict[str, ModuleType] = {}
         self.events = defaultdict[str, list[Any]](list)
         self.traded: list[Fill] = []
-        """The trades that ``trade`` has caused, worked out from its orders."""
+        """The trades that ``trade`` has caused, derived from its orders."""
         self._lives = Lives(nursery)
 
     def __getitem__(self, name: str) -> Any:
@@ -119,7 +121,7 @@ class MixedNetwork:
         async for event in events:
             self.events[name].append(event)
 
-    # ---------------------------------------------------------------- what members do
+    # ---------------------------------------------------------------- actions
 
     def order(self, name: str, side: str, price: object, quantity: object, market: str) -> Any:
         return self.versions[name].LimitOrder(market, side, price=price, quantity=quantity)
@@ -138,7 +140,7 @@ class MixedNetwork:
         self.traded.append((*ids, Decimal(price), Decimal(quantity)))
 
     async def pass_checkpoints(self, name: str, count: int = 1) -> None:
-        """Place orders that never trade, until so many checkpoints are certified."""
+        """Place orders that never trade, until ``count`` more checkpoints are certified."""
         filler = [self.versions[name].MarketOrder("FILL", "buy", quantity=1)] * CHECKPOINT_EVERY
         for _ in range(count):
             before = self[name].checkpoint
@@ -151,7 +153,7 @@ class MixedNetwork:
             version = self.versions[name]
             await self[name].approve(version.ListMarket(version.Market(symbol, **units)))
 
-    # ---------------------------------------------------------------- what they see
+    # ---------------------------------------------------------------- observations
 
     def running_with(self, version: ModuleType) -> list[Any]:
         return [self[name] for name in self.running if self.versions[name] is version]
@@ -173,7 +175,9 @@ class MixedNetwork:
 
     async def check_settlement(self) -> int:
         """Check that every upgraded peer has the ledger and positions that follow from ``traded``.
-        Returns the number of the ledger's first trade."""
+
+        Returns the number of the ledger's first trade.
+        """
         peers = self.running_with(gb)
         with trio.fail_after(60):
             await gb.wait_until_equal(peers)
@@ -199,8 +203,11 @@ class MixedNetwork:
 async def mixed_network(
     old: ModuleType, folder: Path, *, witnesses: int = 4, loss: float = 0.0
 ) -> AsyncIterator[MixedNetwork]:
-    """A network without running peers. In the end no peer may have banned another, which it does
-    for a message that it cannot read, or have reported a divergence."""
+    """Open a network with no running peers.
+
+    On exit, asserts that no peer has reported a divergence or banned another, as it would for a
+    message that it cannot decode.
+    """
     with _recording_bans(gb) as new_bans, _recording_bans(old) as old_bans:
         async with trio.open_nursery() as nursery:
             network = MixedNetwork(old, folder, nursery, witnesses=witnesses, loss=loss)

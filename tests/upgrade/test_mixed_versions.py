@@ -24,12 +24,12 @@ pytestmark = [pytest.mark.long, virtual_time]
 WITNESSES, QUORUM = NAMES[:4], NAMES[:3]
 JAM = gb.Market("JAM")
 FINER_TEA = gb.Market("TEA", tick_size="0.5", lot_size="0.1")
-CALM_S = 8
+QUIET_PERIOD_S = 8
 
 
 @pytest.fixture
-def short_calm(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(activation, "QUIET_PERIOD_US", CALM_S * 1_000_000)
+def short_quiet_period(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(activation, "QUIET_PERIOD_US", QUIET_PERIOD_S * 1_000_000)
 
 
 async def begin_with_history(network: MixedNetwork, *names: str) -> None:
@@ -48,7 +48,7 @@ def check_final_trades(network: MixedNetwork, name: str) -> None:
 # ------------------------------------------------------------------ activation
 
 
-@pytest.mark.usefixtures("short_calm")
+@pytest.mark.usefixtures("short_quiet_period")
 async def test_rolling_upgrade_activates_after_the_last_outdated_peer(
     old: ModuleType, tmp_path: Path
 ) -> None:
@@ -58,7 +58,7 @@ async def test_rolling_upgrade_activates_after_the_last_outdated_peer(
             await network.start(gb, name)
             await network.trade(name, "erin")
             await network.pass_checkpoints("erin")
-        await trio.sleep(CALM_S + 2)
+        await trio.sleep(QUIET_PERIOD_S + 2)
         await network.trade("erin", "alice")
         assert not network.is_active
         assert network["alice"].upgrade == gb.UpgradeStatus(False, (KEYS["erin"],), ())
@@ -67,7 +67,7 @@ async def test_rolling_upgrade_activates_after_the_last_outdated_peer(
             await network["alice"].ledger("TEA", 0)
 
         await network.start(gb, "erin")
-        await trio.sleep(CALM_S - 3)
+        await trio.sleep(QUIET_PERIOD_S - 3)
         assert not network.is_active, "frank may still run 0.3"
         await network.until_active(within_s=20)
         await network.trade("erin", "dave")
@@ -134,10 +134,10 @@ async def test_pending_approvals_of_the_old_version_count_after_the_upgrade(
         assert not network["carol"].listings
 
 
-# ------------------------------------------------------------------ peers that are left behind
+# ------------------------------------------------------------------ outdated peers
 
 
-async def test_outdated_peers_finalize_nothing_wrong_and_catch_up_after_their_upgrade(
+async def test_outdated_peers_finalize_no_wrong_trades_and_catch_up_after_upgrading(
     old: ModuleType, tmp_path: Path
 ) -> None:
     """Dave is a witness, Erin a member, and Frank joins with 0.3 after the history is pruned."""
@@ -159,7 +159,9 @@ async def test_outdated_peers_finalize_nothing_wrong_and_catch_up_after_their_up
         for name in ("dave", "erin", "frank"):
             sold = await network[name].submit(network.order(name, "sell", 9, 2, "TEA"))
             order_id = gb.OrderId.parse(str(sold.order_id))
-            await until(lambda: network["alice"].book("TEA").best_ask is not None, "it arrives")
+            await until(
+                lambda: network["alice"].book("TEA").best_ask is not None, "the ask arrives"
+            )
             bought = await network.place("alice", "buy", "9.5", 2)
             network.traded.append((str(order_id), str(bought.order.order_id), 9, 2))
         await trio.sleep(3)

@@ -1,4 +1,4 @@
-"""What the code of 0.3 makes of funds and hours, and this version of its markets."""
+"""Compatibility of market terms (funds and trading hours) with release 0.3."""
 
 from pathlib import Path
 from types import ModuleType
@@ -29,5 +29,9 @@ def test_release_reads_a_file_whose_terms_were_listed_later(
 
 def test_market_without_terms_has_the_releases_bytes_repr_and_hash(old: ModuleType) -> None:
     for arguments in (["X"], ["X", "0.010", 5, "cancel-both"]):
-        then, now = old.Market(*arguments), gb.Market(*arguments)
-        assert (then.fields(), repr(then), hash(then)) == (now.fields(), repr(now), hash(now))
+        released, current = old.Market(*arguments), gb.Market(*arguments)
+        assert (released.fields(), repr(released), hash(released)) == (
+            current.fields(),
+            repr(current),
+            hash(current),
+        )
