@@ -1,1 +1,1 @@
-"""Benchmarks: ``python -m bench --small``. What each measures, and how to read it: README.md."""
+"""Benchmarks of gossipbook. Run ``python -m bench --small``; README.md defines the measures."""

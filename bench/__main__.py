@@ -1,10 +1,10 @@
-"""Ask a question about gossipbook, and get rows, a table and a figure.
+"""Benchmark command line: runs a scenario, stores its rows, and shows a table and a figure.
 
 python -m bench list
 python -m bench run spread --set gossip.fanout=3,5 --set link.loss=0.2 --seeds 10 --jobs 2
 python -m bench show spread --x peers --y all_s --save figure.pdf
 python -m bench rows spread --csv > spread.csv
-python -m bench [--small]                every scenario, one after the other
+python -m bench [--small]                run every scenario in sequence
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ from typing import Any
 
 from bench import scenario
 from bench.figure import save_figure
-from bench.rows import Rows, Run, carry_out, codes_of
+from bench.rows import Rows, Run, archive_codes, execute_runs
 from bench.scenario import ScenarioError
 from bench.show import measures_of, print_table, view_of
 
 RESULTS = Path(__file__).resolve().parent / "results"
-_tell = partial(print, "   ", file=sys.stderr, flush=True)
+_report = partial(print, "   ", file=sys.stderr, flush=True)
 
 
 def main(arguments: list[str] | None = None) -> None:
-    """Do what the command line says."""
+    """Parse the arguments, run the command, and exit with its status."""
     options = parser().parse_args(arguments)
     try:
         sys.exit(not options.act(options))
@@ -41,192 +41,211 @@ def main(arguments: list[str] | None = None) -> None:
         sys.exit(f"bench: {error}")
     except ModuleNotFoundError as error:  # matplotlib, or distributed
         sys.exit(f"bench: {error}; pip install -e '.[bench,dask]'")
-    except BrokenPipeError:  # `| head` has read enough
+    except BrokenPipeError:  # the reader of the pipe, such as `head`, has exited
         os._exit(0)
     except KeyboardInterrupt:
         sys.exit("stopped; the same command resumes")
 
 
 def run(options: argparse.Namespace) -> bool:
-    """Make the missing runs, print the table and save the figure. Returns whether all succeeded."""
-    asked = scenario.load(options.scenario, small=options.small)
-    asked = asked.with_values(map(scenario.parse_change, options.set))
-    asked = asked.with_seeds(asked.seeds if options.seeds is None else options.seeds)
-    codes = codes_of(options.against, own=asked.own)
-    runs = [  # those of different commits in turn
-        Run(asked.world, settings, seed, code)
-        for settings in asked.combinations()
-        for seed in range(1, asked.seeds + 1)
+    """Execute the missing runs and show the results. Return whether all runs succeeded."""
+    selected = scenario.load(options.scenario, small=options.small)
+    selected = selected.with_values(map(scenario.parse_change, options.set))
+    selected = selected.with_seeds(selected.seeds if options.seeds is None else options.seeds)
+    codes = archive_codes(options.against, own=selected.own)
+    runs = [  # interleave the commits
+        Run(selected.world, settings, seed, code)
+        for settings in selected.combinations()
+        for seed in range(1, selected.seeds + 1)
         for code in codes
     ]
-    rows = kept_rows(options)
-    rows.ask(runs)
-    distinct = {one.id: one for one in reversed(runs)}
-    todo = [one for one in runs if distinct[one.id] is one and one.id not in rows.by_run]
-    _tell(f"{asked.name}: {len(distinct)} runs, {len(distinct) - len(todo)} of them made before")
+    rows = stored_rows(options)
+    rows.record_query(runs)
+    distinct = {item.id: item for item in reversed(runs)}
+    todo = [item for item in runs if distinct[item.id] is item and item.id not in rows.by_run]
+    _report(f"{selected.name}: {len(distinct)} runs, {len(distinct) - len(todo)} already stored")
     for code in codes[1:]:
         if code.digest == codes[0].digest:
-            _tell(f"{code.commit} has the same package as the checkout, and shares its runs")
+            _report(f"{code.commit} has the same package as the checkout, and shares its runs")
     problems: list[str] = []
 
-    def done(one: Run, answer: dict[str, Any]) -> None:
-        if "measures" in answer:
-            rows.add(asked.name, one, answer["measures"])
-        elif "lacks" in answer:
-            problems.append(f"{one.code.commit} lacks {answer['lacks']}")
+    def done(item: Run, result: dict[str, Any]) -> None:
+        if "measures" in result:
+            rows.add(selected.name, item, result["measures"])
+        elif "lacks" in result:
+            problems.append(f"{item.code.commit} lacks {result['lacks']}")
         else:
-            problems.append(answer["error"])
+            problems.append(result["error"])
 
-    carry_out(todo, jobs=max(1, options.jobs), dask=options.dask, done=done, tell=_tell)
+    execute_runs(todo, jobs=max(1, options.jobs), dask=options.dask, on_result=done, report=_report)
     for problem in dict.fromkeys(problems):
         print(f"{problems.count(problem)} runs are missing: {problem}")
-    if rows.answer():
-        options.save = options.save or rows.path.parent / _figure_name(options, asked.name)
+    if rows.latest():
+        options.save = options.save or rows.path.parent / _figure_name(options, selected.name)
         show(options)
     return not problems
 
 
 def show(options: argparse.Namespace) -> bool:
-    """Print the table and save the figure of the latest question."""
-    found, wanted = kept_rows(options).answer(lists=True), scenario.load(options.scenario).show
-    if options.y:  # the columns, lines and scales of the scenario belong to its own figure
+    """Print the table and save the figure of the scenario's most recent ``run`` command."""
+    rows, wanted = stored_rows(options).latest(lists=True), scenario.load(options.scenario).show
+    if options.y:  # the scenario's columns, lines and scales apply only to its default measures
         wanted = {name: wanted[name] for name in ("x", "by", "labels") if name in wanted}
         wanted["y"] = options.y.split(",")
-    if options.by and found and not any(options.by in row for row in found):
-        raise ScenarioError(f"--by {options.by}: no run has it; `list SCENARIO` shows the settings")
-    view = view_of(found, wanted | {key: one for key in ("x", "by") if (one := vars(options)[key])})
-    print_table(view, found)
+    if options.by and rows and not any(options.by in row for row in rows):
+        raise ScenarioError(
+            f"--by {options.by}: no run has this setting; `list SCENARIO` shows the settings"
+        )
+    view = view_of(
+        rows, wanted | {key: value for key in ("x", "by") if (value := vars(options)[key])}
+    )
+    print_table(view, rows)
     if "y" not in wanted:
-        print(fill(f"--y can be {', '.join(measures_of(found))}", 100), end="\n\n")
+        print(fill(f"--y can be {', '.join(measures_of(rows))}", 100), end="\n\n")
     if options.save is not None and not view.y:
         print("no figure: these runs have no values to draw; choose other measures with --y")
     elif options.save is not None:
-        save_figure(view, found, options.save, width_in=options.width)
+        save_figure(view, rows, options.save, width_in=options.width)
         print(f"figure: {options.save}", flush=True)
     return True
 
 
 def print_rows(options: argparse.Namespace) -> bool:
-    """Print the rows of the latest question, or all rows."""
-    rows = kept_rows(options)
-    found = list(rows.by_run.values()) if options.all else rows.answer()
-    if not found:
-        raise ScenarioError(f"there are no rows in {rows.path} yet; `run` makes them")
+    """Print the rows of the most recent ``run`` command, or with ``--all`` every stored row."""
+    rows = stored_rows(options)
+    selected = list(rows.by_run.values()) if options.all else rows.latest()
+    if not selected:
+        raise ScenarioError(f"{rows.path} has no rows yet; use `run` first")
     if not options.csv:
-        print("\n".join(map(json.dumps, found)))
+        print("\n".join(map(json.dumps, selected)))
         return True
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(newline="")  # csv ends its own lines, also on Windows
-    writer = csv.DictWriter(sys.stdout, dict.fromkeys(name for row in found for name in row))
+    writer = csv.DictWriter(sys.stdout, dict.fromkeys(name for row in selected for name in row))
     writer.writeheader()
-    writer.writerows(found)
+    writer.writerows(selected)
     return True
 
 
 def print_list(options: argparse.Namespace) -> bool:
-    """Print the scenarios of this package, or the settings of one."""
+    """Print the built-in scenarios, or the settings of one scenario."""
     if options.scenario is None:
         for name in scenario.names():
             print(f"{name:<14}{scenario.load(name).about}")
         return True
-    asked = scenario.load(options.scenario)
-    print(f"{asked.about}\n\n--set NAME=VALUE,VALUE changes:")
-    for name in dict.fromkeys(name for settings in asked.combinations() for name in settings):
-        values = dict.fromkeys(json.dumps(one.get(name)) for one in asked.combinations())
+    selected = scenario.load(options.scenario)
+    print(f"{selected.about}\n\n--set NAME=VALUE,VALUE changes:")
+    for name in dict.fromkeys(name for settings in selected.combinations() for name in settings):
+        values = dict.fromkeys(
+            json.dumps(settings.get(name)) for settings in selected.combinations()
+        )
         print(f"  {name:<24}{', '.join(values)}")
-    for name, value in scenario.import_world(asked.world).SETTINGS.items():
+    for name, value in scenario.import_world(selected.world).SETTINGS.items():
         if isinstance(value, type) and is_dataclass(value):
             print(f"  {name + '.FIELD':<24}any field of {value.__module__}.{value.__name__}")
     return True
 
 
 def run_all(options: argparse.Namespace) -> bool:
-    """Run every scenario, one after the other."""
+    """Run every scenario in sequence. Return whether all runs succeeded."""
     complete, results = True, {}
     for name in options.only or scenario.names():
         print(f"{'=' * 78}\n{name}: {scenario.load(name).about}\n{'=' * 78}", flush=True)
         command = ["run", name, "--jobs", str(options.jobs), *["--small"] * options.small]
-        one = parser().parse_args(command)
-        complete &= run(one)
-        results[name] = kept_rows(one).answer(lists=True)
+        run_options = parser().parse_args(command)
+        complete &= run(run_options)
+        results[name] = stored_rows(run_options).latest(lists=True)
     if options.json is not None:
         options.json.write_text(json.dumps(results, indent=2) + "\n")
     return complete
 
 
-def kept_rows(options: argparse.Namespace) -> Rows:
-    """The file with a scenario's rows: in ``bench/results``, or beside a scenario of your own."""
+def stored_rows(options: argparse.Namespace) -> Rows:
+    """Return a scenario's stored rows: by default in ``bench/results``, or next to a custom
+    scenario file.
+    """
     path = Path(options.scenario)
     folder = options.results or (path.parent if path.suffix == ".toml" else RESULTS)
     return Rows(folder / f"{path.stem}.jsonl")
 
 
 def _figure_name(options: argparse.Namespace, name: str) -> str:
-    """A name that differs for each set of options, so that no question overwrites another's
-    figure."""
-    changes = [*options.set, *(f"against {one}" for one in options.against)]
+    """Return a file name derived from the options, so that other options get another figure."""
+    changes = [*options.set, *(f"against {commit}" for commit in options.against)]
     changes += [f"{key} {getattr(options, key)}" for key in ("seeds", "x", "y", "by")]
-    changes = [name, *(one for one in changes if not one.endswith(" None"))]
+    changes = [name, *(change for change in changes if not change.endswith(" None"))]
     text = "-".join([*changes, *["small"] * options.small])
     return re.sub(r"[^\w.=,-]+", "-", text)[:120] + ".png"
 
 
 def parser() -> argparse.ArgumentParser:
-    """The command line."""
-    whole = argparse.ArgumentParser(
+    """Build the argument parser."""
+    top = argparse.ArgumentParser(
         prog="python -m bench",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    whole.set_defaults(act=run_all)
-    whole.add_argument("--only", nargs="+", metavar="NAME", help="only these scenarios")
-    whole.add_argument("--json", type=Path, metavar="FILE", help="save all rows here, too")
-    commands = whole.add_subparsers(title="commands", metavar="")
+    top.set_defaults(act=run_all)
+    top.add_argument("--only", nargs="+", metavar="NAME", help="run only these scenarios")
+    top.add_argument("--json", type=Path, metavar="FILE", help="also save all rows to this file")
+    commands = top.add_subparsers(title="commands", metavar="")
 
-    listing = commands.add_parser("list", help="the scenarios, or the settings of one")
+    listing = commands.add_parser("list", help="list the scenarios, or the settings of one")
     listing.set_defaults(act=print_list)
     listing.add_argument("scenario", nargs="?")
 
-    running = commands.add_parser("run", help="answer a question: make the runs that are missing")
+    running = commands.add_parser("run", help="run a scenario, reusing stored results")
     running.set_defaults(act=run)
     add = running.add_argument
-    add("--set", action="append", default=[], metavar="NAME=A,B", help="other values, each in turn")
+    add(
+        "--set",
+        action="append",
+        default=[],
+        metavar="NAME=A,B",
+        help="sweep a setting over these values",
+    )
     add(
         "--against",
         action="append",
         default=[],
         metavar="COMMIT",
-        help="and with its package, for ratios",
+        help="also run this commit's package, and print ratios",
     )
-    add("--seeds", type=int, metavar="N", help="seeds 1 to N")
+    add("--seeds", type=int, metavar="N", help="use seeds 1 to N")
     add("--dask", metavar="ADDRESS", help="run on this Dask cluster")
-    for one in (whole, running):
-        one.add_argument("--small", action="store_true", help="a small form of the scenario")
-        one.add_argument("--jobs", type=int, default=1, metavar="N", help="runs at a time (1)")
+    for command in (top, running):
+        command.add_argument(
+            "--small", action="store_true", help="use fewer peers, orders and seeds"
+        )
+        command.add_argument(
+            "--jobs", type=int, default=1, metavar="N", help="parallel runs (default: 1)"
+        )
 
-    showing = commands.add_parser("show", help="the latest question once more, as table and figure")
+    showing = commands.add_parser("show", help="show the latest results as table and figure")
     showing.set_defaults(act=show)
-    printing = commands.add_parser("rows", help="the rows of the latest question as JSON lines")
+    printing = commands.add_parser("rows", help="print the latest results as JSON lines")
     printing.set_defaults(act=print_rows)
-    printing.add_argument("--csv", action="store_true", help="as CSV")
-    printing.add_argument("--all", action="store_true", help="of all questions")
-    for one in (running, showing, printing):
-        one.add_argument("scenario", help="a name that `list` shows, or a file that ends in .toml")
-        one.add_argument("--results", type=Path, metavar="DIR", help="where rows and figures are")
-    for one in (running, showing):
-        add = one.add_argument
+    printing.add_argument("--csv", action="store_true", help="print CSV")
+    printing.add_argument("--all", action="store_true", help="include all stored rows")
+    for command in (running, showing, printing):
+        command.add_argument("scenario", help="a name from `list`, or a .toml file")
+        command.add_argument(
+            "--results", type=Path, metavar="DIR", help="directory for rows and figures"
+        )
+    for command in (running, showing):
+        add = command.add_argument
         add("--x", metavar="NAME", help="setting on the x axis")
-        add("--y", metavar="NAME,NAME", help="measures, each with a panel of its own")
-        add("--by", metavar="NAME", help="setting with a line for each value")
-        add("--save", type=Path, metavar="FILE", help="the figure: .png, .svg or .pdf")
+        add("--y", metavar="NAME,NAME", help="measures to plot, one panel each")
+        add("--by", metavar="NAME", help="draw a line for each value of this setting")
+        add("--save", type=Path, metavar="FILE", help="save the figure as .png, .svg or .pdf")
         add(
             "--width",
             type=float,
             default=3.5,
             metavar="INCHES",
-            help="of the figure (3.5, a column)",
+            help="figure width (default: 3.5, one column of a paper)",
         )
-    return whole
+    return top
 
 
 if __name__ == "__main__":

@@ -1,11 +1,11 @@
-"""Figures of benchmark rows. The ``x`` and ``y`` of the view decide the kind:
+"""Figures of benchmark results. The view's ``x`` and ``y`` select the kind of plot:
 
-- numbers against a setting: medians, with bars from the least to the most seed;
-- numbers and ``stack = true``: means as bars, one measure above the other;
-- lists against ``x = "second"``: curves over time, each seed thin and their median bold;
-- lists alone: which part of what they list stays below each value.
+- numbers against a setting: medians, with error bars for the range over the seeds;
+- numbers with ``stack = true``: means as stacked bars;
+- lists against ``x = "second"``: time series, with a thin line per seed and a bold median;
+- lists without ``x``: the cumulative distribution.
 
-Each ``y`` gets a panel; those in an inner list share one. ``lines`` names reference lines.
+Each ``y`` gets a panel; the measures of an inner list share one. ``lines`` selects reference lines.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from statistics import mean, median
 from textwrap import wrap
 from typing import Any
 
-from bench.measures import REFERENCES, Meaning, meaning
+from bench.measures import REFERENCES, Caption, caption
 from bench.rows import Row
 from bench.scenario import ScenarioError
-from bench.show import View, grouped, is_list, is_number, pooled, spread
+from bench.show import View, grouped, is_list, is_number, median_and_range, pooled
 from bench.worlds import tables
 
 STYLE = Path(__file__).with_name("print.mplstyle")
 GREY: Any = {"color": "0.3", "linewidth": 0.8, "marker": ""}
 AXIS_WIDTH_IN = 0.7
-"""The room left of a panel, for its ticks and its label."""
+"""The space to the left of a panel, for its ticks and axis label."""
 
 
 def save_figure(view: View, rows: Sequence[Row], path: Path, *, width_in: float) -> None:
@@ -34,49 +34,47 @@ def save_figure(view: View, rows: Sequence[Row], path: Path, *, width_in: float)
     from matplotlib import style
 
     if path.suffix not in (".png", ".svg", ".pdf"):
-        raise ScenarioError(f"--save {path}: give a file that ends in .png, .svg or .pdf")
+        raise ScenarioError(f"--save {path}: use a file name that ends in .png, .svg or .pdf")
     path.parent.mkdir(parents=True, exist_ok=True)
     with style.context(STYLE):
         draw_figure(view, rows, width_in=width_in).savefig(path)
 
 
 def draw_figure(view: View, rows: Sequence[Row], *, width_in: float) -> Any:
-    """Return a matplotlib figure with a panel for each ``y``, one below the other."""
+    """Return a matplotlib figure with one panel for each ``y``, stacked vertically."""
     from matplotlib.backends.backend_agg import FigureCanvasAgg
     from matplotlib.figure import Figure
 
     count, seeds = len(view.y), len({row["seed"] for row in rows})
-    height_in = 0.35 + (2.1 if count == 1 else 1.55) * count + 0.06 * _longest(view, rows)
+    height_in = 0.35 + (2.1 if count == 1 else 1.55) * count + 0.06 * _longest_x_label(view, rows)
     figure = Figure(figsize=(width_in, height_in), layout="constrained")
-    FigureCanvasAgg(figure)  # to measure legends
+    FigureCanvasAgg(figure)  # needed to measure the legends
     panels = figure.subplots(count, squeeze=False, sharex=bool(view.x) and count > 1)
-    explained: set[str] = set()
+    shown: set[str] = set()
     for panel, names in zip(panels.flat, view.y, strict=True):
         note = _draw(panel, view, names, rows)
-        height_in += _add_legend(panel, explained, width_in)
+        height_in += _add_legend(panel, shown, width_in)
         if panel is panels.flat[-1] or not view.x:
             keys = [view.x or names[0], *(reversed(view.by) if view.stack else ())]
-            panel.set_xlabel("; ".join(view.meaning(key).axis for key in keys))
+            panel.set_xlabel("; ".join(view.caption(key).axis for key in keys))
     note = f"{seeds} seeds{note}" if seeds > 1 else "1 seed"
     figure.supxlabel(note, x=0.99, ha="right", fontsize=6, color="0.4")
     figure.set_figheight(height_in)
     return figure
 
 
-def _add_legend(panel: Any, explained: set[str], width_in: float) -> float:
-    """Put the labels that no earlier panel explained above this one, where they hide no data.
+def _add_legend(panel: Any, shown: set[str], width_in: float) -> float:
+    """Add a legend above the panel, where it covers no data, and return its height in inches.
 
-    Returns the legend's height in inches.
+    Labels in ``shown`` are omitted, because an earlier panel's legend has them.
     """
     handles, labels = panel.get_legend_handles_labels()
     new = {
-        label: handle
-        for label, handle in zip(labels, handles, strict=True)
-        if label not in explained
+        label: handle for label, handle in zip(labels, handles, strict=True) if label not in shown
     }
     if not new:
         return 0.0
-    explained.update(new)
+    shown.update(new)
     place = {"loc": "lower left", "bbox_to_anchor": (0, 1), "borderaxespad": 0.2}
     wrapped = ["\n".join(wrap(label, round(14 * width_in))) for label in new]
     for columns in (3, 2, 1):
@@ -87,44 +85,44 @@ def _add_legend(panel: Any, explained: set[str], width_in: float) -> float:
     return float(size_in[1])
 
 
-def _longest(view: View, rows: Sequence[Row]) -> int:
-    """The length of the longest word on the x axis."""
-    return max(len(one) if isinstance(one := row.get(view.x), str) else 0 for row in rows)
+def _longest_x_label(view: View, rows: Sequence[Row]) -> int:
+    """Return the length of the longest text value on the x axis."""
+    return max(len(value) if isinstance(value := row.get(view.x), str) else 0 for row in rows)
 
 
 def _draw(panel: Any, view: View, names: list[str], rows: Sequence[Row]) -> str:
-    """Draw a panel: a line for each measure and each group of runs, or bars. Returns a note on its
-    marks."""
-    known = meaning(names[0])
+    """Draw one panel: stacked bars, or a line for each measure and group of runs.
+
+    Return the part of the footnote that explains the marks.
+    """
+    y_caption = caption(names[0])
     if view.stack:
         _draw_stack(panel, view, names, rows)
-        panel.set_ylabel(known.unit)
-        return ": mean; a dot for each"
+        panel.set_ylabel(y_caption.unit)
+        return ": mean; one dot per seed"
     for name, (key, group) in product(names, grouped(rows, view.by)):
-        words = [meaning(name).label] if len(names) > 1 else []
+        parts = [caption(name).label] if len(names) > 1 else []
         for setting, value in zip(view.by, key, strict=True):
-            told = view.meaning(setting)
-            text = f"{told.words(value)} {told.unit}".strip()
-            words.append(text if setting == "commit" else f"{told.label}: {text}")
-        _draw_line(panel, view, name, group, ", ".join(words))
+            setting_caption = view.caption(setting)
+            text = f"{setting_caption.format_value(value)} {setting_caption.unit}".strip()
+            parts.append(text if setting == "commit" else f"{setting_caption.label}: {text}")
+        _draw_line(panel, view, name, group, ", ".join(parts))
     if not view.x:
-        panel.set(ylabel="share until then (%)", ylim=(0, 1.02))
+        panel.set(ylabel="cumulative share (%)", ylim=(0, 1.02))
         panel.yaxis.set_major_formatter(lambda value, _: f"{100 * value:.0f}")
         panel.set_xscale("log" if "x" in view.log else "linear")
         panel.xaxis.set_major_formatter("{x:g}")
-        return " together"
+        return ", pooled"
     _set_scales(panel, view, rows, with_lines="rounds" in names[0])
-    unit = {"s": "seconds", "ms": "milliseconds"}.get(known.unit, known.unit)
-    label = known.axis if len(names) == 1 else unit
+    unit = {"s": "seconds", "ms": "milliseconds"}.get(y_caption.unit, y_caption.unit)
+    label = y_caption.axis if len(names) == 1 else unit
     panel.set_ylabel("\n".join(wrap(label, 34 if len(view.y) == 1 else 27)))
-    panel.yaxis.set_major_formatter(lambda value, _: known.words(value))
-    return (
-        ", thin; their median, bold" if is_list(rows, view.x) else ": median, least and most seed"
-    )
+    panel.yaxis.set_major_formatter(lambda value, _: y_caption.format_value(value))
+    return ", thin; their median, bold" if is_list(rows, view.x) else ": median and range"
 
 
 def _draw_line(panel: Any, view: View, name: str, rows: Sequence[Row], label: str) -> None:
-    """Draw medians over a setting, a distribution, or a curve over time."""
+    """Draw medians against a setting, a cumulative distribution, or a time series."""
     if not view.x:
         values = sorted(pooled(rows, name))
         shares = [(place + 1) / len(values) for place in range(len(values))]
@@ -138,39 +136,40 @@ def _draw_line(panel: Any, view: View, name: str, rows: Sequence[Row], label: st
             thin = {"color": bold.get_color(), "linewidth": 0.4, "alpha": 0.4, "marker": ""}
             panel.plot(rows[0][view.x], curve, **thin)
     else:
-        words, groups = view.meaning(view.x).words, grouped(rows, [view.x])
-        points = [(key[0], *spread(group, name)) for key, group in groups if pooled(group, name)]
-        xs = [x if is_number(x) else words(x) for x, *_ in points]
-        bars = [
-            [usual - low for _, low, usual, _ in points],
-            [high - usual for *_, usual, high in points],
+        format_x, groups = view.caption(view.x).format_value, grouped(rows, [view.x])
+        points = [
+            (key[0], *median_and_range(group, name)) for key, group in groups if pooled(group, name)
         ]
-        named = any(isinstance(x, str) for x in xs)  # no line between words
-        line = {"linestyle": "" if named else "-", "elinewidth": 0.7, "label": label}
-        panel.errorbar(xs, [usual for _, _, usual, _ in points], bars, **line)
-        if named and _longest(view, rows) > 12:
+        xs = [x if is_number(x) else format_x(x) for x, *_ in points]
+        bars = [
+            [median_value - low for _, low, median_value, _ in points],
+            [high - median_value for *_, median_value, high in points],
+        ]
+        categorical = any(isinstance(x, str) for x in xs)  # categories are not joined by a line
+        line = {"linestyle": "" if categorical else "-", "elinewidth": 0.7, "label": label}
+        panel.errorbar(xs, [median_value for _, _, median_value, _ in points], bars, **line)
+        if categorical and _longest_x_label(view, rows) > 12:
             panel.tick_params(axis="x", rotation=90)
 
 
 def _draw_stack(panel: Any, view: View, names: list[str], rows: Sequence[Row]) -> None:
-    """Draw means, one above the other, for each group of runs, and a dot for the sum of each
-    seed."""
+    """Draw a stacked bar of means for each group of runs, and a dot for each seed's total."""
     keys = [*view.by, view.x]
     groups = grouped(rows, keys)
     places, floors = range(len(groups)), [0.0] * len(groups)
     for name in names:
         heights = [mean(pooled(group, name) or [0]) for _, group in groups]
-        panel.bar(places, heights, 0.65, floors, label=meaning(name).label)
+        panel.bar(places, heights, 0.65, floors, label=caption(name).label)
         floors = [floor + height for floor, height in zip(floors, heights, strict=True)]
     for place, (_, group) in enumerate(groups):
         sums = [sum(row.get(name) or 0 for name in names) for row in group]
         panel.plot([place] * len(sums), sums, "k.", markersize=2.5)
-    words = [list(map(Meaning.words, map(view.meaning, keys), key)) for key, _ in groups]
-    _label_bars(panel, words)
+    labels = [list(map(Caption.format_value, map(view.caption, keys), key)) for key, _ in groups]
+    _label_bars(panel, labels)
 
 
 def _label_bars(panel: Any, bars: list[list[str]]) -> None:
-    """Label each bar with its last word, and each group of bars once with the words it shares."""
+    """Label each bar with its last value, and each group of bars once with their shared values."""
     depth = len(bars[0])
     ticks: dict[float, list[str]] = {}
     for level in range(depth):
@@ -183,14 +182,14 @@ def _label_bars(panel: Any, bars: list[list[str]]) -> None:
 
 
 def _set_scales(panel: Any, view: View, rows: Sequence[Row], *, with_lines: bool) -> None:
-    """Set scales and ticks, and draw reference lines or the events of this world."""
+    """Set scales and ticks, and draw the reference lines or mark the scenario's events."""
     values = sorted({row[view.x] for row in rows if is_number(row.get(view.x))})
     if values:
         if 0 < 30 * values[0] <= values[-1] or ("x" in view.log and len(values) > 1):
             panel.set_xscale("log")
             panel.set_xticks([], minor=True)
         if len(values) <= 7:
-            panel.set_xticks(values, list(map(view.meaning(view.x).words, values)))
+            panel.set_xticks(values, list(map(view.caption(view.x).format_value, values)))
     if view.x == "peers" and with_lines:
         _draw_references(panel, view, rows, values[0], values[-1])
     for event in tables(rows[0], "at") if is_list(rows, view.x) else ():
@@ -202,9 +201,11 @@ def _set_scales(panel: Any, view: View, rows: Sequence[Row], *, with_lines: bool
         panel.set_ylim(0, 1.05 * panel.get_ylim()[1])
 
 
-def _draw_references(panel: Any, view: View, rows: Sequence[Row], least: int, most: int) -> None:
+def _draw_references(
+    panel: Any, view: View, rows: Sequence[Row], smallest: int, largest: int
+) -> None:
     """Draw the view's reference lines; the push model once for each fan-out of the runs."""
-    sizes = [least * (most / least) ** (step / 50) for step in range(51)]
+    sizes = [smallest * (largest / smallest) ** (step / 50) for step in range(51)]
     fanouts, dashes = sorted(set(pooled(rows, "fanout")) - {0}), cycle(("--", ":", "-."))
     for name in view.lines:
         labels = {fanout: f"{name}, fan-out {fanout}" for fanout in fanouts}

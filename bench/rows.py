@@ -1,12 +1,14 @@
-"""Runs and their rows: each result is kept at once, and not measured again.
+"""Execution of benchmark runs, and storage of their results so that no run is repeated.
 
-A run is a world, its settings, a seed and the code under test. Its row is a line of JSON, appended
-when the run ends: flat, with every setting, the seed, the commit and all measures. A list (a curve
-over time, single deliveries) stands there as its median, and whole in a file beside it.
+A run consists of a harness (the scenario key ``world``), its settings, a seed and the code under
+test. When it ends, its row is appended to a file as a line of flat JSON with the settings, seed,
+commit and measures. For a list-valued measure, such as a time series, the row has the median and a
+second file has the whole list.
 
-Each run has a process of its own, in a folder with a copy of the code. So a sweep may go on while
-the code is edited, another commit's package runs under today's worlds, and memory is that of one
-run. Any ``Executor`` can start these processes: threads here, or the workers of a Dask cluster.
+Each run gets its own process, in a directory with a copy of the code. Therefore the code can be
+edited during a sweep, another commit's package can run under the current harnesses, and memory
+measures cover a single run. Any ``Executor`` can start these processes: local threads, or the
+workers of a Dask cluster.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ Row = dict[str, Any]
 
 
 class Code(NamedTuple):
-    """The package under test, with the worlds of today."""
+    """A zip archive of the package under test and the current harnesses."""
 
     commit: str
     digest: str
@@ -44,7 +46,7 @@ class Code(NamedTuple):
 
 
 class Run(NamedTuple):
-    """One measurement to make."""
+    """One execution of a harness with given settings, seed and code."""
 
     world: str
     settings: dict[str, Any]
@@ -53,22 +55,23 @@ class Run(NamedTuple):
 
     @property
     def id(self) -> str:
-        """A hash, equal for runs that would measure the same."""
-        what = [self.world, self.settings, self.seed, self.code.digest]
-        return sha256(json.dumps(what, sort_keys=True).encode()).hexdigest()[:16]
+        """A hash of all inputs of the run, under which its result is stored."""
+        identity = [self.world, self.settings, self.seed, self.code.digest]
+        return sha256(json.dumps(identity, sort_keys=True).encode()).hexdigest()[:16]
 
 
-def codes_of(against: Iterable[str], *, own: Path | None = None) -> list[Code]:
+def archive_codes(against: Iterable[str], *, own: Path | None = None) -> list[Code]:
     """Return the checkout's code, followed by that of each other commit, with distinct names."""
-    others = {code.commit: code for code in (code_of(commit, own=own) for commit in against)}
-    ours = code_of(own=own)
+    others = {code.commit: code for code in (archive_code(commit, own=own) for commit in against)}
+    ours = archive_code(own=own)
     return [ours._replace(commit="checkout") if ours.commit in others else ours, *others.values()]
 
 
-def code_of(commit: str | None = None, *, own: Path | None = None) -> Code:
-    """The package as it stands here, or as it was at a commit. Raises ScenarioError.
+def archive_code(commit: str | None = None, *, own: Path | None = None) -> Code:
+    """Archive the package from the working tree, or from ``commit``.
 
-    ``own``: a file of the user's, which worlds import as ``bench.worlds._own``.
+    ``own`` is a user's Python file, which harnesses import as ``bench.worlds._own``. Raises
+    ScenarioError if the commit does not exist or has no package.
     """
     files = _files(ROOT / "bench" / "worlds") | {"bench/__init__.py": b""}
     files["hostile/strangers.py"] = (ROOT / "tests/hostile/strangers.py").read_bytes()
@@ -78,9 +81,11 @@ def code_of(commit: str | None = None, *, own: Path | None = None) -> Code:
     else:
         name = _git("rev-parse", "--short", "--verify", f"{commit}^{{commit}}").decode().strip()
         if not name:
-            raise ScenarioError(f"--against {commit}: git knows no such commit; see `git log`")
+            raise ScenarioError(f"--against {commit}: no such commit; see `git log`")
         if not (package := _git("archive", "--format=zip", name, "gossipbook")):
-            raise ScenarioError(f"--against {commit}: it has no gossipbook; give a later commit")
+            raise ScenarioError(
+                f"--against {commit}: this commit has no gossipbook package; use a later commit"
+            )
         with ZipFile(io.BytesIO(package)) as old:
             files |= {path: old.read(path) for path in old.namelist() if not path.endswith("/")}
     if own is not None:
@@ -94,7 +99,7 @@ def code_of(commit: str | None = None, *, own: Path | None = None) -> Code:
 
 
 def _git(*arguments: str) -> bytes:
-    """The output of git; empty if git fails or is not installed."""
+    """Return the standard output of git, which is empty if git fails or is not installed."""
     try:
         return subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True).stdout
     except FileNotFoundError:
@@ -108,9 +113,9 @@ def _files(folder: Path) -> dict[str, bytes]:
 
 
 def measure(archive: bytes, digest: str, request: str) -> dict[str, Any]:
-    """Unpack the code, and let a fresh process answer the request.
+    """Unpack the code, execute the request in a new process, and return its result.
 
-    This runs on Dask workers too, so it uses nothing but the standard library and this module.
+    This also runs on Dask workers, so it may use only the standard library and this module.
     """
     folder = _unpacked(archive, digest)
     path = os.pathsep.join(filter(None, [str(folder), os.environ.get("PYTHONPATH")]))
@@ -125,17 +130,17 @@ def measure(archive: bytes, digest: str, request: str) -> dict[str, Any]:
     with process:
         assert process.stdin is not None and process.stdout is not None
         process.stdin.write(request + "\n")
-        process.stdin.flush()  # stdin stays open: the process ends when this one does
+        process.stdin.flush()  # stdin stays open, so that the child exits when this process does
         output = process.stdout.read()
     if not output:
-        return {"error": f"the process ended with status {process.returncode} and no answer"}
+        return {"error": f"the run exited with status {process.returncode} and no result"}
     answer: dict[str, Any] = json.loads(output)
     return answer
 
 
 def _unpacked(archive: bytes, digest: str) -> Path:
-    """Return a temporary folder with the code. Later runs reuse it, and its bytecode."""
-    # Windows has no user ids, but a temporary folder for each user.
+    """Return a temporary directory with the code. Later runs reuse it and its bytecode."""
+    # Windows has no user ids, but each user has a separate temporary directory.
     user = os.getuid() if hasattr(os, "getuid") else None
     name = f"gossipbook-bench-{user}-"
     folder = Path(tempfile.gettempdir()) / f"{name}{digest}"
@@ -149,7 +154,7 @@ def _unpacked(archive: bytes, digest: str) -> Path:
             files.extractall(fresh)
         try:
             fresh.rename(folder)
-        except OSError:  # another run was faster
+        except OSError:  # another run unpacked the code first
             shutil.rmtree(fresh)
     if user is not None and folder.stat().st_uid != user:
         raise PermissionError(f"{folder} belongs to another user; set TMPDIR to your own folder")
@@ -158,82 +163,86 @@ def _unpacked(archive: bytes, digest: str) -> Path:
 
 
 class Rows:
-    """The rows of one scenario in a file, lists beside them."""
+    """The stored results of one scenario: a file of rows, and a file of list-valued measures."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self._lists = path.with_suffix(".lists.jsonl")
-        self._question = path.with_suffix(".question.json")
+        self._query_path = path.with_suffix(".question.json")
         self.by_run: dict[str, Row] = {row["run"]: row for row in _lines(path)}
 
     def add(self, scenario: str, run: Run, measures: dict[str, Any]) -> None:
-        """Keep the measures of a run. Lists are written first, so that a row proves them
-        complete."""
+        """Persist a run's measures. Lists are written first, so a row implies complete lists."""
         clash = run.settings.keys() & measures.keys()
-        assert not clash, f"{run.world} measures what is a setting: {clash}"
+        assert not clash, f"{run.world} has measures with the names of settings: {clash}"
         lists = {name: value for name, value in measures.items() if isinstance(value, list)}
         _append(self._lists, {"run": run.id, **lists})
-        middles = {name: middle(value) for name, value in lists.items()}
+        medians = {name: median_or_none(value) for name, value in lists.items()}
         row: Row = {"run": run.id, "scenario": scenario, "world": run.world}
-        row |= {"commit": run.code.commit, "seed": run.seed, **run.settings, **measures, **middles}
+        row |= {"commit": run.code.commit, "seed": run.seed, **run.settings, **measures, **medians}
         _append(self.path, row)
         self.by_run[run.id] = row
 
-    def ask(self, runs: Iterable[Run]) -> None:
-        """Remember which runs answer the latest question, and for which commit: commits with equal
-        packages share their runs."""
+    def record_query(self, runs: Iterable[Run]) -> None:
+        """Record which runs the current command selects, for ``latest``.
+
+        The commit of each run is recorded too, because commits with equal packages share their
+        runs.
+        """
         self.path.parent.mkdir(parents=True, exist_ok=True)
-        asked = [{"run": run.id, "commit": run.code.commit} for run in runs]
-        self._question.write_text(json.dumps(asked))
+        query = [{"run": run.id, "commit": run.code.commit} for run in runs]
+        self._query_path.write_text(json.dumps(query))
 
-    def answer(self, *, lists: bool = False) -> list[Row]:
-        """The existing rows of the latest question, in its order; with ``lists``, whole lists
-        instead of medians."""
-        asked = json.loads(self._question.read_text()) if self._question.exists() else []
-        asked = [{"run": run} if isinstance(run, str) else run for run in asked]  # earlier format
-        rows = [self.by_run[run["run"]] | run for run in asked if run["run"] in self.by_run]
-        found = {one["run"]: one for one in (_lines(self._lists) if lists else ())}
-        return [row | found.get(row["run"], {}) for row in rows]
+    def latest(self, *, lists: bool = False) -> list[Row]:
+        """Return the stored rows of the recorded query, in its order.
+
+        With ``lists``, list-valued measures are returned whole instead of as medians.
+        """
+        query = json.loads(self._query_path.read_text()) if self._query_path.exists() else []
+        query = [{"run": run} if isinstance(run, str) else run for run in query]  # earlier format
+        rows = [self.by_run[run["run"]] | run for run in query if run["run"] in self.by_run]
+        by_run = {entry["run"]: entry for entry in (_lines(self._lists) if lists else ())}
+        return [row | by_run.get(row["run"], {}) for row in rows]
 
 
-def middle(values: Iterable[float | None]) -> float | None:
-    """The median; None if there are no values."""
-    known = [value for value in values if value is not None]
-    return median(known) if known else None
+def median_or_none(values: Iterable[float | None]) -> float | None:
+    """Return the median of the values that are not None, or None if there are none."""
+    present = [value for value in values if value is not None]
+    return median(present) if present else None
 
 
 def _lines(path: Path) -> Iterator[Row]:
-    """The complete lines: an interrupted write may have left part of one."""
+    """Yield the rows of a file, skipping lines that an interrupted write left incomplete."""
     for line in path.read_text().splitlines() if path.exists() else ():
         if line.startswith("{") and line.endswith("}"):
             yield json.loads(line)
 
 
 def _append(path: Path, row: Row) -> None:
-    """Append a line, even after an incomplete one."""
+    """Append a row on a new line, even if the file ends in an incomplete line."""
     with path.open("ab+") as file:
         if file.tell() and file.seek(-1, os.SEEK_END) and file.read() != b"\n":
             file.write(b"\n")
         file.write(json.dumps(row).encode() + b"\n")
 
 
-def carry_out(
+def execute_runs(
     runs: Sequence[Run],
     *,
     jobs: int,
     dask: str | None,
-    done: Callable[[Run, dict[str, Any]], None],
-    tell: Callable[[str], None],
+    on_result: Callable[[Run, dict[str, Any]], None],
+    report: Callable[[str], None],
 ) -> None:
-    """Make the runs, ``jobs`` at a time; hand over each answer as it comes, and report progress."""
+    """Execute the runs, ``jobs`` at a time, passing each result to ``on_result`` as it arrives."""
     if not runs:
         return
     started_s, finished, waiting = monotonic(), 0, iter(runs)
     pending: dict[Future[dict[str, Any]], Run] = {}
 
-    def measure_anywhere(archive: bytes, digest: str, request: str) -> dict[str, Any]:
-        # Dask pickles a module's function by its name, which a cluster may be unable to import.
-        # A local function has no such name, so its code is sent, with the code that it calls.
+    def measure_by_value(archive: bytes, digest: str, request: str) -> dict[str, Any]:
+        # Dask pickles a module-level function by name, which the cluster may be unable to import. A
+        # local function is pickled by value, together with the code that it calls.
         return measure(archive, digest, request)
 
     with _executor(jobs, dask) as (executor, jobs):
@@ -241,20 +250,20 @@ def carry_out(
             while len(pending) < jobs and (run := next(waiting, None)) is not None:
                 request = {"world": run.world, "settings": run.settings, "seed": run.seed}
                 task = run.code.archive, run.code.digest, json.dumps(request)
-                pending[executor.submit(measure_anywhere, *task)] = run
+                pending[executor.submit(measure_by_value, *task)] = run
             if not pending:
                 return
             for future in wait(pending, 30, FIRST_COMPLETED).done:
-                done(pending.pop(future), _answer_of(future))
+                on_result(pending.pop(future), _result_of(future))
                 finished += 1
             passed_s = monotonic() - started_s
             left_s = passed_s / max(1, finished) * (len(runs) - finished)
             left = f"; about {left_s:,.0f} s left" if finished and left_s else ""
-            tell(f"{finished} of {len(runs)} runs, {passed_s:,.0f} s{left}")
+            report(f"{finished} of {len(runs)} runs, {passed_s:,.0f} s{left}")
 
 
-def _answer_of(future: Future[dict[str, Any]]) -> dict[str, Any]:
-    """Return a run's answer. A full disk or a lost worker fails this run, and not the others."""
+def _result_of(future: Future[dict[str, Any]]) -> dict[str, Any]:
+    """Return a run's result. An error, such as a full disk or lost worker, fails only this run."""
     try:
         return future.result()
     except Exception as error:
@@ -263,8 +272,7 @@ def _answer_of(future: Future[dict[str, Any]]) -> dict[str, Any]:
 
 @contextmanager
 def _executor(jobs: int, dask: str | None) -> Iterator[tuple[Executor, int]]:
-    """An executor, and how many runs it takes at a time: threads here, or the workers of a
-    cluster."""
+    """Yield a thread pool or a Dask executor, and the number of runs that it executes at a time."""
     if dask is None:
         with ThreadPoolExecutor(jobs) as pool:
             yield pool, jobs

@@ -1,17 +1,17 @@
-"""Scenarios: a question as TOML, with defaults, sweeps and sizes, becomes a list of runs.
+"""Benchmark scenarios: parses a TOML file with settings, sweeps and cases into a list of runs.
 
-    about = "How soon does an order reach everybody?"
-    world = "simulated"             # a module in bench/worlds; its SETTINGS say what can be set
+    about = "How soon does an order reach every peer?"
+    world = "simulated"             # the harness: a module in bench/worlds, which defines SETTINGS
     seeds = 5                       # seeds 1 to 5
-    peers = 32                      # settings of the world, tables included
+    peers = 32                      # settings of the harness, which may be in tables
     link = { loss = 0.1 }
     sweep = { gossip.fanout = [3, 5] }            # every combination is run
-    cases = [{ peers = 8, orders = 100 }, { peers = 100, orders = 20 }]  # settings that go together
-    show = { x = "peers", y = ["all_s"], by = "gossip.fanout" } # show.py, figure.py
-    small = { seeds = 1, peers = 8 }              # what differs in the small form
-    python = "mine.py"              # functions of one's own, for worlds that take them
+    cases = [{ peers = 8, orders = 100 }, { peers = 100, orders = 20 }]  # settings varied together
+    show = { x = "peers", y = ["all_s"], by = "gossip.fanout" } # see show.py and figure.py
+    small = { seeds = 1, peers = 8 }              # overrides for --small
+    python = "mine.py"              # custom functions, for harnesses that support them
 
-Settings are flat everywhere else: ``link.loss`` is one name.
+After parsing, settings are flat: ``link.loss`` is a single key.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ Settings = dict[str, Any]
 
 
 class ScenarioError(Exception):
-    """An impossible scenario or option; the message names the possible ones."""
+    """A scenario or command-line option is invalid. The message gives the valid choices."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """A question: the settings that all runs share, those that vary, and how to show the answer."""
+    """A benchmark definition: fixed settings, varied settings, and how to show the results."""
 
     name: str
     about: str
@@ -51,10 +51,10 @@ class Scenario:
     seeds: int = 3
     show: dict[str, Any] = field(default_factory=dict)
     own: Path | None = None
-    """A Python file of your own beside the scenario, with functions for ``at``."""
+    """The user's Python file with custom events and measures, relative to the scenario file."""
 
     def combinations(self) -> list[Settings]:
-        """The settings of all runs with one seed."""
+        """Return the settings of each combination of a case and sweep values."""
         return [
             {**self.settings, **case, **dict(zip(self.sweep, values, strict=True))}
             for case in self.cases
@@ -62,44 +62,47 @@ class Scenario:
         ]
 
     def with_seeds(self, seeds: int) -> Scenario:
-        """The same question with seeds 1 to ``seeds``."""
+        """Return a copy that runs seeds 1 to ``seeds``."""
         if type(seeds) is not int or seeds < 1:
             raise ScenarioError(f"seeds = {seeds!r}; give at least 1")
         return replace(self, seeds=seeds)
 
     def with_values(self, changes: Iterable[tuple[str, list[Any]]]) -> Scenario:
-        """The same question with other values, each of them in turn. Cases that set one of these
-        names are dropped, with all that they set."""
+        """Return a copy that sweeps the given settings over the given values.
+
+        If any case sets one of these settings, all cases are dropped.
+        """
         new = {
-            name: [_checked(self.world, name, one) for one in values] for name, values in changes
+            name: [_checked(self.world, name, value) for value in values]
+            for name, values in changes
         }
         cases = [{}] if any(name in case for case in self.cases for name in new) else self.cases
         return replace(self, cases=cases, sweep={**self.sweep, **new})
 
 
 def names() -> list[str]:
-    """The names of this package's scenarios."""
+    """Return the names of the built-in scenarios."""
     return sorted(path.stem for path in FOLDER.glob("*.toml"))
 
 
 def load(name: str, *, small: bool = False) -> Scenario:
-    """Read one of this package's scenarios, or a file of your own. Raises ScenarioError."""
+    """Load a built-in scenario or a ``.toml`` file. Raises ScenarioError if it is invalid."""
     path = Path(name) if name.endswith(".toml") else FOLDER / f"{name}.toml"
     try:
         return _read(path, tomllib.loads(path.read_text(encoding="utf-8-sig")), small=small)
     except FileNotFoundError:
         raise ScenarioError(
-            f"there is no scenario {name!r}{_near(name, names())}; there are {', '.join(names())}, "
-            "and any file that ends in .toml"
+            f"unknown scenario {name!r}{_suggestion(name, names())}; use a .toml file, or one of "
+            f"{', '.join(names())}"
         ) from None
     except UnicodeDecodeError:
-        raise ScenarioError(f"{path}: invalid text; save the file as UTF-8") from None
+        raise ScenarioError(f"{path}: invalid encoding; save the file as UTF-8") from None
     except (tomllib.TOMLDecodeError, ScenarioError) as error:
         raise ScenarioError(f"{path}: {error}") from None
 
 
 def parse_change(text: str) -> tuple[str, list[Any]]:
-    """``link.loss=0,0.1`` as a name and its values; lists in brackets, text as it is."""
+    """Parse ``link.loss=0,0.1`` into a name and values: JSON if valid, otherwise plain strings."""
     name, equals, values = text.partition("=")
     if not equals or not values:
         raise ScenarioError(f"--set {text}: write NAME=VALUE or NAME=VALUE,VALUE")
@@ -110,10 +113,10 @@ def parse_change(text: str) -> tuple[str, list[Any]]:
 
 
 def import_world(name: str) -> Any:
-    """The module of a world: ``SETTINGS``, and ``run(settings, seed)``."""
+    """Import a harness: a module that defines ``SETTINGS`` and ``run(settings, seed)``."""
     known = sorted(path.stem for path in WORLDS.glob("*.py") if path.stem[0] != "_")
     if name not in known:
-        raise ScenarioError(f"there is no world {name!r}; there are {', '.join(known)}")
+        raise ScenarioError(f"unknown world {name!r}; use one of {', '.join(known)}")
     return import_module(f"bench.worlds.{name}")
 
 
@@ -127,16 +130,16 @@ def _read(path: Path, document: dict[str, Any], *, small: bool) -> Scenario:
     cases, sweep = document.pop("cases", [{}]), flat(document.pop("sweep", {}))
     own = path.parent / document.pop("python") if "python" in document else None
     if own is not None and not own.exists():
-        raise ScenarioError(f"python = {own.name!r}: there is no such file beside it")
+        raise ScenarioError(f"python = {own.name!r}: no such file in the scenario's directory")
     for name, values in sweep.items():
         if not isinstance(values, list) or not values:
             raise ScenarioError(f"sweep: {name} = {values!r}; give a list of values")
     given, *cases = (
-        {name: _checked(world, name, value) for name, value in flat(one).items()}
-        for one in (document, *cases)
+        {name: _checked(world, name, value) for name, value in flat(table).items()}
+        for table in (document, *cases)
     )
-    asked = Scenario(path.stem, about, world, defaults(world) | given, cases, show=show, own=own)
-    return asked.with_seeds(seeds).with_values(sweep.items())
+    scenario = Scenario(path.stem, about, world, defaults(world) | given, cases, show=show, own=own)
+    return scenario.with_seeds(seeds).with_values(sweep.items())
 
 
 def _check_shapes(document: dict[str, Any]) -> dict[str, Any]:
@@ -153,46 +156,46 @@ def _check_shapes(document: dict[str, Any]) -> dict[str, Any]:
 
 
 def flat(tables: Mapping[str, Any]) -> Settings:
-    """Settings in tables as names with dots; the tables of a list are numbered: ``at.0.do``."""
-    found: Settings = {}
+    """Flatten nested tables into dotted names. Tables in a list are numbered: ``at.0.do``."""
+    settings: Settings = {}
     for name, value in tables.items():
         if isinstance(value, list) and value and isinstance(value[0], dict):
-            value = {str(place): table for place, table in enumerate(value)}
+            value = {str(index): table for index, table in enumerate(value)}
         if isinstance(value, dict):
-            found |= {f"{name}.{part}": one for part, one in flat(value).items()}
+            settings |= {f"{name}.{part}": item for part, item in flat(value).items()}
         else:
-            found[name] = value
-    return found
+            settings[name] = value
+    return settings
 
 
 @cache
 def known_settings(world: str) -> Settings:
-    """Every setting of a world with its default; ``...`` if only a scenario may set it."""
-    found: Settings = {}
+    """Return each setting of a harness with its default, or with ``...`` if it has none."""
+    settings: Settings = {}
     for name, value in import_world(world).SETTINGS.items():
         if is_dataclass(value):
-            found |= {f"{name}.{one.name}": ... for one in fields(value)}
+            settings |= {f"{name}.{member.name}": ... for member in fields(value)}
         else:
-            found |= {name: ...} if value == [{}] else flat({name: value})
-    return found
+            settings |= {name: ...} if value == [{}] else flat({name: value})
+    return settings
 
 
 def defaults(world: str) -> Settings:
-    """The settings of a world as it is."""
+    """Return the default settings of a harness."""
     return {name: value for name, value in known_settings(world).items() if value is not ...}
 
 
 def is_setting(world: str, name: str) -> bool:
-    """Whether a name in a row of this world is a setting, and not a measure."""
+    """Return whether ``name`` is a setting of this harness, as opposed to a measure."""
     return re.sub(r"\.\d+\..+", "", name) in known_settings(world)
 
 
 def _checked(world: str, name: str, value: Any) -> Any:
-    """The value; refuse a name that the world does not know, or another kind than its default."""
+    """Return the value. Raises ScenarioError if the setting is unknown or the type is wrong."""
     known = known_settings(world)
     if not is_setting(world, name):
-        near = _near(name, known) or f"; there are {', '.join(defaults(world))}"
-        raise ScenarioError(f"there is no setting {name!r}{near}")
+        hint = _suggestion(name, known) or f"; use one of {', '.join(defaults(world))}"
+        raise ScenarioError(f"unknown setting {name!r}{hint}")
     default = known.get(name, ...)
     if type(default) is float and type(value) is int:
         return float(value)
@@ -202,7 +205,7 @@ def _checked(world: str, name: str, value: Any) -> Any:
 
 
 def _merged(document: dict[str, Any], smaller: dict[str, Any]) -> dict[str, Any]:
-    """The document with other values; tables of settings are merged, sweeps and cases replaced."""
+    """Apply the ``small`` overrides: tables of settings are merged, sweeps and cases replaced."""
     merged = dict(document)
     for name, value in smaller.items():
         before = merged.get(name)
@@ -212,6 +215,6 @@ def _merged(document: dict[str, Any], smaller: dict[str, Any]) -> dict[str, Any]
     return merged
 
 
-def _near(name: str, known: Iterable[str]) -> str:
-    near = get_close_matches(name, list(known), 1)
-    return f" (did you mean {near[0]}?)" if near else ""
+def _suggestion(name: str, known: Iterable[str]) -> str:
+    matches = get_close_matches(name, list(known), 1)
+    return f" (did you mean {matches[0]}?)" if matches else ""

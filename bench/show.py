@@ -1,8 +1,8 @@
-"""The view of a question's rows, and its table. ``figure.py`` draws the same view.
+"""Result tables, and the ``View`` that selects what a table or a figure (``figure.py``) shows.
 
-``show`` of a scenario names ``x``, ``y``, ``by`` and the measures of the ``table``; what it leaves
-out is chosen from the rows. Runs with different settings never share a median: each combination
-besides ``x`` gets its own line.
+A scenario's ``show`` sets ``x``, ``y``, ``by`` and the measures of the ``table``; omitted values
+are chosen from the rows. Runs with different settings never share a median: each combination of
+settings other than ``x`` gets its own line.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from statistics import median
 from textwrap import wrap
 from typing import Any
 
-from bench.measures import HEADLINES, MEANINGS, REFERENCES, Meaning, meaning
-from bench.rows import Row, middle
+from bench.measures import CAPTIONS, HEADLINES, REFERENCES, Caption, caption
+from bench.rows import Row, median_or_none
 from bench.scenario import ScenarioError, flat, is_setting
 
 LABELS = "run", "scenario", "world", "commit", "seed"
@@ -25,38 +25,38 @@ DEFAULT_COLUMNS, DEFAULT_PANELS = 4, 2
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """The choices for a table and a figure."""
+    """The axes, measures and grouping of a table and its figure."""
 
     x: str
-    """Empty for distributions."""
+    """The setting on the x axis; empty for distributions."""
     y: list[list[str]]
-    """The measures of each panel, without those that no run has a number for."""
+    """The measures of each panel, except those without a numeric value in any run."""
     by: list[str]
     table: list[str]
     lines: Sequence[str] = ()
     stack: bool = False
     log: str = ""
-    """Axes that are logarithmic: "x", "y" or "xy"."""
+    """The logarithmic axes: "x", "y" or "xy"."""
     labels: dict[str, str] = field(default_factory=dict)
-    """Other words for settings."""
+    """Custom axis labels for settings."""
 
-    def meaning(self, name: str) -> Meaning:
-        """The meaning of a name in this figure."""
+    def caption(self, name: str) -> Caption:
+        """Return the label and unit of a setting or measure, preferring a custom label."""
         label, _, unit = self.labels.get(name, "").rstrip(")").partition(" (")
-        return Meaning(label, unit) if label else meaning(name)
+        return Caption(label, unit) if label else caption(name)
 
 
 def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
-    """The view that a scenario or the command line asks for, completed by the settings that differ
-    between runs."""
+    """Build the view that ``wanted`` describes, choosing defaults from the settings that vary."""
     if not rows:
-        raise ScenarioError("there is nothing to show yet; `run` makes the runs")
-    if unknown := sorted(wanted.keys() - {one.name for one in fields(View)}):
-        raise ScenarioError(f"show: {unknown[0]!r}; there are {[one.name for one in fields(View)]}")
+        raise ScenarioError("no results to show yet; use `run` first")
+    keys = [member.name for member in fields(View)]
+    if unknown := sorted(wanted.keys() - set(keys)):
+        raise ScenarioError(f"show: unknown key {unknown[0]!r}; use one of {keys}")
     settings = _settings(rows)
     varied = [name for name in settings if len({str(row.get(name)) for row in rows}) > 1]
     if unknown := [name for name in wanted.get("lines", []) if name not in REFERENCES]:
-        raise ScenarioError(f"show: lines = {unknown[0]!r}; there are {list(REFERENCES)}")
+        raise ScenarioError(f"show: unknown line {unknown[0]!r}; use one of {list(REFERENCES)}")
     if not wanted.get("y"):
         wanted = _completed(wanted, rows, varied)
     y = [wanted["y"]] if isinstance(wanted["y"], str) else wanted["y"]
@@ -75,7 +75,7 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
             numbers = [name for name in varied if is_number(rows[0].get(name))]
             x = next(iter([*numbers, *varied]), x or ("peers" if "peers" in settings else "commit"))
     by = [name for name in by if name in varied and name != x]
-    for name in varied:  # other settings in which runs differ
+    for name in varied:  # group by every other setting that distinguishes runs
         known, more = [x, *by], [x, *by, name]
         if name not in known and len(grouped(rows, more)) > len(grouped(rows, known)):
             by.append(name)
@@ -87,15 +87,15 @@ def view_of(rows: Sequence[Row], wanted: dict[str, Any]) -> View:
 
 
 def _completed(wanted: dict[str, Any], rows: Sequence[Row], varied: list[str]) -> dict[str, Any]:
-    """Choose measures for a scenario that names none: its own first, then the world's main ones."""
+    """Choose measures if ``y`` is not set: custom measures first, then the harness's main ones."""
     numeric = [name for name in measures_of(rows) if _has_numbers(rows, name)]
-    main = numeric  # a world returns its main measures first
+    main = numeric  # a harness returns its main measures first
     if rows[0]["world"] == "simulated":
-        own = [name for name in numeric if name not in MEANINGS]
+        own = [name for name in numeric if name not in CAPTIONS]
         main = [*own, *(name for name in HEADLINES if name in numeric)] or numeric
     table = wanted.get("table") or main[:DEFAULT_COLUMNS] or measures_of(rows)
     if not table:
-        raise ScenarioError("the runs have no measures; let `play` return a dict of numbers")
+        raise ScenarioError("the runs have no measures; make `play` return a dict of numbers")
     # With an x, even an empty one, lists are drawn against a setting and not as distributions.
     against_setting = {"x": ""} if set(varied) - {"commit"} else {}
     return against_setting | wanted | {"table": table, "y": table[:DEFAULT_PANELS]}
@@ -117,20 +117,23 @@ def _settings(rows: Iterable[Row]) -> list[str]:
 
 
 def print_table(view: View, rows: Sequence[Row]) -> None:
-    """Medians, with the least and the most seed.
+    """Print the median of each measure, with the range over the seeds.
 
-    With several commits, the first one's cells end in a ratio to each of the others, as "x0.80".
+    With several commits, each cell of the first commit ends in its ratio to each of the others,
+    such as "x0.80".
     """
     keys = [*view.by, *([view.x] if view.x and not is_list(rows, view.x) else [])]
     lines = []
     for key, group in grouped(rows, keys):
         cells = [_cell(name, group, rows) for name in view.table]
-        lines.append([*map(Meaning.words, map(view.meaning, keys), key), *cells, str(len(group))])
+        lines.append(
+            [*map(Caption.format_value, map(view.caption, keys), key), *cells, str(len(group))]
+        )
     widths = [max(12, *map(len, column)) for column in zip(*lines, strict=True)]
-    names = [*(view.meaning(name).axis for name in (*keys, *view.table)), "runs"]
+    names = [*(view.caption(name).axis for name in (*keys, *view.table)), "runs"]
     heads = [wrap(name, width) for name, width in zip(names, widths, strict=True)]
     depth = max(map(len, heads))
-    heads = [[""] * (depth - len(one)) + one for one in heads]
+    heads = [[""] * (depth - len(head)) + head for head in heads]
     for line in (*zip(*heads, strict=True), *lines):
         print("  ".join(map(str.rjust, line, widths)).rstrip())
     ours, *others = _commits(rows)
@@ -145,11 +148,11 @@ def _cell(name: str, group: Sequence[Row], rows: Sequence[Row]) -> str:
         return str(values[0]) if len(set(map(str, values))) == 1 else "differ"
     if not values:
         return "-"
-    low, usual, high = map(meaning(name).words, spread(group, name))
-    text = usual if low == high else f"{usual} ({low}-{high})"
+    low, middle_value, high = map(caption(name).format_value, median_and_range(group, name))
+    text = middle_value if low == high else f"{middle_value} ({low}-{high})"
     ours, *others = _commits(rows)
     if group[0]["commit"] != ours:
-        return text  # ratios stand beside the checkout's figures
+        return text  # only the checkout's cells show ratios
     return " ".join([text, *(_ratio(name, group, rows, commit) for commit in others)])
 
 
@@ -160,9 +163,11 @@ def _ratio(name: str, group: Sequence[Row], rows: Sequence[Row], commit: str) ->
     def key(row: Row) -> str:
         return str([row.get(setting) for setting in same])
 
-    theirs = {key(row): middle(pooled([row], name)) for row in rows if row["commit"] == commit}
-    pairs = [(middle(pooled([row], name)), theirs.get(key(row))) for row in group]
-    # A seed in which only the other commit measured 0 counts: to skip it would hide a regression.
+    theirs = {
+        key(row): median_or_none(pooled([row], name)) for row in rows if row["commit"] == commit
+    }
+    pairs = [(median_or_none(pooled([row], name)), theirs.get(key(row))) for row in group]
+    # Include a seed in which only the other commit measured 0: skipping it would hide a regression.
     ratios = [
         value / other if other else inf if value else 1.0
         for value, other in pairs
@@ -178,21 +183,21 @@ def _commits(rows: Iterable[Row]) -> list[str]:
     return list(dict.fromkeys(row["commit"] for row in rows))
 
 
-def spread(rows: Sequence[Row], name: str) -> tuple[float, float, float]:
-    """The median of all that was measured, and the least and the greatest median of a run."""
-    runs = [one for row in rows if (one := middle(pooled([row], name))) is not None]
+def median_and_range(rows: Sequence[Row], name: str) -> tuple[float, float, float]:
+    """Return the lowest median of a run, the median of all values, and the highest of a run."""
+    runs = [value for row in rows if (value := median_or_none(pooled([row], name))) is not None]
     return min(runs), median(pooled(rows, name)), max(runs)
 
 
 def pooled(rows: Iterable[Row], name: str) -> list[Any]:
-    """The values of all rows, those within lists included."""
+    """Return a measure's values from all rows, with lists flattened and None omitted."""
     values = (row.get(name) for row in rows)
     lists = (value if isinstance(value, list) else [value] for value in values)
-    return [value for one in lists for value in one if value is not None]
+    return [value for items in lists for value in items if value is not None]
 
 
 def grouped(rows: Sequence[Row], names: Sequence[str]) -> list[tuple[tuple[Any, ...], list[Row]]]:
-    """Rows that share these settings, in the order of their values; commits as they were asked."""
+    """Group rows by the given settings, sorted by value. Commits keep their command-line order."""
     groups: dict[tuple[Any, ...], list[Row]] = {}
     for row in rows:
         values = (row.get(name) for name in names)
@@ -200,12 +205,12 @@ def grouped(rows: Sequence[Row], names: Sequence[str]) -> list[tuple[tuple[Any, 
         groups.setdefault(key, []).append(row)
     order = _commits(rows)
 
-    def place(part: Any) -> tuple[int, float, str]:
+    def sort_key(part: Any) -> tuple[int, float, str]:
         if part in order:
             return 0, order.index(part), ""
         return (0, part, "") if is_number(part) else (1, 0, str(part))
 
-    return sorted(groups.items(), key=lambda item: list(map(place, item[0])))
+    return sorted(groups.items(), key=lambda item: list(map(sort_key, item[0])))
 
 
 def is_number(value: Any) -> bool:
@@ -213,7 +218,8 @@ def is_number(value: Any) -> bool:
 
 
 def is_list(rows: Sequence[Row], name: str) -> bool:
-    """Whether this is a measure with lists. A setting may be a list, too: the bounds of a
-    latency."""
+    """Return whether ``name`` is a list-valued measure, not a list-valued setting like a latency
+    range.
+    """
     listed = any(isinstance(row.get(name), list) for row in rows)
     return listed and not is_setting(rows[0]["world"], name)

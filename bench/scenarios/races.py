@@ -1,4 +1,4 @@
-"""The event of races.toml: peer 0 offers, and two bots want the same offer."""
+"""The experiment of races.toml: peer 0 places offers, and two bots race to take each one."""
 
 from typing import Any
 
@@ -10,7 +10,7 @@ OFFERS = 30
 
 
 def play(cluster: Any, random: SeededRandom) -> Measures:
-    """Each bot sees its own fill at once; how many fills they see, and the share taken back."""
+    """Return the number of tentative fills that the bots see, and the share that is rolled back."""
     seen = []
     for _ in range(OFFERS):
         cluster.submit(0, gb.LimitOrder("BTC-USD", "sell", price=100, quantity=1))

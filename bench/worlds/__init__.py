@@ -1,9 +1,9 @@
-"""The worlds in which scenarios happen: each a module with ``SETTINGS`` and ``run``.
+"""Benchmark harnesses. The scenario key ``world`` selects a module with ``SETTINGS`` and ``run``.
 
-``SETTINGS`` holds every setting with its default. Tables are dicts; a dataclass stands for its
-fields, of which a scenario may set some; and ``[{}]`` for a list of tables, which ``tables`` reads.
-``run(settings, seed)`` gets them flat (``link.loss``) and returns measures: numbers for the row,
-and lists for curves and distributions. ``bench/README.md`` explains the measures.
+``SETTINGS`` maps each setting to its default. A dict is a table; a dataclass makes its fields
+optional settings; and ``[{}]`` declares a list of tables, which ``tables`` reads. ``run(settings,
+seed)`` receives flat settings (``link.loss``) and returns measures: numbers, or lists for time
+series and distributions. ``bench/README.md`` defines the measures.
 """
 
 from typing import Any
@@ -15,22 +15,22 @@ alias_moved_modules()  # before any harness imports gossipbook
 Measures = dict[str, Any]
 
 GTC, IOC = 0, 1
-"""Order types in payloads. Packages name them in different modules (``--against``)."""
+"""Order types in payloads. Defined here because older packages have them in other modules."""
 
 
-class Lacks(Exception):
-    """The package under test has no such feature: an older commit, with ``--against``."""
+class MissingFeature(Exception):
+    """The package under test (``--against``) or the environment lacks a required feature."""
 
 
 class Unsupported(Exception):
-    """The world cannot run on this operating system. The message is one sentence for the user."""
+    """The harness cannot run on this operating system. The message is shown to the user."""
 
 
 def tables(settings: dict[str, Any], name: str) -> list[dict[str, Any]]:
-    """The tables of a list, which settings hold by their numbers: ``at.0.do``."""
+    """Rebuild a list of tables from its flattened settings, such as ``at.0.do``."""
     found: dict[int, dict[str, Any]] = {}
     for key, value in settings.items():
         match key.split(".", 2):
-            case [first, place, part] if first == name:
-                found.setdefault(int(place), {})[part] = value
-    return [found[place] for place in sorted(found)]
+            case [first, index, part] if first == name:
+                found.setdefault(int(index), {})[part] = value
+    return [found[index] for index in sorted(found)]

@@ -1,7 +1,7 @@
-"""One run in a process of its own: a request comes as a line of JSON, its answer goes the same way.
+"""Child process of one benchmark run: reads a JSON request on stdin, prints the JSON result.
 
-``rows.py`` starts this in a folder that holds the package under test beside today's worlds. The
-process ends when its parent does.
+``rows.py`` starts it in a directory that holds the package under test and the current harnesses. It
+exits when its parent does.
 """
 
 import json
@@ -13,20 +13,20 @@ from math import isnan
 from threading import Thread
 from typing import Any
 
-from bench.worlds import Lacks, Measures, Unsupported
+from bench.worlds import Measures, MissingFeature, Unsupported
 
 
 def main() -> None:
-    """Answer one request."""
+    """Execute one request."""
     request = json.loads(sys.stdin.readline())
-    # The parent keeps this input open, and never writes to it again.
+    # The parent keeps stdin open without writing, so end of file means that the parent has exited.
     Thread(target=lambda: (sys.stdin.read(), os._exit(1)), daemon=True).start()
-    answer_to, sys.stdout = sys.stdout, sys.stderr
-    print(json.dumps(answer(request)), file=answer_to, flush=True)
+    output, sys.stdout = sys.stdout, sys.stderr
+    print(json.dumps(execute(request)), file=output, flush=True)
 
 
-def answer(request: dict[str, Any]) -> dict[str, Any]:
-    """Return the run's "measures", what the package under test "lacks", or an "error"."""
+def execute(request: dict[str, Any]) -> dict[str, Any]:
+    """Return the run's "measures", the feature that the package "lacks", or an "error"."""
     try:
         world = import_module(f"bench.worlds.{request['world']}")
         return {"measures": _without_nan(world.run(request["settings"], request["seed"]))}
@@ -35,7 +35,7 @@ def answer(request: dict[str, Any]) -> dict[str, Any]:
 
 
 def _without_nan(measures: Measures) -> Measures:
-    """Replace by None each measure that this platform cannot give."""
+    """Replace each NaN, which marks a measure that is unavailable on this platform, with None."""
     absent = [name for name, value in measures.items() if isinstance(value, float) and isnan(value)]
     return measures | dict.fromkeys(absent)
 
@@ -43,14 +43,16 @@ def _without_nan(measures: Measures) -> Measures:
 def _failure(error: BaseException) -> dict[str, str]:
     """Describe an expected failure in a sentence, and any other by its traceback."""
     cause = error
-    while isinstance(cause, BaseExceptionGroup):  # of a nursery
+    while isinstance(cause, BaseExceptionGroup):  # raised by a nursery
         cause = cause.exceptions[0]
     if isinstance(cause, ModuleNotFoundError) and cause.name and "." not in cause.name:
         remedy = "install it there, in a checkout: pip install -e '.[dev,bench]'"
         return {"error": f"{sys.executable} cannot import {cause.name}; {remedy}"}
-    if isinstance(cause, Lacks | ImportError):  # an older package may not have what worlds import
+    if isinstance(
+        cause, MissingFeature | ImportError
+    ):  # an older package may lack an imported name
         return {"lacks": str(cause)}
-    # Not imported at the top, where a missing dependency would leave the request without an answer.
+    # Not imported at the top, where a missing dependency would crash the process without a result.
     errors = sys.modules.get("gossipbook.errors")
     if isinstance(cause, Unsupported) or (errors and isinstance(cause, errors.UsageError)):
         return {"error": str(cause)}

@@ -1,9 +1,9 @@
-"""Events of a simulated world: the ``do`` of the tables in ``at``.
+"""Faults and other events of a simulated scenario: the values of ``do`` in its ``at`` tables.
 
     at = [{ s = 5, do = "split", parts = 3, bridge = 1 }, { s = 15, do = "heal" }]
 
-Each function here is an event, and so is each in the user's Python file. It takes the cluster and a
-source of chance; its keyword arguments can stand beside ``do``.
+An event is a function in ``EVENTS`` or in the user's Python file. It receives the cluster and a
+seeded RNG; the other keys of its table become keyword arguments.
 """
 
 from __future__ import annotations
@@ -15,21 +15,21 @@ from importlib import import_module
 from typing import Any
 
 import gossipbook as gb
-from bench.worlds import Lacks
+from bench.worlds import MissingFeature
 from gossipbook.randomness import SeededRandom
 
 
 def split(
     cluster: Any, drawn: list[int], *, parts: int = 2, bridge: int = 0, one_way: bool = False
 ) -> None:
-    """Cut the network into ``parts`` of equal size; ``bridge`` peers stay linked to all of them."""
+    """Partition the network into ``parts`` equal groups; ``bridge`` peers stay linked to all."""
     rest, size = sorted(set(range(len(cluster.peers))) - set(drawn)), len(drawn) // (parts - 1)
     groups = [set(drawn[at : at + size]) for at in range(0, len(drawn), size)]
-    groups += [set(rest)] if parts > 2 or bridge else []  # of two parts, only one is named
+    groups += [set(rest)] if parts > 2 or bridge else []  # a two-way partition needs only one group
     try:
         cluster.partition(*(group | set(rest[:bridge]) for group in groups), one_way=one_way)
     except TypeError:
-        raise Lacks("partitions into several groups") from None
+        raise MissingFeature("partitions into several groups") from None
 
 
 def heal(cluster: Any, random: SeededRandom) -> None:
@@ -38,26 +38,26 @@ def heal(cluster: Any, random: SeededRandom) -> None:
 
 
 def crash(cluster: Any, random: SeededRandom, *, count: int = 1, share: float = 0.0) -> None:
-    """``count`` peers, or this share of them, lose power at once."""
-    for index in _drawn(cluster, random, count, share):
+    """Crash ``count`` live peers, or the given ``share`` of them, at the same instant."""
+    for index in _sample_live_peers(cluster, random, count, share):
         cluster.crash(index)
 
 
 def leave(cluster: Any, random: SeededRandom, *, count: int = 1, share: float = 0.0) -> None:
-    """``count`` peers, or this share of them, say goodbye."""
-    for index in _drawn(cluster, random, count, share):
+    """Shut down ``count`` live peers, or the given ``share`` of them, gracefully."""
+    for index in _sample_live_peers(cluster, random, count, share):
         cluster.leave(index)
 
 
 def restart(cluster: Any, random: SeededRandom, *, store: str = "kept") -> None:
-    """All peers that are down start again, with their store "kept", "lost" or "stale"."""
+    """Restart all peers that are down, with their store "kept", "lost" or "stale"."""
     for peer in cluster.peers:
         if not peer.alive:
             cluster.restart(peer.index, store)
 
 
 def join(cluster: Any, random: SeededRandom, *, count: int = 1) -> None:
-    """``count`` new peers join with empty stores."""
+    """Add ``count`` new peers with empty stores."""
     for _ in range(count):
         cluster.join()
 
@@ -65,58 +65,58 @@ def join(cluster: Any, random: SeededRandom, *, count: int = 1) -> None:
 def clock(
     cluster: Any, random: SeededRandom, *, ms: float, count: int = 1, share: float = 0.0
 ) -> None:
-    """Put the clocks of some peers ahead by ``ms``, or back if it is negative."""
-    for index in _drawn(cluster, random, count, share):
+    """Offset the clocks of some peers by ``ms``; a negative value sets them back."""
+    for index in _sample_live_peers(cluster, random, count, share):
         cluster.set_clock_offset(index, ms / 1_000)
 
 
 def slow(
     cluster: Any, random: SeededRandom, *, ms: float, count: int = 1, share: float = 0.0
 ) -> None:
-    """Delay by ``ms`` all that some peers send or receive."""
-    if not hasattr(cluster, "on_message"):  # the package got both features at once
-        raise Lacks("links that differ by pair")
-    struck, usual = set(_drawn(cluster, random, count, share)), cluster.link
-    slower = replace(usual, latency=tuple(one + ms / 1_000 for one in usual.latency))
-    cluster.set_link(lambda one, other: slower if {one, other} & struck else usual)
+    """Add ``ms`` of latency to all links of some peers."""
+    if not hasattr(cluster, "on_message"):  # added in the same commit as per-pair links
+        raise MissingFeature("links that differ by pair")
+    slowed, usual = set(_sample_live_peers(cluster, random, count, share)), cluster.link
+    slower = replace(usual, latency=tuple(delay_s + ms / 1_000 for delay_s in usual.latency))
+    cluster.set_link(lambda sender, receiver: slower if {sender, receiver} & slowed else usual)
 
 
 def fork(cluster: Any, random: SeededRandom, *, branches: int = 2) -> None:
-    """One peer signs several histories, and shows each to a part of the others."""
-    cluster.equivocate(*_drawn(cluster, random, 1, 0.0), branches)
+    """Make one peer equivocate: it signs several logs, and sends each to different peers."""
+    cluster.equivocate(*_sample_live_peers(cluster, random, 1, 0.0), branches)
 
 
 EVENTS = {
-    one.__name__: one for one in (split, heal, crash, leave, restart, join, clock, slow, fork)
+    event.__name__: event for event in (split, heal, crash, leave, restart, join, clock, slow, fork)
 }
 
 
-def planned(event: dict[str, Any], peers: int, random: SeededRandom) -> Callable[[Any], None]:
-    """The function that makes a scenario's event happen in a cluster."""
+def make_action(event: dict[str, Any], peers: int, random: SeededRandom) -> Callable[[Any], None]:
+    """Validate one ``at`` table, and return a function that applies its event to a cluster."""
     options = {name: value for name, value in event.items() if name not in ("s", "do")}
     name = event.get("do", "")
-    act: Any = own(name) or EVENTS.get(name)
-    if act is None:
-        raise gb.UsageError(f"at: do = {name!r}; there are {', '.join(EVENTS)}")
-    known = list(inspect.signature(act).parameters)[2:]
+    action: Any = custom_function(name) or EVENTS.get(name)
+    if action is None:
+        raise gb.UsageError(f"at: unknown event {name!r}; use one of {', '.join(EVENTS)}")
+    known = list(inspect.signature(action).parameters)[2:]
     if not options.keys() <= set(known):
-        raise gb.UsageError(f"at: {event}; beside do = {name!r} there can be {known or 'nothing'}")
-    chance: Any = random.child(f"{event}")
-    if act is split:  # the orders draw from the same stream, but later
+        raise gb.UsageError(f"at: {event}; the event {name!r} accepts {known or 'no arguments'}")
+    randomness: Any = random.child(f"{event}")
+    if action is split:  # draws from the RNG of the orders, before any order does
         parts = options.get("parts", 2)
-        chance = random.sample(range(peers), peers // parts * (parts - 1))
-    return lambda cluster: act(cluster, chance, **options)
+        randomness = random.sample(range(peers), peers // parts * (parts - 1))
+    return lambda cluster: action(cluster, randomness, **options)
 
 
-def own(name: str) -> Callable[..., Any] | None:
-    """A function of the Python file that the scenario names, if there is one."""
+def custom_function(name: str) -> Callable[..., Any] | None:
+    """Return the function ``name`` from the scenario's Python file, or None."""
     try:
         return getattr(import_module("bench.worlds._own"), name, None)
     except ModuleNotFoundError:
         return None
 
 
-def _drawn(cluster: Any, random: SeededRandom, count: int, share: float) -> list[int]:
-    """Some of the peers that are up."""
+def _sample_live_peers(cluster: Any, random: SeededRandom, count: int, share: float) -> list[int]:
+    """Return the indexes of ``count`` random live peers, or of the given ``share`` of them."""
     up = [peer.index for peer in cluster.peers if peer.alive]
     return random.sample(up, round(share * len(up)) if share else count)

@@ -1,8 +1,8 @@
-"""The least processor time that an order can cost each peer.
+"""A lower bound on the CPU time that an order costs each peer.
 
-Its author signs the entry, every other peer checks the signature, and each hashes it. It also
-travels in a TLS frame to each. Consensus, matching, gossip, decoding, the store and Python's own
-time are not in it.
+The author signs the entry, every other peer receives it in a TLS frame and verifies the signature,
+and all peers hash it. Consensus, matching, gossip, decoding, storage and interpreter overhead are
+excluded.
 """
 
 import ssl
@@ -19,34 +19,34 @@ from gossipbook.transport.certificate import dialler_context, listener_context
 
 
 def floor_us(peers: int, batch: int) -> float:
-    """Microseconds per order and peer, with ``batch`` orders in an entry."""
+    """Return the lower bound in microseconds per order and peer, for ``batch`` orders per entry."""
     payload = encode_payload([Placement(0, BUY, 64_000, 100 + n, GTC) for n in range(batch)])
     header, others, keypair = bytes(150), peers - 1, Keypair.generate()
     entry_us = (
-        _least_us(lambda: keypair.sign(header))
+        _min_call_us(lambda: keypair.sign(header))
         + others * check_us()
-        + peers * _least_us(lambda: (hash_bytes(b"", payload), hash_bytes(b"", header)))
-        + others * _least_us(_tls_frame(header + payload))
+        + peers * _min_call_us(lambda: (hash_bytes(b"", payload), hash_bytes(b"", header)))
+        + others * _min_call_us(_tls_frame(header + payload))
     )
     return entry_us / peers / batch
 
 
 def check_us() -> float:
-    """Microseconds for one signature check."""
+    """Return the CPU time of one signature check, in microseconds."""
     message, keypair = bytes(150), Keypair.generate()
     signature = keypair.sign(message)
-    return _least_us(lambda: verify(keypair.peer_id, message, signature))
+    return _min_call_us(lambda: verify(keypair.peer_id, message, signature))
 
 
-def _least_us(call: Callable[[], object]) -> float:
-    """The least processor time of one call, as if nothing disturbed it."""
+def _min_call_us(call: Callable[[], object]) -> float:
+    """Return the CPU time of one call in microseconds, from the fastest of five repetitions."""
     if tick_s(process_time) > FINE_TICK_S:
         return ABSENT
     return 1e6 * min(repeat(call, timer=process_time, repeat=5, number=200)) / 200
 
 
 def _tls_frame(frame: bytes) -> Callable[[], object]:
-    """A function that encrypts a frame and decrypts it, without sockets."""
+    """Return a function that encrypts and decrypts one frame in memory."""
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     near = dialler_context().wrap_bio(back, there)
     far = listener_context().context.wrap_bio(there, back, server_side=True)

@@ -1,5 +1,4 @@
-"""Real peers on a memory network in virtual time: one server, and members that may be behind
-NAT."""
+"""Real peers on a memory network in virtual time: a server, and members optionally behind NAT."""
 
 from __future__ import annotations
 
@@ -12,14 +11,14 @@ import trio
 import trio.testing
 
 import gossipbook as gb
-from bench.worlds import Lacks, Measures
+from bench.worlds import Measures, MissingFeature
 
-PATIENCE_S = 900
+TIMEOUT_S = 900
 
 
 @dataclass
 class Group:
-    """Peer 0 is the server, whose address all others are given."""
+    """The running peers and their network. All bootstrap from peer 0, the server."""
 
     network: gb.MemoryNetwork
     peers: list[gb.Peer]
@@ -27,9 +26,9 @@ class Group:
 
 
 def in_virtual_time(main: Callable[..., Awaitable[Measures]], *arguments: Any) -> Measures:
-    """Run a measurement with a clock that jumps."""
+    """Run a measurement under trio's autojump clock."""
     if not hasattr(gb.MemoryNetwork, "set_dialable"):
-        raise Lacks("peers that cannot be dialled")
+        raise MissingFeature("support for peers behind NAT")
     return trio.run(main, *arguments, clock=trio.testing.MockClock(autojump_threshold=0))
 
 
@@ -68,8 +67,8 @@ async def open_group(
 
 
 async def time_to_finality(peer: gb.Peer, number: int) -> float:
-    """Place an order, every second of which trades. Return the seconds until it is final."""
+    """Place a buy (even ``number``) or a matching sell, and return the seconds to finality."""
     began_s = trio.current_time()
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(TIMEOUT_S):
         await peer.place(gb.LimitOrder("TEA", "sell" if number % 2 else "buy", price=9, quantity=1))
     return trio.current_time() - began_s

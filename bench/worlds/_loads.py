@@ -1,4 +1,4 @@
-"""The loads of ``live`` and their measures, which are the same for every system."""
+"""Load definitions and measures of the ``live`` harness, shared by all compared systems."""
 
 from __future__ import annotations
 
@@ -10,36 +10,41 @@ from bench.worlds import Measures
 from bench.worlds._requests import Answer, percentile
 
 START_DELAY_S = 0.1
-"""The delay of the common start, in which every process learns its time."""
+"""The delay before a common start, which lets every process receive the start time."""
 KEPT_LATENCIES = 1_000
 
 
 class Flood(NamedTuple):
-    """A closed loop at each node. Times are those of ``time.monotonic``."""
+    """A closed-loop load on each node. Times come from ``time.monotonic``."""
 
     batch: int
     in_flight: int
     start_s: float
     end_s: float
-    """No request begins after this."""
+    """No request starts after this time."""
 
     @classmethod
     def of(cls, settings: dict[str, Any]) -> Flood:
-        """Return the flood of these settings that begins now."""
+        """Return the load for these settings, starting after ``START_DELAY_S``."""
         start_s = monotonic() + START_DELAY_S
         end_s = start_s + settings["flood.seconds"]
         return cls(settings["batch"], settings["in_flight"], start_s, end_s)
 
 
 def flood_measures(load: Flood, answers: Sequence[Answer]) -> Measures:
-    """Return the measures of a flood. Each node answers with the latency of each request, the time
-    at which its last one ended, and the processor time that it used."""
-    latencies_ms = sorted(1_000 * delay_s for one in answers for delay_s in one["latencies_s"])
+    """Return the throughput, latency and CPU measures of a closed-loop load.
+
+    Each node's answer has its request latencies, the end time of its last request, and its CPU
+    time.
+    """
+    latencies_ms = sorted(
+        1_000 * delay_s for answer in answers for delay_s in answer["latencies_s"]
+    )
     orders = load.batch * len(latencies_ms)
-    processor_s = sum(one["processor_s"] for one in answers)
+    processor_s = sum(answer["processor_s"] for answer in answers)
     return {
         "orders": orders,
-        "orders_per_s": orders / (max(one["done_s"] for one in answers) - load.start_s),
+        "orders_per_s": orders / (max(answer["done_s"] for answer in answers) - load.start_s),
         "request_ms": latencies_ms[:: len(latencies_ms) // KEPT_LATENCIES + 1],
         "request_p99_ms": percentile(latencies_ms, 99),
         "cpu_us_per_order": 1e6 * processor_s / (orders * len(answers)),
@@ -47,7 +52,7 @@ def flood_measures(load: Flood, answers: Sequence[Answer]) -> Measures:
 
 
 def steady_measures(visible_s: Sequence[float], final_s: Sequence[float]) -> Measures:
-    """Return the measures of orders that fell due one by one."""
+    """Return the latency measures of an open-loop load."""
     return {
         "visible_ms": [1_000 * delay_s for delay_s in visible_s],
         "visible_p99_ms": 1_000 * percentile(visible_s, 99),

@@ -1,4 +1,4 @@
-"""Orders as a busy market has them, and signed logs that hold them."""
+"""Synthetic order flow of a busy market, and signed logs that contain it."""
 
 from __future__ import annotations
 
@@ -20,20 +20,22 @@ MIDDLE = 6_400_000
 EPOCH_MS = 1_767_225_600_000  # 2026-01-01 UTC
 AUTHORS = [gb.Keypair.from_seed(bytes([1 + number]) * 32) for number in range(16)]
 RESTING = 3_000
-LOOK_EVERY = 256
+REFRESH_EVERY = 256
 
 Key = tuple[gb.PeerId, int, int]
 
 
-def commands(resting: Callable[[], list[Any]], random: SeededRandom, share: int) -> Iterator[Any]:
-    """The commands of one author: half of the orders trade at once, and cancels keep the number of
-    resting ones near ``share``."""
+def commands(resting: Callable[[], list[Any]], random: SeededRandom, target: int) -> Iterator[Any]:
+    """Yield one author's commands.
+
+    Half of the orders trade immediately, and cancels keep about ``target`` orders resting.
+    """
     while True:
         own = resting()
-        cancels = (LOOK_EVERY + len(own) - share) // 8
-        for _ in range(LOOK_EVERY):
+        cancels = (REFRESH_EVERY + len(own) - target) // 8
+        for _ in range(REFRESH_EVERY):
             side = random.below(2)
-            if own and random.below(LOOK_EVERY) < cancels:
+            if own and random.below(REFRESH_EVERY) < cancels:
                 yield gb.CancelOrder(gb.OrderId(SYMBOL, *own.pop(random.below(len(own)))))
             elif random.below(2):
                 yield _order(side, -random.between(1, 60), 10 * random.between(1, 10), "gtc")
@@ -41,9 +43,9 @@ def commands(resting: Callable[[], list[Any]], random: SeededRandom, share: int)
                 yield _order(side, 80, 7 * random.between(1, 10), "ioc")
 
 
-@cache  # few differ, and making one takes as long as matching it
+@cache  # there are few distinct orders, and constructing one takes as long as matching it
 def _order(side: int, beyond: int, size: int, time_in_force: Any) -> gb.LimitOrder:
-    """An order with a limit ``beyond`` ticks past the middle price."""
+    """Return a limit order that crosses the mid price by ``beyond`` ticks."""
     price = MARKET.ticks_to_price(MIDDLE + (-beyond if side else beyond))
     quantity = MARKET.lots_to_quantity(100 * size)
     name: Literal["buy", "sell"] = "sell" if side else "buy"
@@ -51,26 +53,32 @@ def _order(side: int, beyond: int, size: int, time_in_force: Any) -> gb.LimitOrd
 
 
 def order_flow(count: int, batch: int, seed: int) -> Iterator[tuple[Key, Instruction]]:
-    """Commands of 16 authors in random turns, each with its place in entries of ``batch`` commands.
-    An engine applies them, too, so that the authors can keep about 3,000 orders resting."""
+    """Yield the commands of 16 randomly interleaved authors, keyed for entries of ``batch``
+    commands.
+
+    The commands are also applied to an engine, so that the authors can keep about 3,000 orders
+    resting.
+    """
     random, engine = SeededRandom(seed).child("flow"), MatchingEngine(MARKET)
     ids = [keypair.peer_id for keypair in AUTHORS]
-    wanted = [
-        commands(partial(engine.resting, one), random.child(one.hex()), RESTING // len(ids))
-        for one in ids
+    streams = [
+        commands(
+            partial(engine.resting, author_id), random.child(author_id.hex()), RESTING // len(ids)
+        )
+        for author_id in ids
     ]
-    given = [0] * len(ids)
+    counts = [0] * len(ids)
     for _ in range(count):
         author = random.below(len(ids))
-        (instruction,) = to_instructions(next(wanted[author]), GENESIS, ids[author])
-        key = ids[author], *divmod(given[author], batch)
+        (instruction,) = to_instructions(next(streams[author]), GENESIS, ids[author])
+        key = ids[author], *divmod(counts[author], batch)
         engine.apply(key, instruction)
-        given[author] += 1
+        counts[author] += 1
         yield key, instruction
 
 
 class Log:
-    """The entries of one author."""
+    """A builder of one author's signed log."""
 
     def __init__(self, keypair: gb.Keypair, genesis: gb.Genesis = GENESIS) -> None:
         self._keypair, self._length, self._head = keypair, 0, NO_ENTRY
@@ -78,7 +86,7 @@ class Log:
         self.basket: list[Instruction] = []
 
     def write(self, now_ms: int, instructions: Sequence[Instruction] = ()) -> Entry:
-        """The next entry, with these instructions or those in the basket."""
+        """Sign and return the next entry, with ``instructions`` or else those in ``basket``."""
         entry = sign_entry(
             self._keypair,
             network_id=self._network_id,
@@ -93,8 +101,10 @@ class Log:
 
 
 def sample_log(count: int, batch: int, seed: int) -> Iterator[Entry]:
-    """The commands of ``order_flow`` in signed entries, oldest first. Each author's last entry
-    holds the rest."""
+    """Yield the commands of ``order_flow`` in signed entries, oldest first.
+
+    Each author's last entry may have fewer than ``batch`` commands.
+    """
     logs = {keypair.peer_id: Log(keypair) for keypair in AUTHORS}
     for number, ((author, _, _), instruction) in enumerate(order_flow(count, batch, seed)):
         logs[author].basket.append(instruction)

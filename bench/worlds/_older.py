@@ -1,6 +1,6 @@
-"""``Cluster.arrivals`` for older packages whose simulator lacks it (``--against``).
+"""A backport of ``Cluster.arrivals`` for older packages (``--against``).
 
-It uses private parts of these simulators, which never change any more.
+It overrides private methods of their simulator, which is safe because those versions are fixed.
 """
 
 from __future__ import annotations
@@ -24,17 +24,19 @@ else:
 
 
 class OlderCluster(gb.sim.Cluster):
-    """A cluster that notes the arrivals of each entry."""
+    """A cluster that records when each entry first reaches each peer."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         self._current_sender: int | None = None
-        self._brought_by: dict[tuple[int, int], int | None] = {}  # by peer and token of a check
+        self._sender_by_token: dict[
+            tuple[int, int], int | None
+        ] = {}  # by peer and verification token
         self._reached: dict[tuple[gb.PeerId, int], dict[int, Arrival]] = {}  # by author and seq
-        self._travelling: set[tuple[gb.PeerId, int]] = set()
+        self._in_flight: set[tuple[gb.PeerId, int]] = set()
         super().__init__(*arguments, **options)
 
     def arrivals(self, receipt: gb.Receipt) -> tuple[Arrival, ...]:
-        """The arrivals of a receipt's entry, in order."""
+        """Return the arrivals of a receipt's entry, oldest first."""
         key = receipt.command_id.author, receipt.command_id.seq
         return tuple(self._reached[key].values())
 
@@ -43,28 +45,28 @@ class OlderCluster(gb.sim.Cluster):
         key = peer.peer_id, submitted.seq
         if key not in self._reached:
             self._reached[key] = {peer.index: Arrival(peer.index, self.now, None, 0)}
-            self._travelling.add(key)
+            self._in_flight.add(key)
 
-    def _give(self, peer: gb.sim.SimulatedPeer, what: Input) -> None:
+    def _give(self, peer: gb.sim.SimulatedPeer, event: Input) -> None:
         sender = None
-        if isinstance(what, Received) and what.link in peer.connections:
-            one, other = peer.connections[what.link].ends
-            sender = other.peer if one.peer == peer.index else one.peer
-        elif isinstance(what, Verified):
-            sender = self._brought_by.pop((peer.index, what.token), None)
+        if isinstance(event, Received) and event.link in peer.connections:
+            first, second = peer.connections[event.link].ends
+            sender = second.peer if first.peer == peer.index else first.peer
+        elif isinstance(event, Verified):
+            sender = self._sender_by_token.pop((peer.index, event.token), None)
         self._current_sender = sender
-        super()._give(peer, what)
+        super()._give(peer, event)
         if sender is None or not peer.alive:
             return
-        for author, seq in list(self._travelling):
-            found = self._reached[author, seq]
-            if peer.index in found or peer.replica.head(author).length <= seq:
+        for author, seq in list(self._in_flight):
+            arrivals = self._reached[author, seq]
+            if peer.index in arrivals or peer.replica.head(author).length <= seq:
                 continue
-            hops = found[sender].hops + 1 if sender in found else 1
-            found[peer.index] = Arrival(peer.index, self.now, sender, hops)
-            if len(found) >= len(self.peers):
-                self._travelling.discard((author, seq))
+            hops = arrivals[sender].hops + 1 if sender in arrivals else 1
+            arrivals[peer.index] = Arrival(peer.index, self.now, sender, hops)
+            if len(arrivals) >= len(self.peers):
+                self._in_flight.discard((author, seq))
 
     def _verify(self, peer: gb.sim.SimulatedPeer, verify: Verify) -> None:
-        self._brought_by[peer.index, verify.token] = self._current_sender
+        self._sender_by_token[peer.index, verify.token] = self._current_sender
         super()._verify(peer, verify)

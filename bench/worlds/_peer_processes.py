@@ -1,17 +1,17 @@
-"""Peers as operating-system processes, to start, ask and kill. None outlives its parent.
+"""Runs peers in child processes, which can be queried and killed, and exit with their parent.
 
     async with open_processes(folder, genesis) as processes:
-        alice = await processes.start("alice")              # a Python that has imported everything
-        opened = await alice.ask("open", listen="127.0.0.1:0")             # now there is a peer
+        alice = await processes.start("alice")                  # imports are done, no peer yet
+        opened = await alice.ask("open", listen="127.0.0.1:0")  # opens the peer
         bob = await processes.start("bob")
         await bob.ask("open", listen="127.0.0.1:0", bootstrap=[opened["address"]])
         await bob.ask("submit", count=1000, batch=16)
-        alice.kill()                                        # SIGKILL; `start` again: the same store
+        alice.kill()                                # SIGKILL; another `start` reuses the store
 
-``PeerRequests`` has the possible requests. Requests and answers are lines of JSON on stdin and
-stdout; they are answered side by side. A process ends when its stdin is closed: with the block, or
-with the process that started it. A peer has its key by its name, and its store, ``NAME.db``, in the
-folder: both are there when it is started again. Warnings and tracebacks are in ``NAME.stderr``.
+``PeerRequests`` defines the requests. Requests and answers are JSON lines on stdin and stdout, and
+requests are served concurrently. A process exits when its stdin closes: at the end of the block, or
+when the parent dies. A peer's key is derived from its name and its store is ``NAME.db`` in the
+folder, so both survive a restart. Warnings and tracebacks are written to ``NAME.stderr``.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ import trio
 
 import gossipbook as gb
 from bench.worlds._platform import require_fine_clock
-from bench.worlds._requests import Answer, PeerRequests, collect_rarely, keypair_of, write_line
+from bench.worlds._requests import Answer, PeerRequests, keypair_of, tune_gc, write_line
 
 ROOT = Path(__file__).resolve().parents[2]
 ANSWER_LIMIT_S = 120.0
@@ -45,7 +45,7 @@ ENDED = trio.BrokenResourceError, trio.ClosedResourceError, trio.EndOfChannel
 
 
 class PeerProcessFailed(Exception):
-    """A process ended, gave no answer in time, or answered with an error."""
+    """A peer process exited, timed out, or answered a request with an error."""
 
 
 # ==================================================================== in the parent
@@ -53,8 +53,8 @@ class PeerProcessFailed(Exception):
 
 @asynccontextmanager
 async def open_processes(folder: Path, genesis: gb.Genesis) -> AsyncIterator[PeerProcesses]:
-    """A context in which peer processes can be started. All have ended when the block is left."""
-    require_fine_clock(monotonic)  # the processes report their times by it
+    """Yield a launcher of peer processes. Leaving the block kills them and waits for their exit."""
+    require_fine_clock(monotonic)  # the processes report timestamps from this clock
     async with trio.open_nursery() as nursery:
         processes = PeerProcesses(folder, genesis, nursery)
         try:
@@ -69,29 +69,29 @@ async def open_processes(folder: Path, genesis: gb.Genesis) -> AsyncIterator[Pee
 
 
 class PeerProcesses:
-    """Starts processes whose stores lie in one folder. ``open_processes`` makes it."""
+    """A launcher of peer processes whose stores share a folder. Created by ``open_processes``."""
 
     def __init__(self, folder: Path, genesis: gb.Genesis, nursery: trio.Nursery) -> None:
         self.folder = folder
         self.genesis = genesis
         self.all: list[PeerProcess] = []
-        """Every process that was ever started here, in that order."""
+        """All processes started so far, oldest first, including those that have exited."""
         self._nursery = nursery
 
     async def start(self, name: str) -> PeerProcess:
-        """A process that is ready to be asked: interpreter up, library imported, no peer yet."""
+        """Start a process, and return when it accepts requests. It has not opened a peer yet."""
         settings = {
             "name": name,
             "genesis": self.genesis.encode().hex(),
             "store": str(self.folder / f"{name}.db"),
         }
-        with (self.folder / f"{name}.stderr").open("ab") as complaints:
+        with (self.folder / f"{name}.stderr").open("ab") as stderr:
             popen = await trio.lowlevel.open_process(
                 [sys.executable, "-m", "bench.worlds._peer_processes", json.dumps(settings)],
                 cwd=ROOT,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
-                stderr=complaints,
+                stderr=stderr,
             )
         process = PeerProcess(name, popen, self.folder)
         self.all.append(process)
@@ -101,82 +101,90 @@ class PeerProcesses:
 
 
 class PeerProcess:
-    """One process, and at most one peer in it."""
+    """The parent's handle for a child process, which runs at most one peer."""
 
     def __init__(self, name: str, process: trio.Process, folder: Path) -> None:
         self.name = name
         self.peer_id = keypair_of(name).peer_id
         self.pid = process.pid
         self.acknowledged: list[str] = []
-        """The ids (hex) of the entries for which a submit of ``trade`` has returned. The process
-        reports each at once, so they are known even if it is killed."""
-        self._complaints = folder / f"{name}.stderr"
+        """The hex ids of the entries whose submit has returned since ``start_trading``. The process
+        reports each immediately, so the list survives a kill.
+        """
+        self._stderr_path = folder / f"{name}.stderr"
         self._process = process
         self._ids = count()
         self._waiting: dict[int, trio.MemorySendChannel[Answer]] = {}
-        self._heard = trio.Event()  # the process has ended, and its output is read
-        self._speaking = trio.Lock()  # one request at a time goes into the pipe
+        self._output_closed = trio.Event()  # the process has exited, and its output has been read
+        self._stdin_lock = trio.Lock()  # serializes writes to the pipe
 
     @property
-    def complaints(self) -> str:
-        """The output of processes of this name to stderr."""
-        return self._complaints.read_text(encoding="utf-8", errors="replace")
+    def stderr_text(self) -> str:
+        """The stderr output of all processes that have had this name."""
+        return self._stderr_path.read_text(encoding="utf-8", errors="replace")
 
-    async def ask(self, what: str, *, limit_s: float = ANSWER_LIMIT_S, **arguments: Any) -> Answer:
-        """The answer to a request of ``PeerRequests``.
+    async def ask(
+        self, operation: str, *, limit_s: float = ANSWER_LIMIT_S, **arguments: Any
+    ) -> Answer:
+        """Call a method of ``PeerRequests`` in the process, and return its result.
 
-        Raises PeerProcessFailed if it answers with an error, or not within ``limit_s``, or ends.
+        Raises PeerProcessFailed if the call fails or exceeds ``limit_s``, or if the process exits.
         """
         number, reply = next(self._ids), None
         self._waiting[number], replies = trio.open_memory_channel[Answer](1)
-        request = json.dumps({"id": number, "what": what, **arguments}) + "\n"
+        request = json.dumps({"id": number, "operation": operation, **arguments}) + "\n"
         assert self._process.stdin is not None
         try:
             with trio.move_on_after(limit_s) as limit, suppress(*ENDED):
-                async with self._speaking:
+                async with self._stdin_lock:
                     await self._process.stdin.send_all(request.encode())
-                if not self._heard.is_set():  # a pipe may take requests after the process's end
+                if (
+                    not self._output_closed.is_set()
+                ):  # a write can succeed after the process has exited
                     reply = await replies.receive()
         finally:
             del self._waiting[number]
         if limit.cancelled_caught:
-            raise PeerProcessFailed(f"{self.name}: no answer to {what!r} within {limit_s:.1f} s")
+            raise PeerProcessFailed(
+                f"{self.name}: no answer to {operation!r} within {limit_s:.1f} s"
+            )
         if reply is None:
             raise PeerProcessFailed(
-                f"{self.name} ended before it answered {what!r}\n{self.complaints[-4000:]}"
+                f"{self.name} exited before it answered {operation!r}\n{self.stderr_text[-4000:]}"
             )
         if "error" in reply:
-            raise PeerProcessFailed(f"{self.name}, {what!r}: {reply['error']}")
+            raise PeerProcessFailed(f"{self.name}, {operation!r}: {reply['error']}")
         answer: Answer = reply["answer"]
         return answer
 
     async def listen(self) -> None:
-        """Read the process's output until it ends."""
+        """Dispatch the process's answers until its stdout closes."""
         assert self._process.stdout is not None
         rest = b""
         async for data in self._process.stdout:
             *lines, rest = (rest + data).split(b"\n")
-            for told in map(json.loads, lines):
-                if "acknowledged" in told:
-                    self.acknowledged.append(told["acknowledged"])
-                elif told["id"] in self._waiting:  # otherwise the caller has given up
-                    self._waiting[told["id"]].send_nowait(told)
+            for message in map(json.loads, lines):
+                if "acknowledged" in message:
+                    self.acknowledged.append(message["acknowledged"])
+                # Otherwise the caller timed out or was cancelled.
+                elif message["id"] in self._waiting:
+                    self._waiting[message["id"]].send_nowait(message)
         for waiting in self._waiting.values():
             waiting.close()
-        self._heard.set()
+        self._output_closed.set()
 
     def kill(self) -> None:
-        """End the process at once, in the middle of its work."""
+        """Kill the process without a graceful shutdown."""
         self._process.kill()
 
     async def wait(self) -> None:
-        """Return when the process has ended and its output has been read."""
+        """Wait until the process has exited and its output has been read."""
         await self._process.wait()
         with trio.move_on_after(END_LIMIT_S):
-            await self._heard.wait()
+            await self._output_closed.wait()
 
     async def end(self) -> None:
-        """Leave the network in an orderly way, and end."""
+        """Close the peer gracefully, and wait for the process to exit."""
         await self.ask("leave")
         assert self._process.stdin is not None
         await self._process.stdin.aclose()
@@ -187,14 +195,14 @@ class PeerProcess:
 
 
 async def serve_peer(name: str, genesis: str, store: str) -> None:
-    """Answer each request in a task of its own, until stdin is closed."""
+    """Serve each request in its own task, until stdin closes."""
     lines, requests = trio.open_memory_channel[str](inf)
     token = trio.lowlevel.current_trio_token()
 
     def listen() -> None:
         for line in sys.stdin:
             token.run_sync_soon(lines.send_nowait, line)
-        os._exit(0)  # the parent has ended, and so must this process
+        os._exit(0)  # the parent has closed stdin or exited
 
     threading.Thread(target=listen, daemon=True).start()
     async with trio.open_nursery() as nursery:
@@ -215,5 +223,5 @@ async def _answer(peer: PeerRequests, request: Answer) -> None:
 
 if __name__ == "__main__":
     logging.basicConfig(stream=sys.stderr)
-    collect_rarely()
+    tune_gc()
     trio.run(partial(serve_peer, **json.loads(sys.argv[1])))

@@ -1,7 +1,7 @@
-"""What worlds need from the operating system, and what happens where it is missing.
+"""Operating-system facilities that harnesses use, with fallbacks where they are missing.
 
-A figure that the system cannot give is `ABSENT`. That is NaN, so that whatever is computed from it
-is NaN too, and the run's row holds null. A world that cannot work at all raises `Unsupported`.
+An unavailable measurement is `ABSENT`. This is NaN, so derived values are NaN too, and the run's
+row holds null. A harness that cannot run at all raises `Unsupported`.
 """
 
 from __future__ import annotations
@@ -20,11 +20,13 @@ from bench.worlds import Unsupported
 ABSENT = nan
 STATUS = Path("/proc/self/status")
 FINE_TICK_S = 0.001
-"""Windows counts processor time in ticks of 15.6 ms, and before Python 3.13 ``monotonic`` too."""
+"""The coarsest usable clock resolution. On Windows, CPU time advances in ticks of 15.6 ms, as does
+``monotonic`` before Python 3.13.
+"""
 
 
 def resident_bytes() -> float:
-    """Return the process's resident memory: on Linux now, on macOS its peak so far."""
+    """Return the process's resident memory: the current size on Linux, the peak on macOS."""
     gc.collect()
     if sys.platform == "darwin":
         import resource
@@ -34,8 +36,10 @@ def resident_bytes() -> float:
 
 
 def peak_memory_bytes() -> float:
-    """Return the largest resident set of this process so far. Linux only: ``ru_maxrss`` starts from
-    the size of the process that this one was forked from."""
+    """Return the peak resident set size of this process. Linux only.
+
+    ``ru_maxrss`` is not used, because it starts at the size of the parent process.
+    """
     return _status_bytes("VmHWM")
 
 
@@ -48,14 +52,14 @@ def _status_bytes(field: str) -> float:
 def file_system_of(folder: str) -> str | None:
     """Return the type of a folder's file system; None without the GNU ``stat`` command."""
     try:
-        ended = subprocess.run(["stat", "-f", "-c", "%T", folder], capture_output=True, text=True)
+        result = subprocess.run(["stat", "-f", "-c", "%T", folder], capture_output=True, text=True)
     except FileNotFoundError:
         return None
-    return None if ended.returncode else ended.stdout.strip()
+    return None if result.returncode else result.stdout.strip()
 
 
 def tick_s(clock: Callable[[], float]) -> float:
-    """Measure the smallest step of a clock."""
+    """Measure the resolution of a clock, in seconds."""
     steps_s = []
     for _ in range(3):
         before_s = clock()

@@ -1,8 +1,8 @@
-"""Requests to a live peer in a process of its own.
+"""The requests that a peer process serves, and helpers that send them to several peers.
 
-Each public coroutine of ``PeerRequests`` is a request; its result, which JSON can carry, is the
-answer. Times are those of ``time.monotonic``, the one clock that all processes of a machine share
-(trio's has an offset of its own).
+Each public coroutine of ``PeerRequests`` is a request, and returns a JSON-serializable answer.
+Times come from ``time.monotonic``, which all processes of a machine share; trio's clock has a
+per-process offset.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ POLL_S = 0.002
 
 
 def keypair_of(name: str) -> gb.Keypair:
-    """The key of the peer of that name, the same in every run."""
+    """Return a keypair derived from a peer's name, so that it is the same in every run."""
     return gb.Keypair.from_seed(sha256(b"peer process " + name.encode()).digest())
 
 
 class PeerRequests:
-    """The requests to a peer. The first is ``open``."""
+    """The request handlers of one peer process. Most require an earlier ``open``."""
 
     def __init__(
         self, name: str, genesis: gb.Genesis, store: str | None, nursery: trio.Nursery
@@ -45,17 +45,17 @@ class PeerRequests:
         self._name, self._genesis, self._store, self._nursery = name, genesis, store, nursery
         self._peer: gb.Peer | None = None
         self._leaving, self._left = trio.Event(), trio.Event()
-        self._trading: _Submits | None = None
+        self._trading: _Submitter | None = None
         self._changes: list[tuple[float, str, str, str]] = []
         self._events: list[str] = []
         self._seen_s: dict[str, float] = {}
 
-    async def ask(self, what: str, **arguments: Any) -> Any:
-        """As ``PeerProcess.ask``, without a process."""
-        return await getattr(self, what)(**arguments)
+    async def ask(self, operation: str, **arguments: Any) -> Any:
+        """Dispatch a request by name: the in-process counterpart of ``PeerProcess.ask``."""
+        return await getattr(self, operation)(**arguments)
 
     async def ready(self) -> Answer:
-        """Answer that the process is ready."""
+        """Return immediately, which shows that the process serves requests."""
         return {}
 
     async def open(
@@ -66,30 +66,34 @@ class PeerRequests:
         transport: Any = None,
         **options: Any,
     ) -> Answer:
-        """Open the peer: over TLS, unless there is a transport, or neither ``listen`` nor
-        ``bootstrap``. ``options`` are those of ``open_peer``."""
+        """Open the peer, passing ``options`` to ``open_peer``.
+
+        If ``listen`` or ``bootstrap`` is given without a ``transport``, the peer uses TLS.
+        """
         if self._peer is not None:
-            raise ValueError(f"{self._name} has opened its peer already; start another process")
+            raise ValueError(f"{self._name} has already opened its peer; start another process")
         if listen is not None or options.get("bootstrap"):
             transport = transport or gb.TlsTransport(listen, advertise=advertise)
         began_s = monotonic()
         keypair, options = keypair_of(self._name), {"store": self._store, **options}
         opening = gb.open_peer(self._genesis, keypair, transport=transport, **options)
-        peer = await self._nursery.start(self._live, opening)
-        times = {"began_s": began_s, "opened_s": monotonic()}  # it has listened since ``opened_s``
+        peer = await self._nursery.start(self._run_peer, opening)
+        times = {"began_s": began_s, "opened_s": monotonic()}  # listening since ``opened_s``
         held = {"entries": peer.entry_count, "damage": list(peer.damage)}
         return {"address": peer.address, **times, **held}
 
     async def leave(self) -> Answer:
-        """Say goodbye and close the peer; reading goes on working."""
+        """Close the peer gracefully. Requests that only read still work afterwards."""
         self._leaving.set()
         if self._peer is not None:
             await self._left.wait()
         return {}
 
     async def call(self, *, function: str, **arguments: Any) -> Any:
-        """Call a coroutine function of a world: ``history:place`` is ``place`` in ``history.py``.
-        Its first argument is the peer, or None if none is open."""
+        """Call a harness's coroutine function: ``history:place`` is ``place`` in ``history.py``.
+
+        Its first argument is the peer, or None if no peer is open.
+        """
         module, _, name = function.partition(":")
         called = getattr(import_module(f"bench.worlds.{module}"), name)
         return await called(self._peer, **arguments)
@@ -104,67 +108,74 @@ class PeerRequests:
         until_final: bool = False,
         seed: int = 1,
     ) -> Answer:
-        """Submit ``count`` random orders, ``batch`` in each submit: one submit after the other, or
-        from ``start_s`` on at a fixed rate, without waiting for earlier ones.
+        """Submit ``count`` random orders in batches of ``batch``.
 
-        With ``until_final``, return when all are final, with the time that each took.
+        With ``orders_per_s``, submit at that rate from ``start_s``, without waiting for earlier
+        submits; otherwise submit sequentially. With ``until_final``, also wait for finality and
+        measure its latency.
         """
         submits = self._submits(batch, seed, until_final=until_final)
         await submits.flow(orders_per_s, start_s or monotonic(), count)
         return submits.result()
 
-    async def trade(self, *, orders_per_s: float, batch: int = 1, seed: int = 1) -> Answer:
-        """Submit random orders at a fixed rate until ``rest``; answers at once. Each acknowledged
-        entry is reported (``PeerProcess.acknowledged``)."""
+    async def start_trading(self, *, orders_per_s: float, batch: int = 1, seed: int = 1) -> Answer:
+        """Start submitting random orders at a fixed rate in the background, until ``stop_trading``.
+
+        Each acknowledged entry is reported to ``PeerProcess.acknowledged``.
+        """
         if self._trading is not None:
-            raise ValueError("this peer trades already; ask it to rest first")
-        self._trading = self._submits(batch, seed, tell=True)
+            raise ValueError("the peer is already trading; request stop_trading first")
+        self._trading = self._submits(batch, seed, report=True)
         self._nursery.start_soon(self._trading.flow, orders_per_s, monotonic(), inf)
         return {}
 
-    async def rest(self) -> Answer:
-        """Stop trading. Answers like ``submit``, when every submit has returned."""
+    async def stop_trading(self) -> Answer:
+        """Stop trading, wait for pending submits, and return the same results as ``submit``."""
         if self._trading is None:
-            raise ValueError("this peer does not trade; ask it to trade first")
+            raise ValueError("the peer is not trading; request start_trading first")
         trading, self._trading = self._trading, None
         await trading.stop()
         return trading.result()
 
-    def _submits(self, batch: int, seed: int, **options: Any) -> _Submits:
-        return _Submits(self.peer, random_orders(self.peer, seed), batch, **options)
+    def _submits(self, batch: int, seed: int, **options: Any) -> _Submitter:
+        return _Submitter(self.peer, random_orders(self.peer, seed), batch, **options)
 
     async def watch(self) -> Answer:
-        """From now on, note when each command's first event comes out of a subscription."""
+        """Start recording when a subscription delivers the first event of each command."""
         await self._nursery.start(self._watch)
         return {}
 
-    async def seen(self, *, count: int) -> Answer:
-        """Answer when ``watch`` has noted ``count`` commands: {"AUTHOR:SEQ:INDEX": time}."""
+    async def wait_until_seen(self, *, count: int) -> Answer:
+        """Wait until ``watch`` has recorded ``count`` commands. Return the time of each."""
         while len(self._seen_s) < count:
             await trio.sleep(POLL_S)
         return {"seen_s": self._seen_s}
 
-    async def hold(self, *, entries: int = 0, frontier: dict[str, int] | None = None) -> Answer:
-        """Answer when the peer holds so many entries, in all and of each author in ``frontier``,
-        and then has settled its books: with both moments, and the processor time until the
-        second."""
+    async def wait_for_entries(
+        self, *, entries: int = 0, frontier: dict[str, int] | None = None
+    ) -> Answer:
+        """Wait until the peer has received and applied the given entries.
+
+        ``entries`` is a total, and ``frontier`` a log length per author. The answer has the time of
+        receipt (``held_s``), the time when all were applied (``settled_s``), and the CPU time so
+        far.
+        """
         replica = self.peer.replica
         lengths = {
-            gb.PeerId(bytes.fromhex(one)): length for one, length in (frontier or {}).items()
+            gb.PeerId(bytes.fromhex(author)): length for author, length in (frontier or {}).items()
         }
         while replica.entry_count < entries or any(
             replica.frontier.get(author).length < length for author, length in lengths.items()
         ):
             await trio.sleep(POLL_S)
         held_s, roots = monotonic(), self._roots()
-        while replica.needs_settling:  # a read does not hurry an expensive replay
+        while replica.needs_settling:  # a read does not force an expensive replay
             await trio.sleep(POLL_S)
             roots = self._roots()
         return {**roots, "held_s": held_s, "processor_s": process_time()}
 
     async def status(self) -> Answer:
-        """The state of the peer: entries, books, links and their history, processor time and
-        memory."""
+        """Return the peer's entry counts, roots, links, link history, CPU time and peak memory."""
         peer = self.peer
         statistics = peer.statistics()
         return {
@@ -192,20 +203,20 @@ class PeerRequests:
     @property
     def peer(self) -> gb.Peer:
         if self._peer is None:
-            raise ValueError(f"{self._name} has no peer yet; ask it to open first")
+            raise ValueError(f"{self._name} has no peer yet; request open first")
         return self._peer
 
-    async def _live(
+    async def _run_peer(
         self, opening: Any, task_status: trio.TaskStatus[gb.Peer] = trio.TASK_STATUS_IGNORED
     ) -> None:
         async with opening as self._peer, trio.open_nursery() as nursery:
-            await nursery.start(self._note_events)
+            await nursery.start(self._record_events)
             task_status.started(self.peer)
             await self._leaving.wait()
             nursery.cancel_scope.cancel()
         self._left.set()
 
-    async def _note_events(
+    async def _record_events(
         self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
         async with self.peer.events(buffer=10_000) as events:
@@ -221,7 +232,7 @@ class PeerRequests:
     async def _watch(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         async with self.peer.subscribe(buffer=100_000) as updates:
             for _ in self.peer.replica.genesis.markets:
-                await anext(updates)  # the updates with the history
+                await anext(updates)  # skip each market's initial update
             task_status.started()
             async for update in updates:
                 now_s = monotonic()
@@ -231,8 +242,8 @@ class PeerRequests:
                     self._seen_s.setdefault(name, now_s)
 
 
-class _Submits:
-    """Submits under way, and the results of earlier ones."""
+class _Submitter:
+    """A load generator that submits orders to a peer and collects their timings."""
 
     def __init__(
         self,
@@ -240,19 +251,22 @@ class _Submits:
         orders: Iterator[gb.LimitOrder],
         batch: int,
         *,
-        tell: bool = False,
+        report: bool = False,
         until_final: bool = False,
     ) -> None:
         self._peer, self._orders, self._batch = peer, orders, batch
-        self._tell, self._until_final = tell, until_final
+        self._report, self._until_final = report, until_final
         self._submits: list[tuple[int, int, float, float]] = []
         self._final_s: list[float] = []
         self._failures: list[str] = []
         self._scope, self._stopped = trio.CancelScope(), trio.Event()
 
     async def flow(self, orders_per_s: float | None, start_s: float, count: float) -> None:
-        """Submit ``count`` orders, or until ``stop``: with a rate, each submit at its time and in a
-        task of its own; otherwise one after the other."""
+        """Submit ``count`` orders, or fewer if ``stop`` is called.
+
+        With a rate, each submit starts on schedule in its own task; otherwise submits are
+        sequential.
+        """
         async with trio.open_nursery() as nursery:
             with self._scope:
                 submitted = 0
@@ -268,7 +282,7 @@ class _Submits:
         self._stopped.set()
 
     async def stop(self) -> None:
-        """Submit nothing more, and return when all submits have returned."""
+        """Stop submitting, and wait for the pending submits."""
         self._scope.cancel()
         await self._stopped.wait()
 
@@ -280,14 +294,14 @@ class _Submits:
             return
         command = receipt.command_id
         self._submits.append((command.seq, command.index, due_s, monotonic()))
-        if self._tell:
+        if self._report:
             write_line({"acknowledged": receipt.entry_id.hex()})
         if self._until_final:
             await self._peer.wait_until_final(receipt)
             self._final_s.append(monotonic() - due_s)
 
     def result(self) -> Answer:
-        """The results, as JSON can carry them."""
+        """Return the timings and failures in JSON-serializable form."""
         return {
             "submits": self._submits,  # (seq, index of its first order, due, returned)
             "final_s": self._final_s,
@@ -297,7 +311,7 @@ class _Submits:
 
 
 def random_orders(peer: gb.Peer, seed: int) -> Iterator[gb.LimitOrder]:
-    """Limit orders around one price, so that nearly half of them trade when they come in."""
+    """Yield limit orders around one price, of which nearly half trade on arrival."""
     market, random = peer.replica.genesis.markets[0], SeededRandom(seed).child(peer.peer_id.hex())
     while True:
         yield gb.LimitOrder(
@@ -308,67 +322,72 @@ def random_orders(peer: gb.Peer, seed: int) -> Iterator[gb.LimitOrder]:
         )
 
 
-# ==================================================================== what worlds share
+# ==================================================================== helpers for harnesses
 
 
-async def ask_all(peers: Sequence[Any], what: str, **arguments: Any) -> list[Answer]:
-    """Ask all peers the same at once; their answers, in order."""
-    return await all_of([partial(peer.ask, what, **arguments) for peer in peers])
+async def ask_all(peers: Sequence[Any], operation: str, **arguments: Any) -> list[Answer]:
+    """Send the same request to all peers concurrently, and return their answers in order."""
+    return await gather([partial(peer.ask, operation, **arguments) for peer in peers])
 
 
-async def all_of(calls: Sequence[Callable[[], Any]]) -> list[Any]:
-    """Make all calls at once; their results, in order."""
+async def gather(calls: Sequence[Callable[[], Any]]) -> list[Any]:
+    """Run the calls concurrently, and return their results in order."""
     results: list[Any] = [None] * len(calls)
 
-    async def make(at: int) -> None:
-        results[at] = await calls[at]()
+    async def make(index: int) -> None:
+        results[index] = await calls[index]()
 
     async with trio.open_nursery() as nursery:
-        for at in range(len(calls)):
-            nursery.start_soon(make, at)
+        for index in range(len(calls)):
+            nursery.start_soon(make, index)
     return results
 
 
-async def open_linked(peers: Sequence[Any], ways: Iterable[Answer] = ()) -> list[str]:
-    """Open the peers, linked to each other over TLS or with these options of ``open``. Returns
-    their addresses."""
+async def open_linked(peers: Sequence[Any], peer_options: Iterable[Answer] = ()) -> list[str]:
+    """Open the peers, wait until they form a full mesh, and return their addresses.
+
+    ``peer_options`` has each peer's arguments for ``open``; the default is TLS on loopback.
+    """
     addresses: list[str] = []
-    for peer, way in zip(peers, ways or [{"listen": "127.0.0.1:0"}] * len(peers), strict=True):
-        opened = await peer.ask("open", bootstrap=addresses[:], alone=True, **way)
+    for peer, options in zip(
+        peers, peer_options or [{"listen": "127.0.0.1:0"}] * len(peers), strict=True
+    ):
+        opened = await peer.ask("open", bootstrap=addresses[:], alone=True, **options)
         addresses.append(opened["address"])
-    await until_linked(peers)
+    await wait_until_linked(peers)
     return addresses
 
 
-async def until_linked(peers: Sequence[Any]) -> None:
-    """Return when each lists all others."""
-    while any(len(one["peers"]) < len(peers) - 1 for one in await ask_all(peers, "status")):
+async def wait_until_linked(peers: Sequence[Any]) -> None:
+    """Wait until every peer is linked to all others."""
+    while any(len(status["peers"]) < len(peers) - 1 for status in await ask_all(peers, "status")):
         await trio.sleep(10 * POLL_S)
 
 
-async def until_equal(peers: Sequence[Any]) -> list[Answer]:
-    """The ``status`` of all peers, once they hold the same entries and books."""
+async def wait_until_converged(peers: Sequence[Any]) -> list[Answer]:
+    """Wait until all peers have the same entries and books, and return their ``status``."""
     with trio.fail_after(60):
         while True:
             answers = await ask_all(peers, "status")
-            if len({(one["frontier_root"], one["book_root"]) for one in answers}) == 1:
+            if len({(status["frontier_root"], status["book_root"]) for status in answers}) == 1:
                 return answers
             await trio.sleep(10 * POLL_S)
 
 
 def percentile(values: Sequence[float], percent: int) -> float:
-    """The value that ``percent`` of the values do not exceed (nearest rank)."""
+    """Return the given percentile by the nearest-rank method."""
     return sorted(values)[max(-(-len(values) * percent // 100), 1) - 1]
 
 
-def collect_rarely() -> None:
-    """Run the garbage collector rarely, as ``gossipbook peer`` does, for a peer has many objects
-    that live long."""
+def tune_gc() -> None:
+    """Raise the garbage collector's thresholds, as ``gossipbook peer`` does, because a peer has
+    many long-lived objects.
+    """
     gc.set_threshold(50_000, 20, 100)
 
 
-def write_line(what: Answer) -> None:
-    """Write a line unbuffered, so that it arrives even if the process is killed right after."""
-    data = (json.dumps(what) + "\n").encode()
+def write_line(message: Answer) -> None:
+    """Write a JSON line to stdout unbuffered, so that it survives a kill of the process."""
+    data = (json.dumps(message) + "\n").encode()
     while data:
         data = data[os.write(1, data) :]

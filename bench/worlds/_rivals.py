@@ -1,16 +1,17 @@
-"""The loads of ``live`` on other libraries, neither of which signs, encrypts or matches anything.
+"""Baselines: the loads of ``live`` on other libraries, which do not sign, encrypt or match.
 
-- *PySyncObj* (Raft), a replicated list with a process for each node. A request is one command with
-  ``batch`` records. It ends when a majority has committed it and the requesting node has applied
-  it. Nodes take no snapshots, whereas gossipbook makes its checkpoints.
-- *pycrdt*: a document for each node, all in one process and in memory. An update is applied to all
-  others at once, which ends the request. There is no consensus, so nothing is ever final.
+- *PySyncObj* (Raft): a replicated list, with one process per node. A request is one command with
+  ``batch`` records. It completes when a majority has committed it and the requesting node has
+  applied it. Nodes take no snapshots, whereas gossipbook does create its checkpoints.
+- *pycrdt*: one document per node, all in one process and in memory. A request completes when its
+  update has been applied to all other documents. There is no consensus, and so no finality.
 
-PySyncObj's journal is a mapped file that it syncs only on closing, so a commit does not survive a
-power cut. With ``durable``, ``_Node`` adds what Raft requires and gossipbook's store does: each
-node syncs its journal before it acknowledges an entry, once for all entries of a tick.
+PySyncObj's journal is a memory-mapped file that is synced only on close, so a commit does not
+survive a power failure. With ``durable``, ``_Node`` adds the durability that Raft requires and that
+gossipbook's store provides: each node syncs its journal, once per tick, before it acknowledges
+entries.
 
-A record is the text of one limit order, 100 bytes: PySyncObj pickles bytes more slowly.
+A record is one limit order as 100 bytes of text, because PySyncObj pickles bytes more slowly.
 """
 
 from __future__ import annotations
@@ -29,10 +30,10 @@ from typing import Any, NamedTuple
 import trio
 
 import gossipbook as gb
-from bench.worlds import Lacks, Measures
+from bench.worlds import Measures, MissingFeature
 from bench.worlds._loads import START_DELAY_S, Flood, flood_measures, steady_measures
 from bench.worlds._peer_processes import open_processes
-from bench.worlds._requests import POLL_S, Answer, all_of, collect_rarely
+from bench.worlds._requests import POLL_S, Answer, gather, tune_gc
 
 PREPARED_RECORDS = 4_096
 LARGE_BUFFERS = {"sendBufferSize": 1 << 20, "recvBufferSize": 1 << 20}
@@ -47,7 +48,7 @@ PYSYNCOBJ: dict[str, dict[str, Any]] = {
 
 
 class Steady(NamedTuple):
-    """An open loop: ``nodes`` take turns, and each writes ``share`` single records."""
+    """An open-loop load: ``nodes`` nodes write in round-robin order, ``share`` records each."""
 
     nodes: int
     share: int
@@ -56,7 +57,7 @@ class Steady(NamedTuple):
 
     @classmethod
     def of(cls, settings: dict[str, Any]) -> Steady:
-        """Return the load of these settings that begins now."""
+        """Return the load for these settings, starting after ``START_DELAY_S``."""
         nodes, per_s = settings["peers"], settings["steady.orders_per_s"]
         share = round(settings["steady.seconds"] * per_s / nodes)
         return cls(nodes, share, per_s, monotonic() + START_DELAY_S)
@@ -67,19 +68,21 @@ class Steady(NamedTuple):
 
 
 async def measure_rival(settings: dict[str, Any], folder: Path) -> Measures:
-    """Return the measures of ``live`` for another system. Raises Lacks if it is not installed."""
+    """Run the loads of ``live`` on another system. Raises MissingFeature if it is not installed."""
     system = settings["system"]
     if system not in {*PYSYNCOBJ, "pycrdt"}:
-        raise gb.UsageError(f"system = {system!r}; there are {', '.join(PYSYNCOBJ)} and pycrdt")
+        raise gb.UsageError(
+            f"unknown system {system!r}; use one of {', '.join(PYSYNCOBJ)} or pycrdt"
+        )
     if find_spec("pycrdt" if system == "pycrdt" else "pysyncobj") is None:
-        raise Lacks(f"{system}, which is not installed; pip install -e '.[bench]' brings it")
+        raise MissingFeature(f"{system}, which is not installed; run pip install -e '.[bench]'")
     if system == "pycrdt":
         return _measure_pycrdt(settings)
     return await _measure_pysyncobj(settings, folder)
 
 
 def record(node: int, number: int) -> str:
-    """The order that the node writes as its ``number``-th: 100 characters of ASCII, valid JSON."""
+    """Return a node's ``number``-th order, as 100 ASCII characters of JSON."""
     author = (node + 1) * 0x9E3779B1 % (1 << 32)
     side, cents, lots = "BS"[number % 2], 6_400_000 + 3_701 * number % 50_000, 1 + number % 9_973
     return (
@@ -131,30 +134,34 @@ def _measure_pycrdt(settings: dict[str, Any]) -> Measures:
                 batch = list(islice(records, load.batch))
                 latencies_s[node].append(write(node, batch, monotonic()))
         shared = {"done_s": monotonic(), "processor_s": (process_time() - began_s) / len(nodes)}
-        measures |= flood_measures(load, [{"latencies_s": one, **shared} for one in latencies_s])
-    assert all(array.to_py() == arrays[0].to_py() for array in arrays[1:]), "the lists differ"
+        measures |= flood_measures(
+            load, [{"latencies_s": latencies, **shared} for latencies in latencies_s]
+        )
+    assert all(array.to_py() == arrays[0].to_py() for array in arrays[1:]), (
+        "the replicated lists differ"
+    )
     return measures
 
 
 async def _measure_pysyncobj(settings: dict[str, Any], folder: Path) -> Measures:
-    # Only on the loopback address: PySyncObj unpickles whatever it receives.
+    # Listen on loopback only: PySyncObj unpickles any data that it receives.
     nodes = range(settings["peers"])
     sockets = [socket.create_server(("127.0.0.1", 0)) for _ in nodes]
-    addresses = [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
-    for one in sockets:
-        one.close()
+    addresses = [f"127.0.0.1:{listener.getsockname()[1]}" for listener in sockets]
+    for listener in sockets:
+        listener.close()
     journals = str(folder) if settings["durable"] else None
     async with open_processes(folder, gb.Genesis("not used", [gb.Market("X")])) as processes:
-        running = await all_of([partial(processes.start, f"node-{me}") for me in nodes])
+        running = await gather([partial(processes.start, f"node-{me}") for me in nodes])
 
         async def ask_nodes(method: str, **arguments: Any) -> list[Answer]:
             arguments |= {"function": "_rivals:call_node", "method": method}
-            return await all_of([partial(node.ask, "call", **arguments) for node in running])
+            return await gather([partial(node.ask, "call", **arguments) for node in running])
 
         options = PYSYNCOBJ[settings["system"]]
         joining = {"addresses": addresses, "options": options, "journals": journals}
         joining["function"] = "_rivals:join"
-        await all_of([partial(running[me].ask, "call", me=me, **joining) for me in nodes])
+        await gather([partial(running[me].ask, "call", me=me, **joining) for me in nodes])
         measures: Measures = {}
         written = len(nodes)
         if settings["steady.seconds"]:
@@ -165,20 +172,22 @@ async def _measure_pysyncobj(settings: dict[str, Any], folder: Path) -> Measures
             load = Flood.of(settings)
             measures |= flood_measures(load, await ask_nodes("flood", load=load))
             written += measures["orders"]
-        digests = {one["digest"] for one in await ask_nodes("digest", length=written)}
-        assert len(digests) == 1, "the lists differ"
+        digests = {answer["digest"] for answer in await ask_nodes("digest", length=written)}
+        assert len(digests) == 1, "the replicated lists differ"
     return measures
 
 
 def _steady_measures(load: Steady, answers: Sequence[Answer]) -> Measures:
-    seen_s = [one["seen_s"] for one in answers]
+    seen_s = [answer["seen_s"] for answer in answers]
     visible_s = [
         max(times[record(me, number)] for times in seen_s[:me] + seen_s[me + 1 :])
         - load.due_s(me, number)
         for number in range(load.share)
         for me in range(load.nodes)
     ]
-    return steady_measures(visible_s, [delay_s for one in answers for delay_s in one["final_s"]])
+    return steady_measures(
+        visible_s, [delay_s for answer in answers for delay_s in answer["final_s"]]
+    )
 
 
 # ==================================================================== in the process of a node
@@ -187,9 +196,9 @@ _node: _Node
 
 
 async def join(_: None, **settings: Any) -> Answer:
-    """Be a node; answers when a record of every node has come through the elected leader."""
+    """Start this process's node, and wait until one record from every node has been replicated."""
     global _node
-    collect_rarely()
+    tune_gc()
     _node = await trio.to_thread.run_sync(partial(_Node, **settings))
     return {}
 
@@ -200,7 +209,7 @@ async def call_node(_: None, method: str, **arguments: Any) -> Answer:
 
 
 class _Node:
-    """One replicated list. The library's thread runs the callbacks of commands and of ticks."""
+    """A PySyncObj node with a replicated list. Command and tick callbacks run in its thread."""
 
     def __init__(self, me: int, addresses: list[str], options: Any, journals: str | None) -> None:
         from pysyncobj import SyncObj, SyncObjConf
@@ -208,8 +217,8 @@ class _Node:
 
         self._me, self._nodes = me, len(addresses)
         self._list: Any = ReplList()
-        # Node 0 stands for election at once and the others much later, so that the first election
-        # succeeds and none follows while a busy machine keeps the leader waiting.
+        # Node 0 has a much shorter election timeout than the others. The first election then
+        # succeeds, and a leader that is delayed by machine load does not trigger another.
         election_s = (0.4, 0.5) if me == 0 else (10.0, 12.0)
         conf = SyncObjConf(
             bindAddress=addresses[me],
@@ -225,43 +234,43 @@ class _Node:
         )
         others = addresses[:me] + addresses[me + 1 :]
         self._raft: Any = SyncObj(addresses[me], others, conf=conf, consumers=[self._list])
-        if journals:  # the library has no public way to either
+        if journals:  # the library has no public access to these
             journal, transport = self._raft._SyncObj__raftLog, self._raft._SyncObj__transport
             self._raft.addOnTickCallback(GroupCommit(journal, transport).sync)
         self._list.append(f"node {me} is there")
         self._wait_for_length(self._nodes)
 
     def steady(self, load: Sequence[Any]) -> Answer:
-        """Write this node's records when they are due; return when all nodes' are here."""
+        """Write this node's records on schedule, and wait for the records of all nodes."""
         steady, final_s = Steady(*load), []
-        seen_s: list[float] = []  # when each record of the list was first seen in it
+        seen_s: list[float] = []  # when each record first appeared in the list
 
-        def note_records() -> None:
+        def record_arrivals() -> None:
             seen_s.extend([monotonic()] * (len(self._list) - len(seen_s)))
 
-        def note_commit(due_s: float, _: object, refusal: int) -> None:
-            assert not refusal, f"PySyncObj refused a write: {refusal}"
+        def record_commit(due_s: float, _: object, error: int) -> None:
+            assert not error, f"PySyncObj refused a write: {error}"
             final_s.append(monotonic() - due_s)
 
-        self._raft.addOnTickCallback(note_records)
+        self._raft.addOnTickCallback(record_arrivals)
         for number in range(steady.share):
             _sleep_until(due_s := steady.due_s(self._me, number))
-            self._list.append(record(self._me, number), callback=partial(note_commit, due_s))
+            self._list.append(record(self._me, number), callback=partial(record_commit, due_s))
         while len(seen_s) < self._nodes * (1 + steady.share):
             sleep(POLL_S)
-        self._raft.removeOnTickCallback(note_records)
+        self._raft.removeOnTickCallback(record_arrivals)
         return {"seen_s": dict(zip(self._list.rawData(), seen_s, strict=True)), "final_s": final_s}
 
     def flood(self, load: Sequence[Any]) -> Answer:
-        """Keep requests in flight until the time is up; return when the last one is committed."""
+        """Keep requests in flight until the end time, and wait for the last commit."""
         batch, in_flight, start_s, end_s = load
         records, latencies_s, ended = _endless_records(self._me), [], Semaphore(0)
 
         def request() -> None:
             self._list.extend(list(islice(records, batch)), callback=partial(finish, monotonic()))
 
-        def finish(began_s: float, _: object, refusal: int) -> None:
-            assert not refusal, f"PySyncObj refused a write: {refusal}"
+        def finish(began_s: float, _: object, error: int) -> None:
+            assert not error, f"PySyncObj refused a write: {error}"
             latencies_s.append((now_s := monotonic()) - began_s)
             if now_s < end_s:
                 request()
@@ -278,7 +287,7 @@ class _Node:
         return {"latencies_s": latencies_s, "done_s": monotonic(), "processor_s": processor_s}
 
     def digest(self, length: int) -> Answer:
-        """Return a hash of the list, once it has this length."""
+        """Wait until the list has ``length`` records, and return its hash."""
         self._wait_for_length(length)
         assert len(self._list) == length
         return {"digest": sha256("".join(self._list.rawData()).encode()).hexdigest()}
@@ -289,10 +298,11 @@ class _Node:
 
 
 class GroupCommit:
-    """Holds back a PySyncObj follower's acknowledgements until its journal is on disk.
+    """Group commit for PySyncObj: delays a follower's acknowledgements until its journal is synced.
 
-    ``sync`` runs in every tick, after the leader has appended commands and before it reads
-    acknowledgements. So the leader's own copy is on disk, too, when it counts towards a majority.
+    ``sync`` runs in every tick, after the leader appends commands and before it reads
+    acknowledgements. The leader's copy is therefore also durable before it counts towards a
+    majority.
     """
 
     def __init__(self, journal: Any, transport: Any) -> None:

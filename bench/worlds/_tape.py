@@ -1,23 +1,24 @@
-"""Plays a tape of flash1-dev/matching-engine-benchmark, and hashes its reports in the same form.
+"""Replays a tape of flash1-dev/matching-engine-benchmark, and hashes the reports in its format.
 
-A tape is a header of 16 bytes and records of 40. The report stream has a line for each event, in
-the order of the records and, within a record, of the kinds:
+A tape has a 16-byte header and 40-byte records. The report stream has one line per event, ordered
+by record and then by kind:
 
-    0,seq,side,order,price,quantity      a new order was taken
-    1,seq,price,quantity,maker,taker     a trade
-    2,seq,side,order,price               cancelled, or what an IOC order left over
-    3,seq,side,order,price,quantity      modified
-    4,seq,order    5,seq,order           nothing to cancel, or to modify
+    0,seq,side,order,price,quantity      new order accepted
+    1,seq,price,quantity,maker,taker     trade
+    2,seq,side,order,price               order cancelled, or unfilled remainder of an IOC order
+    3,seq,side,order,price,quantity      order modified
+    4,seq,order    5,seq,order           cancel rejected, modify rejected
 
-The lines are made from the engine's events, after the clock has stopped.
+The lines are generated from the engine's events, outside the timed section.
 
-A tape: in a checkout of https://github.com/flash1-dev/matching-engine-benchmark run
+To generate a tape, run this in a checkout of
+https://github.com/flash1-dev/matching-engine-benchmark:
 
     g++ -O2 -std=c++20 workload/generator.cpp -o generator
     ./generator normal normal.bin 1000000 23
 
-and compare the SHA-256 that is measured with ``reference/correctness_hash.txt`` there: 160 engines
-agree on it. Two million messages take about 2 GB of memory.
+Compare ``reports_sha256`` with that project's ``reference/correctness_hash.txt``, on which 160
+engines agree. Two million messages take about 2 GB of memory.
 """
 
 import gc
@@ -43,11 +44,11 @@ AUTHOR = PeerId(bytes(32))
 
 RECORD = Struct("<BBBxIQQq8x")
 Record = tuple[int, int, int, int, int, int, int]
-"""Kind, side, whether it is IOC, quantity, number, order, price in ticks."""
+"""Kind, side, IOC flag, quantity, sequence number, order id, and price in ticks."""
 
 
 def play(path: str) -> Measures:
-    """The rate at which the tape is matched, and the hash of the reports."""
+    """Match a tape, and return the message rate and the SHA-256 of the report stream."""
     try:
         records = read_tape(Path(path).read_bytes())
     except (OSError, ValueError) as error:
@@ -67,20 +68,21 @@ def play(path: str) -> Measures:
 
 
 def read_tape(data: bytes) -> list[Record]:
-    """The records of a tape. Raises ValueError for anything else."""
+    """Parse a tape into records. Raises ValueError if it is truncated or has another format."""
     magic, version, count = HEADER.unpack_from(data.ljust(HEADER.size))
     if (magic, version, len(data)) != (MAGIC, 1, HEADER.size + count * RECORD.size):
-        raise ValueError("this is no whole tape of version 1; see bench/worlds/_tape.py")
+        raise ValueError("not a complete version 1 tape; see bench/worlds/_tape.py")
     return list(RECORD.iter_unpack(memoryview(data)[HEADER.size :]))
 
 
 def to_instructions(records: Sequence[Record]) -> Iterator[Instruction]:
-    """The engine's instruction for each record. The record that placed an order names it."""
+    """Yield one instruction per record. Orders are identified by the record that placed them."""
     placed: dict[int, int] = {}
-    for at, (kind, side, ioc, quantity, _, order, price) in enumerate(records):
-        target = placed.get(order, at)  # an instruction cannot name itself, and is rejected
+    for index, (kind, side, ioc, quantity, _, order, price) in enumerate(records):
+        # Unknown order: a self-reference, which the engine rejects.
+        target = placed.get(order, index)
         if kind == NEW:
-            placed[order] = at
+            placed[order] = index
             yield Placement(0, side, price, quantity, IOC if ioc else GTC)
         elif kind == CANCEL:
             yield Cancellation(0, target, 0)
@@ -89,7 +91,7 @@ def to_instructions(records: Sequence[Record]) -> Iterator[Instruction]:
 
 
 def report_lines(engine: MatchingEngine, records: Sequence[Record]) -> Iterator[str]:
-    """The report stream, line by line."""
+    """Yield the lines of the report stream."""
     for position, (kind, side, _, quantity, seq, order, price) in enumerate(records):
         outcome, *others = engine.events(position)
         if isinstance(outcome, Rejected):

@@ -1,8 +1,8 @@
-"""Fills the store and the ledger of a real witness, in virtual time.
+"""Generates the store and ledger of a real witness, in virtual time.
 
 A gateway signs the orders of any number of authors, and sends them over one link. Most orders rest
-near the middle price; the others take slightly more than that, so the book stays small and nearly
-every order makes one trade.
+near the mid price; the others take slightly more than that quantity, so the book stays small and
+there is nearly one trade per order.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ import trio
 from trio.testing import MockClock
 
 import gossipbook as gb
-from bench.worlds import GTC, IOC, Lacks
+from bench.worlds import GTC, IOC, MissingFeature
 from bench.worlds._logs import EPOCH_MS, MIDDLE, Log
-from bench.worlds._requests import collect_rarely, keypair_of
+from bench.worlds._requests import keypair_of, tune_gc
 from gossipbook.book.payload import Placement
 from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import encode_run
@@ -29,21 +29,21 @@ from gossipbook.randomness import SeededRandom
 
 WITNESS = "witness"
 SETTINGS: dict[str, Any] = {
-    "trades": 10_000,  # at least so many are in the ledger file
+    "trades": 10_000,  # minimum number in the ledger file
     "authors": 16,
     "markets": 1,
-    "batch": 1,  # orders an entry
-    "sweep_size": 1,  # resting orders for each order that takes
+    "batch": 1,  # orders per entry
+    "sweep_size": 1,  # resting orders per taker order
     "expiring": 0.0,  # the share of orders that have an expiry
     "checkpoint_every": 16_384,
     "directory": "",
 }
-ROUNDS = 16  # of one second each, between two checkpoints
+ROUNDS = 16  # one-second rounds per checkpoint interval
 DAY_MS = 86_400_000
 
 
 def genesis_of(settings: dict[str, Any]) -> gb.Genesis:
-    """Return an open network with one witness."""
+    """Return the genesis of an open network with one witness."""
     symbols = [f"M{number}-USD" for number in range(settings["markets"])]
     return gb.Genesis(
         "bench ledger",
@@ -54,13 +54,13 @@ def genesis_of(settings: dict[str, Any]) -> gb.Genesis:
 
 
 def fill_store(folder: Path, settings: dict[str, Any], seed: int) -> int:
-    """Write ``witness.db`` and its ledger, and return the number of trades in that file.
+    """Write ``witness.db`` and its ledger file, and return the number of trades in the ledger file.
 
-    Trading stops halfway between two checkpoints, so that every start replays as much.
+    Trading stops halfway between two checkpoints, so that every start replays the same amount.
     """
     if not hasattr(gb.Peer, "ledger"):
-        raise Lacks("a ledger")
-    collect_rarely()
+        raise MissingFeature("a ledger")
+    tune_gc()
     trades = trio.run(_trade, folder, settings, seed, clock=MockClock(autojump_threshold=0))
     with closing(sqlite3.connect(folder / f"{WITNESS}.db")) as store, store:
         store.execute("DELETE FROM peers")  # a later start would wait for the gateway
@@ -113,8 +113,9 @@ def _rounds(genesis: gb.Genesis, settings: dict[str, Any], seed: int) -> Iterato
 
 
 def _orders(settings: dict[str, Any], random: SeededRandom) -> Iterator[Placement]:
-    """Yield resting orders within 300 ticks of the middle, and takers, of which a tenth have no
-    limit."""
+    """Yield maker orders within 300 ticks of the mid price, and taker orders, of which a tenth are
+    market orders.
+    """
     size, below = settings["sweep_size"], random.below
     while True:
         market, side, lots = below(settings["markets"]), below(2), 1 + below(9_999)

@@ -1,8 +1,8 @@
-"""A live peer under attack, over TLS and with a store on disk: its delays, processor and memory.
+"""Submit latency, CPU and memory of a peer under attack, over TLS and with a store on disk.
 
-Three processes: the peer that is attacked, an honest friend with a link to it, and this one, which
-attacks. The peer submits orders of its own at a steady rate, first in peace and then under attack.
-``tests/hostile/strangers.py`` has the attacks.
+There are three processes: the target, an honest peer linked to it, and this one, which attacks. The
+target submits orders at a steady rate, first undisturbed and then under attack. The attacks are in
+``tests/hostile/strangers.py``.
 """
 
 from functools import partial
@@ -17,18 +17,18 @@ import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._peer_processes import PeerProcess, open_processes
 from bench.worlds._platform import require_loopback_range
-from bench.worlds._requests import percentile, until_linked
+from bench.worlds._requests import percentile, wait_until_linked
 
 SETTINGS: dict[str, Any] = {
     "attack": "write_entries",
-    "sources": 0,  # addresses that connections come from, for attacks that take them
-    "commands": 0,  # in each entry, for attacks that write some
+    "sources": 0,  # number of source addresses, for attacks that support several
+    "commands": 0,  # per entry, for attacks that write entries
     "orders_per_s": 50.0,
-    "seconds": 10.0,  # in peace, and as long under attack
+    "seconds": 10.0,  # of each phase: baseline and attack
 }
 GENESIS = gb.Genesis("bench attacked", [gb.Market("BTC-USD", "0.01", "0.0001")])
-GATHER_S = 0.5
-"""The time from the start of an attack until it is measured."""
+RAMP_UP_S = 0.5
+"""The time from the start of an attack to the start of the measurement."""
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
@@ -39,27 +39,27 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
     async def start() -> Measures:
         with TemporaryDirectory() as stores:
             async with open_processes(Path(stores), GENESIS) as processes:
-                peer, friend = await processes.start("attacked"), await processes.start("friend")
-                found = await _stand(peer, friend, settings, seed)
-                assert "Traceback" not in (text := peer.complaints + friend.complaints), text
-                return found
+                peer, honest = await processes.start("attacked"), await processes.start("friend")
+                results = await _measure_attack(peer, honest, settings, seed)
+                assert "Traceback" not in (text := peer.stderr_text + honest.stderr_text), text
+                return results
 
     return trio.run(start)
 
 
-async def _stand(
-    peer: PeerProcess, friend: PeerProcess, settings: dict[str, Any], seed: int
+async def _measure_attack(
+    peer: PeerProcess, honest: PeerProcess, settings: dict[str, Any], seed: int
 ) -> Measures:
-    from hostile import strangers  # not in an installed package
+    from hostile import strangers  # importable only in a checkout or a run's archive
 
     address = (await peer.ask("open", listen="127.0.0.1:0", alone=True))["address"]
-    await friend.ask("open", listen="127.0.0.1:0", bootstrap=[address], alone=True)
-    await until_linked([peer, friend])
+    await honest.ask("open", listen="127.0.0.1:0", bootstrap=[address], alone=True)
+    await wait_until_linked([peer, honest])
     rate, options = settings["orders_per_s"], {"sources", "commands"}
     submit = partial(peer.ask, "submit", orders_per_s=rate, seed=seed)
     count = max(1, round(settings["seconds"] * rate))
-    await submit(count=20)  # the first ones take longer
-    peace, at_peace = await submit(count=count), await peer.ask("status")
+    await submit(count=20)  # warm up
+    baseline, baseline_status = await submit(count=count), await peer.ask("status")
     attack = partial(
         getattr(strangers, settings["attack"]),
         **{name: settings[name] for name in options if settings[name]},
@@ -67,21 +67,23 @@ async def _stand(
     target = strangers.Target(address, GENESIS, gb.Keypair.from_seed(b"\x77" * 32))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(attack, target)
-        await trio.sleep(GATHER_S)
+        await trio.sleep(RAMP_UP_S)
         began_s, began = monotonic(), await peer.ask("status")
         attacked, status = await submit(count=count), await peer.ask("status")
         took_s = monotonic() - began_s
         nursery.cancel_scope.cancel()
-    await friend.ask("hold", frontier=status["frontier"])
-    lost = [one for one in status["changes"] if one[1:3] == ["down", friend.peer_id.hex()]]
-    assert not lost and not peace["failures"] + attacked["failures"], (lost, peace, attacked)
+    await honest.ask("wait_for_entries", frontier=status["frontier"])
+    lost = [change for change in status["changes"] if change[1:3] == ["down", honest.peer_id.hex()]]
+    assert not lost and not baseline["failures"] + attacked["failures"], (lost, baseline, attacked)
     measures: Measures = {
         "core_share": (status["processor_s"] - began["processor_s"]) / took_s,
-        "peace_memory_bytes": at_peace["peak_memory_bytes"],
+        "peace_memory_bytes": baseline_status["peak_memory_bytes"],
         "attacked_memory_bytes": status["peak_memory_bytes"],
         "entries_admitted": status["entries"] - status["frontier"][peer.peer_id.hex()],
     }
-    for name, found in (("peace", peace), ("attacked", attacked)):
-        delays_ms = [1_000 * (returned - due) for _, _, due, returned in found["submits"]]
-        measures |= {f"{name}_p{part}_ms": percentile(delays_ms, part) for part in (50, 99)}
+    for name, results in (("peace", baseline), ("attacked", attacked)):
+        delays_ms = [1_000 * (returned - due) for _, _, due, returned in results["submits"]]
+        measures |= {
+            f"{name}_p{percent}_ms": percentile(delays_ms, percent) for percent in (50, 99)
+        }
     return measures

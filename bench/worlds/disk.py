@@ -1,12 +1,11 @@
-"""Durable submits, compared with the limits of the disk.
+"""Throughput of durable submits, compared with plain SQLite on the same disk.
 
-A peer without a network takes orders from several tasks, each of which submits one and waits for it
-before the next. For comparison, bare SQLite with the store's pragmas writes the same orders as
-rows: one in each commit, and as many in each commit as the peer's entries held. It does less than a
-store has to: no author, signature, hash or thread.
+Several tasks submit to a peer without a network, each in a closed loop. As baselines, SQLite with
+the store's pragmas inserts the same orders: one per commit, and as many per commit as the peer's
+entries held. The baselines do less work than a store: no author, signature, hash or thread.
 
-All take many short turns: if other programs use the disk, a sync may suddenly take twenty times as
-long, and that must affect all alike.
+The three are interleaved in short turns, because other users of the disk can suddenly make a sync
+twenty times slower, and this must affect all three equally.
 """
 
 from __future__ import annotations
@@ -33,13 +32,13 @@ SETTINGS: dict[str, Any] = {
     "submitters": 16,
     "turns": 10,
     "turn_s": 0.2,
-    "directory": "",  # on the disk to measure; the temporary one
+    "directory": "",  # on the disk to measure; by default the temporary directory
 }
-WARM_TURNS = 2  # not counted: files that have grown once are cheaper to write to
+WARM_TURNS = 2  # not measured: writes are cheaper once the files have grown
 
 
 class Turn(NamedTuple):
-    """The writes of one turn."""
+    """The write counts and timings of one system in one turn."""
 
     orders: int
     commits: int
@@ -52,28 +51,31 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
     """Measure the durable orders per second, and compare them with bare SQLite."""
     with (
         tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name,
-        closing(_table(Path(name, "single.db"))) as first,  # Windows deletes no open file
+        closing(_table(Path(name, "single.db"))) as first,  # Windows cannot delete open files
         closing(_table(Path(name, "grouped.db"))) as second,
     ):
         store = Path(name, "peer.db")
-        turns = trio.run(_take_turns, store, first, second, settings, seed)[WARM_TURNS:]
+        turns = trio.run(_interleave, store, first, second, settings, seed)[WARM_TURNS:]
         file_system = file_system_of(name)
-    ways = ours, single, _ = list(zip(*turns, strict=True))
-    rates = [sum(one.orders for one in way) / sum(one.wall_s for one in way) for way in ways]
-    submits_ms = [ms for one in ours for ms in one.delays_ms]
+    systems = ours, single, _ = list(zip(*turns, strict=True))
+    rates = [
+        sum(turn.orders for turn in system) / sum(turn.wall_s for turn in system)
+        for system in systems
+    ]
+    submits_ms = [ms for turn in ours for ms in turn.delays_ms]
     return {
         "durable_per_s": rates[0],
-        "orders_a_commit": sum(one.orders for one in ours) / sum(one.commits for one in ours),
+        "orders_a_commit": sum(turn.orders for turn in ours) / sum(turn.commits for turn in ours),
         "submit_ms": percentile(submits_ms, 50),
         "submit_p99_ms": percentile(submits_ms, 99),
-        "commit_ms": percentile([ms for one in single for ms in one.delays_ms], 50),
+        "commit_ms": percentile([ms for turn in single for ms in turn.delays_ms], 50),
         "times_sqlite": rates[0] / rates[1],
         "times_sqlite_grouped": rates[0] / rates[2],
-        "file_system": file_system,  # on tmpfs a sync keeps nothing
+        "file_system": file_system,  # on tmpfs, a sync persists nothing
     }
 
 
-async def _take_turns(
+async def _interleave(
     store: Path,
     single: sqlite3.Connection,
     grouped: sqlite3.Connection,
@@ -83,31 +85,33 @@ async def _take_turns(
     turns = []
     async with gb.open_peer(GENESIS, AUTHORS[0], store=store, alone=True, seed=seed) as peer:
         orders = list(islice(random_orders(peer, seed), 1_024))
-        rows = [(encode_payload(to_instructions(one, GENESIS, peer.peer_id)),) for one in orders]
+        rows = [
+            (encode_payload(to_instructions(order, GENESIS, peer.peer_id)),) for order in orders
+        ]
         for _ in range(WARM_TURNS + settings["turns"]):
             gc.collect()
             ours = await _submit(peer, orders, settings["submitters"], settings["turn_s"])
             size = max(1, round(ours.orders / ours.commits))
             bare = (single, rows[:1]), (grouped, rows[:size])
-            turns.append([ours, *(_insert(*one, settings["turn_s"]) for one in bare)])
+            turns.append([ours, *(_insert(*baseline, settings["turn_s"]) for baseline in bare)])
     return turns
 
 
 async def _submit(
     peer: gb.Peer, orders: list[gb.LimitOrder], submitters: int, seconds: float
 ) -> Turn:
-    coming, delays_ms = cycle(orders), []
+    order_cycle, delays_ms = cycle(orders), []
     entries, start_s = peer.entry_count, perf_counter()
 
     async def submit() -> None:
         while (called_s := perf_counter()) < start_s + seconds:
-            await peer.submit(next(coming))
+            await peer.submit(next(order_cycle))
             delays_ms.append(1_000 * (perf_counter() - called_s))
 
     async with trio.open_nursery() as nursery:
         for _ in range(submitters):
             nursery.start_soon(submit)
-    assert peer.root  # settle the books now, not in another system's turn
+    assert peer.root  # apply pending entries now, not in another system's turn
     wall_s = perf_counter() - start_s
     return Turn(len(delays_ms), peer.entry_count - entries, wall_s, delays_ms)
 
@@ -121,7 +125,7 @@ def _table(path: Path) -> sqlite3.Connection:
 
 
 def _insert(connection: sqlite3.Connection, rows: list[tuple[bytes]], seconds: float) -> Turn:
-    """Write the same rows again and again, all of them in each commit."""
+    """Insert ``rows`` repeatedly for ``seconds``, in one transaction each time."""
     delays_ms, start_s = [], perf_counter()
     while (called_s := perf_counter()) < start_s + seconds:
         connection.execute("BEGIN IMMEDIATE")

@@ -1,6 +1,6 @@
-"""The matching engine of one market, without anything around it: no decoding, signatures or merge.
+"""Throughput of one market's matching engine in isolation: no decoding, signatures or merging.
 
-With ``tape``, it plays a tape of another project; ``_tape.py`` tells how to make one.
+With ``tape``, it replays another project's workload; ``_tape.py`` explains how to generate one.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ TURN_COMMANDS = 2_000
 SETTINGS: dict[str, Any] = {
     "orders": 200_000,
     "late_by": 65_536,  # commands
-    "tape": "",  # a file
+    "tape": "",  # path of a tape file
 }
 
 
@@ -36,7 +36,7 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
     flow = list(order_flow(settings["orders"], 1, seed))
     back = min(settings["late_by"], len(flow) // 4)
     gc.collect()
-    gc.freeze()  # keep the bench's own objects out of the collector's work
+    gc.freeze()  # exclude the benchmark's own objects from garbage collection
     engine = MatchingEngine(MARKET)
     measures = {
         "messages_per_s": _rate(len(flow), lambda: _apply(engine, flow)),
@@ -49,7 +49,10 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
 
 
 def _cost_of_terms(flow: Sequence[Any]) -> Measures:
-    """Compare markets with terms to one without. They take turns, and make the same trades."""
+    """Return the relative CPU cost of funds and of a closing time.
+
+    The three markets match the same commands in interleaved turns, and produce the same trades.
+    """
     if not hasattr(gb, "Funds"):  # an older package
         return {"funds_times": None, "terms_times": None}
     funded = replace(MARKET, funds={None: gb.Funds(quantity=10**9, cash=10**12)})
@@ -62,7 +65,9 @@ def _cost_of_terms(flow: Sequence[Any]) -> Measures:
             start_s = process_time()
             _apply(engine, commands)
             spent_s[number] += process_time() - start_s
-    assert len({engine.digest().root for engine in engines}) == 1, "the funds are not ample"
+    assert len({engine.digest().root for engine in engines}) == 1, (
+        "the books differ: the funds are too small for the order flow"
+    )
     return {"funds_times": spent_s[1] / spent_s[0], "terms_times": spent_s[2] / spent_s[0]}
 
 

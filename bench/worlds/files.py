@@ -1,4 +1,4 @@
-"""Reading what people save or type, and ten times as much of it."""
+"""Scaling of input handling: order tables, matching cases, network files and prompt commands."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SETTINGS: dict[str, Any] = {"lines": 10_000}
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure how many times as long ten times the lines take, for each kind of input."""
+    """For each kind of input, measure the CPU time for ten times the lines, as a ratio."""
     require_fine_clock(process_time)
     random, lines = Random(seed), settings["lines"]
     kinds: dict[str, tuple[Callable[[int], str], Callable[[Path], object]]] = {
@@ -69,7 +69,7 @@ def _markets(count: int) -> str:
 
 
 async def _cancel(path: Path) -> None:
-    """Cancel own orders by number, of which so many rest, 50 an entry."""
+    """Place as many orders as the file specifies, 50 per entry, and cancel them by number."""
     entries = int(path.read_text()) // 50
     order = gb.LimitOrder("A", "buy", price=1, quantity=1)
     genesis = gb.Genesis("files", [gb.Market("A")])

@@ -1,11 +1,11 @@
-"""The memory, store and start of a peer after a long history, and the time until a newcomer has it.
+"""Memory, store size, start time and state sync time of a peer with a long history.
 
-Peers trade in processes of their own, over TLS, with stores in files, until a number of orders is
-placed. About ``resting`` orders rest at any time. Then these are measured, several times each:
+Peers in separate processes, with TLS and stores on disk, trade until ``orders`` orders are placed.
+About ``resting`` orders rest at any time. Two operations are then measured several times each:
 
-- a start: a fresh process opens a copy of a store;
-- a newcomer that links to one of them, while all submit at a steady rate. In the end all must show
-  equal books.
+- a start: a new process opens a copy of a store;
+- a join: a new peer links to one of the peers while all submit at a steady rate. Afterwards, all
+  books must be equal.
 """
 
 from __future__ import annotations
@@ -27,36 +27,37 @@ from bench.worlds._peer_processes import PeerProcess, PeerProcesses, open_proces
 from bench.worlds._requests import (
     POLL_S,
     Answer,
-    all_of,
     ask_all,
+    gather,
     keypair_of,
     open_linked,
     percentile,
-    until_equal,
+    wait_until_converged,
 )
 from gossipbook.randomness import SeededRandom
 
 SETTINGS: dict[str, Any] = {
     "peers": 4,
-    "witnesses": True,  # all peers are; without them nothing is pruned
+    "witnesses": True,  # whether all peers are witnesses; without any, nothing is pruned
     "checkpoint_every": 16_384,
     "orders": 100_000,
     "resting": 3_000,
-    "batch": 256,  # orders an entry, while history is made
-    "latest_batch": 16,  # from the latest checkpoints on: what is kept depends on it
-    "tries": 5,  # starts and newcomers, to take medians of
-    "load": {"orders_per_s": 100.0, "seconds": 3.0},  # of all peers, before a newcomer comes
+    "batch": 256,  # orders per entry in the older history
+    "latest_batch": 16,  # orders per entry in the unpruned history, which sets its size
+    "tries": 5,  # number of starts and joins
+    "load": {"orders_per_s": 100.0, "seconds": 3.0},  # total of all peers; duration before a join
     "directory": "",
 }
-TURN = 256  # commands that a peer submits before it is the next one's turn, at least
-SLOWEST_PER_S = 1_000  # commands; a slower run counts as hung
+TURN = 256  # minimum number of commands in a peer's turn
+SLOWEST_PER_S = 1_000  # commands per second; a slower run times out
 LEAST_JOIN_S = 1.0
-"""The least time for which submits count as "while it joins": all peers send the newcomer much at
-once."""
+"""The minimum window in which submits count as concurrent with a join. All peers send the new peer
+a burst of data.
+"""
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure memory, store, starts and newcomers after a number of orders."""
+    """Build the history, then measure memory, store size, starts and joins."""
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
         return trio.run(_measure, settings, seed, Path(name))
 
@@ -71,33 +72,33 @@ async def _measure(settings: dict[str, Any], seed: int, folder: Path) -> Measure
         checkpoint_every=settings["checkpoint_every"],
     )
     async with open_processes(folder, genesis) as processes:
-        peers = await all_of([partial(processes.start, name) for name in names])
+        peers = await gather([partial(processes.start, name) for name in names])
         addresses = await open_linked(peers)
         await _make_history(peers, settings, seed)
-        status = await until_equal(peers)
+        status = await wait_until_converged(peers)
         files = [path for path in folder.glob("peer-0.db*") if path.suffix != ".lock"]
         await trio.sleep(1)  # other peers' entries reach the disk a moment later
         starts = [await _start(files, genesis, status[0]) for _ in range(settings["tries"])]
         joins = [
             await _join(processes, peers, addresses[0], settings) for _ in range(settings["tries"])
         ]
-    joining_ms = [ms for one in joins for ms in one["joining_ms"]]
+    joining_ms = [ms for join in joins for ms in join["joining_ms"]]
     return {
         "placed": status[0]["commands"],
-        "running_mb": max(one["peak_memory_bytes"] for one in status) / 1e6,
-        "started_mb": max(one["peak_memory_bytes"] for one in starts) / 1e6,
+        "running_mb": max(answer["peak_memory_bytes"] for answer in status) / 1e6,
+        "started_mb": max(answer["peak_memory_bytes"] for answer in starts) / 1e6,
         "store_mb": sum(path.stat().st_size for path in files) / 1e6,
-        "start_s": [one["start_s"] for one in starts],
-        "seen_s": [one["seen_s"] for one in joins],
-        "held_s": [one["held_s"] for one in joins],
-        "alone_ms": [ms for one in joins for ms in one["alone_ms"]],
+        "start_s": [start["start_s"] for start in starts],
+        "seen_s": [join["seen_s"] for join in joins],
+        "held_s": [join["held_s"] for join in joins],
+        "alone_ms": [ms for join in joins for ms in join["alone_ms"]],
         "joining_ms": joining_ms,
         "joining_p99_ms": percentile(joining_ms, 99),
     }
 
 
 async def _make_history(peers: Sequence[PeerProcess], settings: dict[str, Any], seed: int) -> None:
-    """Place the orders; with witnesses, go on until the latest checkpoint is half a stretch old."""
+    """Place the orders. With witnesses, continue until halfway through a checkpoint interval."""
     every, wanted = settings["checkpoint_every"], settings["orders"]
     latest = min(wanted, 5 * every // 2 if settings["witnesses"] else wanted)
     parts = [(wanted - latest, settings["batch"]), (latest, settings["latest_batch"])]
@@ -113,7 +114,7 @@ async def _make_history(peers: Sequence[PeerProcess], settings: dict[str, Any], 
             )
             for turn, peer in enumerate(peers)
         ]
-        await all_of(placing)
+        await gather(placing)
         if not parts and settings["witnesses"]:
             (since, *_) = await ask_all(peers, "call", function="history:since_checkpoint")
             if abs(since["commands"] - every // 2) > every // 8:
@@ -128,8 +129,8 @@ async def _start(files: Sequence[Path], genesis: gb.Genesis, status: Answer) -> 
         async with open_processes(Path(name), genesis) as processes:
             process = await processes.start("peer-0")
             opened = await process.ask("open", alone=True)
-            held = await process.ask("hold")
-            assert held["book_root"] == status["book_root"], "a started peer has another book"
+            held = await process.ask("wait_for_entries")
+            assert held["book_root"] == status["book_root"], "the restarted peer's book differs"
             start_s = held["settled_s"] - opened["began_s"]
             return {**await process.ask("status"), "start_s": start_s}
 
@@ -137,30 +138,30 @@ async def _start(files: Sequence[Path], genesis: gb.Genesis, status: Answer) -> 
 async def _join(
     processes: PeerProcesses, peers: Sequence[PeerProcess], address: str, settings: dict[str, Any]
 ) -> Answer:
-    """Let a newcomer join while all others trade."""
+    """Measure the join of a new peer while all others trade."""
     newcomer = await processes.start(f"newcomer-{len(processes.all)}")
     each_per_s = settings["load.orders_per_s"] / len(peers)
-    await ask_all(peers, "trade", orders_per_s=each_per_s, seed=len(processes.all))
+    await ask_all(peers, "start_trading", orders_per_s=each_per_s, seed=len(processes.all))
     await trio.sleep(settings["load.seconds"])
     wanted: dict[str, int] = {}
-    for one in await ask_all(peers, "status"):
-        for author, length in one["frontier"].items():
+    for answer in await ask_all(peers, "status"):
+        for author, length in answer["frontier"].items():
             wanted[author] = max(length, wanted.get(author, 0))
     opened = await newcomer.ask("open", listen="127.0.0.1:0", bootstrap=[address])
-    held = await newcomer.ask("hold", frontier=wanted)
+    held = await newcomer.ask("wait_for_entries", frontier=wanted)
     began_s = opened["began_s"]
     until_s = max(held["settled_s"], began_s + LEAST_JOIN_S)
     await trio.sleep(max(0.0, until_s - monotonic()))
-    traded = await ask_all(peers, "rest")
-    assert not any(one["failures"] for one in traded), traded
-    answers = await until_equal([*peers, newcomer])
+    traded = await ask_all(peers, "stop_trading")
+    assert not any(answer["failures"] for answer in traded), traded
+    answers = await wait_until_converged([*peers, newcomer])
     up = "up", newcomer.peer_id.hex()
     seen_s = [
-        next(at_s for at_s, *change, _ in one["changes"] if tuple(change) == up)
-        for one in answers[:-1]
+        next(at_s for at_s, *change, _ in answer["changes"] if tuple(change) == up)
+        for answer in answers[:-1]
     ]
     await newcomer.end()
-    submits = [submit for one in traded for submit in one["submits"]]
+    submits = [submit for answer in traded for submit in answer["submits"]]
     delays = [(due_s, 1_000 * (returned_s - due_s)) for _, _, due_s, returned_s in submits]
     return {
         "seen_s": max(seen_s) - began_s,
@@ -176,27 +177,31 @@ async def _join(
 async def place(
     peer: gb.Peer, *, count: int, batch: int, resting: int, turn: int, ids: list[str], seed: int
 ) -> Answer:
-    """Submit ``count`` commands, ``batch`` in each entry. The peers take turns, since after a late
-    entry all later ones are matched again."""
+    """Submit ``count`` commands, ``batch`` per entry.
+
+    The peers take turns, because a late entry would force a replay of all entries after it.
+    """
     head, before = peer.replica.head, gb.PeerId(bytes.fromhex(ids[turn - 1]))
     random = SeededRandom(seed + head(peer.peer_id).length).child(peer.peer_id.hex())
-    coming = commands(partial(_resting_orders, peer), random, resting)
+    stream = commands(partial(_resting_orders, peer), random, resting)
     slack = max(1, TURN // batch) - 1
     while count > 0:
         while head(before).length < head(peer.peer_id).length + (turn > 0) - slack:
             await trio.sleep(POLL_S)
-        await peer.submit([next(coming) for _ in range(min(batch, count))])
+        await peer.submit([next(stream) for _ in range(min(batch, count))])
         count -= batch
     return {}
 
 
 def _resting_orders(peer: gb.Peer) -> list[Any]:
-    """Ask the present engine: each checkpoint retires the one before."""
+    """Return the peer's resting orders. Each checkpoint replaces the engine, so look it up anew."""
     return peer.replica.market(SYMBOL).engine.resting(peer.peer_id)
 
 
 async def since_checkpoint(peer: gb.Peer) -> Answer:
-    """The number of commands after the latest checkpoint, once all is final and that is signed."""
+    """Count the commands after the latest checkpoint, once it is certified and all orders are
+    final.
+    """
     replica, checkpoints = peer.replica, peer.running.checkpoints
     while (
         replica.oldest_unsealed_ms() is not None

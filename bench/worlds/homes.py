@@ -1,4 +1,4 @@
-"""A server and members behind NAT, against the same peers in a full mesh."""
+"""Time to finality for a server with members behind NAT, compared with a full mesh."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ SETTINGS: dict[str, Any] = {"peers": 5, "round_trip_ms": 50, "placed_orders": 40
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure the time to finality, and its recovery after a partition without a quorum."""
+    """Measure the time to finality, and the recovery time after a partition without a quorum."""
     return in_virtual_time(_compare, settings, seed)
 
 

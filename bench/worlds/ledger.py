@@ -1,13 +1,14 @@
-"""A peer with a long ledger, as a ratio to one with a tenth of the trades.
+"""Start time, memory and read times of a peer with a long ledger, relative to a tenth of it.
 
-Both stores come from the same flow of orders, and end halfway between two checkpoints. The two take
-turns, ``tries`` times each:
+Both stores come from the same order flow, and end halfway between two checkpoints. They are
+measured alternately, ``tries`` times each:
 
-- a fresh process opens a copy of the store, and reads its book;
-- a newcomer with an empty store links to it over TLS, and catches up.
+- a new process opens a copy of the store, and reads its book;
+- a new peer with an empty store links to that process over TLS, and catches up.
 
-In the first try both peers run until they have verified or fetched every block, and then the idle
-peer reads pages. Memory, pages and backfill are from that try; other times are the least of all.
+In the first try, both peers run until they have verified or fetched every block, and the idle peer
+then reads pages. Memory, page and backfill measures come from that try; other times are the minimum
+over all tries.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
             wanted = settings | {"trades": settings["trades"] // divisor}
             stores[folder] = _venue.fill_store(folder, wanted, seed)
         short, long = trio.run(_measure, stores, settings)
-    ratios = {name: max(long[one] / short[one] for one in of) for name, of in RATIOS.items()}
+    ratios = {name: max(long[key] / short[key] for key in keys) for name, keys in RATIOS.items()}
     return long | ratios
 
 
@@ -60,8 +61,11 @@ async def _measure(stores: dict[Path, int], settings: dict[str, Any]) -> list[Me
         for folder, trades in stores.items():
             tries[folder].append(await _try(folder, genesis, trades, is_first=number == 0))
     return [
-        {name: min(one[name] for one in found if name in one) for name in found[0]}
-        for found in tries.values()
+        {
+            name: min(attempt[name] for attempt in attempts if name in attempt)
+            for name in attempts[0]
+        }
+        for attempts in tries.values()
     ]
 
 
@@ -72,7 +76,9 @@ async def _try(folder: Path, genesis: gb.Genesis, trades: int, *, is_first: bool
             witness = await processes.start(_venue.WITNESS)
             newcomer = await processes.start("newcomer")
             opened = await witness.ask("open", listen="127.0.0.1:0", alone=True)
-            measures = {"start_s": (await witness.ask("hold"))["settled_s"] - opened["began_s"]}
+            measures = {
+                "start_s": (await witness.ask("wait_for_entries"))["settled_s"] - opened["began_s"]
+            }
             began_s = (await newcomer.ask("open", bootstrap=[opened["address"]]))["began_s"]
             caught_up_s = (await _call(newcomer, "catch_up"))["at_s"]
             measures["joined_s"] = caught_up_s - began_s
@@ -95,8 +101,11 @@ async def _call(process: PeerProcess, function: str, **arguments: Any) -> Answer
 
 
 async def read_pages(peer: gb.Peer) -> Answer:
-    """Time pages of the ledger file, each the least of several reads. The number of blocks on the
-    way to a page varies with its place, so the time of a middle page is the mean of several."""
+    """Time page reads from the ledger file, taking the minimum of several reads.
+
+    The number of blocks visited depends on a page's position, so the middle page is a mean over
+    nine positions.
+    """
     symbol = peer.genesis.markets[0].symbol
     count = peer.replica.checkpoints[-1].totals[0].trades
     last = count - PAGE
@@ -113,13 +122,13 @@ async def read_pages(peer: gb.Peer) -> Answer:
 
 
 async def catch_up(peer: gb.Peer) -> Answer:
-    """Answer when the peer has caught up."""
+    """Wait until the peer has caught up, and return the time."""
     await peer.wait_until_caught_up()
     return {"at_s": monotonic()}
 
 
 async def complete_ledger(peer: gb.Peer) -> Answer:
-    """Answer when backfill has verified or fetched every block."""
+    """Wait until backfill has verified or fetched every block; return the time and peak memory."""
     backfill = peer.running.backfill
     while backfill.is_running:
         await trio.sleep(10 * POLL_S)

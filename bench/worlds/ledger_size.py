@@ -1,4 +1,4 @@
-"""The bytes that a final trade takes in ``STORE.ledger``, with SQLite's overhead."""
+"""The size per final trade of ``STORE.ledger``, including SQLite's overhead."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ SETTINGS = _venue.SETTINGS
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Let a witness seal the trades, and measure its ledger file."""
+    """Have a witness finalize the trades, and measure its ledger file."""
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
         trades = _venue.fill_store(Path(name), settings, seed)
         return {"trade_bytes": _venue.ledger_bytes(Path(name)) / trades}

@@ -1,12 +1,12 @@
-"""Peers in processes of their own that trade over TLS, or another library under the same load.
+"""Throughput and latency of peer processes over TLS, or of another library under the same load.
 
-All peers are members and witnesses. There are two loads, one after the other:
+All peers are members and witnesses. Two loads can run in sequence:
 
-- ``flood``, a closed loop: each peer keeps ``in_flight`` requests of ``batch`` orders open. A
-  request ends when its author knows that it is final, and the next begins at once.
-- ``steady``, an open loop: the peers take turns and submit single orders at a fixed rate.
+- ``steady``, an open loop: the peers submit single orders in round-robin order, at a fixed rate.
+- ``flood``, a closed loop: each peer keeps ``in_flight`` requests of ``batch`` orders pending. A
+  request completes when it is final at its author, and the next starts immediately.
 
-``_rivals.py`` says how the other libraries are set up, and what ends a request there.
+``_rivals.py`` describes how the other libraries are configured, and when their requests complete.
 """
 
 from __future__ import annotations
@@ -29,27 +29,27 @@ from bench.worlds._loads import START_DELAY_S, Flood, flood_measures, steady_mea
 from bench.worlds._peer_processes import open_processes
 from bench.worlds._requests import (
     Answer,
-    all_of,
     ask_all,
+    gather,
     keypair_of,
     open_linked,
     random_orders,
-    until_equal,
+    wait_until_converged,
 )
 from bench.worlds._rivals import measure_rival
 
 OURS = "gossipbook"
 STALL_WARNING = "no trade becomes final"
 PREPARED_ORDERS = 16_384
-"""A flood repeats these, so that making up orders is not measured."""
+"""The flood cycles through this many orders, so that generating them is not measured."""
 
 SETTINGS: dict[str, Any] = {
-    "system": OURS,  # or one of _rivals.py: "PySyncObj, tuned", "pycrdt"
+    "system": OURS,  # or a system in _rivals.py: "PySyncObj, tuned", "pycrdt"
     "peers": 3,
-    "durable": True,  # each syncs to disk before it acknowledges; otherwise all is in memory
-    "directory": "",  # where stores are; a temporary folder
-    "batch": 16,  # orders in a request of the flood
-    "in_flight": 256,  # requests of each peer
+    "durable": True,  # sync to disk before acknowledging; otherwise run in memory
+    "directory": "",  # for the stores; by default the temporary directory
+    "batch": 16,  # orders per request of the flood
+    "in_flight": 256,  # pending requests per peer
     "coalesce": False,  # whether requests may share an entry; if not, each has ``batch`` orders
     "flood": {"seconds": 0.0},
     "steady": {"orders_per_s": 200.0, "seconds": 0.0},
@@ -72,41 +72,42 @@ async def _measure(settings: dict[str, Any], seed: int, folder: Path) -> Measure
     genesis = gb.Genesis("bench live", [gb.Market("BTC-USD", "0.01", "0.0001")], members=members)
     options = {"listen": "127.0.0.1:0"} | ({} if settings["durable"] else {"store": None})
     async with open_processes(folder, genesis) as processes:
-        peers = await all_of([partial(processes.start, name) for name in names])
+        peers = await gather([partial(processes.start, name) for name in names])
         await open_linked(peers, [options] * len(peers))
         await ask_all(peers, "submit", count=32, batch=4, until_final=True)  # to warm up
-        await until_equal(peers)
+        await wait_until_converged(peers)
         measures: Measures = {}
         if settings["steady.seconds"]:
             measures |= await _steady(peers, settings, seed)
         if settings["flood.seconds"]:
             measures |= await _flood(peers, settings, seed)
-        for peer in peers:  # a flood may stall finality, which is logged and shows as latency
-            lines = [line for line in peer.complaints.splitlines() if STALL_WARNING not in line]
-            assert not lines, f"{peer.name} wrote to stderr:\n{peer.complaints}"
+        for peer in peers:  # a flood may stall finality: a warning that shows up as latency
+            lines = [line for line in peer.stderr_text.splitlines() if STALL_WARNING not in line]
+            assert not lines, f"{peer.name} wrote to stderr:\n{peer.stderr_text}"
         return measures
 
 
 async def _flood(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> Measures:
-    """Measure the rate of final orders, the latency of requests, and their cost."""
+    """Measure the rate of final orders, the request latency, and the CPU and memory cost."""
     await ask_all(peers, "call", function="live:prepare", seed=seed)
     before, load = await ask_all(peers, "status"), Flood.of(settings)
     answers = await ask_all(
         peers, "call", function="live:flood", load=load, coalesce=settings["coalesce"]
     )
-    measures, after = flood_measures(load, answers), await until_equal(peers)
+    measures, after = flood_measures(load, answers), await wait_until_converged(peers)
     assert after[0]["commands"] - before[0]["commands"] == measures["orders"]
     least_us = floor_us(len(peers), load.batch)
     return measures | {
         "floor_us": least_us,
         "times_floor": measures["cpu_us_per_order"] / least_us,
-        "peak_mb": max(one["peak_memory_bytes"] for one in after) / 1e6,
+        "peak_mb": max(answer["peak_memory_bytes"] for answer in after) / 1e6,
     }
 
 
 async def _steady(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> Measures:
-    """Measure the time from when each order is due until the last of the other peers shows it,
-    and until its author knows that it is final."""
+    """Measure the time from each order's scheduled submit until all other peers emit it, and until
+    it is final at its author.
+    """
     count = round(settings["steady.seconds"] * settings["steady.orders_per_s"])
     each_s = len(peers) / settings["steady.orders_per_s"]
     await ask_all(peers, "watch")
@@ -123,9 +124,9 @@ async def _steady(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> 
         )
         for number, peer in enumerate(peers)
     ]
-    submitted = await all_of(submitting)
-    seen = [one["seen_s"] for one in await ask_all(peers, "seen", count=count)]
-    await until_equal(peers)
+    submitted = await gather(submitting)
+    seen = [answer["seen_s"] for answer in await ask_all(peers, "wait_until_seen", count=count)]
+    await wait_until_converged(peers)
     visible_s = []
     for number, (peer, answer) in enumerate(zip(peers, submitted, strict=True)):
         assert not answer["failures"], answer["failures"]
@@ -133,7 +134,9 @@ async def _steady(peers: Sequence[Any], settings: dict[str, Any], seed: int) -> 
         for seq, index, due_s, _ in answer["submits"]:
             name = f"{peer.peer_id.hex()}:{seq}:{index}"
             visible_s.append(max(times[name] for times in others) - due_s)
-    return steady_measures(visible_s, [delay_s for one in submitted for delay_s in one["final_s"]])
+    return steady_measures(
+        visible_s, [delay_s for answer in submitted for delay_s in answer["final_s"]]
+    )
 
 
 # ==================================================================== in a peer's process
@@ -142,13 +145,13 @@ _prepared: list[gb.LimitOrder] = []
 
 
 async def prepare(peer: gb.Peer, seed: int) -> Answer:
-    """Make up the orders of the flood."""
+    """Generate the orders of the flood."""
     _prepared[:] = islice(random_orders(peer, seed), PREPARED_ORDERS)
     return {}
 
 
 async def flood(peer: gb.Peer, load: Sequence[Any], coalesce: bool) -> Answer:
-    """Keep requests in flight until the time is up; answers when the last one is final."""
+    """Keep requests in flight until the end time, and wait until the last one is final."""
     batch, in_flight, start_s, end_s = load
     orders, latencies_s = cycle(_prepared), []
     one_at_a_time = nullcontext() if coalesce else trio.Lock()

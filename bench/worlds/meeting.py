@@ -1,4 +1,4 @@
-"""Witnesses in a large open network, each of which is given the address of one random peer."""
+"""Witness discovery in a large open network, where each witness bootstraps from a random peer."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import trio
 
 import gossipbook as gb
 from bench.worlds import Measures
-from bench.worlds._homes import PATIENCE_S, in_virtual_time, link_of
+from bench.worlds._homes import TIMEOUT_S, in_virtual_time, link_of
 
 SETTINGS: dict[str, Any] = {"peers": 300, "witnesses": 4}
 
@@ -41,7 +41,7 @@ async def _measure(count: int, witness_count: int, seed: int) -> Measures:
             )
             peers.append(await stack.enter_async_context(opening))
         began_s = trio.current_time()
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(TIMEOUT_S):
             while not all(ids - {peer.peer_id} <= {*peer.peers()} for peer in peers[others:]):
                 await trio.sleep(0.05)
         met_s, degrees = trio.current_time() - began_s, [len(peer.peers()) for peer in peers]

@@ -1,7 +1,7 @@
-"""A peer whose page is read: what readers cost it, and whether its own orders wait for them.
+"""The cost of web clients to a peer: its CPU time, and the latency of its own submits.
 
-The peer has a process, and submits orders at a steady rate. The readers of its stream are
-connections of this process. Stretches with and without readers take turns.
+The peer runs in its own process, and submits orders at a steady rate. This process opens the
+connections that read its event stream. Periods with and without readers alternate.
 """
 
 import sys
@@ -21,7 +21,7 @@ from bench.worlds._peer_processes import PeerProcess, open_processes
 SETTINGS: dict[str, Any] = {
     "readers": 100,
     "orders_per_s": 50.0,
-    "seconds": 6.0,  # of each stretch
+    "seconds": 6.0,  # of each period
     "turns": 3,
 }
 GENESIS = gb.Genesis("bench page", [gb.Market("BTC-USD", "0.01", "0.0001")])
@@ -30,7 +30,7 @@ REQUEST = b"GET /api/stream?market=BTC-USD HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure processor time and submits, with readers by without."""
+    """Measure CPU time and submit latency with and without readers."""
 
     async def start() -> Measures:
         with TemporaryDirectory() as stores:
@@ -39,9 +39,9 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
                 await peer.ask("open", alone=True)
                 async with trio.open_nursery() as nursery:
                     port = await nursery.start(_serve, peer)
-                    found = await _take_turns(peer, port, settings, seed)
+                    results = await _interleave(peer, port, settings, seed)
                     nursery.cancel_scope.cancel()
-                return found
+                return results
 
     return trio.run(start)
 
@@ -70,12 +70,12 @@ async def _serve(peer: PeerProcess, task_status: trio.TaskStatus[int]) -> None:
         task_status.started(port)
 
 
-async def _take_turns(
+async def _interleave(
     peer: PeerProcess, port: int, settings: dict[str, Any], seed: int
 ) -> Measures:
     rate = settings["orders_per_s"]
     submit = partial(peer.ask, "submit", orders_per_s=rate, seed=seed)
-    await submit(count=round(2 * rate))  # the first ones take longer
+    await submit(count=round(2 * rate))  # warm up
     shares: dict[bool, list[float]] = {False: [], True: []}
     delays_ms: dict[bool, list[float]] = {False: [], True: []}
     for turn in range(2 * settings["turns"]):
@@ -87,13 +87,15 @@ async def _take_turns(
                         for _ in range(settings["readers"]):
                             starting.start_soon(nursery.start, _read, port)
             began = await peer.ask("status")
-            found = await submit(count=round(settings["seconds"] * rate))
+            results = await submit(count=round(settings["seconds"] * rate))
             ended = await peer.ask("status")
             nursery.cancel_scope.cancel()
-        assert not found["failures"], found["failures"]
+        assert not results["failures"], results["failures"]
         passed_s = ended["settled_s"] - began["settled_s"]
         shares[is_read].append((ended["processor_s"] - began["processor_s"]) / passed_s)
-        delays_ms[is_read] += [1_000 * (back - due) for _, _, due, back in found["submits"]]
+        delays_ms[is_read] += [
+            1_000 * (returned - due) for _, _, due, returned in results["submits"]
+        ]
     alone, read = median(shares[False]), median(shares[True])
     alone_ms, read_ms = median(delays_ms[False]), median(delays_ms[True])
     return {
@@ -114,4 +116,4 @@ async def _read(port: int, task_status: trio.TaskStatus[None]) -> None:
         task_status.started()
         while await stream.receive_some(65_536):
             pass
-        raise AssertionError("the peer has let a reader go")
+        raise AssertionError("the peer closed a reader's connection")

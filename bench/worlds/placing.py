@@ -1,4 +1,4 @@
-"""``place`` at one of several members: real peers on a memory network, in virtual time."""
+"""Latency and rate of ``place`` at one member: real peers on a memory network, in virtual time."""
 
 from __future__ import annotations
 

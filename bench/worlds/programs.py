@@ -11,7 +11,7 @@ from typing import Any
 import trio
 
 import gossipbook as gb
-from bench.worlds import Lacks, Measures
+from bench.worlds import Measures, MissingFeature
 
 SETTINGS: dict[str, Any] = {"peers": 4, "witnesses": 4, "store": "memory", "examples": 100}
 
@@ -22,7 +22,7 @@ LOTS = 5
 def run(settings: dict[str, Any], seed: int) -> Measures:
     """Measure the processor time of one example."""
     if find_spec("gossipbook.testing") is None or find_spec("hypothesis") is None:
-        raise Lacks("gossipbook.testing, or Hypothesis, which it needs")
+        raise MissingFeature("gossipbook.testing, or Hypothesis, which it needs")
     import hypothesis
 
     from gossipbook import testing

@@ -1,8 +1,8 @@
-"""Reading from a live peer after a change, with many resting orders and many trades.
+"""Latency of reads directly after a write, on a peer with many resting orders or trades.
 
-The peer starts on a store with ``resting`` orders of another author, and ``given`` commands of its
-own, each of which traded. Before each read another order trades with the best bid, and the read has
-to match it first; only the read is timed. A small peer takes turns with it.
+The peer starts from a store with ``resting`` orders of another author, and ``given`` orders of its
+own that have all traded. Before each read, a new order trades with the best bid, and the read must
+match it first. Only the read is timed. Reads alternate with those of a small peer.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from gossipbook.replica.stored import Write
 
 SETTINGS: dict[str, Any] = {
     "resting": 1_000_000,
-    "given": 1_000,  # commands, by the peer itself
+    "given": 1_000,  # the peer's own commands
     "reads": 1_000,  # of each kind
 }
 MIDDLE, LEVELS = 100_000, 5_000
-LOTS = 1_000_000  # of each resting order: the best bid is never used up
+LOTS = 1_000_000  # per resting order, so that the best bid is never exhausted
 READS: dict[str, Callable[[gb.Peer, gb.Receipt], object]] = {
     "best_price_us": lambda peer, _: peer.depth(SYMBOL, 1),
     "depth_us": lambda peer, _: peer.depth(SYMBOL, 20),
@@ -42,7 +42,7 @@ READS: dict[str, Callable[[gb.Peer, gb.Receipt], object]] = {
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure the median of each way of reading, and its ratio to the same read of a small peer."""
+    """Measure the median time of each kind of read, and the highest ratio to a small peer."""
     return trio.run(_measure, settings)
 
 
@@ -68,9 +68,12 @@ async def _measure(settings: dict[str, Any]) -> Measures:
 
 @asynccontextmanager
 async def _peer_with(resting: int, given: int) -> AsyncIterator[gb.Peer]:
-    """A peer on a store with so many orders of each kind."""
+    """Open a peer whose store has ``resting`` resting orders and ``given`` filled own orders."""
     keypair, store = gb.Keypair.generate(), gb.MemoryStore()
-    entries = [*_entries(gb.Keypair.generate(), resting, _rest), *_entries(keypair, given, _trade)]
+    entries = [
+        *_entries(gb.Keypair.generate(), resting, _resting_order),
+        *_entries(keypair, given, _crossing_order),
+    ]
     async with store.open(GENESIS, keypair.peer_id) as opened:
         await opened.write(Write(entries))
     async with gb.open_peer(GENESIS, keypair, store=store, alone=True) as peer:
@@ -80,18 +83,18 @@ async def _peer_with(resting: int, given: int) -> AsyncIterator[gb.Peer]:
         yield peer
 
 
-def _rest(number: int) -> Placement:
+def _resting_order(number: int) -> Placement:
     side, distance = number % 2, 1 + number // 2 % LEVELS
     return Placement(0, side, MIDDLE + (distance if side else -distance), LOTS, GTC)
 
 
-def _trade(number: int) -> Placement:
-    """An offer, and a bid that takes it."""
+def _crossing_order(number: int) -> Placement:
+    """Return an offer for an even ``number``, and the bid that fills it for an odd one."""
     return Placement(0, 1 - number % 2, MIDDLE, 1, GTC)
 
 
 def _entries(keypair: gb.Keypair, count: int, order: Callable[[int], Placement]) -> Iterator[Entry]:
-    """Entries of one author with so many orders."""
+    """Yield entries of one author that contain ``count`` orders in total."""
     author, now_ms = Log(keypair), int(time() * 1_000) - 60_000
     for start in range(0, count, MAX_COMMANDS):
         now_ms += 1

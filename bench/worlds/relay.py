@@ -1,5 +1,4 @@
-"""The traffic of a server whose members are all behind NAT, so that every frame crosses its
-line."""
+"""Traffic of a server that relays every frame, because all other members are behind NAT."""
 
 from __future__ import annotations
 
@@ -13,7 +12,7 @@ from bench.worlds._homes import Group, in_virtual_time, link_of, open_group, tim
 SETTINGS: dict[str, Any] = {"peers": 5, "witnesses": 5, "seconds": 20}
 
 HEADER_BYTES = 130
-"""If each frame has a packet of its own: 4 of framing, 22 of TLS, 52 of TCP/IP, and an ACK."""
+"""Overhead per frame, at one packet each: 4 for framing, 22 for TLS, 52 for TCP/IP, and an ACK."""
 MONTH_S = 30 * 86_400
 
 

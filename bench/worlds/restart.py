@@ -1,8 +1,8 @@
-"""A peer with a long log starts again, and goes on under Python's garbage collector.
+"""Start time of a peer with a long log, and its garbage collection pauses afterwards.
 
-Each start has a process of its own, so that none inherits the memory of another. The store is that
-of a peer that has traded with 15 others. Then the peer takes ``more`` orders from many tasks, while
-the collector traverses all its objects.
+Each start runs in a new process, so that memory measures are independent. The store holds the
+entries of 16 authors. After the start, many tasks submit ``more`` orders, which triggers a full
+garbage collection.
 """
 
 from __future__ import annotations
@@ -24,29 +24,28 @@ from bench.worlds import Measures
 from bench.worlds._logs import AUTHORS, GENESIS, SYMBOL, sample_log
 from bench.worlds._peer_processes import open_processes
 from bench.worlds._platform import resident_bytes
-from bench.worlds._requests import Answer, collect_rarely, random_orders
+from bench.worlds._requests import Answer, random_orders, tune_gc
 from gossipbook.replica.stored import Write
 from gossipbook.storage.sqlite.database import LogFile
 
 SETTINGS: dict[str, Any] = {
     "orders": 100_000,
     "batch": 16,
-    "more": 50_000,  # CPython's full collections begin at a quarter more objects
+    "more": 50_000,  # CPython runs a full collection after 25 % growth in objects
     "directory": "",
 }
-SHARE = 200  # orders that each of many tasks submits, one after the other
+ORDERS_PER_TASK = 200  # submitted sequentially
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure with Python's defaults, and with the collector tuned as docs/operations/running.md
-    says."""
+    """Measure with the default garbage collector, and tuned as in docs/operations/running.md."""
     with tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name:
         path = Path(name) / "long.db"
         with closing(LogFile(path, GENESIS, AUTHORS[0].peer_id)) as file:
             file.load()
             entries = sample_log(settings["orders"], settings["batch"], seed)
-            while some := list(islice(entries, 1_000)):
-                file.append(Write(some, clock_high_water=some[-1].hlc))
+            while chunk := list(islice(entries, 1_000)):
+                file.append(Write(chunk, clock_high_water=chunk[-1].hlc))
         file_bytes = path.stat().st_size
         plain, tuned = trio.run(_start_twice, path, settings, seed)
     return {
@@ -70,10 +69,10 @@ async def _start_twice(path: Path, settings: dict[str, Any], seed: int) -> list[
 
 
 async def start(_: None, store: str, orders: int, more: int, tuned: bool, seed: int) -> Answer:
-    """In a process of its own, open a peer on the store, and let it take more orders."""
-    gc.set_threshold(700, 10, 10)  # as Python comes
+    """Open a peer on the store and submit ``more`` orders. Runs in a child process."""
+    gc.set_threshold(700, 10, 10)  # CPython's defaults
     before_bytes, pauses_s = resident_bytes(), [0.0]
-    gc.callbacks.append(lambda phase, _: _note_pause(pauses_s, phase))
+    gc.callbacks.append(lambda phase, _: _record_pause(pauses_s, phase))
     if tuned:
         gc.disable()
     began_s = perf_counter()
@@ -86,13 +85,13 @@ async def start(_: None, store: str, orders: int, more: int, tuned: bool, seed: 
         assert len(peer.commands(SYMBOL)) == orders, "not every order is in the book"
         if tuned:
             gc.freeze()
-            collect_rarely()
+            tune_gc()
             gc.enable()
         pauses_s[:] = [0.0]
-        coming = random_orders(peer, seed)
+        stream = random_orders(peer, seed)
         async with trio.open_nursery() as nursery:
-            for _number in range(0, more, SHARE):
-                nursery.start_soon(_submit, peer, list(islice(coming, SHARE)))
+            for _number in range(0, more, ORDERS_PER_TASK):
+                nursery.start_soon(_submit, peer, list(islice(stream, ORDERS_PER_TASK)))
         answer["pause_ms"] = 1_000 * max(pauses_s)
     return answer
 
@@ -102,8 +101,8 @@ async def _submit(peer: gb.Peer, orders: list[gb.LimitOrder]) -> None:
         await peer.submit(order)
 
 
-def _note_pause(pauses_s: list[float], phase: str) -> None:
-    """Sum up the duration of a collection: minus its start, plus its end."""
+def _record_pause(pauses_s: list[float], phase: str) -> None:
+    """Record the duration of a collection: store the negated start time, then add the end time."""
     if phase == "start":
         pauses_s.append(-perf_counter())
     else:

@@ -1,15 +1,15 @@
-"""Peers in the simulator: orders one at a time, or a steady flow while things go wrong.
+"""Simulator harness: single orders on a quiet network, or a steady load with injected faults.
 
-Time is simulated, so all measures but processor time and memory depend on the seed and the code
-alone. A scenario may ask for two things, each of which happens in a world of its own:
+Time is simulated, so all measures except CPU time and memory depend only on the seed and the code.
+A scenario can request two experiments, each on a separate cluster:
 
-- ``follow``: a number of orders on a quiet network, each followed to every peer before the next;
-- ``load``: orders at random moments for ``seconds``, while the events of ``at`` happen and the
-  watchers of ``watch`` measure. In the end a partition heals, and all peers have to agree.
+- ``follow``: this many orders on a quiet network, each traced to every peer before the next;
+- ``load``: orders at random times for ``seconds``, while the events in ``at`` are applied and the
+  watchers in ``watch`` measure. At the end, any partition heals and all peers must converge.
 
-Your own Python file (``python = "mine.py"``) may have functions for ``at``;
-``link(sender, receiver)``; ``measures(cluster)``, which is called at the end; and
-``play(cluster, random)``, which replaces all this.
+A custom Python file (``python = "mine.py"``) may define events for ``at``; ``link(sender,
+receiver)``; ``measures(cluster)``, which is called at the end; and ``play(cluster, random)``, which
+replaces both experiments.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from time import process_time
 from typing import Any, Literal
 
 import gossipbook as gb
-from bench.worlds import Lacks, Measures, tables
-from bench.worlds._events import own, planned
+from bench.worlds import Measures, MissingFeature, tables
+from bench.worlds._events import custom_function, make_action
 from bench.worlds._logs import EPOCH_MS
 from bench.worlds._older import OlderCluster
 from bench.worlds._platform import resident_bytes
@@ -38,63 +38,63 @@ from gossipbook.randomness import SeededRandom
 
 SYMBOL = "BTC-USD"
 DEADLINE_S = 1_200.0
-"""If half of the messages are lost, the last of 32 peers may wait for a minute or two."""
+"""Generous, because with 50 % message loss the last of 32 peers may wait for a minute or two."""
 POISSON_SUBMITS = 20
 RESTING_LEVELS = 1_000
 RESTING_BATCH = 250
 FILL_GAP_S = 0.1
 
 SETTINGS: dict[str, Any] = {
-    "case": "",  # a name for tables
+    "case": "",  # a label for tables
     "peers": 32,
-    "members": False,  # the genesis lists all peers, which makes up to 31 of them witnesses
-    "witnesses": 0,  # the first peers; 0 leaves it to the genesis
-    "warm_s": 4.0,  # in which links are made and clocks compared
+    "members": False,  # list all peers in the genesis; if at most 31, all are witnesses
+    "witnesses": 0,  # the first N peers; 0 uses the genesis default
+    "warm_s": 4.0,  # time to form links and compare clocks
     "link": {"latency_ms": [5, 50], "loss": 0.0, "duplication": 0.0, "kb_per_s": 0.0},
-    "disk_ms": [0.5, 2.0],  # the least and the most that a write takes
-    "markets": 1,  # orders flow in the first
-    "resting": 0,  # orders in each market from the start, at prices that never trade
-    "closed": False,  # the markets have funds, and close once these orders rest
-    "regions": 1,  # peers take turns in them
+    "disk_ms": [0.5, 2.0],  # minimum and maximum duration of a write
+    "markets": 1,  # the load uses only the first
+    "resting": 0,  # initial orders per market, at prices that never trade
+    "closed": False,  # the markets have funds, and close after the initial orders
+    "regions": 1,  # peers are assigned round-robin
     "apart_ms": 0.0,  # additional latency between two regions
-    "between": [{}],  # [{ regions = [0, 1], latency_ms = [100, 200], loss = 0.1 }]: other links
+    "between": [{}],  # overrides: [{ regions = [0, 1], latency_ms = [100, 200], loss = 0.1 }]
     "gossip": GossipConfig,
     "follow": 0,
     "load": {
         "orders_per_s": 40.0,
-        "batch": 1,  # orders in a submit
-        "prices": 20,  # with one, nearly all orders trade and the book stays small
-        "poisson": False,  # independent submit times; otherwise no pause exceeds twice the mean
+        "batch": 1,  # orders per submit
+        "prices": 20,  # price levels; with 1, nearly all orders trade and the book stays small
+        "poisson": False,  # Poisson arrivals; otherwise gaps are uniform, up to twice the mean
         "waits": False,  # an author skips its turns until its previous submit has returned
-        "authors": 32,  # the first peers; the cost of anti-entropy grows with them
-        "lead_s": 0.0,  # orders flow for this time before the count begins
+        "authors": 32,  # the first N peers; the cost of anti-entropy grows with N
+        "lead_s": 0.0,  # duration of the load before traffic is counted
         "seconds": 0.0,
-        "rest_s": 0.0,  # the peers are watched for this time after the last order
+        "rest_s": 0.0,  # time for which watchers continue after the last order
     },
     "at": [{}],  # [{ s = 5, do = "split", parts = 3 }]: see _events.py
-    "watch": [],  # names of _watching.py
+    "watch": [],  # watchers from _watching.py, in lower case
     "sample_s": 0.1,
 }
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Make one run."""
-    if play := own("play"):
-        measures: Measures = play(*make_world(settings, seed, tracked=True))
+    """Run the experiments that the settings request, and return their measures."""
+    if play := custom_function("play"):
+        measures: Measures = play(*make_cluster(settings, seed, tracked=True))
         return measures
     if not (settings["load.seconds"] or settings["follow"]):
         raise gb.UsageError("nothing to do: set follow, or load.seconds")
-    measures = trade(settings, seed) if settings["load.seconds"] else {}
+    measures = run_load(settings, seed) if settings["load.seconds"] else {}
     return measures | (follow_orders(settings, seed) if settings["follow"] else {})
 
 
 def follow_orders(settings: dict[str, Any], seed: int) -> Measures:
-    """Orders of random authors, each sent when the one before has long settled."""
-    cluster, random = make_world(settings, seed, tracked=True)
+    """Measure the propagation of single orders from random authors, with a pause after each."""
+    cluster, random = make_cluster(settings, seed, tracked=True)
     submits = []
     for _ in range(settings["follow"]):
         submits.append(follow(cluster, random.below(settings["peers"]), random_order(random)))
-        cluster.run_for(0.5 + random.below(500_000) / 1_000_000)  # out of step with all timers
+        cluster.run_for(0.5 + random.below(500_000) / 1_000_000)  # avoid a fixed phase to timers
     measures = Deliveries(cluster, submits, 0.0).measures()
     round_s = mean(settings["link.latency_ms"]) / 1_000
     for name in ("half", "most", "all"):
@@ -103,42 +103,43 @@ def follow_orders(settings: dict[str, Any], seed: int) -> Measures:
 
 
 def follow(cluster: Any, author: int, order: gb.LimitOrder) -> Submit:
-    """Submit an order, and let time pass until all peers hold it."""
+    """Submit an order, and run the cluster until all peers have it."""
     submit, reached = Submit(cluster.now_us, author, cluster.submit_nowait(author, order)), 0
     while reached < len(cluster.peers):
         cluster.step()
         receipts = submit.pending.receipts
         reached = len(cluster.arrivals(receipts[0])) if receipts else 0
         if cluster.now_us - submit.at_us > 1_000_000 * DEADLINE_S:
-            raise gb.NotConverged(f"an order has reached {reached} peers after {DEADLINE_S} s")
-    assert len({peer.root for peer in cluster.peers}) == 1, "equal logs, unequal books"
+            raise gb.NotConverged(f"an order reached only {reached} peers in {DEADLINE_S} s")
+    assert len({peer.root for peer in cluster.peers}) == 1, "equal logs produced different books"
     return submit
 
 
-def trade(settings: dict[str, Any], seed: int) -> Measures:
-    """Let orders flow while events happen; measure the cost, and the time until all peers agree
-    again."""
+def run_load(settings: dict[str, Any], seed: int) -> Measures:
+    """Run the load and the scenario's events; measure the cost and the time to converge."""
     empty_bytes = resident_bytes()
     names = settings["watch"]
     if unknown := set(names) - WATCHERS.keys():
-        raise gb.UsageError(f"watch: {min(unknown)!r}; there are {', '.join(WATCHERS)}")
+        raise gb.UsageError(
+            f"watch: unknown watcher {min(unknown)!r}; use one of {', '.join(WATCHERS)}"
+        )
     tracked, watched = "deliveries" in names, "trades" in names
-    cluster, random = make_world(settings, seed, tracked=tracked, watched=watched)
+    cluster, random = make_cluster(settings, seed, tracked=tracked, watched=watched)
     warm_bytes, started_s, began_us = resident_bytes(), process_time(), cluster.now_us
     lead_s, peers = settings["load.lead_s"], settings["peers"]
     stop_s = lead_s + settings["load.seconds"]
-    events = [(one["s"], planned(one, peers, random)) for one in tables(settings, "at")]
+    events = [(event["s"], make_action(event, peers, random)) for event in tables(settings, "at")]
     end_s = max([stop_s + settings["load.rest_s"], *(at_s for at_s, _ in events)])
     flow = Flow(cluster, random, settings)
     watchers = [WATCHERS[name](cluster, flow.submits, stop_s) for name in names]
     for watcher in watchers:
-        if type(watcher).look is not Watcher.look:  # a call after each step takes time
-            cluster.on_step(watcher.look)
+        if type(watcher).after_step is not Watcher.after_step:  # per-step hooks are slow
+            cluster.on_step(watcher.after_step)
 
-    def happen(action: Callable[[Any], object]) -> None:
+    def apply_event(action: Callable[[Any], object]) -> None:
         action(cluster)
         for watcher in watchers:
-            watcher.happened()
+            watcher.after_event()
 
     def sample(second: float) -> None:
         for watcher in watchers:
@@ -147,21 +148,21 @@ def trade(settings: dict[str, Any], seed: int) -> Measures:
     moments: list[tuple[float, Callable[..., object], tuple[Any, ...]]] = [
         (lead_s, flow.count_from_now, ()),
         (0.0, flow.start, ()),
-        *((at_s, happen, (action,)) for at_s, action in events),
+        *((at_s, apply_event, (action,)) for at_s, action in events),
         (stop_s, flow.stop, ()),
     ]
-    if watchers:  # watchers look after all other events
+    if watchers:  # appended last, so that samples follow events at the same time
         every_s = settings["sample_s"]
         seconds = [round(step * every_s, 3) for step in range(round(end_s / every_s) + 1)]
         moments += [(second, sample, (second,)) for second in seconds]
     with ExitStack() as hooks:
         for watcher in watchers:
             hooks.enter_context(watcher.installed())
-        for at_s, act, arguments in sorted(moments, key=lambda moment: moment[0]):
+        for at_s, action, arguments in sorted(moments, key=lambda moment: moment[0]):
             cluster.run_for((began_us - cluster.now_us) / 1_000_000 + at_s)
-            act(*arguments)
+            action(*arguments)
         cluster.run_for((began_us - cluster.now_us) / 1_000_000 + end_s)
-    measures = agree(cluster) | flow.found
+    measures = converge(cluster) | flow.traffic
     grown_bytes, entries = resident_bytes() - warm_bytes, max(1, len(flow.submits))
     measures |= {
         "cpu_s": process_time() - started_s,
@@ -171,17 +172,17 @@ def trade(settings: dict[str, Any], seed: int) -> Measures:
     }
     for watcher in watchers:
         measures |= watcher.measures()
-    return measures | (find(cluster) if (find := own("measures")) else {})
+    return measures | (custom(cluster) if (custom := custom_function("measures")) else {})
 
 
-def agree(cluster: gb.sim.Cluster) -> Measures:
-    """Heal, and wait until all peers that are up hold the same book."""
+def converge(cluster: gb.sim.Cluster) -> Measures:
+    """Heal any partition, and run until all live peers have the same book."""
     if cluster.partitioned:
         cluster.heal()
     try:
         settled_s = cluster.run_until_converged(DEADLINE_S).simulated_s
     except gb.NotConverged:
-        settled_s = None  # some have never met again
+        settled_s = None  # some peers never reconnected
     peers = cluster.correct_peers
     count = cluster.counters.commands_undone + sum(peer.replica.undone_count for peer in peers)
     undone = count / max(1, sum(peer.entry_count for peer in peers))
@@ -202,12 +203,12 @@ PURPOSES = {
     ),
     "anti_entropy": ("Compare", "AllHeads", "GetHeads", "GetIds", "Ids"),
 }
-"""The kinds of messages by their purpose; all others are "upkeep"."""
+"""The message kinds of each traffic category; all other kinds count as "upkeep"."""
 PURPOSE_OF = {kind: purpose for purpose, kinds in PURPOSES.items() for kind in kinds}
 
 
 class Flow:
-    """Orders of the first peers at random moments, until stopped, and the traffic meanwhile."""
+    """A load generator that submits random orders at random times, and counts the traffic."""
 
     def __init__(self, cluster: Any, random: SeededRandom, settings: dict[str, Any]) -> None:
         self.submits: list[Submit] = []
@@ -221,12 +222,12 @@ class Flow:
         if settings["load.poisson"]:
             self._pauses_us = self._poisson_pauses_us()
         self._latest: dict[int, Any] = {}  # each author's pending submit
-        self.found: Measures = {}
+        self.traffic: Measures = {}
         """The traffic between ``count_from_now`` and ``stop``."""
 
     def start(self) -> None:
         """Submit now; each submit schedules the next."""
-        if self.found or not self._per_s:
+        if self.traffic or not self._per_s:
             return
         author = self._random.below(self._authors)
         if not (self._waits and author in self._latest and not self._latest[author].done):
@@ -244,8 +245,9 @@ class Flow:
             yield self._random.between(0, round(2_000_000 / self._per_s))
 
     def _poisson_pauses_us(self) -> Iterator[int]:
-        """Yield the pauses of a Poisson process with a fixed number of submits in each period, so
-        that even a short run has the rate that was asked for."""
+        """Yield the gaps of a Poisson process with a fixed number of submits per period, so that
+        even a short run has the requested rate.
+        """
         period_us, latest_us = round(1_000_000 * POISSON_SUBMITS / self._per_s), 0
         while True:
             for at_us in sorted(self._random.below(period_us) for _ in range(POISSON_SUBMITS)):
@@ -254,17 +256,17 @@ class Flow:
             latest_us -= period_us
 
     def count_from_now(self) -> None:
-        """Begin to count the traffic."""
+        """Start counting traffic."""
         self._before = self._count(), len(self.submits), self._cluster.now_us
 
     def stop(self) -> None:
-        """End the orders and the count."""
+        """Stop the load, and compute the traffic measures."""
         before, submits, began_us = self._before
         counted = {name: count - before[name] for name, count in self._count().items()}
         sent_bytes, peers = counted.pop("sent"), len(self._cluster.peers)
         orders = (len(self.submits) - submits) * self._batch
         passed_s = (self._cluster.now_us - began_us) / 1_000_000
-        self.found = {
+        self.traffic = {
             "orders": orders,
             "messages": counted.pop("messages"),
             "seals": counted.pop("seals"),
@@ -274,35 +276,35 @@ class Flow:
         restarts = counted.pop("restarts")
         if not orders or peers == 1:  # nothing is delivered
             return
-        if restarts:  # a restarted peer has lost its counts
-            self.found["bytes_per_delivery"] = sent_bytes / (orders * (peers - 1))
+        if restarts:  # a restart resets a peer's counters
+            self.traffic["bytes_per_delivery"] = sent_bytes / (orders * (peers - 1))
         else:
             again = counted.pop("duplicate_entries") / counted.pop("novel_entries")
             parts = {name: count / (orders * (peers - 1)) for name, count in counted.items()}
             entries = self._cluster.peers[0].replica.merged_entries()
-            self.found |= {f"{name}_bytes": size for name, size in parts.items()}
-            self.found["bytes_per_delivery"] = sum(parts.values())
-            self.found["copies_again"] = again
-            self.found["entry_bytes"] = mean(len(encode_run([entry])) for entry in entries)
+            self.traffic |= {f"{name}_bytes": size for name, size in parts.items()}
+            self.traffic["bytes_per_delivery"] = sum(parts.values())
+            self.traffic["copies_again"] = again
+            self.traffic["entry_bytes"] = mean(len(encode_run([entry])) for entry in entries)
 
     def _count(self) -> dict[str, int]:
-        """Bytes sent so far by purpose, and entries received.
+        """Return the bytes sent so far by category, and the numbers of entries received.
 
-        In messages with news, the receivers have counted which bytes are entries and which are
-        heads and framing. So if messages are lost, lost entries count as heads; the sum is right.
+        The bytes of ``News`` messages are divided into entries and heads (with framing) by the
+        receivers' counters. Lost entries therefore count as heads, but the total is correct.
         """
         names = "first", "again", *PURPOSES, "upkeep"
         total = dict.fromkeys((*names, "novel_entries", "duplicate_entries"), 0)
         for peer in self._cluster.peers:
             if peer.alive:
-                found = peer.running.statistics
-                for kind, size_bytes in found.sent_bytes.items():
+                statistics = peer.running.statistics
+                for kind, size_bytes in statistics.sent_bytes.items():
                     total[PURPOSE_OF.get(kind, "upkeep")] += size_bytes
-                total["first"] += found.novel_bytes
-                total["again"] += found.duplicate_bytes
-                total["heads"] -= found.novel_bytes + found.duplicate_bytes
-                total["novel_entries"] += found.novel_entries
-                total["duplicate_entries"] += found.duplicate_entries
+                total["first"] += statistics.novel_bytes
+                total["again"] += statistics.duplicate_bytes
+                total["heads"] -= statistics.novel_bytes + statistics.duplicate_bytes
+                total["novel_entries"] += statistics.novel_entries
+                total["duplicate_entries"] += statistics.duplicate_entries
         counters = self._cluster.counters
         total |= {"messages": counters.messages, "sent": counters.message_bytes}
         alive = [peer for peer in self._cluster.peers if peer.alive]
@@ -310,10 +312,10 @@ class Flow:
         return total | {"restarts": sum(peer.incarnation for peer in self._cluster.peers)}
 
 
-def make_world(
+def make_cluster(
     settings: dict[str, Any], seed: int, *, tracked: bool = False, watched: bool = False
 ) -> tuple[Any, SeededRandom]:
-    """A cluster whose peers have made their links, and the source of chance for their actions."""
+    """Return a warmed-up cluster, and the RNG for its orders and events."""
     keypairs = member_keypairs(settings["peers"], seed) if settings["members"] else []
     members = [keypair.peer_id for keypair in keypairs] or None
     symbols = [SYMBOL, *(f"M{number}-USD" for number in range(1, settings["markets"]))]
@@ -336,28 +338,30 @@ def make_world(
     try:
         cluster = kind(genesis, config=GossipConfig(**given), **options)
     except TypeError as error:
-        raise Lacks(str(error)) from None
+        raise MissingFeature(str(error)) from None
     cluster.run_for(settings["warm_s"])
     if settings["resting"]:
         fill_books(cluster, symbols, settings["resting"])
         cluster.run_for(settings["warm_s"])
     if settings["closed"]:
         totals = [cluster.peers[0].replica.market(symbol).engine.totals for symbol in symbols]
-        assert not any(total.rejections for total in totals), "a market has closed too early"
+        assert not any(total.rejections for total in totals), (
+            "a market closed before its book was filled"
+        )
     return cluster, SeededRandom(seed).child("orders")
 
 
 def closing(markets: list[gb.Market], after_s: float) -> list[gb.Market]:
-    """Return the markets with ample funds, and a close at this simulated time."""
+    """Return the markets with ample funds and a closing time at ``after_s`` simulated seconds."""
     if not hasattr(gb, "Funds"):
-        raise Lacks("funds and trading hours")
+        raise MissingFeature("funds and trading hours")
     closes = datetime.fromtimestamp(EPOCH_MS / 1_000 + after_s, UTC)
     funds: dict[gb.PeerId | None, gb.Funds] = {None: gb.Funds(quantity=10**6, cash=10**9)}
     return [replace(market, funds=funds, closes=closes) for market in markets]
 
 
 def fill_books(cluster: Any, symbols: list[str], count: int) -> None:
-    """Let peer 0 place ``count`` offers in each market, above all prices of ``random_order``."""
+    """Submit ``count`` offers per market from peer 0, above all prices of ``random_order``."""
     offers = (
         gb.LimitOrder(symbol, "sell", price=200 + number % RESTING_LEVELS, quantity=1)
         for symbol in symbols
@@ -369,38 +373,38 @@ def fill_books(cluster: Any, symbols: list[str], count: int) -> None:
 
 
 def member_keypairs(count: int, seed: int) -> list[gb.Keypair]:
-    """Return keys that depend on the seed alone."""
+    """Return keypairs derived from the seed."""
     seeds = (sha256(f"member {index} of seed {seed}".encode()).digest() for index in range(count))
     return [gb.Keypair.from_seed(key_seed) for key_seed in seeds]
 
 
 def links(settings: dict[str, Any]) -> Any:
-    """The link model: one for all links, or by the regions of sender and receiver."""
+    """Return the link model: one ``Link``, or a function of sender and receiver."""
 
-    def like(latency_ms: list[float], loss: float = settings["link.loss"]) -> gb.Link:
-        latency: Any = tuple(one / 1_000 for one in latency_ms)
+    def make_link(latency_ms: list[float], loss: float = settings["link.loss"]) -> gb.Link:
+        latency: Any = tuple(delay_ms / 1_000 for delay_ms in latency_ms)
         bandwidth = 1_000 * settings["link.kb_per_s"] or None
         duplication = settings["link.duplication"]
         return gb.Link(latency, loss=loss, duplication=duplication, bandwidth=bandwidth)
 
-    usual, regions = like(settings["link.latency_ms"]), settings["regions"]
-    if regions == 1 and not own("link"):
-        return usual
-    if not hasattr(gb.sim.Cluster, "on_message"):  # the package got both features at once
-        raise Lacks("links that differ by pair")
-    far = like([one + settings["apart_ms"] for one in settings["link.latency_ms"]])
-    pairs = {frozenset((one, other)): far for one in range(regions) for other in range(one)}
+    default, regions = make_link(settings["link.latency_ms"]), settings["regions"]
+    if regions == 1 and not custom_function("link"):
+        return default
+    if not hasattr(gb.sim.Cluster, "on_message"):  # added in the same commit as per-pair links
+        raise MissingFeature("links that differ by pair")
+    far = make_link([delay_ms + settings["apart_ms"] for delay_ms in settings["link.latency_ms"]])
+    pairs = {frozenset((first, second)): far for first in range(regions) for second in range(first)}
     for rule in tables(settings, "between"):
-        pairs[frozenset(rule.pop("regions"))] = like(**rule)
+        pairs[frozenset(rule.pop("regions"))] = make_link(**rule)
 
     def link(sender: int, receiver: int) -> gb.Link:
-        return pairs.get(frozenset((sender % regions, receiver % regions)), usual)
+        return pairs.get(frozenset((sender % regions, receiver % regions)), default)
 
-    return own("link") or link
+    return custom_function("link") or link
 
 
 def random_order(random: SeededRandom, prices: int = 20) -> gb.LimitOrder:
-    """A limit order near a fixed price: about half of them trade."""
+    """Return a random limit order near a fixed price. About half of these orders trade."""
     side: Literal["buy", "sell"] = "buy" if random.below(2) else "sell"
     price, quantity = f"{100 + random.below(prices)}.00", f"{1 + random.below(5)}"
     return gb.LimitOrder(SYMBOL, side, price=price, quantity=quantity)

@@ -1,4 +1,4 @@
-"""A newcomer behind NAT fetches a large book over a slow line."""
+"""State sync of a large book by a new peer behind NAT, over a slow link."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import trio
 
 import gossipbook as gb
 from bench.worlds import Measures
-from bench.worlds._homes import PATIENCE_S, in_virtual_time, link_of, open_group
+from bench.worlds._homes import TIMEOUT_S, in_virtual_time, link_of, open_group
 
 SETTINGS: dict[str, Any] = {"resting": 32_768, "kbit_per_s": 256, "round_trip_ms": 300}
 
@@ -16,7 +16,7 @@ OFFERS = [gb.LimitOrder("TEA", "sell", price=100 + step, quantity=1) for step in
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Compare the newcomer's bytes and time with the checkpoint's size and the line's rate."""
+    """Compare the new peer's bytes and time with the checkpoint size and the link's bandwidth."""
     return in_virtual_time(_measure, settings, seed)
 
 
@@ -30,10 +30,10 @@ async def _measure(settings: dict[str, Any], seed: int) -> Measures:
         size_bytes = sum(map(len, server.running.replica.checkpoints[-1].parts))
         began_s = trio.current_time()
         newcomer = await group.open(1)
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(TIMEOUT_S):
             await newcomer.wait_until_caught_up()
         took_s = trio.current_time() - began_s
-        assert newcomer.root == server.root, "it has caught up without the whole book"
+        assert newcomer.root == server.root, "the new peer caught up with a different book"
         received_bytes = sum(newcomer.statistics().gossip.received_bytes.values())
     return {
         "checkpoint_mb": size_bytes / 1e6,

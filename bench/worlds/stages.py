@@ -1,7 +1,7 @@
-"""An order's way through a peer: the processor time of each stage.
+"""CPU time per order for each stage of a replica's pipeline.
 
-Chunks of 1,024 orders, each author's share as one run of entries, go through all stages in turn, in
-merge order, so that nothing is undone. Not in it: signing, the store, links and gossip itself.
+Chunks of 1,024 orders, with one run of entries per author, pass through all stages in merge order,
+so nothing is rolled back. Signing, storage, links and gossip are excluded.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ CHUNK_ORDERS = 1_024
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Microseconds per order for each stage."""
+    """Measure each stage in microseconds per order."""
     require_fine_clock(process_time)
     chunks = list(_chunks(settings["orders"], settings["batch"], seed))
     decode_run.cache_clear()
     gc.collect()
-    gc.freeze()  # keep the bench's own objects out of the collector's work
+    gc.freeze()  # exclude the benchmark's own objects from garbage collection
     replica, verifier = Replica(GENESIS), Verifier()
     spent_s: dict[str, float] = {}
 
@@ -42,15 +42,15 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
 
     engine = replica.market(GENESIS.markets[0].symbol).engine
     for runs, local_ms in chunks:
-        decoded = timed("decode", lambda: [decode_run(one, GENESIS.network_id) for one in runs])  # noqa: B023
-        checked = timed("verify", lambda: [verifier.check(one) for one in decoded])  # noqa: B023
-        entries = [entry for one in checked for entry in one if entry is not None]
+        decoded = timed("decode", lambda: [decode_run(data, GENESIS.network_id) for data in runs])  # noqa: B023
+        checked = timed("verify", lambda: [verifier.check(run) for run in decoded])  # noqa: B023
+        entries = [entry for run in checked for entry in run if entry is not None]
         assert len(entries) == sum(map(len, decoded))
         applied = engine.position
         timed("add", lambda: replica.add(entries, local_ms=local_ms))  # noqa: B023
         timed("settle", lambda: replica.settle(now_us=1_000 * local_ms, local_ms=local_ms))  # noqa: B023
         positions = range(applied, engine.position)
-        timed("events", lambda: sum(len(engine.events(one)) for one in positions))  # noqa: B023
+        timed("events", lambda: sum(len(engine.events(at)) for at in positions))  # noqa: B023
         timed("roots", lambda: (replica.book_root(), replica.frontier.root()))
     orders = engine.position
     assert orders + CHUNK_ORDERS > settings["orders"], "not every order is in the book"
@@ -60,12 +60,12 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
         **measures,
         "signature_us": signature_us,
         "signatures": sum(measures.values()) / signature_us,
-        "run_bytes": sum(len(one) for runs, _ in chunks for one in runs) / orders,
+        "run_bytes": sum(len(data) for runs, _ in chunks for data in runs) / orders,
     }
 
 
 def _chunks(orders: int, batch: int, seed: int) -> Iterator[tuple[list[bytes], int]]:
-    """The chunks: runs of entries as on the wire, each chunk with its time in ms since 1970."""
+    """Yield each chunk as encoded runs of entries, with its Unix time in milliseconds."""
     entries, size = list(sample_log(orders, batch, seed)), CHUNK_ORDERS // batch
     for first in range(0, len(entries), size):
         group = entries[first : first + size]

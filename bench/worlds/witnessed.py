@@ -1,8 +1,8 @@
-"""The processor time of an order until it is final, and checkpoints have summed it up.
+"""CPU time per order, from the submit until the order is final and covered by a checkpoint.
 
-Witnesses with SQLite stores take turns to submit at a steady rate. They run in one process, in
-virtual time, so the work that they do does not depend on the machine's speed or load. They share no
-work: each decodes every run and checks every signature. There is no TLS, and no thread.
+Witnesses with SQLite stores submit in round-robin order at a steady rate. They run in one process,
+in virtual time, so their work does not depend on the machine's speed or load. They share no work:
+each decodes every run of entries and verifies every signature. TLS and threads are not used.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ import gossipbook as gb
 import gossipbook.log.entry
 from bench.worlds import Measures
 from bench.worlds._logs import MARKET
-from bench.worlds._requests import collect_rarely, keypair_of, random_orders
+from bench.worlds._requests import keypair_of, random_orders, tune_gc
 
 SETTINGS: dict[str, Any] = {
     "peers": 4,
-    "batch": 16,  # orders an entry
-    "entries_per_s": 100,  # of all peers
-    "checkpoints": 4,  # the run has as many orders as lead to so many
+    "batch": 16,  # orders per entry
+    "entries_per_s": 100,  # total of all peers
+    "checkpoints": 4,  # submit enough orders for this many checkpoints
     "checkpoint_every": 16_384,
     "expiring": 0.0,  # the share of orders that have an expiry
     "directory": "",
@@ -40,8 +40,8 @@ SETTINGS: dict[str, Any] = {
 
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
-    """Measure the processor time from the first submit until all is final and on disk."""
-    collect_rarely()
+    """Measure the CPU time from the first submit until all orders are final and persisted."""
+    tune_gc()
     with (
         tempfile.TemporaryDirectory(dir=settings["directory"] or None) as name,
         mock.patch.object(gossipbook.log.entry, "MAX_REMEMBERED_BYTES", 0),
@@ -98,8 +98,11 @@ async def _open_witnesses(
 def _baskets(
     peers: Sequence[gb.Peer], settings: dict[str, Any], seed: int
 ) -> list[list[gb.LimitOrder]]:
-    """Return the orders of each submit. A checkpoint follows a seal, which may cover some orders
-    more than ``checkpoint_every``: a quarter of a second more for each allows for that."""
+    """Return the orders of each submit.
+
+    A checkpoint follows a seal, which may overshoot ``checkpoint_every``. An extra quarter second
+    of orders per checkpoint allows for this.
+    """
     batch, share = settings["batch"], settings["expiring"]
     each = settings["checkpoint_every"] // batch + settings["entries_per_s"] // 4
     count = each * settings["checkpoints"]

@@ -1,4 +1,4 @@
-"""``python -m bench.convergence`` answers with the scenarios, and keeps its options."""
+"""Tests of ``python -m bench.convergence``: its options, and the scenarios that it runs."""
 
 import json
 from pathlib import Path
@@ -10,7 +10,7 @@ from bench import convergence
 
 
 @pytest.mark.long
-def test_one_question_follows_orders_among_so_many_peers(
+def test_peers_and_loss_options_run_the_spread_scenario(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(command_line, "RESULTS", tmp_path)
@@ -26,17 +26,17 @@ def test_one_question_follows_orders_among_so_many_peers(
 
 
 @pytest.mark.parametrize(
-    ("arguments", "words"),
+    ("arguments", "message"),
     [
         (["--seeds", "0"], "at least 1"),
         (["--only", "weather"], "invalid choice"),
         (["--loss", "some"], "invalid float"),
-        (["--peers", "5", "--only", "loss"], "no meaning"),
+        (["--peers", "5", "--only", "loss"], "cannot be combined"),
     ],
 )
-def test_options_that_make_no_sense_are_refused_with_the_remedy(
-    arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]
+def test_invalid_options_are_rejected_with_a_remedy(
+    arguments: list[str], message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit):
         convergence.main(arguments)
-    assert words in capsys.readouterr().err
+    assert message in capsys.readouterr().err

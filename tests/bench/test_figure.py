@@ -1,4 +1,4 @@
-"""Figures draw what rows hold, beside reference lines that fit them, and hide nothing."""
+"""Tests of benchmark figures: plot kinds, reference lines, legends and tick labels."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ LISTS = [row(link__loss=loss, delivery_s=[0.1, 0.2 + loss, 0.4]) for loss in (0.
     ],
     ids=["medians", "shared", "stacked", "curves", "distribution"],
 )
-def test_every_kind_of_figure_is_drawn(
+def test_each_plot_kind_is_saved_in_each_format(
     rows: list[Row], wanted: dict[str, Any], ending: str, tmp_path: Path
 ) -> None:
     path = tmp_path / "new" / f"figure.{ending}"
@@ -84,7 +84,7 @@ def test_legends_lie_within_the_figure_and_cover_no_panel(fanouts: tuple[int, ..
         assert not any(box.overlaps(panel.bbox) for panel in figure.axes)
 
 
-def test_stacked_bars_of_two_commits_name_each_group_once() -> None:
+def test_stacked_bars_of_two_commits_label_each_group_once() -> None:
     rows = [
         row(commit=commit, link__loss=loss, peers=peers, first_bytes=160)
         for commit in ("1234567-dirty", "89abcde")

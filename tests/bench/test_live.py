@@ -1,4 +1,4 @@
-"""What live worlds share: processes that fail, the work of the other libraries, logs, tapes."""
+"""Tests of the live harnesses' helpers: peer processes, baseline libraries, logs and tapes."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import trio
 
 import gossipbook as gb
 from bench import scenario
-from bench.worlds import Lacks, _rivals, _tape, engine, live
+from bench.worlds import MissingFeature, _rivals, _tape, engine, live
 from bench.worlds._loads import Flood, flood_measures
 from bench.worlds._logs import GENESIS, sample_log
 from bench.worlds._peer_processes import PeerProcessFailed, open_processes
@@ -24,11 +24,11 @@ BUY, SELL = range(2)
 MESSAGES = [  # kind, side, ioc, quantity, order, price
     (NEW, SELL, 0, 5, 7, 101),
     (NEW, SELL, 0, 4, 3, 100),
-    (NEW, BUY, 1, 6, 4, 100),  # takes all of 3, the rest is cancelled
-    (CANCEL, SELL, 0, 4, 3, 100),  # too late
+    (NEW, BUY, 1, 6, 4, 100),  # fills order 3; the remainder is cancelled
+    (CANCEL, SELL, 0, 4, 3, 100),  # already filled
     (NEW, BUY, 0, 2, 5, 99),
     (MODIFY, BUY, 0, 3, 5, 101),  # trades with 7
-    (MODIFY, BUY, 0, 3, 5, 102),  # filled by now
+    (MODIFY, BUY, 0, 3, 5, 102),  # already filled
     (CANCEL, SELL, 0, 5, 7, 101),
 ]
 REPORTS = """\
@@ -45,7 +45,7 @@ REPORTS = """\
 2,7,1,7,101"""
 
 
-def test_hash_of_a_tape_is_that_of_the_lines_written_by_hand(tmp_path: Path) -> None:
+def test_tape_report_hash_matches_the_expected_lines(tmp_path: Path) -> None:
     records = [
         RECORD.pack(kind, side, ioc, quantity, seq, order, price)
         for seq, (kind, side, ioc, quantity, order, price) in enumerate(MESSAGES)
@@ -54,7 +54,7 @@ def test_hash_of_a_tape_is_that_of_the_lines_written_by_hand(tmp_path: Path) -> 
     path.write_bytes(HEADER.pack(MAGIC, 1, len(records)) + b"".join(records))
     measures = engine.run(scenario.defaults("engine") | {"tape": str(path)}, 1)
     assert measures["reports_sha256"] == sha256(REPORTS.encode()).hexdigest()
-    with pytest.raises(ValueError, match="no whole tape"):
+    with pytest.raises(ValueError, match="not a complete version 1 tape"):
         _tape.read_tape(path.read_bytes()[:-1])
 
 
@@ -64,7 +64,7 @@ def test_percentile_is_the_nearest_rank(percent: int, expected: float) -> None:
 
 
 @pytest.mark.parametrize(("batch", "entries"), [(1, 500), (16, 40)])
-def test_sample_log_holds_all_orders_in_entries_of_the_size_asked_for(
+def test_sample_log_holds_all_orders_in_entries_of_the_requested_size(
     batch: int, entries: int
 ) -> None:
     log = list(sample_log(500, batch, seed=1))
@@ -75,10 +75,10 @@ def test_sample_log_holds_all_orders_in_entries_of_the_size_asked_for(
 
 def test_records_are_distinct_orders_of_100_bytes() -> None:
     records = {_rivals.record(node, number) for node in range(8) for number in range(100)}
-    assert len(records) == 800 and {len(one.encode()) for one in records} == {100}
+    assert len(records) == 800 and {len(record.encode()) for record in records} == {100}
 
 
-def test_flood_counts_orders_until_the_last_node_is_done() -> None:
+def test_flood_rate_is_measured_until_the_last_node_finishes() -> None:
     answers = [
         {"latencies_s": [0.1, 0.3], "done_s": 11.5, "processor_s": 0.25},
         {"latencies_s": [0.2], "done_s": 12.0, "processor_s": 0.5},
@@ -111,28 +111,32 @@ def test_durable_pysyncobj_syncs_its_journal_once_before_it_acknowledges() -> No
     assert steps == ["apply_command", "sync", "next_node_idx", "next_node_idx"]
 
 
-def test_system_that_is_unknown_or_not_installed_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unknown_or_missing_baseline_system_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     settings = scenario.defaults("live") | {"flood.seconds": 1.0}
-    with pytest.raises(gb.UsageError, match=r"system = 'etcd'; there are PySyncObj.* and pycrdt"):
+    with pytest.raises(
+        gb.UsageError, match=r"unknown system 'etcd'; use one of PySyncObj.* or pycrdt"
+    ):
         live.run(settings | {"system": "etcd"}, 1)
     monkeypatch.setattr(_rivals, "find_spec", lambda _: None)
-    with pytest.raises(Lacks, match="pycrdt, which is not installed"):
+    with pytest.raises(MissingFeature, match="pycrdt, which is not installed"):
         live.run(settings | {"system": "pycrdt"}, 1)
 
 
 @pytest.mark.long
-def test_process_that_errs_is_silent_or_ends_is_told(tmp_path: Path) -> None:
+def test_ask_raises_if_the_peer_process_fails_times_out_or_exits(tmp_path: Path) -> None:
     async def ask() -> None:
         async with open_processes(tmp_path, GENESIS) as processes:
             process = await processes.start("alice")
-            with pytest.raises(PeerProcessFailed, match="ask it to open first"):
+            with pytest.raises(PeerProcessFailed, match="request open first"):
                 await process.ask("status")
             await process.ask("open", alone=True)
-            with pytest.raises(PeerProcessFailed, match=r"no answer to 'seen' within 0\.1 s"):
-                await process.ask("seen", count=1, limit_s=0.1)
+            with pytest.raises(
+                PeerProcessFailed, match=r"no answer to 'wait_until_seen' within 0\.1 s"
+            ):
+                await process.ask("wait_until_seen", count=1, limit_s=0.1)
             process.kill()
             for _ in range(2):
-                with pytest.raises(PeerProcessFailed, match="ended before it answered 'status'"):
+                with pytest.raises(PeerProcessFailed, match="exited before it answered 'status'"):
                     await process.ask("status")
 
     trio.run(ask)

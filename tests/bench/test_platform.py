@@ -1,4 +1,6 @@
-"""On a system without Linux's facilities, a measure is absent or the run fails with a sentence."""
+"""Tests of platform fallbacks: without Linux facilities, a measure is absent or the run fails with
+a clear message.
+"""
 
 from __future__ import annotations
 
@@ -16,11 +18,11 @@ import pytest
 from bench import scenario
 from bench.rows import ROOT
 from bench.worlds import _floor, _peer_processes, _platform, stages
-from bench.worlds.__main__ import answer
+from bench.worlds.__main__ import execute
 
 LIKE_WINDOWS = """
 import os, signal, sys, tarfile
-import trio  # chooses its own calls by the real platform
+import trio  # must detect the real platform first
 for name in ("resource", "fcntl", "pwd", "grp", "termios"):
     sys.modules[name] = None
 for name in ("getuid", "fork", "sysconf", "killpg", "setsid", "register_at_fork"):
@@ -33,17 +35,17 @@ del tarfile.TarFile.extractall  # has no filter before Python 3.11.4
 
 def run(world: str, **changes: Any) -> dict[str, Any]:
     settings = scenario.defaults(world) | scenario.flat(changes)
-    return answer({"world": world, "settings": settings, "seed": 1})
+    return execute({"world": world, "settings": settings, "seed": 1})
 
 
 def coarse_clock(name: str) -> Any:
-    """A clock that advances by 1/64 s at every fifth reading."""
+    """Return a clock that advances by 1/64 s on every fifth reading."""
     readings = count()
     return MagicMock(__name__=name, side_effect=lambda: next(readings) // 5 / 64)
 
 
 @pytest.mark.long
-def test_scenario_runs_and_all_worlds_load_without_posix_calls(tmp_path: Path) -> None:
+def test_scenario_runs_and_all_harnesses_load_without_posix_calls(tmp_path: Path) -> None:
     pytest.importorskip("matplotlib")
     (tmp_path / "sitecustomize.py").write_text(LIKE_WINDOWS)
     program = (
@@ -51,18 +53,18 @@ def test_scenario_runs_and_all_worlds_load_without_posix_calls(tmp_path: Path) -
         "assert sys.modules['resource'] is None; "
         "[scenario.load(name) for name in scenario.names()]; __main__.main()"
     )
-    question = ["run", "bytes", "--small", "--seeds", "1", "--results", str(tmp_path)]
-    question += ["--set", "peers=2", "--set", "load.orders_per_s=10"]
+    command = ["run", "bytes", "--small", "--seeds", "1", "--results", str(tmp_path)]
+    command += ["--set", "peers=2", "--set", "load.orders_per_s=10"]
     environment = {"PYTHONPATH": str(tmp_path), "TMPDIR": str(tmp_path)}
-    ended = subprocess.run(
-        [sys.executable, "-c", program, *question],
+    result = subprocess.run(
+        [sys.executable, "-c", program, *command],
         cwd=ROOT,
         env=os.environ | environment,
         capture_output=True,
         text=True,
     )
-    assert ended.returncode == 0, ended.stderr
-    assert "figure: " in ended.stdout
+    assert result.returncode == 0, result.stderr
+    assert "figure: " in result.stdout
 
 
 def test_memory_is_read_from_the_process_status(
@@ -102,7 +104,7 @@ def test_file_system_is_absent_without_gnu_stat(stat: Any, monkeypatch: pytest.M
     assert _platform.file_system_of(".") is None
 
 
-def test_floor_is_absent_with_a_coarse_processor_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cpu_lower_bound_is_absent_with_a_coarse_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_floor, "process_time", coarse_clock("process_time"))
     assert isnan(_floor.floor_us(3, 1)) and isnan(_floor.check_us())
 
@@ -111,7 +113,7 @@ def test_floor_is_absent_with_a_coarse_processor_clock(monkeypatch: pytest.Monke
     ("world", "module", "clock"),
     [("stages", stages, "process_time"), ("history", _peer_processes, "monotonic")],
 )
-def test_world_that_needs_a_fine_clock_fails_with_a_sentence(
+def test_harness_that_needs_a_fine_clock_reports_a_coarse_one(
     world: str, module: Any, clock: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, clock, coarse_clock(clock))
@@ -121,7 +123,7 @@ def test_world_that_needs_a_fine_clock_fails_with_a_sentence(
     )
 
 
-def test_attack_from_many_addresses_fails_with_a_sentence_if_loopback_has_one(
+def test_multi_source_attack_reports_missing_loopback_addresses(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     sockets = MagicMock()
@@ -132,12 +134,12 @@ def test_attack_from_many_addresses_fails_with_a_sentence_if_loopback_has_one(
 
 
 @pytest.mark.parametrize(
-    ("missing", "kind", "words"),
+    ("missing", "kind", "message"),
     [("trio", "error", "cannot import trio; install"), ("gossipbook.ledger", "lacks", "ledger")],
 )
 def test_missing_dependency_is_distinguished_from_a_feature_of_a_newer_package(
-    missing: str, kind: str, words: str, monkeypatch: pytest.MonkeyPatch
+    missing: str, kind: str, message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     error = ModuleNotFoundError(f"No module named {missing!r}", name=missing)
     monkeypatch.setattr(stages, "run", MagicMock(side_effect=ExceptionGroup("", [error])))
-    assert words in run("stages")[kind]
+    assert message in run("stages")[kind]

@@ -1,4 +1,4 @@
-"""Runs are kept as they end: what was interrupted goes on, and ends as if it had not been."""
+"""Tests of run execution and result storage: resuming, reuse, ``--against`` and Dask."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ import pytest
 
 from bench import rows
 from bench.__main__ import main
-from bench.rows import Rows, Run, code_of
+from bench.rows import Rows, Run, archive_code
 from bench.scenario import WORLDS, ScenarioError
 
 SCENARIO = """
@@ -40,31 +40,31 @@ RELEASE_0_3 = "0339918"
 HAS_HISTORY = (rows.ROOT / ".git").exists()
 
 
-class Laboratory:
-    """Answers requests at once, and counts them; it may stop before one of them."""
+class FakeRunner:
+    """A fake ``rows.measure`` that records its requests, and can interrupt before a given one."""
 
     def __init__(self) -> None:
-        self.asked: list[tuple[int, int]] = []
+        self.executed: list[tuple[int, int]] = []
         self.stops_before = -1
 
     def measure(self, archive: bytes, digest: str, request: str) -> dict[str, Any]:
-        if len(self.asked) == self.stops_before:
+        if len(self.executed) == self.stops_before:
             raise KeyboardInterrupt
-        asked = json.loads(request)
-        peers, seed = asked["settings"]["peers"], asked["seed"]
-        self.asked.append((peers, seed))
+        parsed = json.loads(request)
+        peers, seed = parsed["settings"]["peers"], parsed["seed"]
+        self.executed.append((peers, seed))
         return {"measures": {"all_s": peers + seed / 10, "hops": [1.0, seed]}}
 
 
 @pytest.fixture
-def laboratory(monkeypatch: pytest.MonkeyPatch) -> Laboratory:
-    found = Laboratory()
+def runner(monkeypatch: pytest.MonkeyPatch) -> FakeRunner:
+    found = FakeRunner()
     monkeypatch.setattr(rows, "measure", found.measure)
     return found
 
 
-def ask(folder: Path, *more: str) -> int:
-    """Run the scenario in a folder of its own; the exit code."""
+def run_scenario(folder: Path, *more: str) -> int:
+    """Run ``SCENARIO`` in ``folder``, and return the exit code."""
     folder.mkdir(exist_ok=True)
     (folder / "mine.toml").write_text(SCENARIO)
     with pytest.raises(SystemExit) as ended:
@@ -77,46 +77,46 @@ def table(capsys: pytest.CaptureFixture[str]) -> str:
 
 
 @pytest.mark.long
-def test_interrupted_sweep_goes_on_and_ends_as_an_unbroken_one(
-    laboratory: Laboratory, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+def test_interrupted_sweep_resumes_and_prints_the_same_table(
+    runner: FakeRunner, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert ask(tmp_path / "whole") == 0
-    whole, unbroken = list(laboratory.asked), table(capsys)
+    assert run_scenario(tmp_path / "whole") == 0
+    whole, expected = list(runner.executed), table(capsys)
     assert whole == [(peers, seed) for peers in (2, 3, 4) for seed in (1, 2, 3, 4)]
 
-    laboratory.asked, laboratory.stops_before = [], 5
-    assert "the same command resumes" in str(ask(tmp_path / "cut"))
-    laboratory.stops_before = -1
-    assert ask(tmp_path / "cut", "--jobs", "2") == 0
-    assert sorted(laboratory.asked) == whole, "each run is made once"
-    assert table(capsys) == unbroken
+    runner.executed, runner.stops_before = [], 5
+    assert "the same command resumes" in str(run_scenario(tmp_path / "cut"))
+    runner.stops_before = -1
+    assert run_scenario(tmp_path / "cut", "--jobs", "2") == 0
+    assert sorted(runner.executed) == whole, "each run is executed once"
+    assert table(capsys) == expected
 
-    assert ask(tmp_path / "cut") == 0
-    assert len(laboratory.asked) == len(whole)
+    assert run_scenario(tmp_path / "cut") == 0
+    assert len(runner.executed) == len(whole)
 
 
 @pytest.mark.long
-def test_row_that_was_cut_short_is_measured_again(laboratory: Laboratory, tmp_path: Path) -> None:
-    assert ask(tmp_path) == 0
+def test_run_with_a_truncated_row_is_repeated(runner: FakeRunner, tmp_path: Path) -> None:
+    assert run_scenario(tmp_path) == 0
     file = tmp_path / "mine.jsonl"
     file.write_bytes(file.read_bytes()[:-30])
     assert len(Rows(file).by_run) == 11
-    laboratory.asked = []
-    assert ask(tmp_path) == 0
-    assert laboratory.asked == [(4, 4)]
+    runner.executed = []
+    assert run_scenario(tmp_path) == 0
+    assert runner.executed == [(4, 4)]
     assert len(Rows(file).by_run) == 12
 
 
 @pytest.mark.long
-def test_question_of_ones_own_measures_only_what_is_new_and_has_its_own_figure(
-    laboratory: Laboratory, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+def test_changed_options_run_only_new_settings_and_save_a_separate_figure(
+    runner: FakeRunner, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     pytest.importorskip("matplotlib")
-    assert ask(tmp_path) == 0
+    assert run_scenario(tmp_path) == 0
     published = (tmp_path / "mine.png").read_bytes()
-    laboratory.asked = []
-    assert ask(tmp_path, "--set", "peers=4,5", "--seeds", "2") == 0
-    assert laboratory.asked == [(5, 1), (5, 2)]
+    runner.executed = []
+    assert run_scenario(tmp_path, "--set", "peers=4,5", "--seeds", "2") == 0
+    assert runner.executed == [(5, 1), (5, 2)]
     assert (tmp_path / "mine-peers=4,5-seeds-2.png").exists()
     assert (tmp_path / "mine.png").read_bytes() == published
 
@@ -130,21 +130,21 @@ def test_question_of_ones_own_measures_only_what_is_new_and_has_its_own_figure(
         ("5", "1", "5.1"),
         ("5", "2", "5.2"),
     ]
-    assert (found[0]["link.loss"], found[1]["hops"]) == ("0.0", "1.5")  # of 1 and 2
+    assert (found[0]["link.loss"], found[1]["hops"]) == ("0.0", "1.5")  # the median of 1 and 2
 
 
-def test_lists_come_back_with_their_rows(laboratory: Laboratory, tmp_path: Path) -> None:
-    assert ask(tmp_path) == 0
-    found = Rows(tmp_path / "mine.jsonl").answer(lists=True)
+def test_list_measures_are_restored_with_their_rows(runner: FakeRunner, tmp_path: Path) -> None:
+    assert run_scenario(tmp_path) == 0
+    found = Rows(tmp_path / "mine.jsonl").latest(lists=True)
     assert [row["hops"] for row in found[:2]] == [[1.0, 1], [1.0, 2]]
 
 
 @pytest.mark.long
-def test_unknown_by_option_is_refused(laboratory: Laboratory, tmp_path: Path) -> None:
-    assert "--by weather: no run has it" in str(ask(tmp_path, "--by", "weather"))
+def test_unknown_by_option_is_refused(runner: FakeRunner, tmp_path: Path) -> None:
+    assert "--by weather: no run has this setting" in str(run_scenario(tmp_path, "--by", "weather"))
 
 
-def test_list_names_the_settings_that_a_scenario_leaves_to_the_package(
+def test_list_command_shows_settings_that_come_from_a_dataclass(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     with pytest.raises(SystemExit):
@@ -152,10 +152,10 @@ def test_list_names_the_settings_that_a_scenario_leaves_to_the_package(
     assert "any field of gossipbook.gossip.config.GossipConfig" in capsys.readouterr().out
 
 
-def test_run_is_the_same_only_with_equal_settings_seed_and_code() -> None:
-    code = code_of()
+def test_run_id_depends_on_settings_seed_and_code() -> None:
+    code = archive_code()
     run = Run("simulated", {"peers": 3}, 1, code)
-    assert run.id == Run("simulated", {"peers": 3}, 1, code_of()).id
+    assert run.id == Run("simulated", {"peers": 3}, 1, archive_code()).id
     others = [
         run._replace(settings={"peers": 4}),
         run._replace(seed=2),
@@ -165,10 +165,10 @@ def test_run_is_the_same_only_with_equal_settings_seed_and_code() -> None:
 
 
 @pytest.mark.long
-def test_run_happens_in_a_process_of_its_own_and_tells_what_went_wrong(tmp_path: Path) -> None:
+def test_child_process_reports_the_exception_of_a_failed_run(tmp_path: Path) -> None:
     own = tmp_path / "own.py"
     own.write_text("import os\ndef play(cluster, random): return {'process': os.getpid()}\n")
-    code = code_of(own=own)
+    code = archive_code(own=own)
     settings = {"peers": 2, "follow": 0}
     request = {"world": "simulated", "settings": settings, "seed": 1}
     answer = rows.measure(code.archive, code.digest, json.dumps(request))
@@ -177,12 +177,12 @@ def test_run_happens_in_a_process_of_its_own_and_tells_what_went_wrong(tmp_path:
 
 @pytest.mark.long
 @pytest.mark.skipif(not HAS_HISTORY, reason="no git history")
-def test_other_commit_brings_its_package_and_todays_worlds(tmp_path: Path) -> None:
-    assert ask(tmp_path, "--set", "peers=2", "--seeds", "1", "--against", "HEAD") == 0
-    ours, theirs = Rows(tmp_path / "mine.jsonl").answer()
+def test_against_runs_another_commit_with_the_current_harnesses(tmp_path: Path) -> None:
+    assert run_scenario(tmp_path, "--set", "peers=2", "--seeds", "1", "--against", "HEAD") == 0
+    ours, theirs = Rows(tmp_path / "mine.jsonl").latest()
     assert ours["all_s"] == theirs["all_s"] > 0
     with pytest.raises(ScenarioError, match="no such commit"):
-        code_of("nowhere")
+        archive_code("nowhere")
 
 
 @pytest.mark.long
@@ -190,12 +190,12 @@ def test_released_package_runs_a_simulated_scenario_and_ratios_are_printed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     try:
-        code_of(RELEASE_0_3)
+        archive_code(RELEASE_0_3)
     except ScenarioError:
         pytest.skip("no git history")
     changes = ["--set", "peers=4", "--set", "members=true", "--seeds", "1"]
-    assert ask(tmp_path, *changes, "--against", RELEASE_0_3) == 0
-    ours, theirs = Rows(tmp_path / "mine.jsonl").answer()
+    assert run_scenario(tmp_path, *changes, "--against", RELEASE_0_3) == 0
+    ours, theirs = Rows(tmp_path / "mine.jsonl").latest()
     assert ours["run"] != theirs["run"] and theirs["commit"].startswith(RELEASE_0_3)
     assert f" x{ours['all_s'] / theirs['all_s']:.2f} " in table(capsys)
 
@@ -203,7 +203,7 @@ def test_released_package_runs_a_simulated_scenario_and_ratios_are_printed(
 @pytest.mark.long
 def test_harnesses_import_moved_modules_from_a_released_package(tmp_path: Path) -> None:
     try:
-        code = code_of(RELEASE_0_3)
+        code = archive_code(RELEASE_0_3)
     except ScenarioError:
         pytest.skip("no git history")
     with ZipFile(io.BytesIO(code.archive)) as archive:
@@ -218,16 +218,16 @@ def test_harnesses_import_moved_modules_from_a_released_package(tmp_path: Path) 
 
 @pytest.mark.long
 def test_commits_with_equal_packages_share_runs_and_keep_their_names(
-    laboratory: Laboratory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    runner: FakeRunner, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def equal_code(commit: str | None = None, own: None = None) -> rows.Code:
         return rows.Code(commit or "abc", "digest", b"")
 
-    monkeypatch.setattr(rows, "code_of", equal_code)
+    monkeypatch.setattr(rows, "archive_code", equal_code)
     changes = ["--set", "peers=2", "--seeds", "1"]
-    assert ask(tmp_path, *changes, "--against", "abc", "--against", "def") == 0
-    assert laboratory.asked == [(2, 1)]
-    commits = [row["commit"] for row in Rows(tmp_path / "mine.jsonl").answer()]
+    assert run_scenario(tmp_path, *changes, "--against", "abc", "--against", "def") == 0
+    assert runner.executed == [(2, 1)]
+    commits = [row["commit"] for row in Rows(tmp_path / "mine.jsonl").latest()]
     assert commits == ["checkout", "abc", "def"]
 
 
@@ -236,7 +236,7 @@ def test_scenario_without_a_show_table_prints_and_draws_its_main_measures(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     pytest.importorskip("matplotlib")
-    # With the byte order mark of some Windows editors.
+    # Include the byte order mark that some Windows editors write.
     (tmp_path / "bare.toml").write_text("peers = 2\nfollow = 2\nseeds = 1", encoding="utf-8-sig")
     with pytest.raises(SystemExit) as ended:
         main(["run", str(tmp_path / "bare.toml")])
@@ -253,13 +253,13 @@ def test_run_that_raises_is_reported_and_the_others_are_kept(
 ) -> None:
     answers = [OSError("disk full"), {"measures": {"all_s": 1.0}}]
     monkeypatch.setattr(rows, "measure", MagicMock(side_effect=answers))
-    assert ask(tmp_path, "--set", "peers=2", "--seeds", "2") == 1
+    assert run_scenario(tmp_path, "--set", "peers=2", "--seeds", "2") == 1
     assert "1 runs are missing: OSError: disk full" in table(capsys)
-    assert [row["seed"] for row in Rows(tmp_path / "mine.jsonl").answer()] == [2]
+    assert [row["seed"] for row in Rows(tmp_path / "mine.jsonl").latest()] == [2]
 
 
 @pytest.mark.skipif(not hasattr(os, "getuid"), reason="no user ids")
-def test_code_in_a_folder_of_another_user_is_not_run(
+def test_code_directory_of_another_user_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     user = os.getuid() + 1
@@ -271,7 +271,7 @@ def test_code_in_a_folder_of_another_user_is_not_run(
 
 
 @pytest.mark.parametrize(
-    ("client", "words"),
+    ("client", "message"),
     [
         (MagicMock(**{"return_value.nthreads.return_value": {}}), "has no workers; start one"),
         (MagicMock(side_effect=OSError("Timed out")), "Timed out; give the address"),
@@ -279,27 +279,32 @@ def test_code_in_a_folder_of_another_user_is_not_run(
     ids=["no workers", "no scheduler"],
 )
 def test_unusable_dask_cluster_fails_with_the_remedy(
-    client: MagicMock, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    client: MagicMock, message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(sys.modules, "distributed", MagicMock(Client=client))
     monkeypatch.setitem(sys.modules, "cloudpickle", MagicMock())
-    assert words in str(ask(tmp_path, "--dask", "mock"))
+    assert message in str(run_scenario(tmp_path, "--dask", "mock"))
 
 
 @pytest.mark.long
-def test_dask_cluster_without_the_checkout_makes_the_same_runs(tmp_path: Path) -> None:
+def test_dask_cluster_without_a_checkout_produces_the_same_traces(tmp_path: Path) -> None:
     pytest.importorskip("distributed")
-    question = ["--seeds", "1", "--set", "peers=2,3"]
-    assert ask(tmp_path / "here", *question) == 0
+    options = ["--seeds", "1", "--set", "peers=2,3"]
+    assert run_scenario(tmp_path / "here", *options) == 0
     pipes: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with subprocess.Popen([sys.executable, "-c", CLUSTER], cwd=tmp_path, **pipes) as cluster:
         address = cluster.stdout.readline().strip()
-        assert ask(tmp_path / "there", *question, "--dask", address) == 0
-        # Dask sends by value whatever contains "__main__", as the real archive happens to.
+        assert run_scenario(tmp_path / "there", *options, "--dask", address) == 0
+        # Use a dummy archive: Dask pickles any task that contains "__main__" by value, and the real
+        # archive contains that string.
         run, answers = Run("simulated", {}, 1, rows.Code("", "unreadable", b"")), {}
-        rows.carry_out(
-            [run], jobs=1, dask=address, done=lambda _, answer: answers.update(answer), tell=print
+        rows.execute_runs(
+            [run],
+            jobs=1,
+            dask=address,
+            on_result=lambda _, answer: answers.update(answer),
+            report=print,
         )
         assert answers["error"].startswith("BadZipFile")
-    here, there = (Rows(tmp_path / name / "mine.jsonl").answer() for name in ("here", "there"))
+    here, there = (Rows(tmp_path / name / "mine.jsonl").latest() for name in ("here", "there"))
     assert [row["trace"] for row in here] == [row["trace"] for row in there]

@@ -1,4 +1,4 @@
-"""Scenarios: what a file or an option says becomes the settings of each run."""
+"""Tests of scenario parsing: how files and ``--set`` options become the settings of each run."""
 
 from pathlib import Path
 
@@ -31,34 +31,37 @@ def path(tmp_path: Path) -> Path:
     return file
 
 
-def test_every_case_meets_every_value_of_the_sweep(path: Path) -> None:
-    asked = load(str(path))
-    found = asked.combinations()
+def test_each_case_is_combined_with_each_sweep_value(path: Path) -> None:
+    scenario = load(str(path))
+    found = scenario.combinations()
     names = ("peers", "follow", "load.seconds", "link.loss", "gossip.fanout")
-    assert [tuple(one[name] for name in names) for one in found] == [
+    assert [tuple(settings[name] for name in names) for settings in found] == [
         (3, 9, 1.0, 0.1, 4),
         (3, 9, 2.0, 0.1, 4),
         (4, 8, 1.0, 0.1, 4),
         (4, 8, 2.0, 0.1, 4),
     ]
-    assert (asked.name, asked.about, asked.seeds) == ("mine", "A question", 2)
+    assert (scenario.name, scenario.about, scenario.seeds) == ("mine", "A question", 2)
     assert found[0]["link.latency_ms"] == [5, 50]  # a default
     assert tables(found[0], "at") == [{"s": 1, "do": "split"}, {"s": 2, "do": "heal"}]
 
 
-def test_small_form_changes_tables_and_replaces_sweeps(path: Path) -> None:
-    asked = load(str(path), small=True)
-    first = asked.combinations()[0]
-    assert asked.seeds == 1 and len(asked.combinations()) == 2
+def test_small_overrides_merge_tables_and_replace_sweeps(path: Path) -> None:
+    scenario = load(str(path), small=True)
+    first = scenario.combinations()[0]
+    assert scenario.seeds == 1 and len(scenario.combinations()) == 2
     assert (first["link.loss"], first["link.duplication"], first["load.seconds"]) == (0.0, 0.5, 0.0)
 
 
-def test_another_value_replaces_the_sweep_and_the_cases_that_set_it(path: Path) -> None:
-    asked = load(str(path))
-    longer = asked.with_values([parse_change("load.seconds=7")])
-    assert [one["load.seconds"] for one in longer.combinations()] == [7.0, 7.0]
-    others = asked.with_values([parse_change("peers=6,7"), parse_change("at.0.parts=3")])
-    found = [(one["peers"], one["follow"], one["at.0.parts"]) for one in others.combinations()]
+def test_set_option_replaces_the_sweep_and_drops_conflicting_cases(path: Path) -> None:
+    scenario = load(str(path))
+    longer = scenario.with_values([parse_change("load.seconds=7")])
+    assert [settings["load.seconds"] for settings in longer.combinations()] == [7.0, 7.0]
+    others = scenario.with_values([parse_change("peers=6,7"), parse_change("at.0.parts=3")])
+    found = [
+        (settings["peers"], settings["follow"], settings["at.0.parts"])
+        for settings in others.combinations()
+    ]
     assert found == [(6, 0, 3), (7, 0, 3)] * 2
 
 
@@ -70,36 +73,36 @@ def test_another_value_replaces_the_sweep_and_the_cases_that_set_it(path: Path) 
         ("at.1.store=lost,kept", ("at.1.store", ["lost", "kept"])),
     ],
 )
-def test_values_on_the_command_line_are_json_or_words(text: str, change: object) -> None:
+def test_set_option_values_are_parsed_as_json_or_strings(text: str, change: object) -> None:
     assert parse_change(text) == change
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         ("peers = 5.5", "give a value such as 32"),
         ("peers = true", "give a value such as 32"),
         ("link = { los = 1 }", "did you mean link.loss"),
         ("gossip = { fanot = 1 }", "did you mean gossip.fanout"),
-        ("xyz = 1", "there are .*peers, members"),
+        ("xyz = 1", "use one of .*peers, members"),
         ("seeds = 0", "at least 1"),
         ("sweep = { peers = 5 }", "give a list"),
         ("sweep = { peers = [5, '6'] }", "give a value such as 32"),
-        ("world = 'real'", "there is no world 'real'"),
+        ("world = 'real'", "unknown world 'real'"),
         ("python = 'none.py'", "no such file"),
         ("peers = ", "mine.toml"),
     ],
 )
-def test_scenario_that_cannot_be_is_refused_with_what_can(
-    text: str, words: str, tmp_path: Path
+def test_invalid_scenario_is_rejected_with_a_remedy(
+    text: str, message: str, tmp_path: Path
 ) -> None:
     file = tmp_path / "mine.toml"
     file.write_text(text)
-    with pytest.raises(ScenarioError, match=words):
+    with pytest.raises(ScenarioError, match=message):
         load(str(file))
 
 
-def test_wrong_name_of_a_scenario_or_a_change_says_what_exists() -> None:
+def test_misspelled_scenario_or_set_option_gets_a_suggestion() -> None:
     with pytest.raises(ScenarioError, match="did you mean spread"):
         load("spraed")
     with pytest.raises(ScenarioError, match="NAME=VALUE"):

@@ -1,4 +1,4 @@
-"""A value of the wrong shape in a scenario is refused with its key."""
+"""Tests that a scenario key with a value of the wrong type is rejected by name."""
 
 from pathlib import Path
 
@@ -11,7 +11,9 @@ from bench.scenario import ScenarioError, load
 @pytest.mark.parametrize(
     "key", ["about", "world", "python", "small", "show", "sweep", "cases", "seeds", "small.sweep"]
 )
-def test_wrong_shape_is_refused_naming_the_key(key: str, value: str, tmp_path: Path) -> None:
+def test_value_of_the_wrong_type_is_rejected_with_its_key(
+    key: str, value: str, tmp_path: Path
+) -> None:
     path = tmp_path / "mine.toml"
     path.write_text(f"{key} = {value}")
     with pytest.raises(ScenarioError, match=key.split(".")[-1]):

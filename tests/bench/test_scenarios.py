@@ -1,4 +1,4 @@
-"""Every scenario that ships runs, in the first of its smallest runs, and says what it measures."""
+"""Smoke tests of the built-in scenarios, each with the first run of its ``--small`` form."""
 
 import importlib.util
 import sys
@@ -6,31 +6,33 @@ import sys
 import pytest
 
 from bench import scenario
-from bench.measures import MEANINGS
+from bench.measures import CAPTIONS
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", scenario.names())
-def test_scenario_measures_what_it_shows(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    asked = scenario.load(name, small=True)
-    if asked.own is not None:
-        spec = importlib.util.spec_from_file_location("bench.worlds._own", asked.own)
+def test_scenario_produces_every_measure_that_it_shows(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    loaded = scenario.load(name, small=True)
+    if loaded.own is not None:
+        spec = importlib.util.spec_from_file_location("bench.worlds._own", loaded.own)
         assert spec is not None and spec.loader is not None
         own = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(own)
         monkeypatch.setitem(sys.modules, "bench.worlds._own", own)
-    settings = asked.combinations()[0]
-    measures = scenario.import_world(asked.world).run(settings, 1)
-    panels = (one if isinstance(one, list) else [one] for one in asked.show["y"])
-    shown = {*(name for panel in panels for name in panel), *asked.show.get("table", [])}
+    settings = loaded.combinations()[0]
+    measures = scenario.import_world(loaded.world).run(settings, 1)
+    panels = (panel if isinstance(panel, list) else [panel] for panel in loaded.show["y"])
+    shown = {*(name for panel in panels for name in panel), *loaded.show.get("table", [])}
     assert shown <= measures.keys()
-    assert shown <= MEANINGS.keys(), "bench/README.md has a line for each measure"
+    assert shown <= CAPTIONS.keys(), "each measure needs a label in bench/measures.py"
     assert not measures.keys() & settings.keys()
-    assert asked.about and asked.show.get("x", "peers") in {*settings, *measures}
+    assert loaded.about and loaded.show.get("x", "peers") in {*settings, *measures}
 
 
 @pytest.mark.parametrize("name", scenario.names())
-def test_simulated_scenario_has_the_default_witnesses_or_says_otherwise(name: str) -> None:
-    asked = scenario.load(name)
-    runs = asked.combinations() if asked.world == "simulated" else []
-    assert "witness" in asked.about or all(one["members"] and not one["witnesses"] for one in runs)
+def test_simulated_scenario_uses_default_witnesses_or_documents_the_difference(name: str) -> None:
+    loaded = scenario.load(name)
+    runs = loaded.combinations() if loaded.world == "simulated" else []
+    assert "witness" in loaded.about or all(run["members"] and not run["witnesses"] for run in runs)

@@ -1,4 +1,4 @@
-"""Tables say what rows hold, and never mix runs with different settings."""
+"""Tests of result tables: medians, ratios, default views, and grouping by settings."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from bench.show import print_table, view_of
 
 
 def cells(capsys: pytest.CaptureFixture[str], count: int) -> list[list[str]]:
-    """The last lines of the table that was printed."""
+    """Return the last ``count`` printed lines, split into cells."""
     return [line.split() for line in capsys.readouterr().out.rstrip().splitlines()[-count:]]
 
 
@@ -29,13 +29,15 @@ def test_table_has_a_line_for_each_setting_with_median_and_range(
     ]
 
 
-def test_whatever_differs_besides_x_gets_its_own_line() -> None:
+def test_rows_are_grouped_by_each_varying_setting_other_than_x() -> None:
     assert view_of(ROWS, {"x": "peers", "y": ["all_s"]}).by == ["link.loss"]
     assert view_of(ROWS, {"x": "link.loss", "y": ["all_s"]}).by == ["peers"]
-    lossless = [one for one in ROWS if not one["link.loss"]]
-    assert view_of(lossless, {"x": "link.loss", "y": ["all_s"]}).x == "peers", "loss is the same"
-    tied = [one | {"follow": 100 // one["peers"]} for one in ROWS]
-    assert view_of(tied, {"x": "peers", "y": ["all_s"]}).by == ["link.loss"], "peers say it"
+    lossless = [run for run in ROWS if not run["link.loss"]]
+    assert view_of(lossless, {"x": "link.loss", "y": ["all_s"]}).x == "peers", "loss does not vary"
+    tied = [run | {"follow": 100 // run["peers"]} for run in ROWS]
+    assert view_of(tied, {"x": "peers", "y": ["all_s"]}).by == ["link.loss"], (
+        "peers determines follow"
+    )
 
 
 def test_two_commits_are_compared_seed_by_seed(capsys: pytest.CaptureFixture[str]) -> None:
@@ -70,7 +72,7 @@ def test_seeds_in_which_the_other_commit_measured_zero_count_in_the_ratio(
     assert cells(capsys, 3)[0] == ["new", "2", "(0-3)", "x1.50", "3"]
 
 
-def test_view_without_y_shows_own_measures_and_then_the_main_ones() -> None:
+def test_view_without_y_shows_custom_measures_before_the_main_ones() -> None:
     measures = {"orders": 9, "trace": "ab", "hops": [2], "all_s": [0.1], "depth": 3}
     rows = [row(peers=peers, final_s=None, **measures) for peers in (8, 16)]
     view = view_of(rows, {})
@@ -85,7 +87,7 @@ def test_view_without_y_draws_lists_against_the_setting_that_varies() -> None:
     assert view_of(rows[:1], {}).x == "", "a distribution"
 
 
-def test_view_without_y_shows_the_first_measures_of_another_world() -> None:
+def test_view_without_y_shows_the_first_measures_of_a_non_simulated_harness() -> None:
     view = view_of([row(world="disk", submitters=1, durable_per_s=9.0, file_system="ext4")], {})
     assert (view.x, view.y, view.table) == ("commit", [["durable_per_s"]], ["durable_per_s"])
 
@@ -99,18 +101,18 @@ def test_absent_measure_has_a_dash_and_no_panel(capsys: pytest.CaptureFixture[st
 
 
 @pytest.mark.parametrize(
-    ("rows", "wanted", "words"),
+    ("rows", "wanted", "message"),
     [
-        ([], {"y": ["all_s"]}, "`run` makes the runs"),
+        ([], {"y": ["all_s"]}, "use `run` first"),
         (ROWS, {"y": ["weather"]}, "can be .*all_s, hops"),
         (ROWS, {"y": ["all_s"], "colour": "red"}, "'colour'"),
         (ROWS, {"y": ["all_s"], "x": "weather"}, "--x can be peers, link.loss"),
-        (ROWS, {"y": ["all_s"], "lines": ["N"]}, "there are .*push model"),
+        (ROWS, {"y": ["all_s"], "lines": ["N"]}, "use one of .*push model"),
         ([row(peers=8)], {}, "no measures"),
     ],
 )
-def test_what_cannot_be_shown_is_refused_with_what_can(
-    rows: list[Row], wanted: dict[str, Any], words: str
+def test_invalid_view_is_rejected_with_the_valid_choices(
+    rows: list[Row], wanted: dict[str, Any], message: str
 ) -> None:
-    with pytest.raises(ScenarioError, match=words):
+    with pytest.raises(ScenarioError, match=message):
         view_of(rows, wanted)

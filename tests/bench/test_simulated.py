@@ -1,4 +1,4 @@
-"""The simulated world measures what it says, in worlds whose figures can be worked out by hand."""
+"""Tests of the simulator harness, on clusters whose expected measures are easy to derive."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ import gossipbook as gb
 from bench import scenario
 from bench.worlds import Measures, simulated
 from bench.worlds._older import OlderCluster
-from bench.worlds._watching import settled_s
+from bench.worlds._watching import time_to_stabilize_s
 from gossipbook.log.seal import Vote
 from gossipbook.protocol import messages
 from gossipbook.randomness import SeededRandom
 
 
 def measured(seed: int = 1, **changes: Any) -> Measures:
-    """One run, with tables as in a scenario."""
+    """Return the measures of one run. ``changes`` may contain nested tables, as a scenario does."""
     return simulated.run(scenario.defaults("simulated") | scenario.flat(changes), seed)
 
 
 def quiet_cluster(kind: Any, peers: int, *, latency: tuple[float, float], **options: Any) -> Any:
-    """Peers that have made their links and have nothing to say. Disks answer in 1 ms."""
+    """Return an idle cluster with established links, whose disk writes take 1 ms."""
     genesis = gb.Genesis("test", [gb.Market(simulated.SYMBOL, "0.01", "0.0001")])
     delays = {"link": gb.Link(latency=latency), "store_delay": (0.001, 0.001)}
     cluster = kind(genesis, peers=peers, seed=5, **delays, **options)
@@ -35,49 +35,53 @@ def quiet_cluster(kind: Any, peers: int, *, latency: tuple[float, float], **opti
 KINDS = [(gb.sim.Cluster, {"track_arrivals": True}), (OlderCluster, {})]
 
 
-@pytest.mark.parametrize(("kind", "options"), KINDS, ids=["today", "older"])
-def test_in_a_full_mesh_an_order_takes_one_hop_and_the_sum_of_its_delays(
+@pytest.mark.parametrize(("kind", "options"), KINDS, ids=["current", "older"])
+def test_order_in_a_full_mesh_takes_one_hop_and_the_sum_of_its_delays(
     kind: Any, options: dict[str, Any]
 ) -> None:
     cluster = quiet_cluster(kind, 5, latency=(0.01, 0.01), **options)
     since_s = cluster.now
     submit = simulated.follow(cluster, 2, simulated.random_order(SeededRandom(1)))
     arrivals = cluster.arrivals(submit.pending.receipts[0])
-    # The disk 1 ms; the way 10 ms.
-    assert [round(one.at_s - since_s, 6) for one in arrivals] == [0.001] + [0.011] * 4
+    # 1 ms for the disk write, 10 ms for the link.
+    assert [round(arrival.at_s - since_s, 6) for arrival in arrivals] == [0.001] + [0.011] * 4
     assert (arrivals[0].peer, arrivals[0].hops, arrivals[0].sender) == (2, 0, None)
-    assert sorted((one.peer, one.hops, one.sender) for one in arrivals[1:]) == [
+    assert sorted((arrival.peer, arrival.hops, arrival.sender) for arrival in arrivals[1:]) == [
         (peer, 1, 2) for peer in (0, 1, 3, 4)
     ]
 
 
 @pytest.mark.long
-def test_older_simulators_tell_the_same_arrivals_as_todays() -> None:
+def test_backported_arrivals_match_the_current_simulator() -> None:
     found = []
     for kind, options in KINDS:
         cluster = quiet_cluster(kind, 40, latency=(0.005, 0.05), **options)
         submit = simulated.follow(cluster, 7, simulated.random_order(SeededRandom(1)))
         arrivals = cluster.arrivals(submit.pending.receipts[0])
-        found.append([(one.peer, one.at_s, one.sender, one.hops) for one in arrivals])
-        away = {7: 0}
+        found.append(
+            [(arrival.peer, arrival.at_s, arrival.sender, arrival.hops) for arrival in arrivals]
+        )
+        distance = {7: 0}
         queue = deque([7])
-        while queue:  # how many links away each peer is
+        while queue:  # breadth-first search for each peer's distance in links
             index = queue.popleft()
             for _, other in cluster.links_of(index):
-                if other not in away:
-                    away[other] = away[index] + 1
+                if other not in distance:
+                    distance[other] = distance[index] + 1
                     queue.append(other)
-        assert all(one.hops >= away[one.peer] for one in arrivals)
+        assert all(arrival.hops >= distance[arrival.peer] for arrival in arrivals)
     assert found[0] == found[1]
 
 
-def test_same_seed_gives_the_same_figures_and_another_seed_others() -> None:
-    one, same, other = (measured(seed, peers=8, link={"loss": 0.2}, follow=3) for seed in (1, 1, 2))
-    assert one == same != other
+def test_measures_are_deterministic_for_a_seed() -> None:
+    first, same, other = (
+        measured(seed, peers=8, link={"loss": 0.2}, follow=3) for seed in (1, 1, 2)
+    )
+    assert first == same != other
 
 
 @pytest.mark.long
-def test_two_sides_of_a_partition_hold_two_books_and_one_after_the_heal() -> None:
+def test_partition_yields_two_books_that_converge_after_healing() -> None:
     at = [{"s": 5, "do": "split"}, {"s": 15, "do": "heal"}]
     load = {"seconds": 20.0, "rest_s": 5.0}
     found = measured(peers=5, load=load, at=at, watch=["roots"])
@@ -85,16 +89,16 @@ def test_two_sides_of_a_partition_hold_two_books_and_one_after_the_heal() -> Non
     assert {at_cut[second] for second in (1.0, 4.0, 6.9, 20.0, 25.0)} == {1}
     assert {at_cut[second] for second in (9.0, 12.0, 14.9)} == {2}
     assert found["roots"][-1] == 1 and found["lacking"][-1] == 0
-    # The side of two lacks what the three wrote in ten seconds: 240 orders, give or take ten.
+    # The two-peer side lacks ten seconds of orders from the other three peers: about 240.
     at_heal = found["second"].index(15.0)
     assert 180 < found["lacking"][at_heal] == found["overdue"][at_heal] < 300
     assert 0 < found["caught_up_s"] < 5 and 0 < found["equal_s"] < 1
 
 
-def test_every_delivery_pays_at_least_for_its_entry_and_the_parts_are_all_there_is() -> None:
+def test_traffic_categories_cover_each_entry_and_sum_to_the_total() -> None:
     found = measured(peers=3, load={"lead_s": 1.0, "seconds": 3.0})
-    assert 0.97 < found["first_bytes"] / found["entry_bytes"] < 1.1  # some are under way
-    assert found["copies_again"] < 0.1  # the author sends to both, who only tell each other
+    assert 0.97 < found["first_bytes"] / found["entry_bytes"] < 1.1  # some are in flight
+    assert found["copies_again"] < 0.1  # the two receivers only announce it to each other
     deliveries, peer_seconds = 2 * found["orders"], 3 * 3.0
     sent_bytes = found["peer_bytes_per_s"] * peer_seconds
     assert found["bytes_per_delivery"] * deliveries == pytest.approx(sent_bytes)
@@ -103,7 +107,7 @@ def test_every_delivery_pays_at_least_for_its_entry_and_the_parts_are_all_there_
 @pytest.mark.parametrize(("witnesses", "expected"), [(0, 4), (1, 1)])
 def test_members_are_all_witnesses_unless_fewer_are_named(witnesses: int, expected: int) -> None:
     changes = {"peers": 4, "members": True, "witnesses": witnesses, "warm_s": 0.0}
-    cluster, _ = simulated.make_world(scenario.defaults("simulated") | changes, 1)
+    cluster, _ = simulated.make_cluster(scenario.defaults("simulated") | changes, 1)
     assert set(cluster.genesis.members) == {peer.peer_id for peer in cluster.peers}
     assert len(cluster.genesis.witnesses) == expected
 
@@ -118,11 +122,11 @@ def test_votes_and_seals_count_as_consensus_and_not_as_anti_entropy() -> None:
     assert sum(sealed[name] for name in stacked) == pytest.approx(sealed["bytes_per_delivery"])
 
 
-def test_purposes_name_existing_kinds_of_messages() -> None:
+def test_traffic_categories_list_only_existing_message_kinds() -> None:
     assert simulated.PURPOSE_OF.keys() <= {kind.__name__ for kind in messages.KINDS}
 
 
-def test_survivors_of_a_crash_hold_every_order_and_the_dead_none() -> None:
+def test_crash_delays_no_delivery_and_is_detected_without_false_alarms() -> None:
     at = [{"s": 1, "do": "crash", "share": 0.5}]
     found = measured(peers=8, load={"seconds": 8.0}, at=at, watch=["deliveries", "links"])
     assert found["settled_s"] is not None and found["late_share"] == 0
@@ -132,8 +136,10 @@ def test_survivors_of_a_crash_hold_every_order_and_the_dead_none() -> None:
 
 
 def test_order_is_final_when_its_author_holds_the_seal() -> None:
-    """A lone witness needs no link: the disk takes 100 ms for the entry, and as long for each of
-    the two votes. Later fills of the order do not count."""
+    """A single witness needs no link, only three disk writes of 100 ms: the entry and two votes.
+
+    Later fills of the order do not count.
+    """
     load = {"orders_per_s": 0.5, "seconds": 20.0, "rest_s": 2.0}
     found = measured(peers=1, members=True, disk_ms=[100, 100], load=load, watch=["finality"])
     assert len(found["final_s"]) == found["orders"] > 5 and found["not_final"] == 0
@@ -148,14 +154,14 @@ def test_orders_without_a_quorum_are_never_final() -> None:
     assert found["orders"] - 1 <= found["not_final"] <= found["orders"] > 5  # one before the crash
 
 
-def test_without_witnesses_each_other_peer_checks_one_signature_for_an_order() -> None:
+def test_without_witnesses_each_receiver_verifies_one_signature_per_order() -> None:
     is_good, link = Vote.is_good, {"latency_ms": [0, 0]}
     found = measured(peers=4, link=link, load={"seconds": 2.0}, watch=["work"])
     assert found["checks_per_order"] == pytest.approx(3 / 4, abs=0.02)
     assert Vote.is_good is is_good
 
 
-def test_author_that_waits_submits_one_batch_for_each_write() -> None:
+def test_waiting_author_submits_one_batch_per_disk_write() -> None:
     load = {"orders_per_s": 1_000.0, "batch": 5, "waits": True, "seconds": 1.0}
     assert measured(peers=1, disk_ms=[250, 250], load=load)["orders"] == 4 * 5
 
@@ -165,7 +171,7 @@ def test_poisson_load_has_its_rate_even_in_a_short_run() -> None:
     assert measured(peers=1, load=load)["orders"] == 1 + 3 * 20  # one at the very start
 
 
-def test_wrong_clocks_cost_time_priority() -> None:
+def test_clock_skew_causes_time_priority_inversions() -> None:
     right, wrong = (
         measured(
             peers=4,
@@ -179,23 +185,24 @@ def test_wrong_clocks_cost_time_priority() -> None:
 
 
 @pytest.mark.parametrize(
-    ("changes", "words"),
+    ("changes", "message"),
     [
         ({}, "set follow"),
-        ({"load": {"seconds": 1.0}, "at": [{"s": 0, "do": "splt"}]}, "there are split, heal"),
-        ({"load": {"seconds": 1.0}, "at": [{"s": 0, "do": "heal", "x": 1}]}, "can be nothing"),
-        ({"load": {"seconds": 1.0}, "watch": ["weather"]}, "there are roots, deliveries"),
+        ({"load": {"seconds": 1.0}, "at": [{"s": 0, "do": "splt"}]}, "use one of split, heal"),
+        (
+            {"load": {"seconds": 1.0}, "at": [{"s": 0, "do": "heal", "x": 1}]},
+            "accepts no arguments",
+        ),
+        ({"load": {"seconds": 1.0}, "watch": ["weather"]}, "use one of roots, deliveries"),
     ],
 )
-def test_settings_that_make_no_sense_are_refused_with_what_does(
-    changes: dict[str, Any], words: str
-) -> None:
-    with pytest.raises(gb.UsageError, match=words):
+def test_invalid_settings_are_rejected_with_a_remedy(changes: dict[str, Any], message: str) -> None:
+    with pytest.raises(gb.UsageError, match=message):
         measured(**{"peers": 2, "warm_s": 0.1, **changes})
 
 
-def test_curve_has_settled_when_it_has_come_to_stay() -> None:
+def test_time_to_stabilize_counts_until_the_last_change() -> None:
     curves = {"second": [0.0, 0.1, 0.2, 0.3, 0.4], "roots": [1, 3, 1, 2, 1]}
-    assert settled_s(curves, "roots", 1, since_s=0.1) == 0.3
-    assert settled_s(curves, "roots", 2, since_s=0.1) is None
-    assert settled_s({**curves, "roots": [1] * 5}, "roots", 1, since_s=0.2) == 0.0
+    assert time_to_stabilize_s(curves, "roots", 1, since_s=0.1) == 0.3
+    assert time_to_stabilize_s(curves, "roots", 2, since_s=0.1) is None
+    assert time_to_stabilize_s({**curves, "roots": [1] * 5}, "roots", 1, since_s=0.2) == 0.0
