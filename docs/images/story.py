@@ -1,6 +1,6 @@
-"""Makes docs/story.html, and story.png, its picture in the README: python docs/images/story.py
+"""Regenerates docs/story.html and its README screenshot, story.png: python docs/images/story.py
 
-The picture needs playwright, Chromium and Pillow; without them only the page is made.
+The screenshot needs playwright, Chromium and Pillow; without them only the page is written.
 """
 
 import subprocess
@@ -12,11 +12,11 @@ PAGE = Path(__file__).parents[1] / "story.html"
 CHROMIUM = "/usr/bin/chromium"
 QUIET = ["--disable-background-networking", "--disable-component-update", "--disable-sync"]
 SIZE = {"width": 1200, "height": 720}
-COLOURS = 96  # a third of the file
+COLOURS = 96  # reduces the file to a third of its size
 
 
 def draw() -> None:
-    """Take the picture while two peers are cut off."""
+    """Take the screenshot while two peers are partitioned from the rest."""
     from PIL import Image
     from playwright.sync_api import sync_playwright
 
@@ -30,8 +30,8 @@ def draw() -> None:
         page.screenshot(path=PICTURE)
         browser.close()
     with Image.open(PICTURE) as picture:
-        few = picture.convert("RGB").quantize(COLOURS, dither=Image.Dither.NONE)
-    few.save(PICTURE, optimize=True)
+        quantized = picture.convert("RGB").quantize(COLOURS, dither=Image.Dither.NONE)
+    quantized.save(PICTURE, optimize=True)
 
 
 if __name__ == "__main__":
@@ -39,4 +39,4 @@ if __name__ == "__main__":
     try:
         draw()
     except ImportError:
-        sys.exit("story.png is as before; to renew it: pip install playwright pillow")
+        sys.exit("story.png was not updated; to update it: pip install playwright pillow")

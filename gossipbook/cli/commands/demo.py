@@ -1,4 +1,4 @@
-"""`gossipbook simulate` and `gossipbook demo`: one story, in simulated and in real time."""
+"""`gossipbook simulate` and `gossipbook demo`: one fault scenario, in simulated or real time."""
 
 import json
 import signal
@@ -16,11 +16,16 @@ import gossipbook as gb
 from gossipbook.cli.common.output import say, table
 from gossipbook.cli.common.progress import progress_bar
 from gossipbook.cli.common.start_failure import report_start_failure
-from gossipbook.cli.demo.live_market import LiveMarket, refuse_options_of_a_story
-from gossipbook.cli.demo.page_file import check_page, is_given, refuse_useless_options, save_page
+from gossipbook.cli.demo.live_market import LiveMarket, refuse_scenario_options
+from gossipbook.cli.demo.page_file import (
+    check_page,
+    is_given,
+    refuse_conflicting_options,
+    save_page,
+)
 from gossipbook.cli.demo.processes import Processes, ProcessFailed
 from gossipbook.cli.demo.recorder import Recorder
-from gossipbook.cli.demo.scenario import Story, World
+from gossipbook.cli.demo.scenario import Harness, Scenario
 from gossipbook.cli.demo.screen import Screen, print_sentence
 
 SIMULATED_MARKETS = [
@@ -43,40 +48,50 @@ NAMES = (
 )  # fmt: skip
 LIVE_PEERS = 6
 PAGE_ORDERS, PAGE_MARKETS = 400, 1
-PAGE_S = 32  # the length of its story, so that each fault has some seconds to show its effect
-LEAST_PEERS = 3
-MOST_PEERS = len(NAMES) - 1  # one more joins
-MOST_PROCESSES = 12  # each takes some 50 MB of memory
-ENDING_SIGNALS = {signal.SIGTERM, getattr(signal, "SIGHUP", signal.SIGTERM)}  # Windows: no SIGHUP
-WITNESSES = 7  # two may be away; each votes with all others, so many would talk of little else
+PAGE_S = 32  # the recorded scenario's duration, which gives each fault a few seconds
+MIN_PEERS = 3
+MAX_PEERS = len(NAMES) - 1  # one more joins
+MAX_PROCESSES = 12  # each takes some 50 MB of memory
+TERMINATION_SIGNALS = {
+    signal.SIGTERM,
+    getattr(signal, "SIGHUP", signal.SIGTERM),
+}  # Windows: no SIGHUP
+WITNESSES = 7  # tolerates two faulty ones; votes are all-to-all, so more would dominate the traffic
 
 
-def story_options(
+def scenario_options(
     *, most_peers: int, most_markets: int, markets: int, seed: str, page: str, opens: str
 ) -> Callable[[Callable[..., None]], Callable[..., None]]:
     shown: Any = partial(click.option, show_default=True)
-    part = click.FloatRange(0, 0.9)
+    fraction = click.FloatRange(0, 0.9)
     options = (
         shown("--seed", type=int, default=1, help=seed),
-        shown("--reordering", type=part, default=0.05, help="Part that comes late."),
-        shown("--duplication", type=part, default=0.02, help="Part that comes twice."),
-        shown("--loss", type=part, default=0.1, help="Part of messages lost."),
+        shown("--reordering", type=fraction, default=0.05, help="Fraction of messages reordered."),
+        shown(
+            "--duplication", type=fraction, default=0.02, help="Fraction of messages duplicated."
+        ),
+        shown("--loss", type=fraction, default=0.1, help="Fraction of messages lost."),
         shown(
             "--latency",
             nargs=2,
             type=click.FloatRange(0, 10_000),
             default=(5, 50),
             metavar="LOW HIGH",
-            help="Least and greatest milliseconds a message takes.",
+            help="Range of the one-way message latency, in milliseconds.",
         ),
-        shown("--markets", type=click.IntRange(1, most_markets), default=markets, help="Markets."),
+        shown(
+            "--markets",
+            type=click.IntRange(1, most_markets),
+            default=markets,
+            help="Number of markets.",
+        ),
         shown(
             "--peers",
-            type=click.IntRange(LEAST_PEERS, most_peers),
+            type=click.IntRange(MIN_PEERS, most_peers),
             default=8,
             help="Peers at the start; one more joins.",
         ),
-        click.option("--json", "as_json", is_flag=True, help="One JSON object, on stdout."),
+        click.option("--json", "as_json", is_flag=True, help="Print the result as JSON."),
         click.option("--open", "opens", is_flag=True, help=opens),
         click.option(
             "--page",
@@ -87,7 +102,7 @@ def story_options(
         ),
     )
 
-    return lambda command: reduce(lambda made, option: option(made), options, command)
+    return lambda command: reduce(lambda decorated, option: option(decorated), options, command)
 
 
 def make_cluster(
@@ -99,7 +114,7 @@ def make_cluster(
     track_arrivals: bool = False,
     **link: float,
 ) -> tuple[gb.sim.Cluster, str]:
-    """Simulated peers on links with these options, and a few words about them."""
+    """Return a simulated cluster with these link options, and a line that describes it."""
     low_ms, high_ms = latency
     quality = gb.sim.Link((low_ms / 1000, high_ms / 1000), **link)
     witnesses = min(peers, WITNESSES)
@@ -117,12 +132,12 @@ def make_cluster(
 
 
 @click.command()
-@story_options(
+@scenario_options(
     most_peers=1_000,
     most_markets=len(SIMULATED_MARKETS),
     markets=2,
-    seed="Decides everything.",
-    page="Also write the story as one HTML file, which plays by itself.",
+    seed="Random seed; determines the whole run.",
+    page="Also record the run as a self-contained HTML file.",
     opens="With --page: show the file in the browser.",
 )
 @click.option(
@@ -130,7 +145,7 @@ def make_cluster(
     type=click.IntRange(20),
     default=400,
     show_default=True,
-    help="Orders, cancels and replacements in all.",
+    help="Total number of orders, cancels and replacements.",
 )
 def simulate(
     peers: int,
@@ -142,19 +157,18 @@ def simulate(
     opens: bool,
     **link: Any,
 ) -> None:
-    """Let peers trade through a partition, a late join, a crash and a cheat.
+    """Simulate trading through a partition, a late join, a crash and a fork (equivocation).
 
-    Exits with 0 only if afterwards all correct peers hold the same books, trades and roots, and if
-    these are what the merged log gives when it is replayed naively. The same arguments give the
-    same output.
+    Exits with 0 only if all correct peers end with the same books, trades and roots, and these
+    equal a naive replay of the merged log. The same arguments give the same output.
     """
-    refuse_useless_options(page, opens, peers)
+    refuse_conflicting_options(page, opens, peers)
     genesis = gb.Genesis("gossipbook simulate", markets=SIMULATED_MARKETS[:markets])
     cluster, introduction = make_cluster(
         genesis, peers, seed, track_arrivals=page is not None, **link
     )
     recorder = None if page is None else Recorder(cluster, orders, SIMULATED_PAUSE_MS)
-    story, ending = play_at_once(
+    scenario, result = run_at_full_speed(
         cluster,
         introduction,
         orders=orders,
@@ -162,28 +176,29 @@ def simulate(
         pause_ms=SIMULATED_PAUSE_MS,
         as_json=as_json,
     )
-    ending |= {"simulated_s": ending.pop("elapsed_s"), "trace_hash": cluster.trace_hash.hex()}
-    status = conclude("simulate", ending, as_json)
+    result |= {"simulated_s": result.pop("elapsed_s"), "trace_hash": cluster.trace_hash.hex()}
+    status = conclude("simulate", result, as_json)
     if page is not None and recorder is not None:
-        save_page(page, story, recorder, ending, opens=opens, to_stderr=as_json)
+        save_page(page, scenario, recorder, result, opens=opens, to_stderr=as_json)
     raise SystemExit(status)
 
 
 @click.command()
-@story_options(
-    most_peers=MOST_PEERS,
+@scenario_options(
+    most_peers=MAX_PEERS,
     most_markets=len(MARKETS),
     markets=3,
-    seed="Decides orders and chances, not timing.",
-    page="Instead of playing at the terminal: write the story as one HTML file, which plays by "
-    f"itself. It has {PAGE_MARKETS} market if --markets is left out.",
-    opens="With --page: show the file in the browser. With --web, a terminal does so anyway.",
+    seed="Random seed for orders and message faults; timing may still vary.",
+    page="Record the run as a self-contained HTML file, instead of showing it in the terminal. "
+    f"--markets then defaults to {PAGE_MARKETS}.",
+    opens="With --page: show the file in the browser. With --web: open both pages (the "
+    "default on a terminal).",
 )
 @click.option(
     "--web",
     is_flag=True,
-    help="Instead of the story: a live market, with a page at two of its peers, until Ctrl-C. It "
-    f"has {LIVE_PEERS} peers if --peers is left out.",
+    help="Instead of the scenario, run a live market until Ctrl-C, with web pages at two peers. "
+    f"--peers then defaults to {LIVE_PEERS}.",
 )
 @click.option(
     "--web-port",
@@ -193,13 +208,13 @@ def simulate(
 )
 @click.option(
     "--processes",
-    type=click.IntRange(LEAST_PEERS, MOST_PROCESSES),
-    help="Instead of --peers: so many processes, with TLS between them and stores on disk.",
+    type=click.IntRange(MIN_PEERS, MAX_PROCESSES),
+    help="Instead of --peers: this many processes, with TLS between them and stores on disk.",
 )
 @click.option(
     "--orders",
     type=click.IntRange(20),
-    help="Orders, cancels and replacements in all; about 65 a second.  "
+    help="Total number of orders, cancels and replacements; about 65 a second.  "
     f"[default: {DEFAULT_ORDERS}; with --processes {DEFAULT_ORDERS_OF_PROCESSES}; with --page "
     f"{PAGE_ORDERS}, over half a minute]",
 )
@@ -207,7 +222,7 @@ def simulate(
     "--keep",
     type=click.Path(file_okay=False, path_type=Path),
     metavar="FOLDER",
-    help="With --processes: leave their stores and logs there.",
+    help="With --processes: keep the stores and logs in this folder.",
 )
 def demo(
     peers: int,
@@ -223,36 +238,36 @@ def demo(
     web_port: int | None,
     **link: Any,
 ) -> None:
-    """Watch peers trade in real time: some cut off, a late joiner, a crash, a key used twice.
+    """Watch peers trade in real time through a partition, a late join, a crash and a fork.
 
-    They run in this process, on a network that loses messages, or with --processes in one each,
-    over TLS on this machine. On a terminal the screen is live. Exits with 0 only if afterwards all
-    correct peers hold the same books, trades and roots, and if these are what the merged log gives
-    when it is replayed naively; with 130 after Ctrl-C.
+    The peers run in this process on a lossy simulated network or, with --processes, in one process
+    each, over TLS on this machine. A terminal shows a live screen. Exits with 0 only if all correct
+    peers end with the same books, trades and roots, and these equal a naive replay of the merged
+    log; exits with 130 after Ctrl-C.
 
-    With --page, the story becomes an HTML file to keep or to send, and nothing plays here. With
-    --web, you trade with the peers yourself.
+    With --page, the run is recorded as an HTML file instead. With --web, you trade with the peers
+    yourself.
     """
     if web:
         trade_live(peers, markets, seed, opens=opens, port=web_port or 0, **link)
     if web_port is not None:
         raise click.UsageError("--web-port is for the pages of a live market; add --web")
-    refuse_useless_options(page, opens, peers)
+    refuse_conflicting_options(page, opens, peers)
     if processes is not None:
-        refuse_options_of_one_process()
+        refuse_simulator_options()
     elif keep is not None:
         raise click.UsageError("--keep is for stores on disk; add --processes 5")
     end_signals_in_good_order()
     try:
         if page is not None:
             markets = markets if is_given("markets") else PAGE_MARKETS
-            status = play_for_page(
+            status = record_page(
                 page, peers, markets, orders or PAGE_ORDERS, seed, opens, as_json, **link
             )
         else:
             genesis = gb.Genesis("gossipbook demo", markets=MARKETS[:markets])
             screen = Screen(to_stderr=as_json)
-            running: AbstractContextManager[World]
+            running: AbstractContextManager[Harness]
             if processes is None:
                 cluster, introduction = make_cluster(genesis, peers, seed, **link)
                 keep_pace(cluster, screen.watch)
@@ -263,11 +278,13 @@ def demo(
                 introduction = (
                     "processes run, each with a store on disk and TLS links to the others"
                 )
-            ending = play_live(running, screen, introduction, orders or DEFAULT_ORDERS, seed, keep)
-            status = conclude_demo(ending, as_json)
+            result = run_in_real_time(
+                running, screen, introduction, orders or DEFAULT_ORDERS, seed, keep
+            )
+            status = conclude_demo(result, as_json)
     except KeyboardInterrupt as interrupt:
-        end_as_told(*interrupt.args)
-    except ProcessFailed as error:  # before the story began
+        exit_after_signal(*interrupt.args)
+    except ProcessFailed as error:  # before the scenario started
         raise click.ClickException(str(error)) from None
     raise SystemExit(status)
 
@@ -282,25 +299,25 @@ def trade_live(
     latency: tuple[float, float],
     **link: float,
 ) -> NoReturn:
-    """Run a live market until a signal ends it."""
+    """Run a live market until a signal arrives."""
     peers = peers if is_given("peers") else LIVE_PEERS
-    refuse_options_of_a_story(peers)
+    refuse_scenario_options(peers)
     low_ms, high_ms = latency
     market = LiveMarket(
         markets=MARKETS[:markets],
         names=NAMES[:peers],
         link=gb.Link((low_ms / 1000, high_ms / 1000), **link),
         seed=seed,
-        tell=partial(print_sentence, to_stderr=False),
+        show=partial(print_sentence, to_stderr=False),
         opens=opens or sys.stdout.isatty(),
         port=port,
     )
     with report_start_failure():
         number = market.run()
-    end_as_told(*[number] * (number != signal.SIGINT))
+    exit_after_signal(*[number] * (number != signal.SIGINT))
 
 
-def play_for_page(
+def record_page(
     page: Path,
     peers: int,
     markets: int,
@@ -310,12 +327,12 @@ def play_for_page(
     as_json: bool,
     **link: Any,
 ) -> int:
-    """Play a story as fast as it can be simulated, and write its page. Returns the exit status."""
+    """Simulate the scenario at full speed, and write its page. Return the exit status."""
     genesis = gb.Genesis("gossipbook demo", markets=MARKETS[:markets])
     cluster, introduction = make_cluster(genesis, peers, seed, track_arrivals=True, **link)
     pause_ms = page_pause_ms(orders)
     recorder = Recorder(cluster, orders, pause_ms)
-    story, ending = play_at_once(
+    scenario, result = run_at_full_speed(
         cluster,
         introduction,
         orders=orders,
@@ -324,13 +341,13 @@ def play_for_page(
         as_json=as_json,
         name=NAMES.__getitem__,
     )
-    status = conclude_demo(ending, as_json)
-    save_page(page, story, recorder, ending, opens=opens, to_stderr=as_json)
+    status = conclude_demo(result, as_json)
+    save_page(page, scenario, recorder, result, opens=opens, to_stderr=as_json)
     return status
 
 
-def end_as_told(*signals: int) -> NoReturn:
-    """End after Ctrl-C, or by another signal, as if it had not been handled."""
+def exit_after_signal(*signals: int) -> NoReturn:
+    """Re-raise the signal with its default action; without one (Ctrl-C), exit with 130."""
     for number in signals:
         signal.signal(number, signal.SIG_DFL)
         signal.raise_signal(number)
@@ -338,33 +355,33 @@ def end_as_told(*signals: int) -> NoReturn:
     raise SystemExit(130) from None
 
 
-def play_live(
-    running: AbstractContextManager[World],
+def run_in_real_time(
+    running: AbstractContextManager[Harness],
     screen: Screen,
     introduction: str,
     orders: int,
     seed: int,
     keep: Path | None,
 ) -> dict[str, Any]:
-    """Play a story at the pace of the clock, and return how it ended."""
-    with running as world, screen:
-        screen.story = story = Story(
-            world,
+    """Run the scenario in real time, and return its result."""
+    with running as harness, screen:
+        screen.scenario = scenario = Scenario(
+            harness,
             orders=orders,
             seed=seed,
             pause_ms=PAUSE_MS,
             name=NAMES.__getitem__,
             show=screen.show,
         )
-        ending = story.play(introduction)
+        result = scenario.run(introduction)
         screen.linger()
-        if isinstance(world, Processes) and (ending["failure"] or keep):
-            world.stays = True
-            story.tell(f"the stores and logs of the processes are in {world.folder}")
-    return ending
+        if isinstance(harness, Processes) and (result["failure"] or keep):
+            harness.keeps_folder = True
+            scenario.narrate(f"the stores and logs of the processes are in {harness.folder}")
+    return result
 
 
-def play_at_once(
+def run_at_full_speed(
     cluster: gb.sim.Cluster,
     introduction: str,
     *,
@@ -373,11 +390,11 @@ def play_at_once(
     pause_ms: tuple[int, int],
     as_json: bool,
     name: Callable[[int], str] = "peer {}".format,
-) -> tuple[Story, dict[str, Any]]:
-    """Play a story as fast as it can be simulated, and return it and how it ended."""
+) -> tuple[Scenario, dict[str, Any]]:
+    """Simulate the scenario at full speed, and return it with its result."""
     with progress_bar() as bar:
         task = bar.add_task("simulate", total=orders)
-        story = Story(
+        scenario = Scenario(
             cluster,
             orders=orders,
             seed=seed,
@@ -386,18 +403,20 @@ def play_at_once(
             show=partial(print_sentence, to_stderr=as_json),
             show_placed=lambda placed: bar.update(task, completed=placed),
         )
-        return story, story.play(introduction)
+        return scenario, scenario.run(introduction)
 
 
 def page_pause_ms(orders: int) -> tuple[int, int]:
-    """The least and the greatest pause between two orders, so that the story takes ``PAGE_S``; many
-    orders take longer, as at the terminal."""
+    """Return the range of pauses between orders for which the scenario takes ``PAGE_S``.
+
+    The pauses are never shorter than ``PAUSE_MS``, so very many orders take longer.
+    """
     mean_ms = 1_000 * PAGE_S / orders
     return max(PAUSE_MS[0], round(mean_ms / 4)), max(PAUSE_MS[1], round(mean_ms * 7 / 4))
 
 
-def refuse_options_of_one_process() -> None:
-    """Raises click's UsageError for an option that means nothing for processes."""
+def refuse_simulator_options() -> None:
+    """Raise click's UsageError for an option that does not apply to `--processes`."""
     for option in ("peers", "latency", "loss", "duplication", "reordering", "page"):
         if is_given(option):
             why = f"--{option} is for the network inside one process; processes talk over TLS"
@@ -409,7 +428,7 @@ def refuse_options_of_one_process() -> None:
 
 
 def keep_pace(cluster: gb.sim.Cluster, watch: Callable[[], None]) -> None:
-    """Let simulated time pass no faster than real time, and call ``watch`` at every step."""
+    """Throttle simulated time to real time, and call ``watch`` after every step."""
     started_s = monotonic() - cluster.now
 
     def wait(cluster: gb.sim.Cluster) -> None:
@@ -422,54 +441,54 @@ def keep_pace(cluster: gb.sim.Cluster, watch: Callable[[], None]) -> None:
 
 
 def end_signals_in_good_order() -> None:
-    for number in ENDING_SIGNALS:
-        if signal.getsignal(number) == signal.SIG_DFL:  # nohup, for one, shuts SIGHUP off
-            signal.signal(number, leave_in_good_order)
+    for number in TERMINATION_SIGNALS:
+        if signal.getsignal(number) == signal.SIG_DFL:  # nohup, for example, ignores SIGHUP
+            signal.signal(number, interrupt_on_signal)
 
 
-def leave_in_good_order(number: int, _: object) -> None:
-    """Handle a signal that ends the program: clean up first, as after Ctrl-C."""
-    for ending in ENDING_SIGNALS:  # a repeat must not cut the cleanup short
-        signal.signal(ending, signal.SIG_IGN)
+def interrupt_on_signal(number: int, _: object) -> None:
+    """Convert a termination signal into KeyboardInterrupt, so that the same cleanup runs."""
+    for other in TERMINATION_SIGNALS:  # a second signal must not interrupt the cleanup
+        signal.signal(other, signal.SIG_IGN)
     raise KeyboardInterrupt(number)
 
 
-def _summed_up(value: Any) -> str:
-    """A number; of a list with one for each peer, the least and the greatest."""
+def _format_measurement(value: Any) -> str:
+    """Format a value; of a list with one value per peer, format the range."""
     if not isinstance(value, list):
         return str(value)
     least, most = min(value), max(value)
     return f"{least} at every peer" if least == most else f"{least} to {most} at a peer"
 
 
-def conclude_demo(ending: dict[str, Any], as_json: bool) -> int:
-    for peer in ending["peers"]:
+def conclude_demo(result: dict[str, Any], as_json: bool) -> int:
+    for peer in result["peers"]:
         peer["peer"] = NAMES[peer["peer"]]
-    return conclude("demo", ending, as_json)
+    return conclude("demo", result, as_json)
 
 
-def conclude(command: str, ending: dict[str, Any], as_json: bool) -> int:
+def conclude(command: str, result: dict[str, Any], as_json: bool) -> int:
     """Print the result, as tables or as one line of JSON. Returns the exit status."""
     if as_json:
-        click.echo(json.dumps(ending))
+        click.echo(json.dumps(result))
     else:
         heads = ("peer", "correct", "entries", "trades", "final", "busted", "root")
-        rows = [[peer[head] for head in heads] for peer in ending["peers"]]
+        rows = [[peer[head] for head in heads] for peer in result["peers"]]
         measured = [
-            (what.replace("_", " "), _summed_up(value))
-            for what, value in ending.items()
-            if what not in ("ok", "failure", "peers") and value is not None
+            (key.replace("_", " "), _format_measurement(value))
+            for key, value in result.items()
+            if key not in ("ok", "failure", "peers") and value is not None
         ]
         click.echo()
         say(table(heads, rows))
         click.echo()
         say(table(("measured", "value"), measured))
         click.echo()
-    if ending["failure"]:
-        click.echo(f"gossipbook {command}: FAILED: {ending['failure']}", err=True)
+    if result["failure"]:
+        click.echo(f"gossipbook {command}: FAILED: {result['failure']}", err=True)
     elif not as_json:
         click.echo(
-            f"All {len(ending['proofs'])} correct peers hold the same books, trades and roots, and "
+            f"All {len(result['proofs'])} correct peers hold the same books, trades and roots, and "
             "a naive replay\nof the merged log gives the same."
         )
-    return 1 if ending["failure"] else 0
+    return 1 if result["failure"] else 0

@@ -1,8 +1,8 @@
-"""`gossipbook demo --web`: a small market that runs until it is stopped, with a page at two peers.
+"""`gossipbook demo --web`: a small market that runs until it is stopped, with two web pages.
 
-The second of these peers is cut off from time to time, together with a third. So its page shows
-trades that do not become final, and some that are taken back when the network is whole again. The
-page of the first goes on as if nothing had happened.
+The second peer is periodically partitioned from the rest, together with the third. Its page then
+shows tentative trades, some of which are rolled back when the partition heals. The first peer stays
+with the quorum.
 """
 
 import errno
@@ -20,51 +20,53 @@ from gossipbook.cli.common.bot import trade_randomly
 from gossipbook.cli.demo.page_file import is_given, open_in_browser
 from gossipbook.cli.demo.scenario import join_words
 
-LEAST_PEERS = 5
-"""Two with pages, and bots on both sides while the network is broken."""
+MIN_PEERS = 5
+"""Two peers with pages, and bots on both sides of the partition."""
 WITNESSES = 7
-ORDERS_A_SECOND = 8.0
-TOGETHER_S, APART_S = 25.0, 15.0
-LOOK_S = 0.1
+ORDERS_PER_S = 8.0
+CONNECTED_S, PARTITION_S = 25.0, 15.0
+POLL_S = 0.1
 
 
-def refuse_options_of_a_story(peers: int) -> None:
-    """Raises click's UsageError for options that mean nothing for a market without an end."""
+def refuse_scenario_options(peers: int) -> None:
+    """Raise click's UsageError for options that do not apply to a live market."""
     for option, why in (
-        ("page", "--page records a story, and --web has none; give one of them"),
+        ("page", "--page records the fault scenario, which --web does not run; give one of them"),
         ("processes", "--web runs its peers in this process; leave out --processes"),
-        ("orders", "--web goes on until Ctrl-C; leave out --orders"),
-        ("as_json", "--json tells how a story ended, and --web has no end; leave it out"),
-        ("keep", "--keep is for the stores of --processes; --web keeps nothing"),
+        ("orders", "--web runs until Ctrl-C; leave out --orders"),
+        ("as_json", "--json prints the scenario's result, and --web has no end; leave it out"),
+        ("keep", "--keep is for the stores of --processes; --web persists nothing"),
     ):
         if is_given(option):
             raise click.UsageError(why)
-    if peers < LEAST_PEERS:
+    if peers < MIN_PEERS:
         raise click.UsageError(
-            f"--web needs {LEAST_PEERS} peers or more, not {peers}: "
-            "two have pages, and others trade on both sides of a broken network"
+            f"--web needs {MIN_PEERS} peers or more, not {peers}: "
+            "two have pages, and others trade on both sides of a partition"
         )
 
 
 @dataclass(frozen=True)
 class LiveMarket:
-    """The market. ``tell`` gets each sentence, with the seconds since the start."""
+    """The live market. ``show`` receives the elapsed seconds and each line of narration."""
 
     markets: Sequence[gb.Market]
     names: Sequence[str]
     link: gb.Link
     seed: int
-    tell: Callable[[float, str], None]
+    show: Callable[[float, str], None]
     opens: bool
-    """Whether to show the pages in the browser, if there is one."""
+    """Whether to open the pages in a browser."""
     port: int = 0
     """The port of the first page; the second has the next one. 0 picks free ports."""
 
     def run(self) -> int:
-        """Run it until a signal ends it. Returns the signal. Raises UsageError without the extra
-        ``web``, and if a port is taken."""
+        """Run until a signal arrives, and return its number.
+
+        Raises UsageError if the extra ``web`` is not installed, or a port is in use.
+        """
         try:
-            import gossipbook.services.web  # noqa: F401  (asked for before the peers start)
+            import gossipbook.services.web  # noqa: F401  (fail before the peers start)
         except ImportError as error:
             raise gb.UsageError(str(error)) from None
         try:
@@ -73,7 +75,7 @@ class LiveMarket:
             _, others = group.split(BrokenPipeError)
             if others is not None:
                 raise
-        raise BrokenPipeError(errno.EPIPE, "stdout is closed")  # click ends quietly
+        raise BrokenPipeError(errno.EPIPE, "stdout is closed")  # click then exits quietly
 
     async def _run(self) -> int:
         from gossipbook.services.web import serve
@@ -84,12 +86,12 @@ class LiveMarket:
             "gossipbook demo",
             markets=self.markets,
             members=dict(zip(self.names, ids, strict=True)),
-            witnesses=[ids[0], *ids[3:]][:WITNESSES],  # a quorum is there while others are cut off
+            witnesses=[ids[0], *ids[3:]][:WITNESSES],  # a quorum remains during the partition
         )
         network = gb.MemoryNetwork(seed=self.seed, link=self.link)
         watched = [signal.SIGINT, signal.SIGTERM]
         hangup = getattr(signal, "SIGHUP", None)  # not on Windows
-        if hangup and signal.getsignal(hangup) != signal.SIG_IGN:  # as nohup leaves it
+        if hangup and signal.getsignal(hangup) != signal.SIG_IGN:  # nohup ignores it
             watched.append(hangup)
         async with AsyncExitStack() as stack:
             signals = stack.enter_context(trio.open_signal_receiver(*watched))
@@ -102,50 +104,52 @@ class LiveMarket:
                 for peer, port in zip(peers, ports, strict=False)
             ]
             async with trio.open_nursery() as nursery:
-                rate = ORDERS_A_SECOND / len(peers[2:])
+                rate = ORDERS_PER_S / len(peers[2:])
                 for number, peer in enumerate(peers[2:]):
                     bot = partial(trade_randomly, rate_per_s=rate, seed=self.seed + number)
                     nursery.start_soon(partial(bot, alone=True), peer)
-                nursery.start_soon(self._tell_story, network, peers, pages)
+                nursery.start_soon(self._run_partitions, network, peers, pages)
                 ended_by = await anext(signals)
                 nursery.cancel_scope.cancel()
         return ended_by
 
-    async def _tell_story(
+    async def _run_partitions(
         self, network: gb.MemoryNetwork, peers: Sequence[gb.Peer], pages: Sequence[str]
     ) -> None:
-        """Say where the pages are, and cut the second peer off, again and again."""
+        """Print the links to the pages, then partition and heal the network periodically."""
         started_s = trio.current_time()
 
-        def tell(sentence: str) -> None:
-            self.tell(trio.current_time() - started_s, sentence)
+        def narrate(sentence: str) -> None:
+            self.show(trio.current_time() - started_s, sentence)
 
         first, second, third = self.names[:3]
         symbols = join_words([market.symbol for market in self.markets])
-        tell(f"{join_words(self.names)} trade {symbols}; trade with them as {first} and {second}:")
+        narrate(
+            f"{join_words(self.names)} trade {symbols}; trade with them as {first} and {second}:"
+        )
         for name, page in zip(self.names, pages, strict=False):
-            tell(f"{name}'s page: {page}")
+            narrate(f"{name}'s page: {page}")
         if self.opens:
             for page in pages:
                 await trio.to_thread.run_sync(open_in_browser, page, abandon_on_cancel=True)
-        tell(f"from time to time {second} is cut off, and {first} is not; Ctrl-C ends it")
+        narrate(f"from time to time {second} is cut off, and {first} is not; Ctrl-C ends it")
         while True:
-            await trio.sleep(TOGETHER_S)
+            await trio.sleep(CONNECTED_S)
             network.partition(peers[1:3])
-            tell(
-                f"{second} and {third} cut off from the rest for {APART_S:g} s; both sides go on "
-                f"trading, but at {second}'s page nothing becomes final"
+            narrate(
+                f"{second} and {third} cut off from the rest for {PARTITION_S:g} s; both sides "
+                f"keep trading, but at {second}'s page nothing becomes final"
             )
-            await trio.sleep(APART_S)
-            doubtful = open_trades(peers[1])
+            await trio.sleep(PARTITION_S)
+            tentative = tentative_trades(peers[1])
             network.heal()
-            tell("the partition heals")
-            while doubtful & open_trades(peers[1]):
-                await trio.sleep(LOOK_S)
-            gone = len(doubtful - trades_at(peers[1]))
-            tell(
-                f"the {len(doubtful)} trades that {second} saw meanwhile are decided: "
-                f"{len(doubtful) - gone} are final, {gone} were taken back"
+            narrate("the partition heals")
+            while tentative & tentative_trades(peers[1]):
+                await trio.sleep(POLL_S)
+            rolled_back = len(tentative - trades_at(peers[1]))
+            narrate(
+                f"the {len(tentative)} trades that {second} saw meanwhile are decided: "
+                f"{len(tentative) - rolled_back} are final, {rolled_back} were rolled back"
             )
 
 
@@ -153,6 +157,6 @@ def trades_at(peer: gb.Peer) -> set[gb.Trade]:
     return {trade for market in peer.genesis.markets for trade in peer.trades(market.symbol)}
 
 
-def open_trades(peer: gb.Peer) -> set[gb.Trade]:
-    """The trades that may still be taken back."""
+def tentative_trades(peer: gb.Peer) -> set[gb.Trade]:
+    """Return the trades that may still be rolled back."""
     return {trade for trade in trades_at(peer) if not trade.final}

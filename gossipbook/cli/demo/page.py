@@ -1,6 +1,6 @@
-"""Makes one HTML file that plays a recorded story by itself: without server, library or network.
+"""Demo page: renders a recorded scenario as one self-contained HTML file that plays offline.
 
-The sentences are for readers who do not know gossipbook. All numbers in them come from the
+The captions are written for readers who are new to gossipbook. All numbers in them come from the
 recording.
 """
 
@@ -17,29 +17,34 @@ from importlib.resources import files
 from typing import Any, TypeAlias
 
 from gossipbook.cli.demo.recorder import LEVELS, Recorder
-from gossipbook.cli.demo.scenario import Story, Turn, join_words
+from gossipbook.cli.demo.scenario import FaultEvent, Scenario, join_words
 from gossipbook.sim.faults import Crash, Equivocate, Fault, Join, Partition
 
-MOST_NAMES = 3
+MAX_NAMES = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Chapter:
-    """A part of the story, with the two sentences that the page shows meanwhile."""
+    """A phase of the scenario, with the caption that the page shows during it."""
 
     at_s: float
     label: str
-    says: str
-    more: str
+    title: str
+    text: str
     peer: int
-    """The peer whose book is shown beside that of the first peer."""
+    """The index of the peer whose book is shown next to that of peer 0."""
 
 
 def make_page(
-    story: Story, recorder: Recorder, ending: dict[str, Any], *, names: Sequence[str], command: str
+    scenario: Scenario,
+    recorder: Recorder,
+    result: dict[str, Any],
+    *,
+    names: Sequence[str],
+    command: str,
 ) -> str:
-    """The page, for a story that has been played. ``command`` makes another one."""
-    chapters = tell(story, recorder, ending, names)
+    """Return the HTML for a finished scenario. ``command`` is the command line that it cites."""
+    chapters = make_chapters(scenario, recorder, result, names)
     fields = recording(recorder, names) | {
         "chapters": [fields_of(chapter) for chapter in chapters],
         "command": command,
@@ -48,9 +53,9 @@ def make_page(
     template = read_template()
     parts = {
         "policy": policy_of(template),
-        "description": escape(f"{chapters[0].says} {chapters[0].more}"),
-        "sentences": "\n".join(f"<p>{escape(f'{one.says} {one.more}')}</p>" for one in chapters),
-        "story": data.replace("<", "\\u003c"),  # no tag and no comment can begin in it
+        "description": escape(f"{chapters[0].title} {chapters[0].text}"),
+        "captions": "\n".join(f"<p>{escape(f'{each.title} {each.text}')}</p>" for each in chapters),
+        "recording": data.replace("<", "\\u003c"),  # so that it cannot contain a tag or a comment
     }
     return re.sub(r"\{\{(\w+)\}\}", lambda part: parts[part[1]], template)
 
@@ -63,7 +68,7 @@ def read_template() -> str:
 
 
 def policy_of(template: str) -> str:
-    """A Content-Security-Policy that allows the page's own script and styles, and no connection."""
+    """Return a Content-Security-Policy that allows only the inline script and styles."""
     sources = {
         tag: b64encode(sha256(text.encode()).digest()).decode()
         for tag, text in re.findall(r"<(style|script)>(.*?)</\1>", template, re.DOTALL)
@@ -78,20 +83,24 @@ def fields_of(chapter: Chapter) -> dict[str, Any]:
     return {
         "at": round(chapter.at_s * 1000),
         "label": chapter.label,
-        "says": chapter.says,
-        "more": chapter.more,
+        "title": chapter.title,
+        "text": chapter.text,
         "peer": chapter.peer,
     }
 
 
 def recording(recorder: Recorder, names: Sequence[str]) -> dict[str, Any]:
-    """The fields of a recording, as the page reads them. Every [frames, values] is a `Track`."""
+    """Return the recording as JSON fields for page.js. A `Track` becomes [frames, values]."""
     tracks = zip(recorder.states, recorder.letters, recorder.counts, recorder.views, strict=True)
     return {
         "levels": LEVELS,
         "markets": [
-            {"symbol": one.symbol, "tick": f"{one.tick_size:f}", "lot": f"{one.lot_size:f}"}
-            for one in recorder.cluster.genesis.markets
+            {
+                "symbol": market.symbol,
+                "tick": f"{market.tick_size:f}",
+                "lot": f"{market.lot_size:f}",
+            }
+            for market in recorder.cluster.genesis.markets
         ],
         "times": recorder.times_ms,
         "peers": [
@@ -104,9 +113,9 @@ def recording(recorder: Recorder, names: Sequence[str]) -> dict[str, Any]:
             }
             for name, (states, letters, counts, views) in zip(names, tracks, strict=False)
         ],
-        "taken_back": recorder.taken_back().fields(),
+        "rollbacks": recorder.rollbacks().fields(),
         "links": recorder.links.fields(),
-        "ways": recorder.ways(),
+        "paths": recorder.paths(),
         "lost": recorder.lost.items,
         "votes": recorder.votes.items,
         "views": list(recorder.view_table),
@@ -116,105 +125,106 @@ def recording(recorder: Recorder, names: Sequence[str]) -> dict[str, Any]:
     }
 
 
-# ---------------------------------------------------------------- the sentences
+# ---------------------------------------------------------------- captions
 
 
-def tell(
-    story: Story, recorder: Recorder, ending: dict[str, Any], names: Sequence[str]
+def make_chapters(
+    scenario: Scenario, recorder: Recorder, result: dict[str, Any], names: Sequence[str]
 ) -> list[Chapter]:
-    """The chapters of a story, for readers who see an order book without a server for the first
-    time."""
+    """Return one chapter for the start, one for each fault event, and one for the result."""
     traders = sum(track.frames[0] == 0 for track in recorder.states)
-    says = f"{traders} traders, one order book, no server."
-    more = (
-        "Each has a copy of the book, and passes new orders on to the others. Equal copies have "
+    title = f"{traders} traders, one order book, no server."
+    text = (
+        "Each holds a replica of the book, and gossips new orders to the others. Equal books have "
         "the same colour and letter."
     )
-    struck = [turn.struck[-1] for turn in story.turns] or [1]
-    chapters = [Chapter(0.0, "they trade", says, more, struck[0])]
-    for turn in story.turns:
-        who = join_words([names[index] for index in turn.struck])
-        if len(turn.struck) > MOST_NAMES:
-            who = f"{len(turn.struck)} traders"
-        label, says, more = SENTENCES[type(turn.fault), turn.ends](turn, recorder, who)
-        says = says[0].upper() + says[1:]
-        chapters.append(Chapter(turn.at_s, label, says, more, turn.struck[-1]))
-    return [*chapters, Chapter(recorder.agreed_s, *how_it_ended(ending), struck[0])]
+    affected = [event.affected[-1] for event in scenario.fault_events] or [1]
+    chapters = [Chapter(0.0, "trading", title, text, affected[0])]
+    for event in scenario.fault_events:
+        who = join_words([names[index] for index in event.affected])
+        if len(event.affected) > MAX_NAMES:
+            who = f"{len(event.affected)} traders"
+        label, title, text = CAPTIONS[type(event.fault), event.is_end](event, recorder, who)
+        title = title[0].upper() + title[1:]
+        chapters.append(Chapter(event.at_s, label, title, text, event.affected[-1]))
+    return [*chapters, Chapter(recorder.ended_s, *caption_result(result), affected[0])]
 
 
-Words: TypeAlias = tuple[str, str, str]
-"""A chapter's label and its two sentences."""
+Caption: TypeAlias = tuple[str, str, str]
+"""A chapter's label, title and text."""
 
 
-def cut_off(turn: Turn, recorder: Recorder, who: str) -> Words:
-    is_one = len(turn.struck) == 1
-    more = "Both sides go on trading, so there are different books now."
-    here, there = [recorder.can_make_final(turn, index) for index in (0, turn.struck[-1])]
-    if here and not there:
-        more += " Only the larger side can make trades final."
-    elif not here and not there:
-        more += " Neither side can make trades final."
-    return "cut off", f"{who} {'is' if is_one else 'are'} cut off from the others.", more
+def caption_partition(event: FaultEvent, recorder: Recorder, who: str) -> Caption:
+    is_single = len(event.affected) == 1
+    text = "Both sides keep trading, so their books diverge."
+    is_final_here, is_final_there = [
+        recorder.can_finalize(event, index) for index in (0, event.affected[-1])
+    ]
+    if is_final_here and not is_final_there:
+        text += " Only the larger side can finalize trades."
+    elif not is_final_here and not is_final_there:
+        text += " Neither side can finalize trades."
+    return "partition", f"{who} {'is' if is_single else 'are'} cut off from the others.", text
 
 
-def together(turn: Turn, recorder: Recorder, who: str) -> Words:
-    apart_s = recorder.equal_after(turn.at_s, turn.struck)
-    clashed = recorder.taken_back_after(turn.at_s, apart_s)
-    more = f"{within(apart_s)} there is one book again."
-    if clashed:
-        more += f" {clashed:,} trades clashed and are taken back"
-        _, when_final = recorder.taken_back().values[-1]
-        more += "." if when_final else "; none of them was final."
-    return "connected", "The connection is back.", more
+def caption_heal(event: FaultEvent, recorder: Recorder, who: str) -> Caption:
+    converged_s = recorder.equal_after(event.at_s, event.affected)
+    rolled_back = recorder.rollbacks_after(event.at_s, converged_s)
+    text = f"{delay_text(converged_s)} the books have converged."
+    if rolled_back:
+        text += f" {rolled_back:,} conflicting trades are rolled back"
+        _, after_final = recorder.rollbacks().values[-1]
+        text += "." if after_final else "; none of them was final."
+    return "healed", "The partition heals.", text
 
 
-def joins(turn: Turn, recorder: Recorder, who: str) -> Words:
-    wait = within(recorder.equal_after(turn.at_s, turn.struck))
-    more = f"The others send their book, and go on trading. {wait} it is the same."
-    return "a newcomer", f"{who} joins with an empty book.", more
+def caption_join(event: FaultEvent, recorder: Recorder, who: str) -> Caption:
+    wait = delay_text(recorder.equal_after(event.at_s, event.affected))
+    text = f"It syncs from the others, who keep trading. {wait} it has caught up."
+    return "late join", f"{who} joins with an empty book.", text
 
 
-def loses_power(turn: Turn, recorder: Recorder, who: str) -> Words:
-    more = "The others go on trading. There is no computer that everybody needs."
-    return "no power", f"{who} loses power.", more
+def caption_crash(event: FaultEvent, recorder: Recorder, who: str) -> Caption:
+    text = "The others keep trading: there is no single point of failure."
+    return "crash", f"{who} loses power.", text
 
 
-def starts_again(turn: Turn, recorder: Recorder, who: str) -> Words:
-    wait = within(recorder.equal_after(turn.at_s, turn.struck))
-    more = f"The others send what {who} missed. {wait} the book is the same."
-    return "power is back", f"{who} is back.", more
+def caption_restart(event: FaultEvent, recorder: Recorder, who: str) -> Caption:
+    wait = delay_text(recorder.equal_after(event.at_s, event.affected))
+    text = f"The others send what {who} missed. {wait} the books are equal again."
+    return "restart", f"{who} is back.", text
 
 
-def cheats(turn: Turn, recorder: Recorder, who: str) -> Words:
-    more = f"{who} signs two different histories, and shows each to some of the others."
+def caption_fork(event: FaultEvent, recorder: Recorder, who: str) -> Caption:
+    text = f"{who} signs two different histories, and shows each to some of the others."
     if recorder.proven_s is not None:
-        wait = within(recorder.proven_s - turn.at_s)
-        more += f" {wait} all hold the proof, and ignore {who} from now on."
-    return "a cheat", f"{who} cheats.", more
+        wait = delay_text(recorder.proven_s - event.at_s)
+        text += f" {wait} all hold the fork proof, and ignore {who} from then on."
+    return "fork", f"{who} equivocates.", text
 
 
-# Every fault of the story has its words here.
-SENTENCES: dict[tuple[type[Fault], bool], Callable[[Turn, Recorder, str], Words]] = {
-    (Partition, False): cut_off,
-    (Partition, True): together,
-    (Join, False): joins,
-    (Crash, False): loses_power,
-    (Crash, True): starts_again,
-    (Equivocate, False): cheats,
+# The caption for each fault of the scenario, by its type and by whether it is ending.
+CAPTIONS: dict[tuple[type[Fault], bool], Callable[[FaultEvent, Recorder, str], Caption]] = {
+    (Partition, False): caption_partition,
+    (Partition, True): caption_heal,
+    (Join, False): caption_join,
+    (Crash, False): caption_crash,
+    (Crash, True): caption_restart,
+    (Equivocate, False): caption_fork,
 }
 
 
-def how_it_ended(ending: dict[str, Any]) -> Words:
-    if ending["failure"]:
-        return "the end", "This time the traders did not agree.", ending["failure"]
-    more = (
-        f"{ending['trades']:,} trades stand. {ending['trades_taken_back']:,} were taken back on "
-        "the way, but none that was final."
+def caption_result(result: dict[str, Any]) -> Caption:
+    if result["failure"]:
+        return "failure", "This run has failed.", result["failure"]
+    text = (
+        f"{result['trades']:,} trades stand. {result['trades_taken_back']:,} were rolled back, "
+        "all before they were final."
     )
-    return "one book", f"All {len(ending['proofs'])} honest traders hold the same book.", more
+    return "converged", f"All {len(result['proofs'])} honest traders hold the same book.", text
 
 
-def within(seconds: float | None) -> str:
+def delay_text(seconds: float | None) -> str:
     if seconds is None:
         return "In the end"
     return f"After {max(0.1, seconds):.1f} seconds"

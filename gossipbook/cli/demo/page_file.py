@@ -1,4 +1,4 @@
-"""The file of `--page`: looked at before a story is played, written once it has ended."""
+"""The output file of `--page`: validated before the scenario runs, and written after it."""
 
 import os
 import tempfile
@@ -11,26 +11,26 @@ from click.core import ParameterSource
 
 from gossipbook.cli.demo.page import make_page
 from gossipbook.cli.demo.recorder import Recorder
-from gossipbook.cli.demo.scenario import Story
+from gossipbook.cli.demo.scenario import Scenario
 
-MOST_PEERS = 40  # more would be dots without names
-BEGINS = "<!doctype html>"
-MADE_HERE = '<meta name="generator" content="gossipbook">'
+MAX_PEERS = 40  # with more, the page has no room for their names
+DOCTYPE = "<!doctype html>"
+GENERATOR_TAG = '<meta name="generator" content="gossipbook">'
 
 
 def check_page(context: click.Context, _: click.Parameter, path: Path | None) -> Path | None:
-    """Raises click's BadParameter if no page can be written there. Changes nothing."""
+    """Raise click's BadParameter unless a page can be written to the path. Has no side effects."""
     if path is None:
         return None
     if path.is_dir():
         raise click.BadParameter(f"{path} is a folder; name a file in it: {path / 'story.html'}")
     if not path.parent.is_dir():
-        raise click.BadParameter(f"there is no folder {path.parent}; make it, or name another")
+        raise click.BadParameter(f"there is no folder {path.parent}; create it, or name another")
     try:
         if path.exists() and not may_be_replaced(path):
             raise click.BadParameter(
-                f"{path} exists, and is no page that this command made; "
-                "name another file, or move that one away"
+                f"{path} exists, and is not a page written by this command; "
+                "name another file, or move this one"
             )
         tempfile.TemporaryFile(dir=path.parent).close()
     except OSError as error:
@@ -39,43 +39,45 @@ def check_page(context: click.Context, _: click.Parameter, path: Path | None) ->
 
 
 def may_be_replaced(path: Path) -> bool:
-    """Whether the file is empty or an earlier page. Raises OSError if it cannot be written."""
+    """Return whether the file is empty or an earlier page. Raises OSError if it is read-only."""
     with path.open("r+b") as file:
         text = file.read(4_096).decode(errors="replace")
-    return not text or (text.startswith(BEGINS) and MADE_HERE in text)
+    return not text or (text.startswith(DOCTYPE) and GENERATOR_TAG in text)
 
 
-def refuse_useless_options(page: Path | None, opens: bool, peers: int) -> None:
-    """Raises click's UsageError for options of a page that do not fit the others."""
+def refuse_conflicting_options(page: Path | None, opens: bool, peers: int) -> None:
+    """Raise click's UsageError if `--page` or `--open` conflicts with the other options."""
     if opens and page is None:
         raise click.UsageError("--open shows the file of --page; add --page story.html")
-    if page is not None and peers > MOST_PEERS:
+    if page is not None and peers > MAX_PEERS:
         raise click.UsageError(
-            f"a page has room for {MOST_PEERS} peers, not for {peers}; "
-            f"leave out --page, or give --peers {MOST_PEERS}"
+            f"a page has room for {MAX_PEERS} peers, not for {peers}; "
+            f"leave out --page, or give --peers {MAX_PEERS}"
         )
 
 
 def save_page(
     page: Path,
-    story: Story,
+    scenario: Scenario,
     recorder: Recorder,
-    ending: dict[str, Any],
+    result: dict[str, Any],
     *,
     opens: bool,
     to_stderr: bool,
 ) -> None:
-    """Write the page of a story that has ended, whole or not at all, and say where it is. Raises
-    click's ClickException if the disk refuses."""
+    """Write the page of a finished scenario atomically, and print its path.
+
+    Raises click's ClickException if the write fails.
+    """
     recorder.finish()
-    names = [story.name(peer.index).capitalize() for peer in recorder.cluster.peers]
-    text = make_page(story, recorder, ending, names=names, command=this_command())
-    beside = Path(f"{page}.new")
+    names = [scenario.name(peer.index).capitalize() for peer in recorder.cluster.peers]
+    text = make_page(scenario, recorder, result, names=names, command=this_command())
+    temporary = Path(f"{page}.new")
     try:
-        beside.write_text(text, "utf-8", newline="\n")
-        os.replace(beside, page)
+        temporary.write_text(text, "utf-8", newline="\n")
+        os.replace(temporary, page)
     except OSError as error:
-        beside.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
         raise click.ClickException(f"{page} cannot be written: {error.strerror}") from None
     advice = "open it in a browser"
     if opens:
@@ -85,9 +87,9 @@ def save_page(
 
 
 def open_in_browser(url: str) -> bool:
-    """Show a page in the user's browser. False if there is none."""
+    """Open a URL in the user's browser. Return False if there is no suitable browser."""
     try:
-        # Browsers for terminals are of this type. They show no such page, and take the terminal.
+        # Terminal browsers have this type. They cannot play the page, and block the terminal.
         is_for_text = type(webbrowser.get()) is webbrowser.GenericBrowser
         return (not is_for_text or "BROWSER" in os.environ) and webbrowser.open(url)
     except webbrowser.Error:
@@ -95,7 +97,7 @@ def open_in_browser(url: str) -> bool:
 
 
 def this_command() -> str:
-    """The command that makes such a page, for readers who want their own."""
+    """Return the current command line, which the page cites so that readers can reproduce it."""
     context = click.get_current_context()
     words = [f"gossipbook {context.info_name} --page story.html"]
     for option in context.command.params:
@@ -103,10 +105,10 @@ def this_command() -> str:
         if is_given(name) and name not in ("page", "opens", "as_json"):
             value = context.params[name]
             values = value if isinstance(value, tuple) else (value,)
-            words += [option.opts[0], *[f"{one:g}" for one in values]]
+            words += [option.opts[0], *[f"{number:g}" for number in values]]
     return " ".join(words)
 
 
 def is_given(option: str) -> bool:
-    """Whether the user wrote the option."""
+    """Return whether the option was given on the command line."""
     return click.get_current_context().get_parameter_source(option) is ParameterSource.COMMANDLINE

@@ -1,8 +1,9 @@
-"""Peers as processes, with stores on disk and TLS links, behind the methods of a simulated cluster.
+"""Runs the demo's peers as processes, with stores on disk and TLS links, behind the interface of a
+simulated cluster.
 
-Each runs `gossipbook peer --json` and gets commands through its prompt. The faults are real: a peer
-is cut off with SIGSTOP, it crashes with SIGKILL, and its key signs two histories because a backup
-of its store is started, too.
+Each process runs `gossipbook peer --json`, and receives commands on its prompt. The faults are
+real: a partition is SIGSTOP, a crash is SIGKILL, and a fork results from starting a backup of a
+store next to the original.
 """
 
 import json
@@ -28,19 +29,19 @@ from gossipbook.sim.faults import Crash, Equivocate, Fault, Partition
 from gossipbook.storage.offline_peer import read_store
 
 POLL_S = 0.02
-NEWS_S = 2.0  # a prompt keeps the latest 1,000 pieces of news
+NEWS_S = 2.0  # a prompt retains only its latest 1,000 notifications
 LOG_TAIL_CHARACTERS = 2_000
 
 
 class ProcessFailed(Exception):
-    """A process ended by itself, or not as it should."""
+    """A peer's process exited unexpectedly, or with an unexpected status."""
 
 
-TradeName: TypeAlias = tuple[str, ...]
+TradeKey: TypeAlias = tuple[str, ...]
 
 
 class PeerProcess:
-    """`gossipbook peer --json` in one process after another, asked through its prompt."""
+    """A restartable `gossipbook peer --json` process, controlled through its prompt."""
 
     process: subprocess.Popen[bytes]
     program: Sequence[str] = (sys.executable, "-m", "gossipbook")
@@ -55,7 +56,7 @@ class PeerProcess:
         self._log_begin = 0
 
     def start(self, *options: str) -> None:
-        """Start the process; returns at once."""
+        """Start the process, without waiting for its prompt."""
         files = ["--network", str(self.network), "--key", str(self.key), "--store", str(self.store)]
         with self.log.open("ab") as log:
             self._log_begin = log.tell()
@@ -65,17 +66,17 @@ class PeerProcess:
                 stdout=subprocess.PIPE,
                 stderr=log,
                 env=self.environment,
-                process_group=0,  # Ctrl-C is for the parent alone, which ends the others
+                process_group=0,  # only the parent receives Ctrl-C, and stops its children
             )
 
     def tell(self, line: str) -> None:
         assert self.process.stdin is not None
-        with suppress(BrokenPipeError):  # then the answer is missing, too
+        with suppress(BrokenPipeError):  # reported when the response is read
             self.process.stdin.write(f"{line}\n".encode())
             self.process.stdin.flush()
 
     def ask(self, line: str) -> dict[str, Any]:
-        """The answer to a command. Raises UsageError if it is refused."""
+        """Send a command and return the response. Raises UsageError if the command is refused."""
         self.tell(line)
         assert self.process.stdout is not None
         line = self.process.stdout.readline().decode()
@@ -87,7 +88,7 @@ class PeerProcess:
         return answer
 
     def leave(self) -> None:
-        """Let it say goodbye, and wait until the process has ended."""
+        """Shut the peer down gracefully, and wait until the process has exited."""
         self.process.communicate()
         if self.process.returncode not in (0, 1):  # 1: some command was refused
             raise self._failure()
@@ -97,18 +98,18 @@ class PeerProcess:
         self.process.communicate()
 
     def logged(self) -> str:
-        """The log of the latest process."""
+        """Return what the latest process has logged."""
         return self.log.read_bytes()[self._log_begin :].decode(errors="replace").rstrip()
 
     def _failure(self) -> ProcessFailed:
-        """The error for a process that has ended, with the end of its log."""
+        """Return the error for an exited process, including the tail of its log."""
         self.process.communicate()  # closes the pipes
         how = subprocess.CalledProcessError(self.process.returncode, self.name)  # names the signal
         return ProcessFailed(f"{how}\n{self.logged()[-LOG_TAIL_CHARACTERS:]}")
 
 
 class RemotePeer(PeerProcess):
-    """A peer of the demo, with what the demo has to know of it."""
+    """A peer process of the demo, with the state that the scenario reads."""
 
     def __init__(self, index: int, name: str, folder: Path, key: str) -> None:
         network, key_file = folder / "demo.network", folder / f"{key}.key"
@@ -120,17 +121,17 @@ class RemotePeer(PeerProcess):
         self.frozen = False
         self.address = ""
         self.status: dict[str, Any] = {}
-        """Its latest status; empty while it is down."""
-        self.taken_back: tuple[set[TradeName], set[TradeName]] = set(), set()
-        """Own trades that it saw and lost again: before they were final, and after."""
-        self._final: set[TradeName] = set()
+        """The latest status; empty while the peer is down."""
+        self.rollbacks: tuple[set[TradeKey], set[TradeKey]] = set(), set()
+        """Own trades that were rolled back: before finality, and after."""
+        self._final: set[TradeKey] = set()
         self._ready = False
 
     def start(self, *options: str) -> None:
         super().start(*options, "--listen", "127.0.0.1:0")
 
-    def meet(self) -> None:
-        """Wait until its prompt answers."""
+    def wait_for_prompt(self) -> None:
+        """Wait until the prompt responds, and read the peer's address and status."""
         self.address = self.ask("whoami")["address"]
         self.statistics()
 
@@ -139,7 +140,7 @@ class RemotePeer(PeerProcess):
         self.status, self._ready = {}, False
 
     def freeze(self) -> None:
-        """Stop it with SIGSTOP, and return once it has stopped. Raises ProcessFailed."""
+        """Send SIGSTOP, and wait until the process has stopped. Raises ProcessFailed."""
         self.statistics()
         self.process.send_signal(signal.SIGSTOP)
         if self.process.returncode is None:
@@ -159,7 +160,7 @@ class RemotePeer(PeerProcess):
         return bool(self.status)
 
     @property
-    def _answers(self) -> bool:
+    def _is_responsive(self) -> bool:
         return self.process.returncode is None and not self.frozen
 
     @property
@@ -180,48 +181,51 @@ class RemotePeer(PeerProcess):
         return bytes.fromhex(self.statistics().root)
 
     def statistics(self) -> Any:
-        """Its status as attributes, named as in ``PeerStatistics``."""
-        if self._answers:
+        """Return the status as an object with the attribute names of ``PeerStatistics``."""
+        if self._is_responsive:
             self.status = self.ask("status")
         return SimpleNamespace(**self.status)
 
     def read_news(self) -> None:
-        """Note which of its own trades were taken back since the last call."""
-        for told in self.ask("news")["news"] if self._answers else ():
-            if told["kind"] not in ("busted", "final"):
+        """Record the own trades that were rolled back since the last call."""
+        for item in self.ask("news")["news"] if self._is_responsive else ():
+            if item["kind"] not in ("busted", "final"):
                 continue
-            trade = tuple([told[key] for key in ("taker", "maker", "price", "quantity", "time")])
-            if told["kind"] == "final":
+            trade = tuple([item[key] for key in ("taker", "maker", "price", "quantity", "time")])
+            if item["kind"] == "final":
                 self._final.add(trade)
             else:
-                self.taken_back[trade in self._final].add(trade)
+                self.rollbacks[trade in self._final].add(trade)
 
     def depth(self, market: str, levels: int) -> list[list[gb.PriceLevel]]:
-        """The best bids and asks."""
-        told = self.ask(f"book {levels} in {market}") if self._answers else {}
+        """Return the best bids and asks."""
+        book = self.ask(f"book {levels} in {market}") if self._is_responsive else {}
         return [
             [
                 gb.PriceLevel(Decimal(level["price"]), Decimal(level["quantity"]), level["orders"])
-                for level in told.get(side, ())
+                for level in book.get(side, ())
             ]
             for side in ("bids", "asks")
         ]
 
 
 class Processes:
-    """A peer for each of the ``names``; the last joins later. Leaving the block ends all processes.
+    """One peer process for each of ``names``; the last joins late. Exiting the block kills them.
 
-    The stores are in ``keep``, or in a temporary folder, which is kept only if something went
-    wrong. ``watch`` is called often. Raises UsageError if the folder cannot be used.
+    The stores are in ``keep``, or in a temporary folder that is retained only after a failure.
+    ``watch`` is called frequently. Raises UsageError if the folder cannot be used.
     """
 
-    sentences: Mapping[type[Fault], tuple[str, str]] = {
+    narration_of: Mapping[type[Fault], tuple[str, str]] = {
         Partition: (
-            "{who} cut off: frozen with SIGSTOP; the connections stand, and nobody is told",
-            "{who} goes on with SIGCONT",
+            "{who} cut off: frozen with SIGSTOP; its connections stay open, but are silent",
+            "{who} resumes with SIGCONT",
         ),
-        Crash: ("{who} is killed with SIGKILL; its store stays", Crash.words[1]),
-        Equivocate: ("a backup of {who}'s store is started under the same key, beside {who}", ""),
+        Crash: ("{who} is killed with SIGKILL; its store survives", Crash.words[1]),
+        Equivocate: (
+            "a backup of {who}'s store is started with the same key while {who} is running",
+            "",
+        ),
     }
 
     def __init__(
@@ -236,7 +240,7 @@ class Processes:
             raise gb.UsageError("this system cannot freeze a process; leave out --processes")
         self.genesis = genesis
         self.folder = make_folder(keep)
-        self.stays = keep is not None
+        self.keeps_folder = keep is not None
         self.peers: list[RemotePeer] = []
         self.partitioned: frozenset[int] = frozenset()
         self._names = names
@@ -250,11 +254,11 @@ class Processes:
         self.genesis = gb.Genesis(self.genesis.name, self.genesis.markets, witnesses=keys)
         self.genesis.save(self.folder / "demo.network")
         try:
-            self._add().meet()  # all others are told its address
+            self._add().wait_for_prompt()  # all others bootstrap from its address
             for _ in self._names[1:-1]:
                 self._add()
             for peer in self.peers[1:]:
-                peer.meet()
+                peer.wait_for_prompt()
         except BaseException:
             self.__exit__()
             raise
@@ -264,7 +268,7 @@ class Processes:
     def __exit__(self, *_: object) -> None:
         for peer in (*self.peers, *self._backups):
             peer.kill()
-        if not self.stays:
+        if not self.keeps_folder:
             shutil.rmtree(self.folder, ignore_errors=True)
 
     def _add(self) -> RemotePeer:
@@ -287,20 +291,20 @@ class Processes:
 
     @property
     def counters(self) -> ClusterCounters:
-        """Counts from the latest status of each peer."""
-        told = [*self._ended, *(peer.status for peer in self.peers if peer.status)]
+        """The traffic and rollback counters, summed over the latest status of each peer."""
+        statuses = [*self._ended, *(peer.status for peer in self.peers if peer.status)]
         return ClusterCounters(
-            messages=sum(status["sent_messages"] for status in told),
-            message_bytes=sum(status["sent_bytes"] for status in told),
+            messages=sum(status["sent_messages"] for status in statuses),
+            message_bytes=sum(status["sent_bytes"] for status in statuses),
             commands_undone=sum(status["undone_commands"] for status in self._ended),
         )
 
     def settled_roots(self) -> dict[int, bytes]:
-        """The root of each peer now. No order is placed while the peers are asked."""
+        """Return the current root of each live peer. No order is placed during the queries."""
         return {peer.index: peer.root for peer in self.peers if peer.alive}
 
     def run_for(self, seconds: float) -> None:
-        """Let time pass, less what the orders since the last call took."""
+        """Sleep for ``seconds``, minus the time spent on orders since the last call."""
         self._due_s = max(self._due_s + seconds, monotonic() - 1.0)
         sleep(max(0.0, self._due_s - monotonic()))
         if monotonic() >= self._news_due_s:
@@ -313,27 +317,29 @@ class Processes:
             peer.read_news()
 
     def run_until_converged(self, deadline: float) -> None:
-        """Wait until the correct peers hold the fork proof, and one book, all of it final. Raises
-        NotConverged."""
+        """Wait until the correct peers hold the fork proof and equal, fully final books.
+
+        Raises NotConverged after ``deadline`` seconds.
+        """
         deadline_s = monotonic() + deadline
         while monotonic() < deadline_s:
-            told = [peer.statistics() for peer in self.correct_peers]
-            equal = len({(status.root, status.frontier_root) for status in told}) == 1
-            if equal and all(one.fork_proofs and one.all_final for one in told):
+            statuses = [peer.statistics() for peer in self.correct_peers]
+            equal = len({(status.root, status.frontier_root) for status in statuses}) == 1
+            if equal and all(status.fork_proofs and status.all_final for status in statuses):
                 self._read_news()
-                return  # entries that are not sealed may still change places
+                return  # only now: unsealed entries may still be reordered
             self.run_for(POLL_S)
         lines = [f"\n  {peer.name}: {peer.status}" for peer in self.correct_peers]
         raise gb.NotConverged(f"not converged after {deadline} s:{''.join(lines)}")
 
     def submit(self, index: int, command: gb.Command) -> Any:
-        """Returns an object with the ``order_id``. Raises UsageError if the prompt refuses it."""
+        """Return an object with the ``order_id``. Raises UsageError if the command is refused."""
         answer = self.peers[index].ask(as_line(command))
         order = answer["order"] if "order" in answer else answer["orders"][0]
         return SimpleNamespace(order_id=gb.OrderId.parse(order["id"]))
 
     def submit_nowait(self, index: int, command: gb.Command) -> None:
-        """Place an order without reading the answer: the process has to be killed next."""
+        """Send a command without reading the response. The process must be killed next."""
         self.peers[index].read_news()
         self.peers[index].tell(as_line(command))
 
@@ -348,7 +354,7 @@ class Processes:
         self.partitioned = frozenset()
 
     def join(self) -> None:
-        self._add().meet()
+        self._add().wait_for_prompt()
 
     def crash(self, index: int) -> None:
         self._ended.append(self.peers[index].status)
@@ -356,13 +362,13 @@ class Processes:
 
     def restart(self, index: int, store: str = "kept") -> None:
         self.peers[index].start(*self._contacts())
-        self.peers[index].meet()
+        self.peers[index].wait_for_prompt()
 
     def equivocate(self, index: int, branches: int = 2) -> None:
-        """Copy the store, let both the peer and the copy sign an order, and start the copy, too."""
+        """Fork a peer's log: copy its store, sign an order with each copy, and run both."""
         original = self.peers[index]
         backup = RemotePeer(index, f"{original.name}-backup", self.folder, key=original.name)
-        original.freeze()  # so that the files are of one moment, as in a snapshot of a disk
+        original.freeze()  # for a consistent copy, like a disk snapshot
         for suffix in ("", "-wal"):
             with suppress(FileNotFoundError):
                 shutil.copyfile(f"{original.store}{suffix}", f"{backup.store}{suffix}")
@@ -372,38 +378,39 @@ class Processes:
         original.ask(f"{order} in {market.symbol}")
         backup.start("--alone")
         self._backups.append(backup)
-        with suppress(gb.UsageError):  # it met the others while it signed, and knows what it did
+        with suppress(gb.UsageError):  # it may detect its own fork while it signs
             backup.ask(f"{order} post in {market.symbol}")
         backup.leave()
         original.correct = False
         backup.start(*self._contacts())
 
     def check_stores(self) -> None:
-        """End all peers, and open their stores. Raises AssertionError if a store differs from the
-        last status of its peer, or breaks a promise that the simulator's checkers know."""
+        """Shut all peers down, and verify their stores with the function ``check_stores``."""
         for peer in (*self.peers, *self._backups):
             peer.leave()
         check_stores({peer: peer.status["root"] for peer in self.correct_peers})
 
 
-def check_stores(told_roots: Mapping[PeerProcess, str]) -> None:
-    """Read the stores of peers that have left, each with the root that it told last. Raises
-    AssertionError if a store differs, or breaks a promise that the simulator's checkers know."""
+def check_stores(reported_roots: Mapping[PeerProcess, str]) -> None:
+    """Verify the stores of stopped peers, given the last root that each reported.
+
+    Raises AssertionError if a store is corrupt, has another root, or fails a simulator check.
+    """
     opened = []
-    for peer, told in told_roots.items():
+    for peer, reported in reported_roots.items():
         stored = cast(Any, read_store(peer.store))
-        stored.index = peer.name  # by which the checkers name it
+        stored.index = peer.name  # the checkers use this in their messages
         damage, found = stored.loaded.damage, stored.root.hex()
-        assert not damage, f"the store of {peer.name} is damaged: {damage[0]}"
-        assert found == told, f"{peer.name} left with root {told}, its store gives {found}"
+        assert not damage, f"the store of {peer.name} is corrupt: {damage[0]}"
+        assert found == reported, f"{peer.name} left with root {reported}, its store gives {found}"
         opened.append(stored)
-    world = SimpleNamespace(genesis=opened[0].genesis, correct_peers=opened)
+    cluster = SimpleNamespace(genesis=opened[0].genesis, correct_peers=opened)
     for check in (check_equal, check_proofs, check_books, check_replay):
-        check(cast(gb.sim.Cluster, world))
+        check(cast(gb.sim.Cluster, cluster))
 
 
 def as_line(command: gb.Command) -> str:
-    """A command as it is typed at the prompt."""
+    """Format a command in the syntax of the prompt."""
     match command:
         case gb.CancelOrder():
             return f"cancel {command.order_id}"
@@ -421,7 +428,7 @@ def as_line(command: gb.Command) -> str:
 
 
 def make_folder(keep: Path | None) -> Path:
-    """The folder for the stores. Raises UsageError if it is not empty."""
+    """Create and return the folder for the stores. Raises UsageError if it is not empty."""
     if keep is None:
         return Path(mkdtemp(prefix="gossipbook-demo-"))
     try:
@@ -430,5 +437,5 @@ def make_folder(keep: Path | None) -> Path:
     except OSError as error:
         raise gb.UsageError(f"the folder {keep} cannot be used: {error.strerror}") from error
     if found:
-        raise gb.UsageError(f"{keep} holds {found[0]} already; name an empty or a new folder")
+        raise gb.UsageError(f"{keep} already contains {found[0]}; name an empty or a new folder")
     return keep

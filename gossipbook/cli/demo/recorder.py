@@ -1,7 +1,7 @@
-"""Records a simulated story in pictures and messages, for a page that plays it.
+"""Records frames and messages of a simulated scenario for the demo page.
 
-A recording has a few hundred frames, however long the story is, and a few thousand messages: its
-size depends on the number of peers and markets, not on the number of orders.
+A recording has a few hundred frames and a few thousand messages, however long the scenario runs.
+Its size depends on the number of peers and markets, not on the number of orders.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Callable, Hashable, Iterable
 from typing import Any, Generic, TypeVar
 
 import gossipbook as gb
-from gossipbook.cli.demo.scenario import Turn, own_trades
+from gossipbook.cli.demo.scenario import FaultEvent, own_trades
 from gossipbook.gossip.fetching import News
 from gossipbook.log.clock import hlc_at
 from gossipbook.protocol.messages import decode_message
@@ -20,46 +20,53 @@ from gossipbook.sim.sent_message import SentMessage
 Item = TypeVar("Item")
 Value = TypeVar("Value", bound=Hashable)
 
-FRAME_S, MOST_FRAMES = 0.1, 400
-DISPUTE_FRAME_S = 0.02
-"""A cheat is found out within some tenths of a second."""
+FRAME_S, MAX_FRAMES = 0.1, 400
+FORK_FRAME_S = 0.02
+"""The frame interval until a fork is proven, which takes only a few tenths of a second."""
 LEVELS = 5
-TRADES, TAKEN_BACK_TRADES = 5, 2
-"""The rows in a list of trades, and how many of them show trades that were just taken back."""
-TAKEN_BACK_SHOWN_S = 1.0
-MOST_WAYS, MOST_LOST, MOST_VOTES = 4_000, 600, 1_200
+TRADES, ROLLED_BACK_TRADES = 5, 2
+"""The rows of a trade list, and how many of them may show recently rolled-back trades."""
+ROLLED_BACK_SHOWN_S = 1.0
+MAX_HOPS, MAX_LOST, MAX_VOTES = 4_000, 600, 1_200
 
-ON_THEIR_WAY_S = 0.5
-"""Orders younger than this do not make two books different: some peers have them, some not yet."""
+IN_FLIGHT_S = 0.5
+"""Orders younger than this are ignored when books are compared, since they may be in flight."""
 UNTIL_FINAL_S = 1.5
 BLIP_S = 0.4
-"""A book that differs for a shorter time than this only had to wait for a lost message."""
+"""A book that differs for at most this long was only waiting for a retransmission."""
 
 LETTERS = "ABCDEF"
-UP, BEHIND, CUT_OFF, DOWN, CHEAT, WARNED = "up", "behind", "cut off", "down", "cheat", "warned"
-OPEN, FINAL, TAKEN_BACK = range(3)
+UP, BEHIND, CUT_OFF, DOWN, FORKED, HAS_PROOF = (
+    "up",
+    "behind",
+    "cut off",
+    "down",
+    "forked",
+    "has proof",
+)
+OPEN, FINAL, ROLLED_BACK = range(3)
 """The states of a trade in a list."""
 
 
 class Track(Generic[Value]):
-    """A value over time: the frames in which it changes, and what it is from then on."""
+    """A value over time, stored as the frames in which it changes and its new values."""
 
     def __init__(self) -> None:
         self.frames: list[int] = []
         self.values: list[Value] = []
 
-    def note(self, frame: int, value: Value) -> None:
+    def record_value(self, frame: int, value: Value) -> None:
         if not self.values or self.values[-1] != value:
             self.frames.append(frame)
             self.values.append(value)
 
     def at(self, frame: int) -> Value | None:
-        """The value in this frame; None before the first."""
+        """Return the value in this frame, or None before the first recorded frame."""
         earlier = [value for at, value in zip(self.frames, self.values, strict=True) if at <= frame]
         return earlier[-1] if earlier else None
 
     def smooth(self, time_ms: Callable[[int], int], blip_ms: float) -> None:
-        """Leave out each value that lasts no longer than a blip, if the one before it returns."""
+        """Remove each value that lasts at most ``blip_ms`` and then reverts to the previous one."""
         at = 1
         while at + 1 < len(self.values):
             lasts_ms = time_ms(self.frames[at + 1]) - time_ms(self.frames[at])
@@ -73,122 +80,128 @@ class Track(Generic[Value]):
 
 
 class Table(dict[Hashable, int]):
-    """Values that occur often: each is stored once, and named by its place."""
+    """An interning table: each distinct value is stored once, and referred to by its index."""
 
-    def place(self, value: Hashable) -> int:
+    def intern(self, value: Hashable) -> int:
         return self.setdefault(value, len(self))
 
 
 class Sample(Generic[Item]):
-    """Every so many-th item of many, evenly over time, and never more than ``most``."""
+    """An evenly spaced sample of a stream, with at most ``limit`` items."""
 
-    def __init__(self, most: int) -> None:
+    def __init__(self, limit: int) -> None:
         self.items: list[Item] = []
-        self._most, self._every, self._seen = most, 1, 0
+        self._limit, self._every, self._seen = limit, 1, 0
 
     def wants_next(self) -> bool:
-        """Count an item. If it is wanted, add it to ``items``."""
+        """Count the next item, and return whether the caller should append it to ``items``."""
         self._seen += 1
-        if len(self.items) >= self._most:
+        if len(self.items) >= self._limit:
             del self.items[::2]
             self._every *= 2
         return self._seen % self._every == 0
 
 
 class Recorder:
-    """Watches a cluster, and changes nothing in it. The cluster has to be ``watched`` and to
-    ``track_arrivals``.
+    """A passive observer of a cluster, which must be watched and must track arrivals.
 
-    The number of orders and the pauses between them say about how long the story will take. A
-    longer one gets fewer frames a second.
+    ``orders`` and ``pause_ms`` give an estimate of the scenario's duration. A longer scenario is
+    recorded at a lower frame rate.
     """
 
     def __init__(self, cluster: gb.sim.Cluster, orders: int, pause_ms: tuple[int, int]) -> None:
         self.cluster = cluster
-        self.frame_s = max(FRAME_S, orders * sum(pause_ms) / 2_000 / MOST_FRAMES)
+        self.frame_s = max(FRAME_S, orders * sum(pause_ms) / 2_000 / MAX_FRAMES)
         self.times_ms: list[int] = []
         self.states: list[Track[str]] = []
         self.letters: list[Track[str]] = []
-        """For each peer a letter that says which book it has. Peers with one letter have one book;
-        "A" is what most have. Empty while the peer is down."""
+        """Per peer, a letter that identifies its book: equal books have equal letters, and "A" is
+        the most common one. Empty while the peer is down.
+        """
         self.counts: list[Track[tuple[int, int]]] = []
-        """For each peer its trades, and how many of them are final."""
+        """Per peer, the number of its trades and of its final trades."""
         self.links: Track[tuple[int, ...]] = Track()
-        """Pairs of linked peers, one index after the other."""
+        """The indices of linked peers, as a flattened list of pairs."""
         self.views: list[list[Track[int]]] = []
-        """For each peer and market a place in ``view_table``."""
+        """Per peer and market, an index into ``view_table``."""
         self.view_table, self.side_table = Table(), Table()
         self.tape_table, self.trade_table = Table(), Table()
         self.proven_s: float | None = None
-        """The time from which on every correct peer holds the proof of the cheat."""
-        self.lost: Sample[tuple[int, int, int]] = Sample(MOST_LOST)
-        self.votes: Sample[tuple[int, int, int]] = Sample(MOST_VOTES)
-        self._lost_again: list[tuple[int, int, bool, gb.Trade]] = []  # frame, peer, was it final?
+        """The time at which all correct peers held the fork proof."""
+        self.lost: Sample[tuple[int, int, int]] = Sample(MAX_LOST)
+        self.votes: Sample[tuple[int, int, int]] = Sample(MAX_VOTES)
+        self._rollbacks: list[tuple[int, int, bool, gb.Trade]] = []  # frame, peer, was final
         self._final_at: list[set[gb.Trade]] = []
         self._updates_read: list[int] = []
-        self._just_taken_back: list[list[tuple[float, gb.Trade]]] = []
-        self.agreed_s = 0.0
-        """The time at which the story ended."""
+        self._recent_rollbacks: list[list[tuple[float, gb.Trade]]] = []
+        self.ended_s = 0.0
+        """The time at which the scenario ended."""
         self._index_of: dict[gb.PeerId, int] = {}
         self._first_peers = len(cluster.peers)
         self._due_s = 0.0
         cluster.on_step(self._watch)
-        cluster.on_message(self._note_message)
+        cluster.on_message(self._record_message)
 
     # ---------------------------------------------------------------- messages
 
-    def _note_message(self, message: SentMessage) -> None:
-        what = round(message.sent_s * 1000), message.sender, message.receiver
-        if message.lost and message.kind == "News" and brings_orders(message):
+    def _record_message(self, message: SentMessage) -> None:
+        record = round(message.sent_s * 1000), message.sender, message.receiver
+        if message.lost and message.kind == "News" and carries_entries(message):
             if self.lost.wants_next():
-                self.lost.items.append(what)
+                self.lost.items.append(record)
         elif message.kind == "Votes" and not message.lost and self.votes.wants_next():
-            self.votes.items.append(what)
+            self.votes.items.append(record)
 
-    def ways(self) -> list[list[int]]:
-        """The way of each order, or of every so many-th: the time of the order, its author, and for
-        each arrival at a peer the sender, the receiver, and the milliseconds since the order."""
+    def paths(self) -> list[list[int]]:
+        """Return the gossip paths of the orders, or of a sample if there are many.
+
+        A path is the order's time and author, followed for each arrival by the sender, the
+        receiver, and the delay in milliseconds.
+        """
         receipts = list({receipt.entry_id: receipt for receipt in self.cluster.receipts}.values())
-        every = 1 + len(receipts) * len(self.cluster.peers) // MOST_WAYS
-        ways, bundles = [], set[tuple[int | None, int, float]]()
+        every = 1 + len(receipts) * len(self.cluster.peers) // MAX_HOPS
+        paths, bundles = [], set[tuple[int | None, int, float]]()
         for receipt in receipts[::every]:
             own, *others = self.cluster.arrivals(receipt)
-            way = [round(own.at_s * 1000), own.peer]
+            path = [round(own.at_s * 1000), own.peer]
             for arrival in others:
                 bundle = arrival.sender, arrival.peer, arrival.at_s
-                if arrival.sender is not None and bundle not in bundles:  # many may come in one
+                # A message may carry several orders.
+                if arrival.sender is not None and bundle not in bundles:
                     late_ms = round((arrival.at_s - own.at_s) * 1000)
-                    way += [arrival.sender, arrival.peer, late_ms]
+                    path += [arrival.sender, arrival.peer, late_ms]
                 bundles.add(bundle)
-            ways.append(way)
-        return ways
+            paths.append(path)
+        return paths
 
     # ---------------------------------------------------------------- frames
 
     def _watch(self, cluster: gb.sim.Cluster) -> None:
         if cluster.now >= self._due_s:
-            is_disputed = self.proven_s is None and any(not peer.correct for peer in cluster.peers)
-            self._due_s = cluster.now + (DISPUTE_FRAME_S if is_disputed else self.frame_s)
-            self.take()
+            is_fork_unproven = self.proven_s is None and any(
+                not peer.correct for peer in cluster.peers
+            )
+            self._due_s = cluster.now + (FORK_FRAME_S if is_fork_unproven else self.frame_s)
+            self.record_frame()
 
-    def take(self) -> None:
-        """Take a frame now."""
+    def record_frame(self) -> None:
+        """Record a frame now."""
         cluster, frame = self.cluster, len(self.times_ms)
         self.times_ms.append(round(cluster.now * 1000))
         for peer in cluster.peers[len(self.states) :]:
-            self._begin(peer)
+            self._add_peer(peer)
         for peer in cluster.peers:
-            self.states[peer.index].note(frame, self._state_of(peer))
+            self.states[peer.index].record_value(frame, self._state_of(peer))
             if peer.alive:
-                self._note_books(frame, peer)
-        self.links.note(frame, tuple(linked_pairs(cluster)))
-        self._name_books(frame)
-        if self.proven_s is None and {CHEAT, WARNED} == {
+                self._record_books(frame, peer)
+        self.links.record_value(frame, tuple(linked_pairs(cluster)))
+        self._assign_letters(frame)
+        if self.proven_s is None and {FORKED, HAS_PROOF} == {
             track.values[-1] for track in self.states if track.values[-1] != DOWN
         }:
             self.proven_s = cluster.now
 
-    def _begin(self, peer: gb.sim.SimulatedPeer) -> None:
+    def _add_peer(self, peer: gb.sim.SimulatedPeer) -> None:
         self._index_of[peer.peer_id] = peer.index
         self.states.append(Track())
         self.letters.append(Track())
@@ -196,71 +209,78 @@ class Recorder:
         self.views.append([Track() for _ in self.cluster.genesis.markets])
         self._final_at.append(set())
         self._updates_read.append(0)
-        self._just_taken_back.append([])
+        self._recent_rollbacks.append([])
 
     def _state_of(self, peer: gb.sim.SimulatedPeer) -> str:
         if not peer.alive:
             return DOWN
         if not peer.correct:
-            return CHEAT
+            return FORKED
         if peer.index in self.cluster.partitioned:
             return CUT_OFF
         if any(log.proof for log in peer.replica.logs.values()):
-            return WARNED
+            return HAS_PROOF
         missed_something = peer.index >= self._first_peers or peer.incarnation > 0
         return BEHIND if missed_something and not peer.caught_up else UP
 
-    def _note_books(self, frame: int, peer: gb.sim.SimulatedPeer) -> None:
-        replica = peer.replica  # the peer's own reads would settle its books, and change the run
+    def _record_books(self, frame: int, peer: gb.sim.SimulatedPeer) -> None:
+        # Reads through the peer would apply pending entries, and change the run.
+        replica = peer.replica
         engines = [replica.market(market.symbol).engine for market in self.cluster.genesis.markets]
         books = [engine.depth(LEVELS, peer.running.local_ms) for engine in engines]
         self._read_updates(peer)
-        self.counts[peer.index].note(frame, (replica.trade_count(), replica.final_trade_count()))
+        self.counts[peer.index].record_value(
+            frame, (replica.trade_count(), replica.final_trade_count())
+        )
         for market, sides, track in zip(
             self.cluster.genesis.markets, books, self.views[peer.index], strict=True
         ):
-            view = [self.side_table.place(in_units(market, side)) for side in sides]
-            tape = self.tape_table.place(self._tape(peer, market))
-            track.note(frame, self.view_table.place((*view, tape)))
+            view = [self.side_table.intern(in_units(market, side)) for side in sides]
+            tape = self.tape_table.intern(self._tape(peer, market))
+            track.record_value(frame, self.view_table.intern((*view, tape)))
 
     def _read_updates(self, peer: gb.sim.SimulatedPeer) -> None:
-        """Note the trades that were taken back since the last frame."""
+        """Record the trades that were rolled back since the last frame."""
         final, now = self._final_at[peer.index], self.cluster.now
-        fresh = self._just_taken_back[peer.index]
+        fresh = self._recent_rollbacks[peer.index]
         for update in peer.updates[self._updates_read[peer.index] :]:
             fresh += [(now, event) for event in update.undone if isinstance(event, gb.Trade)]
             for trade in own_trades(peer, update.undone):
-                self._lost_again.append((len(self.times_ms) - 1, peer.index, trade in final, trade))
+                self._rollbacks.append((len(self.times_ms) - 1, peer.index, trade in final, trade))
             final.update(own_trades(peer, update.final))
         self._updates_read[peer.index] = len(peer.updates)
-        self._just_taken_back[peer.index] = [
-            (at_s, trade) for at_s, trade in fresh if at_s > now - TAKEN_BACK_SHOWN_S
+        self._recent_rollbacks[peer.index] = [
+            (at_s, trade) for at_s, trade in fresh if at_s > now - ROLLED_BACK_SHOWN_S
         ]
 
     def _tape(self, peer: gb.sim.SimulatedPeer, market: gb.Market) -> tuple[int, ...]:
-        """The newest trades of a market at a peer, newest first: each a place in ``trade_table``,
-        times three, plus its state."""
-        standing = peer.replica.trades(market.symbol, TRADES)
-        gone = [trade for _, trade in self._just_taken_back[peer.index]]
-        gone = [trade for trade in gone if trade.market == market.symbol and trade not in standing]
-        gone = sorted(set(gone), key=lambda trade: trade.time)[-TAKEN_BACK_TRADES:]
-        rows = [(trade, FINAL if trade.final else OPEN) for trade in standing[len(gone) :]]
-        rows += [(trade, TAKEN_BACK) for trade in gone]
-        rows.sort(key=lambda row: row[0].time, reverse=True)
-        return tuple(3 * self._place_of(trade, market) + state for trade, state in rows)
+        """Return the peer's newest trades in a market, newest first.
 
-    def _place_of(self, trade: gb.Trade, market: gb.Market) -> int:
+        Each is encoded as 3 * its index in ``trade_table`` + its state.
+        """
+        standing = peer.replica.trades(market.symbol, TRADES)
+        undone = [trade for _, trade in self._recent_rollbacks[peer.index]]
+        undone = [
+            trade for trade in undone if trade.market == market.symbol and trade not in standing
+        ]
+        undone = sorted(set(undone), key=lambda trade: trade.time)[-ROLLED_BACK_TRADES:]
+        rows = [(trade, FINAL if trade.final else OPEN) for trade in standing[len(undone) :]]
+        rows += [(trade, ROLLED_BACK) for trade in undone]
+        rows.sort(key=lambda row: row[0].time, reverse=True)
+        return tuple(3 * self._intern_trade(trade, market) + state for trade, state in rows)
+
+    def _intern_trade(self, trade: gb.Trade, market: gb.Market) -> int:
         taker, maker = self._index_of[trade.taker.author], self._index_of[trade.maker.author]
         buyer, seller = (taker, maker) if trade.taker_side == "buy" else (maker, taker)
         ticks, lots = trade.price / market.tick_size, trade.quantity / market.lot_size
-        return self.trade_table.place((int(ticks), int(lots), buyer, seller))
+        return self.trade_table.intern((int(ticks), int(lots), buyer, seller))
 
-    def _name_books(self, frame: int) -> None:
-        """Give equal books the same letter: "A" to the one that most peers have, and so on."""
+    def _assign_letters(self, frame: int) -> None:
+        """Assign letters to the distinct books, by descending number of peers that hold them."""
         groups: dict[Hashable, list[int]] = {}
         for peer in self.cluster.peers:
             if peer.alive:
-                groups.setdefault(known_orders(self.cluster, peer), []).append(peer.index)
+                groups.setdefault(fingerprint(self.cluster, peer), []).append(peer.index)
         ranked = sorted(groups.values(), key=len, reverse=True)
         letters = {
             index: LETTERS[min(rank, len(LETTERS) - 1)]
@@ -268,40 +288,45 @@ class Recorder:
             for index in members
         }
         for index, track in enumerate(self.letters):
-            track.note(frame, letters.get(index, ""))
+            track.record_value(frame, letters.get(index, ""))
 
-    def taken_back(self) -> Track[tuple[int, int]]:
-        """The numbers of trades that their buyer or seller lost again, before they were final and
-        after, as `trades_taken_back` counts them. To be read at the end: what a peer lost does not
-        count if it cheats later."""
+    def rollbacks(self) -> Track[tuple[int, int]]:
+        """Return the counts of `count_rollbacks` over time: before finality, and after.
+
+        Call this at the end, since the rollbacks of a peer that later forks are excluded.
+        """
         track: Track[tuple[int, int]] = Track()
         lost: tuple[set[gb.Trade], set[gb.Trade]] = set(), set()
-        track.note(0, (0, 0))
-        for frame, index, was_final, trade in self._lost_again:
+        track.record_value(0, (0, 0))
+        for frame, index, was_final, trade in self._rollbacks:
             if self.cluster.peers[index].correct:
                 lost[was_final].add(trade)
-                track.note(frame, (len(lost[0]), len(lost[1])))
+                track.record_value(frame, (len(lost[0]), len(lost[1])))
         return track
 
-    # ---------------------------------------------------------------- for the sentences
+    # ---------------------------------------------------------------- queries for the captions
 
     def finish(self) -> None:
-        """Record until the last trades are final, and smooth the letters: only now can blips be
-        told from real differences."""
-        self.agreed_s = self.cluster.now
+        """Record until the last trades are final, then remove blips from the letters.
+
+        A blip can only be distinguished from a lasting difference in hindsight.
+        """
+        self.ended_s = self.cluster.now
         self.cluster.run_for(UNTIL_FINAL_S)
-        self.take()
+        self.record_frame()
         blip_ms = 1000 * max(BLIP_S, 1.5 * self.frame_s)
         for track in self.letters:
             track.smooth(lambda frame: self.times_ms[frame], blip_ms)
 
     def frame_at(self, at_s: float) -> int:
-        """The first frame from this time on, or the last."""
+        """Return the first frame at or after this time, or else the last frame."""
         return min(bisect_left(self.times_ms, round(at_s * 1000)), len(self.times_ms) - 1)
 
     def equal_after(self, at_s: float, peers: Iterable[int]) -> float | None:
-        """The seconds until these peers, as far as they are up, have the book that most have.
-        None if they never do."""
+        """Return the seconds until those of ``peers`` that are up hold the most common book.
+
+        Returns None if they never do.
+        """
         peers = list(peers)
         for frame in range(self.frame_at(at_s), len(self.times_ms)):
             letters = {self.letters[index].at(frame) or "" for index in peers}
@@ -309,41 +334,42 @@ class Recorder:
                 return self.times_ms[frame] / 1000 - at_s
         return None
 
-    def taken_back_after(self, at_s: float, seconds: float | None) -> int:
-        """The number of trades that are taken back from this time on, for so many seconds."""
-        track, last = self.taken_back(), len(self.times_ms) - 1
+    def rollbacks_after(self, at_s: float, seconds: float | None) -> int:
+        """Return the number of trades that are rolled back within ``seconds`` after ``at_s``."""
+        track, last = self.rollbacks(), len(self.times_ms) - 1
         until = last if seconds is None else self.frame_at(at_s + seconds)
         before, after = track.at(max(0, self.frame_at(at_s) - 1)), track.at(until)
         return sum(after or ()) - sum(before or ())
 
-    def can_make_final(self, turn: Turn, index: int) -> bool:
-        """Whether trades that are newer than this turn become final at a peer before the peers that
-        it struck are in another state."""
-        begins = self.frame_at(turn.at_s)
-        changes = [frame for frame in self.states[turn.struck[-1]].frames if frame > begins]
+    def can_finalize(self, event: FaultEvent, index: int) -> bool:
+        """Return whether a peer finalizes trades made after a fault event, before the state of the
+        affected peers changes again.
+        """
+        begins = self.frame_at(event.at_s)
+        changes = [frame for frame in self.states[event.affected[-1]].frames if frame > begins]
         known, _ = self.counts[index].at(begins) or (0, 0)
         _, final = self.counts[index].at(min(changes, default=len(self.times_ms)) - 1) or (0, 0)
         return final > known
 
 
-def known_orders(cluster: gb.sim.Cluster, peer: gb.sim.SimulatedPeer) -> Hashable:
-    """A name for the orders that the peer knows, but for the newest: they are still on their way.
+def fingerprint(cluster: gb.sim.Cluster, peer: gb.sim.SimulatedPeer) -> Hashable:
+    """Return a fingerprint of the peer's entries, except those that may still be in flight.
 
-    Two peers with the same orders have the same book. A cheat's entries count at once, because
-    different peers have different ones.
+    Peers with the same entries have the same book. A forked author's entries count at once, because
+    peers hold different branches of its log.
     """
-    cheats = {other.peer_id for other in cluster.peers if not other.correct}
-    settled_hlc = hlc_at((cluster.epoch_us + cluster.now_us) // 1000 - round(ON_THEIR_WAY_S * 1000))
+    forked = {other.peer_id for other in cluster.peers if not other.correct}
+    cutoff_hlc = hlc_at((cluster.epoch_us + cluster.now_us) // 1000 - round(IN_FLIGHT_S * 1000))
     known = []
     for author, log in peer.replica.logs.items():
-        length = log.length if author in cheats else log.length_below(settled_hlc)
+        length = log.length if author in forked else log.length_below(cutoff_hlc)
         if length:
             known.append((author, length, log.id_at(length - 1)))
     return frozenset(known)
 
 
 def linked_pairs(cluster: gb.sim.Cluster) -> Iterable[int]:
-    """The two ends of each link that is not cut, one pair after the other."""
+    """Yield the two peer indices of each link that is not cut."""
     for peer in cluster.peers:
         others = {other for _, other in cluster.links_of(peer.index)}
         for other in sorted(others):
@@ -352,7 +378,7 @@ def linked_pairs(cluster: gb.sim.Cluster) -> Iterable[int]:
 
 
 def in_units(market: gb.Market, side: list[gb.PriceLevel]) -> tuple[int, ...]:
-    """The levels in ticks and lots, best first: each price as its distance from the one before."""
+    """Return the levels as ticks and lots, best first, with delta-encoded prices."""
     units, before = [], 0
     for level in side:
         ticks = int(level.price / market.tick_size)
@@ -361,6 +387,6 @@ def in_units(market: gb.Market, side: list[gb.PriceLevel]) -> tuple[int, ...]:
     return tuple(units)
 
 
-def brings_orders(message: SentMessage) -> bool:
+def carries_entries(message: SentMessage) -> bool:
     news = decode_message(message.data, max_size=message.size_bytes)
     return isinstance(news, News) and bool(news.runs)

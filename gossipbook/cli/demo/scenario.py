@@ -1,6 +1,6 @@
-"""The story of `simulate` and `demo`: peers trade during faults, and agree in the end.
+"""The fault scenario of `simulate` and `demo`: peers trade during faults, and then converge.
 
-The peers live in a ``Cluster``, or in ``Processes``, which offers the same methods.
+The peers run in a simulated ``Cluster``, or in ``Processes``, which has the same methods.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -15,27 +15,27 @@ from gossipbook.sim.faults import Crash, Equivocate, Fault, Join, Partition
 from gossipbook.sim.order_flow import OrderFlow
 
 CONVERGENCE_DEADLINE_S = 120.0
-MOST_WORDS = 8
+MAX_WORDS = 8
 
-World: TypeAlias = gb.sim.Cluster | Processes
+Harness: TypeAlias = gb.sim.Cluster | Processes
 
 
 @dataclass(frozen=True, slots=True)
-class Turn:
-    """A fault begins or ends."""
+class FaultEvent:
+    """The start or the end of a fault."""
 
     at_s: float
     fault: Fault
-    struck: tuple[int, ...]
-    """The peers that it affects."""
-    ends: bool = False
+    affected: tuple[int, ...]
+    """The indices of the affected peers."""
+    is_end: bool = False
 
 
 @dataclass
-class Story:
-    """One run. ``show`` gets each sentence, with the seconds since the start."""
+class Scenario:
+    """One run of the scenario. ``show`` receives the elapsed seconds and each line of narration."""
 
-    world: World
+    harness: Harness
     orders: int
     seed: int
     pause_ms: tuple[int, int]
@@ -45,109 +45,113 @@ class Story:
 
     def __post_init__(self) -> None:
         self.placed = 0
-        self.said: list[tuple[float, str]] = []
-        self.turns: list[Turn] = []
-        self.struck = 0
-        """The peer that the latest fault affects: its books may differ from those of peer 0."""
+        self.narration: list[tuple[float, str]] = []
+        self.fault_events: list[FaultEvent] = []
+        self.affected = 0
+        """The index of a peer that the latest fault affects. Its books may differ from peer 0's."""
         random = SeededRandom(self.seed)
         self._random = random.child("who and when")
-        self._flow = OrderFlow(self.world.genesis, random.child("orders"))
+        self._flow = OrderFlow(self.harness.genesis, random.child("orders"))
 
-    def play(self, introduction: str) -> dict[str, Any]:
-        """All faults, and how it ended, for JSON: "failure" is empty if all correct peers hold the
-        same books, trades and roots, if these are what their logs give when they are merged and
-        matched anew, and if each of them holds the fork proof."""
-        world, peers = self.world, len(self.world.peers)
-        symbols = join_words([market.symbol for market in world.genesis.markets])
-        self.tell(f"{peers} {introduction}; everybody trades {symbols}")
+    def run(self, introduction: str) -> dict[str, Any]:
+        """Run all faults, and return the result as JSON fields.
+
+        "failure" is empty if all correct peers hold the same books, trades and roots, these equal a
+        replay of the merged logs, and each correct peer holds the fork proof.
+        """
+        harness, peers = self.harness, len(self.harness.peers)
+        symbols = join_words([market.symbol for market in harness.genesis.markets])
+        self.narrate(f"{peers} {introduction}; everybody trades {symbols}")
         stopped_s = 0.0
         try:
-            world.run_for(0.5)
-            self._play(25, Partition(tuple(range(peers - max(1, peers // 3), peers))), 45)
-            self._play(55, Join(), 65)
-            self._play(65, Crash(1), 80)
-            self._play(90, Equivocate(2), 100)
-            self.tell(f"{self.placed:,} orders are in; trading stops, gossip goes on")
-            stopped_s = world.now
-            world.run_until_converged(CONVERGENCE_DEADLINE_S)
-            converged_s = world.now
-            failure = find_fault(world)
+            harness.run_for(0.5)
+            self._run_fault(25, Partition(tuple(range(peers - max(1, peers // 3), peers))), 45)
+            self._run_fault(55, Join(), 65)
+            self._run_fault(65, Crash(1), 80)
+            self._run_fault(90, Equivocate(2), 100)
+            self.narrate(f"{self.placed:,} orders are in; trading stops, gossip continues")
+            stopped_s = harness.now
+            harness.run_until_converged(CONVERGENCE_DEADLINE_S)
+            converged_s = harness.now
+            failure = find_violation(harness)
         except (gb.NotConverged, ProcessFailed) as error:
-            converged_s, failure = world.now, str(error)
+            converged_s, failure = harness.now, str(error)
         if not failure:
-            self.tell(f"all {len(world.correct_peers)} correct peers agree")
-            trades = world.correct_peers[0].statistics().trades
-            before, _ = trades_taken_back(world)
-            self.tell(
-                f"{trades:,} trades stand; {before:,} were taken back before they were final, and "
+            self.narrate(f"all {len(harness.correct_peers)} correct peers agree")
+            trades = harness.correct_peers[0].statistics().trades
+            before, _ = count_rollbacks(harness)
+            self.narrate(
+                f"{trades:,} trades stand; {before:,} were rolled back before they were final, and "
                 "none after"
             )
-        return self._ending(failure, round(converged_s - stopped_s, 6))
+        return self._result(failure, round(converged_s - stopped_s, 6))
 
-    def tell(self, sentence: str) -> None:
-        self.said.append((self.world.now, sentence))
-        self.show(*self.said[-1])
+    def narrate(self, sentence: str) -> None:
+        self.narration.append((self.harness.now, sentence))
+        self.show(*self.narration[-1])
 
-    def _play(self, begins: int, fault: Fault, ends: int) -> None:
-        """Let a fault begin and end when so many percent of the orders are placed."""
-        self._trade(begins)
-        if isinstance(fault, Crash):  # with an order on its way to the disk
-            self.world.submit_nowait(fault.peer, self._flow.next(fault.peer))
-        cluster = cast(gb.sim.Cluster, self.world)
+    def _run_fault(self, start_percent: int, fault: Fault, end_percent: int) -> None:
+        """Start a fault after ``start_percent`` of the orders, and end it after ``end_percent``."""
+        self._trade(start_percent)
+        if isinstance(fault, Crash):  # crash while an order is being persisted
+            self.harness.submit_nowait(fault.peer, self._flow.next(fault.peer))
+        cluster = cast(gb.sim.Cluster, self.harness)
         fault.begin(cluster)
-        struck = fault.struck or (len(self.world.peers) - 1,)
-        self.turns.append(Turn(self.world.now, fault, struck))
-        who = join_words([self.name(index) for index in struck])
-        how_begins, how_ends = getattr(self.world, "sentences", {}).get(type(fault), fault.words)
-        self.tell(how_begins.format(who=who))
-        self.struck = struck[-1]
-        self._trade(ends)
-        if how_ends:
+        affected = fault.struck or (len(self.harness.peers) - 1,)
+        self.fault_events.append(FaultEvent(self.harness.now, fault, affected))
+        who = join_words([self.name(index) for index in affected])
+        start_text, end_text = getattr(self.harness, "narration_of", {}).get(
+            type(fault), fault.words
+        )
+        self.narrate(start_text.format(who=who))
+        self.affected = affected[-1]
+        self._trade(end_percent)
+        if end_text:
             if isinstance(fault, Partition):
-                sides = [self.world.peers[index].entry_count for index in (0, self.struck)]
-                how_ends += f"; its sides know {sides[0]:,} and {sides[1]:,} entries"
+                sides = [self.harness.peers[index].entry_count for index in (0, self.affected)]
+                end_text += f"; its sides hold {sides[0]:,} and {sides[1]:,} entries"
             fault.end(cluster)
-            self.turns.append(Turn(self.world.now, fault, struck, ends=True))
-            self.tell(how_ends.format(who=who))
+            self.fault_events.append(FaultEvent(self.harness.now, fault, affected, is_end=True))
+            self.narrate(end_text.format(who=who))
 
     def _trade(self, percent: int) -> None:
-        """Place orders until so many percent of them are in."""
+        """Place orders until this percentage of the total has been placed."""
         while self.placed < self.orders * percent // 100:
-            self.world.run_for(self._random.between(*self.pause_ms) / 1000)
-            ready = [peer.index for peer in self.world.correct_peers if peer.can_submit]
+            self.harness.run_for(self._random.between(*self.pause_ms) / 1000)
+            ready = [peer.index for peer in self.harness.correct_peers if peer.can_submit]
             index = self._random.choice(ready)
             command = self._flow.next(index)
             try:
-                receipt = self.world.submit(index, command)
-            except gb.UsageError:  # a prompt refuses to cancel what is closed
+                receipt = self.harness.submit(index, command)
+            except gb.UsageError:  # the prompt refuses to cancel a closed order
                 continue
             if isinstance(command, gb.LimitOrder | gb.MarketOrder):
                 self._flow.note(index, receipt.order_id)
             self.placed += 1
             self.show_placed(self.placed)
 
-    def _ending(self, failure: str, converged_after_s: float) -> dict[str, Any]:
-        world, counters = self.world, self.world.counters
-        correct = [peer.statistics() for peer in world.correct_peers]
+    def _result(self, failure: str, converged_after_s: float) -> dict[str, Any]:
+        harness, counters = self.harness, self.harness.counters
+        correct = [peer.statistics() for peer in harness.correct_peers]
         received = max(1, self.placed * len(correct))
         undone = counters.commands_undone + sum(status.undone_commands for status in correct)
         lost = counters.messages_lost + counters.messages_cut
-        taken_back, when_final = trades_taken_back(world)
+        rollbacks, after_final = count_rollbacks(harness)
         return {
             "ok": not failure,
             "failure": failure,
             "orders": self.placed,
             "converged_after_s": converged_after_s,
-            "elapsed_s": round(world.now, 6),
+            "elapsed_s": round(harness.now, 6),
             "messages": counters.messages,
-            "messages_lost": None if isinstance(world, Processes) else lost,  # TLS loses none
+            "messages_lost": None if isinstance(harness, Processes) else lost,  # TLS loses none
             "bytes_per_order": round(counters.message_bytes / received),
             "undone_per_order": round(undone / received, 2),
             "trades": correct[0].trades if correct else 0,
-            "trades_taken_back": taken_back,
-            "final_trades_busted": when_final,
+            "trades_taken_back": rollbacks,
+            "final_trades_busted": after_final,
             "proofs": [status.fork_proofs for status in correct],
-            "root": next((peer.root.hex() for peer in world.correct_peers), None),
+            "root": next((peer.root.hex() for peer in harness.correct_peers), None),
             "peers": [
                 {
                     "peer": peer.index,
@@ -159,57 +163,61 @@ class Story:
                     "busted": peer.statistics().busted_trades,
                     "root": peer.root.hex(),
                 }
-                for peer in world.peers
+                for peer in harness.peers
                 if peer.alive
             ],
         }
 
 
-def trades_taken_back(world: World) -> tuple[int, int]:
-    """Counts of the trades that their buyer or seller saw and lost again: before they were final,
-    and after. Each trade counts once, even if both saw it."""
+def count_rollbacks(harness: Harness) -> tuple[int, int]:
+    """Count the trades that were rolled back at their buyer or seller, before and after finality.
+
+    A trade counts once, even if both parties saw it.
+    """
     early, late = set[Any](), set[Any]()
-    for peer in world.peers:
+    for peer in harness.peers:
         if peer.correct:
-            found = peer.taken_back if isinstance(peer, RemotePeer) else taken_back_at(peer)
+            found = peer.rollbacks if isinstance(peer, RemotePeer) else rollbacks_at(peer)
             early |= found[0]
             late |= found[1]
     return len(early), len(late)
 
 
-def taken_back_at(peer: gb.sim.SimulatedPeer) -> tuple[set[gb.Trade], set[gb.Trade]]:
-    """The peer's own trades that were taken back, before they were final and after."""
-    final, taken_back = set[gb.Trade](), (set[gb.Trade](), set[gb.Trade]())
+def rollbacks_at(peer: gb.sim.SimulatedPeer) -> tuple[set[gb.Trade], set[gb.Trade]]:
+    """Return the peer's own trades that were rolled back, before finality and after."""
+    final, rollbacks = set[gb.Trade](), (set[gb.Trade](), set[gb.Trade]())
     for update in peer.updates:
         for trade in own_trades(peer, update.undone):
-            taken_back[trade in final].add(trade)
+            rollbacks[trade in final].add(trade)
         final.update(own_trades(peer, update.final))
-    return taken_back
+    return rollbacks
 
 
 def own_trades(peer: gb.sim.SimulatedPeer, events: Iterable[gb.Event]) -> list[gb.Trade]:
     trades = [event for event in events if isinstance(event, gb.Trade)]
-    return [one for one in trades if peer.peer_id in (one.taker.author, one.maker.author)]
+    return [trade for trade in trades if peer.peer_id in (trade.taker.author, trade.maker.author)]
 
 
-def find_fault(world: World) -> str:
-    """A promise that the correct peers break although their roots are equal; empty if none."""
-    _, when_final = trades_taken_back(world)
-    if when_final:
-        return f"trades were taken back after they were final: {when_final}"
+def find_violation(harness: Harness) -> str:
+    """Describe an invariant that the converged correct peers violate; return "" if all hold."""
+    _, after_final = count_rollbacks(harness)
+    if after_final:
+        return f"trades were rolled back after they were final: {after_final}"
     try:
-        if isinstance(world, Processes):
-            world.check_stores()
+        if isinstance(harness, Processes):
+            harness.check_stores()
         else:
-            check_all(world)
+            check_all(harness)
     except AssertionError as error:
         return str(error)
-    unaware = [peer.index for peer in world.correct_peers if not peer.statistics().fork_proofs]
-    return f"peer {unaware[0]} holds no fork proof" if unaware else ""
+    without_proof = [
+        peer.index for peer in harness.correct_peers if not peer.statistics().fork_proofs
+    ]
+    return f"peer {without_proof[0]} holds no fork proof" if without_proof else ""
 
 
 def join_words(words: Sequence[str]) -> str:
-    """The words as in a sentence: "a, b and c". Of many, the first three and a count."""
-    if len(words) > MOST_WORDS:
+    """Join words as in "a, b and c". A long list is cut to its first three words and a count."""
+    if len(words) > MAX_WORDS:
         words = [*words[:3], f"{len(words) - 3} more"]
     return " and ".join([", ".join(words[:-1]), words[-1]] if words[1:] else words)

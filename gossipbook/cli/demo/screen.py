@@ -1,6 +1,6 @@
-"""Shows a story while it runs: a live screen on a terminal, plain lines everywhere else.
+"""Terminal output of a running scenario: a live screen on a terminal, otherwise plain lines.
 
-Equal books have equal colours: a colour says no more than the digits beside it, but at a glance.
+Each book's root is shown in a colour, so that equal books can be recognized at a glance.
 """
 
 import sys
@@ -17,13 +17,13 @@ from rich.table import Table
 from rich.text import Text
 
 import gossipbook as gb
-from gossipbook.cli.demo.scenario import Story, trades_taken_back
+from gossipbook.cli.demo.scenario import Scenario, count_rollbacks
 from gossipbook.market_data.exact import subtract
 
-LEAST_WIDTH, LEAST_HEIGHT = 80, 24
+MIN_WIDTH, MIN_HEIGHT = 80, 24
 TWO_LADDERS_WIDTH = 104
 LADDER_WIDTH, BAR_WIDTH = 33, 11
-HEADER_HEIGHT, HEADS_HEIGHT, STORY_HEIGHT = 1, 1, 9
+HEADER_HEIGHT, HEADS_HEIGHT, NARRATION_HEIGHT = 1, 1, 9
 REDRAW_S, STATUS_S, LINGER_S = 0.125, 2.0, 3.0
 MARKET_EVERY_S = 4.0
 
@@ -32,14 +32,14 @@ COLOURS = (
     "light_coral", "turquoise2", "medium_purple1", "chartreuse2", "hot_pink",
 )  # fmt: skip
 STATES = {"up": "green", "down": "red", "forked": "bold red"}
-QUIET = "grey58"
+MUTED = "grey58"
 
 
 class Screen:
-    """Shows a story as it happens. With ``to_stderr`` there are plain lines, away from stdout."""
+    """The display of a running scenario. With ``to_stderr``, it prints plain lines to stderr."""
 
     def __init__(self, *, to_stderr: bool) -> None:
-        self.story: Story | None = None
+        self.scenario: Scenario | None = None
         self._print = partial(print_sentence, to_stderr=to_stderr)
         self._due_s = 0.0
         self._live: Live | None = None
@@ -53,7 +53,8 @@ class Screen:
     def __exit__(self, *_: object) -> None:
         if self._live is not None:
             self._live.stop()
-            for at_s, sentence in self.story.said if self.story else ():  # where it stays
+            # The live screen has vanished.
+            for at_s, sentence in self.scenario.narration if self.scenario else ():
                 self._print(at_s, sentence)
 
     def show(self, at_s: float, sentence: str) -> None:
@@ -61,19 +62,19 @@ class Screen:
             self._print(at_s, sentence)
 
     def watch(self) -> None:
-        """Show the present state, if it is due. To be called often."""
-        story = self.story
-        if story is None or story.world.now < self._due_s:
+        """Show the current state if an update is due. Call this frequently."""
+        scenario = self.scenario
+        if scenario is None or scenario.harness.now < self._due_s:
             return
-        self._due_s = story.world.now + (STATUS_S if self._live is None else REDRAW_S)
+        self._due_s = scenario.harness.now + (STATUS_S if self._live is None else REDRAW_S)
         if self._live is None:
-            self._print(story.world.now, summary(story))
+            self._print(scenario.harness.now, summary(scenario))
         else:
             size = self._live.console.size
-            self._live.update(draw(story, size.width, size.height), refresh=True)
+            self._live.update(draw(scenario, size.width, size.height), refresh=True)
 
     def linger(self) -> None:
-        """Leave the last picture on a terminal for a while: it shows that all books are equal."""
+        """Keep the last screen visible for a while, since it shows that all books are equal."""
         if self._live is not None:
             self._due_s = 0.0
             self.watch()
@@ -86,91 +87,96 @@ def print_sentence(at_s: float, sentence: str, *, to_stderr: bool) -> None:
 
 
 def has_room(console: Console) -> bool:
-    """Whether this is a terminal on which the live screen can be drawn."""
-    has_size = console.width >= LEAST_WIDTH and console.height >= LEAST_HEIGHT
+    """Return whether stdout is a terminal that can show the live screen."""
+    has_size = console.width >= MIN_WIDTH and console.height >= MIN_HEIGHT
     can_draw = console.encoding.startswith("utf") and not console.is_dumb_terminal
     return sys.stdout.isatty() and has_size and can_draw
 
 
-def summary(story: Story) -> str:
-    """The present state in one line."""
-    books = story.world.settled_roots()
+def summary(scenario: Scenario) -> str:
+    """Return the current state as one line."""
+    books = scenario.harness.settled_roots()
     different = len(set(books.values()))
-    taken_back, _ = trades_taken_back(story.world)
+    rollbacks, _ = count_rollbacks(scenario.harness)
     return (
-        f"{story.placed:,} of {story.orders:,} orders; {len(books)} peers held "
+        f"{scenario.placed:,} of {scenario.orders:,} orders; {len(books)} peers held "
         f"{'one book' if different == 1 else f'{different} different books'} a moment ago; "
-        f"{taken_back:,} trades taken back so far"
+        f"{rollbacks:,} trades rolled back so far"
     )
 
 
-def draw(story: Story, width: int, height: int) -> Layout:
-    """The whole screen. It fits, from 80 columns and 24 lines up."""
-    room = height - HEADER_HEIGHT - HEADS_HEIGHT - STORY_HEIGHT
-    rows = min(len(story.world.peers), room)
+def draw(scenario: Scenario, width: int, height: int) -> Layout:
+    """Return the layout of the whole screen, which needs at least 80 columns and 24 lines."""
+    room = height - HEADER_HEIGHT - HEADS_HEIGHT - NARRATION_HEIGHT
+    rows = min(len(scenario.harness.peers), room)
     below = height - HEADER_HEIGHT - HEADS_HEIGHT - rows
-    shown = (0, story.struck) if width >= TWO_LADDERS_WIDTH else (0,)
+    shown = (0, scenario.affected) if width >= TWO_LADDERS_WIDTH else (0,)
     layout = Layout()
     layout.split_column(
-        Layout(progress(story), size=HEADER_HEIGHT),
-        Layout(table(story, room), size=HEADS_HEIGHT + rows),
+        Layout(progress(scenario), size=HEADER_HEIGHT),
+        Layout(table(scenario, room), size=HEADS_HEIGHT + rows),
         Layout(name="below"),
     )
     layout["below"].split_row(
-        *[Layout(ladder(story, index, below), size=LADDER_WIDTH) for index in shown],
-        Layout(news(story)),
+        *[Layout(ladder(scenario, index, below), size=LADDER_WIDTH) for index in shown],
+        Layout(narration_panel(scenario)),
     )
     return layout
 
 
-def progress(story: Story) -> Table:
+def progress(scenario: Scenario) -> Table:
     line = Table.grid(padding=(0, 1), expand=True)
     line.add_row(
         Text(" gossipbook demo", style="bold"),
-        ProgressBar(story.orders, story.placed, width=16),
-        Text(f"{story.placed:,} of {story.orders:,} orders", style="bold"),
-        Text(f"{story.world.counters.messages:,} messages", style=QUIET),
+        ProgressBar(scenario.orders, scenario.placed, width=16),
+        Text(f"{scenario.placed:,} of {scenario.orders:,} orders", style="bold"),
+        Text(f"{scenario.harness.counters.messages:,} messages", style=MUTED),
     )
     return line
 
 
-def table(story: Story, room: int) -> Table:
-    """All peers, or as many as there is room for."""
-    grid = Table(box=None, width=LEAST_WIDTH, padding=(0, 1), header_style="bold underline")
+def table(scenario: Scenario, room: int) -> Table:
+    """Return the table of peers, truncated to ``room`` rows."""
+    grid = Table(box=None, width=MIN_WIDTH, padding=(0, 1), header_style="bold underline")
     for head in ("peer", "entries", "trades", "busted", "forks proven", "books", "state"):
         grid.add_column(head, justify="left" if head == "peer" else "right", no_wrap=True)
-    books, peers = story.world.settled_roots(), story.world.peers
+    books, peers = scenario.harness.settled_roots(), scenario.harness.peers
     different = list(dict.fromkeys(books.values()))
     shown = peers if len(peers) <= room else peers[: room - 1]
     for peer in shown:
         if not peer.alive:
-            grid.add_row(story.name(peer.index), *"-----", "down", style=STATES["down"])
+            grid.add_row(scenario.name(peer.index), *"-----", "down", style=STATES["down"])
             continue
-        root, has = books[peer.index], peer.statistics()
-        counts = has.entries, has.trades, has.busted_trades, has.fork_proofs
+        root, statistics = books[peer.index], peer.statistics()
+        counts = (
+            statistics.entries,
+            statistics.trades,
+            statistics.busted_trades,
+            statistics.fork_proofs,
+        )
         colour = COLOURS[min(different.index(root), len(COLOURS) - 1)]
         state = "up" if peer.caught_up else "catching up"
-        if peer.index in story.world.partitioned:
+        if peer.index in scenario.harness.partitioned:
             state = "cut off"
         if not peer.correct:
             state = "forked"
         grid.add_row(
-            Text(story.name(peer.index), style="bold"),
+            Text(scenario.name(peer.index), style="bold"),
             *[f"{count:,}" for count in counts],
             Text(f"● {root.hex()[:8]}", style=colour),
             Text(state, style=STATES.get(state, "orange1")),
         )
     if len(shown) < len(peers):
-        grid.add_row(Text(f"and {len(peers) - len(shown)} more", style=QUIET))
+        grid.add_row(Text(f"and {len(peers) - len(shown)} more", style=MUTED))
     return grid
 
 
-def ladder(story: Story, index: int, height: int) -> Panel:
-    """The best prices of a market at one peer; each market in turn."""
-    world, levels = story.world, max(1, (height - 3) // 2)
-    markets = world.genesis.markets
-    market = markets[int(world.now / MARKET_EVERY_S) % len(markets)].symbol
-    peer = world.peers[index]
+def ladder(scenario: Scenario, index: int, height: int) -> Panel:
+    """Return the price ladder at one peer. The market that is shown rotates over time."""
+    harness, levels = scenario.harness, max(1, (height - 3) // 2)
+    markets = harness.genesis.markets
+    market = markets[int(harness.now / MARKET_EVERY_S) % len(markets)].symbol
+    peer = harness.peers[index]
     bids, asks = peer.depth(market, levels) if peer.alive else ([], [])
     most = float(max([level.quantity for level in (*bids, *asks)], default=1))
 
@@ -186,19 +192,19 @@ def ladder(story: Story, index: int, height: int) -> Panel:
     for cells in (
         *[("",)] * (levels - len(asks)),
         *[row(level, "indian_red1") for level in reversed(asks)],
-        (Text(spread, style=QUIET), Text("spread", style=QUIET)),
+        (Text(spread, style=MUTED), Text("spread", style=MUTED)),
         *[row(level, "green3") for level in bids],
     ):
         grid.add_row(*cells)
-    title = f"[bold]{market} at {story.name(index)}"
-    return Panel(grid, title=title, border_style=QUIET, height=height)
+    title = f"[bold]{market} at {scenario.name(index)}"
+    return Panel(grid, title=title, border_style=MUTED, height=height)
 
 
-def news(story: Story) -> Panel:
-    """The sentences of the story, newest first."""
+def narration_panel(scenario: Scenario) -> Panel:
+    """Return a panel with the narration, newest line first."""
     grid = Table.grid(padding=(0, 1))
-    grid.add_column(justify="right", min_width=5, no_wrap=True, style=QUIET)
+    grid.add_column(justify="right", min_width=5, no_wrap=True, style=MUTED)
     grid.add_column(ratio=1)
-    for at, (at_s, sentence) in enumerate(reversed(story.said)):
+    for at, (at_s, sentence) in enumerate(reversed(scenario.narration)):
         grid.add_row(f"{at_s:.1f}", Text(sentence, style="" if at else "bold"))
-    return Panel(grid, title="what is going on", border_style=QUIET)
+    return Panel(grid, title="events", border_style=MUTED)

@@ -1,22 +1,21 @@
-"""A peer for browsers, and for programs in every language: a page, an API, a stream.
+"""The web service of a peer: a trading page, an HTTP API and a stream of market data.
 
-``serve`` runs them beside a peer. docs/guides/web.md describes the routes,
-docs/operations/serving.md who may use them.
+``serve`` runs them alongside a peer. docs/reference/http_api.md describes the routes, and
+docs/operations/serving.md the access control.
 
-The server has a thread of its own, with asyncio in it, so that whatever becomes of it, the peer
-trades on::
+The server runs asyncio in its own thread, so the peer keeps trading if the server fails::
 
     server's thread                                 peer's thread (trio)
     server.py       the thread, and its restart
     connections.py  HTTP and WebSocket, by uvicorn
     guard.py        hosts, origins, private reads
     tokens.py       how a request presents the token
-    api.py          the table of routes ----ask---> reads.py, ledger_pages.py, writes.py
-    requests.py     what clients may send; decoding.py validates it
-    responses.py    what they get; openapi.py describes both
+    api.py          the table of routes ---call---> reads.py, ledger_pages.py, writes.py
+    requests.py     request types, which decoding.py validates
+    responses.py    response types; openapi.py describes both
     errors.py       error responses
-    streams.py      to one reader
-    channels.py     to all readers <-------send---- subjects.py, feed.py: what has changed
+    streams.py      delivery to one reader
+    channels.py     fan-out to readers <--publish-- subjects.py, feed.py
     static.py       the files in page/
 
 Needs the extra ``web`` (msgspec, starlette, uvicorn, wsproto).

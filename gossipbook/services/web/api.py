@@ -1,6 +1,6 @@
 """The HTTP API of a peer: the table of its routes, their dispatch, and the stream.
 
-Requests are decoded in the server's thread, and answered in the peer's. docs/guides/web.md
+Requests are decoded in the server's thread, and handled in the peer's. docs/reference/http_api.md
 describes the API for users.
 """
 
@@ -28,11 +28,11 @@ from gossipbook.services.web import reads, requests, responses
 from gossipbook.services.web.channels import Channels, Reader
 from gossipbook.services.web.decoding import decode_body, decode_query, read_body
 from gossipbook.services.web.errors import (
-    answering_at_shutdown,
     report_failure_after_submit,
-    tell_fault,
-    tell_gossipbook_error,
-    tell_http_error,
+    report_gossipbook_error,
+    report_http_error,
+    report_internal_error,
+    respond_on_shutdown,
 )
 from gossipbook.services.web.openapi import STREAM_PATH, Operation, document
 from gossipbook.services.web.static import page_routes
@@ -45,7 +45,7 @@ T = TypeVar("T")
 
 
 class Api:
-    """The routes. ``token`` is what a client needs to write with the peer's key."""
+    """The routes of one peer. A client needs ``token`` to write with the peer's key."""
 
     def __init__(self, peer: gb.Peer, portal: BlockingPortal, token: str) -> None:
         self._peer = peer
@@ -55,7 +55,7 @@ class Api:
         self._writes = Writes(peer)
 
     def _operations(self) -> list[Operation]:
-        """Return all operations. Those of one path are adjacent."""
+        """Return all operations, grouped by path."""
         read = partial(self._in_peer_thread, self._peer)
         write = partial(self._in_peer_thread, self._writes)
         get, no_query = partial(Operation, "GET"), requests.Strict
@@ -113,17 +113,17 @@ class Api:
             *page_routes(),
         ]
         handlers: dict[Any, Any] = {
-            gb.GossipbookError: tell_gossipbook_error,
+            gb.GossipbookError: report_gossipbook_error,
             FailedAfterSubmit: report_failure_after_submit,
-            HTTPException: tell_http_error,
-            Exception: tell_fault,
+            HTTPException: report_http_error,
+            Exception: report_internal_error,
         }
         app = Starlette(routes=routes, exception_handlers=handlers)
         app.router.redirect_slashes = False  # a redirect would lose a proxy's scheme and sub-path
         return app
 
     def close(self) -> None:
-        """End all streams, and the waits of write requests."""
+        """End all streams, and interrupt write requests that are waiting."""
         self._channels.close()
         self._portal.start_task_soon(self._writes.close)
 
@@ -136,7 +136,7 @@ class Api:
         async def dispatch(request: Request) -> Any:
             if request.method in ("GET", "HEAD"):
                 return await self._read(by_method["GET"], request)
-            write = answering_at_shutdown(partial(self._write, by_method[request.method]))
+            write = respond_on_shutdown(partial(self._write, by_method[request.method]))
             return await write(request)
 
         return Route(path, dispatch, methods=list(by_method))
@@ -150,7 +150,7 @@ class Api:
     async def _write(self, operation: Operation, request: Request) -> Response:
         if not has_token(request, self._token):
             raise HTTPException(
-                401, "this needs the token: `Authorization: Bearer TOKEN`", CHALLENGE
+                401, "writes need the token; send `Authorization: Bearer TOKEN`", CHALLENGE
             )
         arguments = [decode_query(request.query_params, operation.query)]
         if operation.body is not None:
@@ -161,18 +161,20 @@ class Api:
         self, target: object, function: Callable[..., Any]
     ) -> Callable[..., Awaitable[Any]]:
         """Return a handler that calls `function(target, ...)` in the peer's thread."""
-        return wraps(function)(partial(self._ask, function, target))
+        return wraps(function)(partial(self._call_in_peer_thread, function, target))
 
-    async def _ask(self, function: Callable[..., Awaitable[T] | T], *args: Any) -> T:
+    async def _call_in_peer_thread(
+        self, function: Callable[..., Awaitable[T] | T], *args: Any
+    ) -> T:
         """Call a function in the peer's thread."""
-        asked: Any = self._portal.call_async(partial(function, *args))
-        result: T = await asked
+        pending: Any = self._portal.call_async(partial(function, *args))
+        result: T = await pending
         return result
 
     # ---------------------------------------------------------------- in the server's thread
 
     async def openapi(self, query: requests.Strict) -> Fields:
-        """This description of the API."""
+        """The OpenAPI document of this API."""
         return self._document
 
     @cached_property
@@ -180,14 +182,14 @@ class Api:
         return document(self._operations())
 
     async def candles(self, query: requests.CandlesQuery) -> list[Candle]:
-        """The newest candles, oldest first. One that may lack trades is left out."""
+        """The newest candles, oldest first. A candle that may be incomplete is omitted."""
         await self._check_market(query.market)
-        async with self._channels.about(query.market, query.interval) as channel:
-            await channel.has_begun.wait()
+        async with self._channels.open(query.market, query.interval) as channel:
+            await channel.has_started.wait()
             subject = channel.subject
             if not isinstance(subject, MarketSubject) or subject.feed is None:
                 raise gb.PeerClosed("this peer is closing")
-            return await self._ask(subject.feed.candles, query.last)
+            return await self._call_in_peer_thread(subject.feed.candles, query.last)
 
     async def stream(self, query: requests.StreamQuery) -> EventStream:
         """Server-sent events about the peer and some markets; also available as a WebSocket.
@@ -197,28 +199,28 @@ class Api:
         return EventStream(self._follow(await self._channel_keys(query)))
 
     async def _serve_socket(self, socket: WebSocket) -> None:
-        """An error before the handshake is sent as an HTTP response."""
+        """Serve the stream over a WebSocket. An error before the handshake is an HTTP response."""
         keys = await self._channel_keys(decode_query(socket.query_params, requests.StreamQuery))
         async with self._follow(keys) as reader:
             await send_over(socket, reader)
 
     async def _channel_keys(self, query: requests.StreamQuery) -> list[tuple[str, ...]]:
-        """The channels that a client wants to read: the peer, and some markets."""
+        """Return the channel keys for a query: the peer's, then one for each market."""
         markets = list(dict.fromkeys(query.market or ()))
         for market in markets:
             await self._check_market(market)
         return [(), *((market, query.candles) for market in markets)]
 
     async def _check_market(self, market: str) -> None:
-        """Raises UnknownMarket."""
-        await self._ask(lambda: self._peer.genesis.market_index(market))
+        """Raise UnknownMarket unless the market exists."""
+        await self._call_in_peer_thread(lambda: self._peer.genesis.market_index(market))
 
     @asynccontextmanager
     async def _follow(self, keys: list[tuple[str, ...]]) -> AsyncIterator[Reader]:
         reader = Reader()
         async with AsyncExitStack() as stack:
             for key in keys:
-                channel = await stack.enter_async_context(self._channels.about(*key))
+                channel = await stack.enter_async_context(self._channels.open(*key))
                 stack.callback(channel.leave, reader)
                 channel.join(reader, self._portal)
             yield reader

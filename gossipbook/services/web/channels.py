@@ -1,11 +1,11 @@
-"""From the peer's thread to many readers in the server's: every message is made once for all.
+"""Fan-out of stream messages from the peer's thread to readers. Each is serialized only once.
 
     peer's thread                       server's thread
-    Subject.run --tell, in order--> Channel --> Reader, Reader, Reader ...
+    Subject.run --publish, in order--> Channel --> Reader, Reader, Reader ...
 
-A channel begins with its first reader, and ends some time after the last, so that a page which is
-loaded again finds it. A new reader gets a whole message first, then every one that follows. A
-reader that is too far behind is let go, and nobody waits for it.
+A channel starts with its first reader, and lingers after its last, so that a reloaded page can
+reuse it. A new reader receives a snapshot, then every later message. A reader that lags too far is
+disconnected, so it never applies backpressure.
 """
 
 from __future__ import annotations
@@ -24,45 +24,45 @@ from gossipbook.peer.peer import Peer
 from gossipbook.services.json_fields import Fields
 from gossipbook.services.web.subjects import MarketSubject, PeerSubject, Subject
 
-MOST_BEHIND = 256
-"""Messages that a reader may leave unread: some ten seconds of a busy market."""
+MAX_QUEUED = 256
+"""The capacity of a reader's queue: about ten seconds of a busy market."""
 LINGER_S = 15.0
 
 log = logging.getLogger("gossipbook.web")
 
 
 class Reader:
-    """One client's messages that wait to be sent. The peer's state precedes all others."""
+    """The queue of messages for one client. The peer's state is always delivered first."""
 
     def __init__(self) -> None:
-        self._queue: asyncio.Queue[str | None] = asyncio.Queue(MOST_BEHIND)
-        self.is_lost = asyncio.Event()
-        """Set if it was too far behind."""
+        self._queue: asyncio.Queue[str | None] = asyncio.Queue(MAX_QUEUED)
+        self.has_lagged = asyncio.Event()
+        """Set when the queue overflows."""
         self._first: str | None = None
-        self._has_begun = asyncio.Event()
+        self._has_started = asyncio.Event()
 
     def begin(self, text: str) -> None:
-        """Set the first message. Those of markets may have come earlier, from other tasks."""
+        """Set the first message. Market messages from other tasks may already be queued."""
         self._first = text
-        self._has_begun.set()
+        self._has_started.set()
 
-    def give(self, text: str) -> None:
+    def enqueue(self, text: str) -> None:
         if self._queue.full():
-            self.is_lost.set()
-        if not self.is_lost.is_set():
+            self.has_lagged.set()
+        if not self.has_lagged.is_set():
             self._queue.put_nowait(text)
 
     def end(self) -> None:
-        """End the iteration after what waits."""
-        self._has_begun.set()
+        """End the iteration after the queued messages."""
+        self._has_started.set()
         if self._queue.full():
-            self.is_lost.set()
+            self.has_lagged.set()
         else:
             self._queue.put_nowait(None)
 
     async def messages(self) -> AsyncIterator[list[str]]:
-        """All that waits, whenever there is something."""
-        await self._has_begun.wait()
+        """Yield the queued messages in batches, as they become available."""
+        await self._has_started.wait()
         if self._first is None:
             return
         yield [self._first]
@@ -83,51 +83,51 @@ class Channel:
     def __init__(self, subject: Subject) -> None:
         self.subject = subject
         self.users = 0
-        self.has_begun = asyncio.Event()
+        self.has_started = asyncio.Event()
         self.running: Future[None] | None = None
-        self._newcomers: dict[Reader, None] = {}
+        self._new_readers: dict[Reader, None] = {}
         self._readers: dict[Reader, None] = {}
         self._has_ended = False
 
-    def take(self, message: Fields | None, is_whole: bool) -> None:
-        """Give a message to all readers. A whole one is for newcomers, who follow from now on."""
+    def publish(self, message: Fields | None, is_snapshot: bool) -> None:
+        """Send a change to the current readers, or a snapshot to the new ones and admit them."""
         if message is None:
             return
-        readers = self._newcomers if is_whole else self._readers
+        readers = self._new_readers if is_snapshot else self._readers
         if readers:
             text = json.dumps(message, separators=(",", ":"))
             for reader in readers:
-                if is_whole and isinstance(self.subject, PeerSubject):
+                if is_snapshot and isinstance(self.subject, PeerSubject):
                     reader.begin(text)
                 else:
-                    reader.give(text)
-        if is_whole:
-            self.has_begun.set()
-            self._readers |= self._newcomers
-            self._newcomers = {}
+                    reader.enqueue(text)
+        if is_snapshot:
+            self.has_started.set()
+            self._readers |= self._new_readers
+            self._new_readers = {}
 
     def join(self, reader: Reader, portal: BlockingPortal) -> None:
-        """Let a reader follow. Its first message is a whole one, the same for all newcomers."""
-        is_coming = bool(self._newcomers) or not self.has_begun.is_set()
-        self._newcomers[reader] = None
+        """Add a reader. It starts with a snapshot, which is shared by all new readers."""
+        is_snapshot_pending = bool(self._new_readers) or not self.has_started.is_set()
+        self._new_readers[reader] = None
         if self._has_ended:
             reader.end()
-        elif not is_coming:
-            portal.start_task_soon(self.subject.tell_all)
+        elif not is_snapshot_pending:
+            portal.start_task_soon(self.subject.publish_snapshot)
 
     def leave(self, reader: Reader) -> None:
-        self._newcomers.pop(reader, None)
+        self._new_readers.pop(reader, None)
         self._readers.pop(reader, None)
 
     def end(self) -> None:
         self._has_ended = True
-        self.has_begun.set()
-        for reader in [*self._newcomers, *self._readers]:
+        self.has_started.set()
+        for reader in [*self._new_readers, *self._readers]:
             reader.end()
 
 
 class Channels:
-    """All channels of one server, by what they are about."""
+    """All channels of one server, by key."""
 
     def __init__(self, peer: Peer, portal: BlockingPortal) -> None:
         self._peer = peer
@@ -136,9 +136,11 @@ class Channels:
         self._is_closed = False
 
     @asynccontextmanager
-    async def about(self, *key: str) -> AsyncIterator[Channel]:
-        """The channel of the peer, or of a market and a length of candles. It is there for the
-        length of the block."""
+    async def open(self, *key: str) -> AsyncIterator[Channel]:
+        """Hold a channel open during the block.
+
+        The key is empty for the peer's channel, or else a market and a candle interval.
+        """
         channel = self._channels.get(key)
         if channel is None:
             subject = MarketSubject(self._peer, *key) if key else PeerSubject(self._peer)
@@ -146,7 +148,7 @@ class Channels:
             if self._is_closed:
                 self._drop(key, channel)
             else:
-                self._begin(key, channel)
+                self._start(key, channel)
         channel.users += 1
         try:
             yield channel
@@ -155,36 +157,39 @@ class Channels:
             if not channel.users:
                 asyncio.get_running_loop().call_later(LINGER_S, self._end_if_unused, key, channel)
 
-    def _begin(self, key: Hashable, channel: Channel) -> None:
+    def _start(self, key: Hashable, channel: Channel) -> None:
         loop = asyncio.get_running_loop()
 
         def in_loop(function: Callable[..., object], *arguments: object) -> None:
-            with suppress(RuntimeError):  # the loop has ended, and all readers with it
+            with suppress(RuntimeError):  # the loop is closed, so no readers are left
                 loop.call_soon_threadsafe(function, *arguments)
 
-        def tell(message: Fields | None, is_whole: bool) -> None:
-            in_loop(channel.take, message, is_whole)
+        def publish(message: Fields | None, is_snapshot: bool) -> None:
+            in_loop(channel.publish, message, is_snapshot)
 
-        def ended(running: Future[None]) -> None:
+        def on_done(running: Future[None]) -> None:
             try:
                 running.result()
             except CancelledError:
                 pass
             except SubscriberLagged:
-                log.warning("the feed of %s was too slow, and begins anew", key or "the peer")
+                log.warning(
+                    "the feed of %s fell behind its subscription, and will restart",
+                    key or "the peer",
+                )
             except Exception:
                 log.exception("the feed of %s has failed", key or "the peer")
             in_loop(self._drop, key, channel)
 
-        channel.running = self._portal.start_task_soon(channel.subject.run, tell)
-        channel.running.add_done_callback(ended)
+        channel.running = self._portal.start_task_soon(channel.subject.run, publish)
+        channel.running.add_done_callback(on_done)
 
     def _end_if_unused(self, key: Hashable, channel: Channel) -> None:
         if not channel.users:
             self._drop(key, channel)
 
     def _drop(self, key: Hashable, channel: Channel) -> None:
-        """Let the readers go; those that come now get a new channel."""
+        """Close a channel and end its readers. Later readers get a new channel."""
         if self._channels.get(key) is channel:
             del self._channels[key]
         channel.end()
@@ -192,7 +197,7 @@ class Channels:
             channel.running.cancel()
 
     def close(self) -> None:
-        """End all channels, and those that are asked for later."""
+        """Close all channels, including any that are opened later."""
         self._is_closed = True
         for key, channel in list(self._channels.items()):
             self._drop(key, channel)

@@ -19,23 +19,23 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.protocols.websockets.wsproto_impl import WSProtocol
 from uvicorn.server import ServerState
 
-MOST_CONNECTIONS = 256
+MAX_CONNECTIONS = 256
 REQUEST_S = 10.0
 """A connection is closed if the headers of its next request are not complete within this time."""
 UNREAD_S = 30.0
-"""The same for a client that reads nothing, if the system can measure it."""
+"""The same limit for a client that does not read, where the OS supports it."""
 UNREAD_BYTES = 65_536
-"""The system's buffer for a client that does not read. By default it would grow to megabytes."""
+"""The size of the socket's send buffer, which would otherwise grow to megabytes."""
 GRACE_S = 1.0
-"""The time that requests get to finish when the server stops."""
+"""The time that requests have to finish when the server stops."""
 POLL_S = 0.01
 
 SILENT = logging.Logger("gossipbook.web.uvicorn", logging.CRITICAL)
-"""Outside the tree of loggers. uvicorn would log clients' mistakes, and URLs with the token."""
+"""A logger outside the hierarchy: uvicorn would log client errors, and URLs with the token."""
 
 
 class Server:
-    """Serves an application until ``stop``."""
+    """Serves an ASGI application until ``stop`` is called."""
 
     def __init__(self, app: ASGIApp) -> None:
         self._config = _Config(
@@ -57,13 +57,11 @@ class Server:
         self._stopping.set()
 
     async def serve(self, listeners: list[socket.socket]) -> None:
-        """Accept connections at the listeners, and close them at the end."""
+        """Accept connections until ``stop`` is called, then close the listeners."""
         loop, acceptors = asyncio.get_running_loop(), []
         try:
             for listener in listeners:
-                acceptor = loop.create_server(
-                    self._connect, sock=listener, backlog=MOST_CONNECTIONS
-                )
+                acceptor = loop.create_server(self._connect, sock=listener, backlog=MAX_CONNECTIONS)
                 acceptors.append(await acceptor)
             await self._stopping.wait()
             # If its server closes, asyncio leaks a connection that is accepted but not yet set up.
@@ -113,7 +111,7 @@ class _Config(Config):
 
 
 class Connection(H11Protocol):
-    """An HTTP connection. It is closed if there are too many, or if no complete request comes."""
+    """An HTTP connection. It is closed if the limit is exceeded, or no request arrives in time."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
@@ -122,9 +120,9 @@ class Connection(H11Protocol):
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         super().connection_made(transport)
-        with suppress(OSError):  # the client has left already
+        with suppress(OSError):  # the client has already disconnected
             _tune(transport.get_extra_info("socket"))
-        if len(self.connections) > MOST_CONNECTIONS:
+        if len(self.connections) > MAX_CONNECTIONS:
             transport.abort()
         self._expect_request()
 

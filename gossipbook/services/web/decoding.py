@@ -24,7 +24,7 @@ R = TypeVar("R", bound=Strict)
 
 
 class Parameter(NamedTuple):
-    """A field of a request. Its JSON schema leaves out that it may be null."""
+    """A field of a request. Its JSON schema omits that the field is nullable."""
 
     type: Any
     is_required: bool
@@ -53,20 +53,22 @@ def _without_null(schema: Fields) -> Fields:
 
 
 def decode_query(query: QueryParams, kind: type[R]) -> R:
-    """Raises UsageError."""
+    """Validate a query against a request type, and return it decoded. Raises UsageError."""
     parameters, fields = parameters_of(kind), Fields()
     _check_names(query, parameters)
     for name in query:
         texts, expected = query.getlist(name), parameters[name].schema.get("type")
         if len(texts) > 1 and kind is not StreamQuery:
-            raise UsageError(f"{name!r} is there twice; give it once")
+            raise UsageError(f"duplicate parameter {name!r}; give it once")
         fields[name] = texts if expected == "array" else _from_text(texts[-1], expected)
     return _convert(fields, kind, command_fields={"id"}, as_sent=dict(query))
 
 
 def _from_text(text: str, expected: str | None) -> object:
-    """Return a query parameter as the JSON type that is expected, or else unchanged. The lax mode
-    of msgspec would also take "1" for true, and "1e2" for an integer."""
+    """Convert a query parameter to the expected JSON type, or return it unchanged.
+
+    msgspec's lax mode is not used, since it would accept "1" for true and "1e2" for an integer.
+    """
     if expected == "integer" and text.isascii() and text.isdigit() and len(text) < 20:
         return int(text)
     if expected == "boolean":
@@ -75,7 +77,7 @@ def _from_text(text: str, expected: str | None) -> object:
 
 
 def decode_body(body: bytes, kind: type[R]) -> R:
-    """Raises UsageError."""
+    """Validate a JSON body against a request type, and return it decoded. Raises UsageError."""
     parameters, fields = parameters_of(kind), _parse_object(body)
     _check_names(fields, parameters)
     command_fields = parameters.keys() - {"client_id", "wait"}
@@ -84,8 +86,8 @@ def decode_body(body: bytes, kind: type[R]) -> R:
 
 def _check_names(given: Iterable[str], known: Collection[str]) -> None:
     if unknown := sorted(set(given) - set(known)):
-        remedy = f"there are {', '.join(known)}" if known else "this route has no parameters"
-        raise UsageError(f"{unknown[0][:60]!r} is not known here; {remedy}")
+        remedy = f"use {', '.join(known)}" if known else "this route has no parameters"
+        raise UsageError(f"unknown name {unknown[0][:60]!r}; {remedy}")
 
 
 def _convert(
@@ -119,8 +121,7 @@ def _shown(value: object) -> str:
 
 
 def _parse_object(body: bytes) -> Fields:
-    """Parse with the standard library, which can read fractions exactly and refuse a repeated
-    name."""
+    """Parse a JSON object. Unlike msgspec, `json` can read exact decimals and detect duplicates."""
     try:
         fields = json.loads(
             body, parse_float=Decimal, parse_constant=_refuse_constant, object_pairs_hook=_unique
@@ -141,13 +142,13 @@ def _refuse_constant(text: str) -> None:
 def _unique(pairs: list[tuple[str, Any]]) -> Fields:
     fields = dict(pairs)
     if len(fields) < len(pairs):
-        ((twice, _),) = Counter(name for name, _ in pairs).most_common(1)
-        raise ValueError(f"{twice[:60]!r} is there twice")
+        ((duplicate, _),) = Counter(name for name, _ in pairs).most_common(1)
+        raise ValueError(f"duplicate key {duplicate[:60]!r}")
     return fields
 
 
 async def read_body(request: Request) -> bytes:
-    """Raises HTTPException if the body is too large, too slow or incomplete."""
+    """Return the body. Raises HTTPException if it is too large, too slow or incomplete."""
     body = b""
     try:
         async with asyncio.timeout(BODY_S):
@@ -156,7 +157,7 @@ async def read_body(request: Request) -> bytes:
                 if len(body) > MAX_BODY_BYTES:
                     raise HTTPException(413, f"send at most {MAX_BODY_BYTES:,} bytes")
     except TimeoutError:
-        raise HTTPException(408, f"the body did not come within {BODY_S:g} s") from None
+        raise HTTPException(408, f"the body did not arrive within {BODY_S:g} s") from None
     except ClientDisconnect:
         raise HTTPException(400, "the connection closed before the body was complete") from None
     return body

@@ -1,4 +1,4 @@
-"""Error responses of the API: the exception's name, and its message.
+"""Error responses of the HTTP API, which carry the exception's name and message.
 
 For a write request, 4xx and 503 mean that it had no effect. Any failure that follows a submit, or
 may follow one, must be a 500.
@@ -32,7 +32,7 @@ STATUS: Mapping[type[gb.GossipbookError], int] = {
     gb.ClockError: 503,
     gb.GossipbookError: 500,
 }
-"""The HTTP status of an error: the first class that fits."""
+"""The HTTP status for each error class. The first match applies."""
 
 NAMES = {
     400: "BadRequest",
@@ -42,7 +42,7 @@ NAMES = {
     408: "RequestTimeout",
     413: "RequestEntityTooLarge",
 }
-"""The names of HTTP's own errors. Those in the standard library depend on Python's version."""
+"""Error names for plain HTTP errors. The standard library's names vary by Python version."""
 
 WRITE_METHODS = ("POST", "PATCH", "DELETE")
 OUTCOME_UNKNOWN = (
@@ -54,31 +54,33 @@ Handler = Callable[[Request], Awaitable[Response]]
 log = logging.getLogger("gossipbook.web")
 
 
-def tell_error(
-    name: str, why: str, status: int, headers: Mapping[str, str] | None = None
+def error_response(
+    name: str, message: str, status: int, headers: Mapping[str, str] | None = None
 ) -> JSONResponse:
-    return JSONResponse({"error": name, "message": why}, status, headers)
+    return JSONResponse({"error": name, "message": message}, status, headers)
 
 
-async def tell_gossipbook_error(request: HTTPConnection, error: gb.GossipbookError) -> JSONResponse:
+async def report_gossipbook_error(
+    request: HTTPConnection, error: gb.GossipbookError
+) -> JSONResponse:
     status = next(status for kind, status in STATUS.items() if isinstance(error, kind))
-    return tell_error(type(error).__name__, str(error), status)
+    return error_response(type(error).__name__, str(error), status)
 
 
-async def tell_http_error(request: HTTPConnection, error: HTTPException) -> JSONResponse:
-    status, why = error.status_code, error.detail
-    if status in (404, 405) and why == HTTPStatus(status).phrase:
+async def report_http_error(request: HTTPConnection, error: HTTPException) -> JSONResponse:
+    status, message = error.status_code, error.detail
+    if status in (404, 405) and message == HTTPStatus(status).phrase:
         route = f"{request.scope.get('method', 'GET')} {request.scope['path'][:200]}"
-        why = f"there is no {route}; /api/openapi.json lists all routes"
-    return tell_error(NAMES.get(status, "HttpError"), why, status, error.headers)
+        message = f"there is no {route}; /api/openapi.json lists all routes"
+    return error_response(NAMES.get(status, "HttpError"), message, status, error.headers)
 
 
-async def tell_fault(request: Request, error: Exception) -> JSONResponse:
+async def report_internal_error(request: Request, error: Exception) -> JSONResponse:
     log.error("%s %s has failed", request.method, request.url.path, exc_info=error)
-    why = "the server has failed; its log says more"
+    message = "internal server error; see the server's log"
     if request.method in WRITE_METHODS:
-        why += f"; {OUTCOME_UNKNOWN}"
-    return tell_error("ServerError", why, 500)
+        message += f"; {OUTCOME_UNKNOWN}"
+    return error_response("ServerError", message, 500)
 
 
 async def report_failure_after_submit(request: Request, error: FailedAfterSubmit) -> JSONResponse:
@@ -87,14 +89,14 @@ async def report_failure_after_submit(request: Request, error: FailedAfterSubmit
     return JSONResponse(fields, 500)
 
 
-def answering_at_shutdown(handler: Handler) -> Handler:
+def respond_on_shutdown(handler: Handler) -> Handler:
     """Wrap a write handler so that it responds in JSON if the stopping server cancels it."""
 
     async def handle(request: Request) -> Response:
         try:
             return await handler(request)
         except asyncio.CancelledError:
-            why = f"the server stopped before the request was complete; {OUTCOME_UNKNOWN}"
-            return tell_error("ServerError", why, 500)
+            message = f"the server stopped before the request was complete; {OUTCOME_UNKNOWN}"
+            return error_response("ServerError", message, 500)
 
     return handle

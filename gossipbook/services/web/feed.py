@@ -1,8 +1,9 @@
-"""One market as numbered messages for readers: prices, trades, candles, own orders and funds.
+"""Market data feed: numbered messages with a market's levels, trades, candles, own orders and
+funds.
 
-A ``MarketFeed`` notes the updates of a subscription, and tells what has changed whenever it is
-asked. It knows neither network nor clock, so it is the same in simulated time. A reader that
-follows four rules then knows what the peer knows (docs/guides/web.md).
+A ``MarketFeed`` accumulates the updates of a subscription, and returns the changes on request. It
+does no I/O and reads no clock, so it also runs in the simulator. A reader that follows the four
+rules in docs/guides/web.md mirrors the peer's state.
 
 After a state sync the peer has skipped trades, so the next message is a snapshot. Own orders that
 closed in that gap follow in a change, once backfill has found their outcome.
@@ -24,10 +25,11 @@ from gossipbook.replica.replica import Replica
 from gossipbook.services.json_fields import Fields, funds_fields, order_fields, trade_fields
 
 LEVELS = 200
-"""Prices on each side. One that leaves them counts as empty, and is told again when it is back."""
-CHARTED_TRADES, MOST_CHARTED = 5_000, 40_000
-"""Candles begin with so many of the newest trades, since reading more would hold up the peer. They
-begin anew when they have grown to so many, since these take memory."""
+"""Price levels per side. A level beyond this depth is sent as empty, and again on its return."""
+CHARTED_TRADES, MAX_CHARTED = 5_000, 40_000
+"""Candles are built from this many of the newest trades, since reading more would stall the peer.
+They are rebuilt once they hold the second number of trades, to bound memory.
+"""
 NEWEST_TRADES = 100
 CLOSED_ORDERS = 50
 CANDLES = 300
@@ -36,12 +38,14 @@ Prices = dict[str, str]
 
 
 class MarketFeed:
-    """Follows one market of a peer, from the moment at which it is made. ``candle`` is the length
-    of a candle, such as "1m"."""
+    """The feed of one market at a peer, from the time of its creation.
+
+    ``candle`` is the candle interval, such as "1m".
+    """
 
     def __init__(self, peer: PeerView, market: str, candle: str) -> None:
         self.number = 0
-        """The number of the latest change."""
+        """The sequence number of the latest change."""
         self._peer, self._market, self._candle = peer, market, candle
         self._bids: Prices = {}
         self._asks: Prices = {}
@@ -60,11 +64,11 @@ class MarketFeed:
         self.changes()
 
     def _chart(self) -> None:
-        """Make the candles of the newest trades. Windows that may lack older ones are left out."""
+        """Rebuild the candles from the newest trades, omitting windows that may be incomplete."""
         trades = self._peer.trades(self._market, CHARTED_TRADES)
         self._candles, self._charted = Candles(self._candle), len(trades)
         if len(trades) == CHARTED_TRADES:
-            # Trades that came in late stand behind newer ones, so their times are no bound.
+            # Late trades follow newer ones in the list, so the first trade's time is not a bound.
             market = self._peer.replica.market(self._market)
             self._candles.forget(time_at(market.latest_signed_ms(trades[0].command_id[1:])))
         if (latest := _latest_pruned_trade(self._peer.replica, self._market)) is not None:
@@ -74,9 +78,10 @@ class MarketFeed:
         self._candles.changes()
 
     def note(self, update: Update) -> None:
-        """Note an update of the market, to be told with the next changes.
+        """Record an update of the market for the next call of ``changes``.
 
-        It may have come in before the feed was made, so it counts only if it is news.
+        The update may predate the feed, so trades that the candles already hold are not added
+        again.
         """
         self._idle_engine = None
         if update.forgotten is not None:
@@ -109,28 +114,30 @@ class MarketFeed:
             "bids": differences(self._bids, bids),
             "asks": differences(self._asks, asks),
             "busted": self._busted,
-            "trades": self._told(self._trades.values()),
+            "trades": self._trade_fields(self._trades.values()),
             "final": self._final,
             "candles": self._changed_candles(),
             "orders": self._orders(self._touched),
         }
         self._bids, self._asks = bids, asks
         self._trades, self._busted, self._final, self._touched = {}, [], [], {}
-        told: Fields = {name: value for name, value in found.items() if value}
+        changed: Fields = {name: value for name, value in found.items() if value}
         if available != self._available:
-            told["available"] = self._available = available
-        if not (told or self._has_gap):
+            changed["available"] = self._available = available
+        if not (changed or self._has_gap):
             return None
         self.number += 1
         if self._has_gap:
             self._has_gap, snapshot = False, self.snapshot()
             # An order that closed in the gap may be older than those of a snapshot.
-            orders = {order["id"]: order for order in told.get("orders", []) + snapshot["orders"]}
+            orders = {
+                order["id"]: order for order in changed.get("orders", []) + snapshot["orders"]
+            }
             return snapshot | {"orders": list(orders.values())}
-        return {"type": "change", "market": self._market, "number": self.number, **told}
+        return {"type": "change", "market": self._market, "number": self.number, **changed}
 
     def snapshot(self) -> Fields:
-        """Everything, as it was when the changes were last told."""
+        """Return the full state as of the last call of ``changes``."""
         peer, market = self._peer, self._market
         own = peer.orders(market, closed=True, last=CLOSED_ORDERS) + peer.orders(market)
         return {
@@ -139,7 +146,7 @@ class MarketFeed:
             "number": self.number,
             "bids": list(self._bids.items()),
             "asks": list(self._asks.items()),
-            "trades": self._told(peer.trades(market, NEWEST_TRADES)),
+            "trades": self._trade_fields(peer.trades(market, NEWEST_TRADES)),
             "candles_of": self._candle,
             "candles": self.candles(CANDLES),
             "orders": self._orders(order.order_id for order in own),
@@ -150,10 +157,10 @@ class MarketFeed:
         return self._candles.rows[-last:]
 
     def _read_book_and_funds(self) -> tuple[Prices, Prices, Fields | None]:
-        """Return the bids, the asks and our available funds.
+        """Return the bids, the asks and the peer's available funds.
 
-        A closed market keeps its expired orders, and each read has to skip them all. So it is read
-        again only after an update, or after a checkpoint, which brings a new engine.
+        A closed market retains its expired orders, and each read has to skip them all. It is
+        therefore read again only after an update, or after a checkpoint has replaced its engine.
         """
         peer, market = self._peer, self._market
         if self._idle_engine is peer.replica.market(market).engine:
@@ -166,16 +173,19 @@ class MarketFeed:
 
     def _changed_candles(self) -> list[Candle]:
         changed = self._candles.changes() or []
-        if self._charted > MOST_CHARTED:
+        if self._charted > MAX_CHARTED:
             newest = self.candles(1)
             self._chart()
-            if newest and not self.candles(1):  # its further trades are not counted: remove it
+            if newest and not self.candles(1):  # it would be incomplete from now on: remove it
                 changed.append(Candle(newest[0].ms, None, None, None, None, 0.0))
         return changed
 
     def _touch_silent_changes(self) -> None:
-        """Note the own orders that have changed without an event: by a seal, by finer units, which
-        add decimals to their prices, or because backfill has found their outcome."""
+        """Mark the own orders that changed without an event.
+
+        The causes are a seal, finer units (which add decimals to prices), and an outcome found by
+        backfill.
+        """
         peer, market, replica = self._peer, self._market, self._peer.replica
         if self._seal != (seal := replica.sealed.number):
             self._seal, self._touched = seal, self._touched | self._not_final
@@ -189,7 +199,7 @@ class MarketFeed:
         self._missed = missed
 
     def _touch(self, event: Event) -> None:
-        """Note which of our own orders an event concerns."""
+        """Mark the own orders that an event affects as changed."""
         if isinstance(event, Trade):
             concerned = [event.taker, event.maker]
         else:
@@ -198,24 +208,24 @@ class MarketFeed:
             if order_id.author == self._peer.peer_id:
                 self._touched[order_id] = None
 
-    def _told(self, trades: Iterable[Trade]) -> list[Fields]:
+    def _trade_fields(self, trades: Iterable[Trade]) -> list[Fields]:
         return [trade_fields(trade, self._peer.peer_id) for trade in trades]
 
     def _orders(self, order_ids: Iterable[OrderId]) -> list[Fields]:
-        """Own orders. Those that are not final are told again once they are."""
-        told = []
+        """Return the fields of own orders, and track tentative ones to resend them once final."""
+        orders = []
         for order_id in order_ids:
             order = self._peer.order(order_id)
             self._not_final.pop(order_id, None)
             if order is not None:
-                told.append(order_fields(self._peer, order_id, order))
+                orders.append(order_fields(self._peer, order_id, order))
                 if not order.final:
                     self._not_final[order_id] = None
-        return told
+        return orders
 
 
 def _latest_pruned_trade(replica: Replica, market: str) -> datetime | None:
-    """Return a time after which the replica lacks no trade of the market; None if it lacks none."""
+    """Return an upper bound on the time of the market's pruned trades; None if there are none."""
     begin, index = replica.history_begin(replica.checkpoints), replica.market(market).index
     if not begin.number or index >= len(begin.totals) or not begin.totals[index].trades:
         return None
@@ -227,12 +237,12 @@ def _latest_pruned_trade(replica: Replica, market: str) -> datetime | None:
 
 
 def prices(side: Iterable[PriceLevel]) -> Prices:
-    """The quantity at each price, best first."""
+    """Return the quantity at each price, best first."""
     return {f"{level.price:f}": f"{level.quantity:f}" for level in side}
 
 
 def differences(before: Prices, now: Prices) -> list[tuple[str, str]]:
-    """The prices with another quantity than before: "0" if nothing rests there any more."""
+    """Return the levels whose quantity has changed, with "0" for a level that is now empty."""
     gone = [(price, "0") for price in before if price not in now]
     return gone + [
         (price, quantity) for price, quantity in now.items() if before.get(price) != quantity

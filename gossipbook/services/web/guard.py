@@ -21,7 +21,7 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from gossipbook.errors import UsageError
-from gossipbook.services.web.errors import tell_error
+from gossipbook.services.web.errors import error_response
 from gossipbook.services.web.static import page_files
 from gossipbook.services.web.tokens import CHALLENGE, STREAM_PATH, has_token
 from gossipbook.transport.address import number_in
@@ -40,7 +40,7 @@ PREFLIGHT_CACHE_S = 600
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """The names and origins that are allowed besides addresses, "localhost" and our own page."""
+    """The allowed hosts and origins, in addition to IP addresses, "localhost" and same-origin."""
 
     hosts: frozenset[str]
     origins: frozenset[str]
@@ -51,7 +51,7 @@ class Access:
     def of(
         cls, *, hosts: Iterable[str] = (), origins: Iterable[str] = (), private: bool = False
     ) -> Access:
-        """Normalize what the user wrote. Raises UsageError for an invalid name or origin."""
+        """Return the normalized settings. Raises UsageError for an invalid host name or origin."""
         hosts = [hosts] if isinstance(hosts, str) else hosts
         origins = [origins] if isinstance(origins, str) else origins
         return cls(
@@ -65,7 +65,7 @@ class Access:
 
 
 class Guard:
-    """ASGI middleware that enforces an ``Access``, and adds the headers that all responses have."""
+    """ASGI middleware that enforces an ``Access``, and adds security headers to all responses."""
 
     def __init__(self, app: ASGIApp, access: Access, token: str) -> None:
         self._app = app
@@ -91,28 +91,28 @@ class Guard:
         await app(_without_query_token(scope), receive, send_with_headers)
 
     def _intercept(self, request: HTTPConnection) -> Response | None:
-        """Return a refusal or the response to a preflight; None if the routes may respond."""
+        """Return a refusal or a preflight response, or None to pass the request to the routes."""
         access, headers = self._access, request.headers
         host, origin = headers.get("host", ""), headers.get("origin")
         if not access.allows_host(host):
-            why = (
+            message = (
                 f"the host {host[:200]!r} is not allowed; use the peer's address or localhost, or "
                 "allow the name with --web-host"
             )
-            return tell_error("Refused", why, 403)
+            return error_response("Refused", message, 403)
         if origin in access.origins:
             if request.scope.get("method") == "OPTIONS":
                 return _preflight(headers)  # browsers send it without the token
         elif origin is not None and not _is_same_origin(origin, host):
-            why = (
+            message = (
                 f"the origin {origin[:200]!r} differs from the host {host[:200]!r}; allow it with "
                 "--web-origin, or let your proxy pass on the Host header"
             )
-            return tell_error("Refused", why, 403)
+            return error_response("Refused", message, 403)
         needs_token = access.private and request.scope["path"] not in self._public_paths
         if needs_token and not has_token(request, self._token):
-            why = "this peer is private; send its token as `Authorization: Bearer TOKEN`"
-            return tell_error("Unauthorized", why, 401, CHALLENGE)
+            message = "this peer is private; send its token as `Authorization: Bearer TOKEN`"
+            return error_response("Unauthorized", message, 401, CHALLENGE)
         return None
 
 
@@ -144,16 +144,19 @@ def parse_origin(text: str) -> str:
 
 
 def _is_same_origin(origin: str, host: str) -> bool:
-    """The scheme is not compared, since a proxy may have terminated TLS. It may also have added
-    the default port to the Host header."""
+    """Return whether an Origin header matches the Host header.
+
+    The scheme is ignored, since a proxy may have terminated TLS. The proxy may also have added the
+    default port to the Host header.
+    """
     scheme, _, authority = origin.lower().partition("://")
     return host.lower() in (authority, f"{authority}:{DEFAULT_PORTS.get(scheme)}")
 
 
-def _preflight(asked: Headers) -> Response:
+def _preflight(request_headers: Headers) -> Response:
     headers = {
         "access-control-allow-methods": "GET, HEAD, POST, PATCH, DELETE",
-        "access-control-allow-headers": asked.get("access-control-request-headers", ""),
+        "access-control-allow-headers": request_headers.get("access-control-request-headers", ""),
         "access-control-allow-private-network": "true",
         "access-control-max-age": str(PREFLIGHT_CACHE_S),
     }
@@ -161,7 +164,7 @@ def _preflight(asked: Headers) -> Response:
 
 
 def _without_query_token(scope: Scope) -> Scope:
-    """Hide the token from the stream's route, which refuses parameters that it does not know."""
+    """Remove the token from the stream's query, since its route rejects unknown parameters."""
     if scope["path"] != STREAM_PATH:
         return scope
     kept = [part for part in scope["query_string"].split(b"&") if not part.startswith(b"token=")]

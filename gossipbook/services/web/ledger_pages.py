@@ -1,4 +1,4 @@
-"""Pages of the ledger for the API, in the peer's thread. A cursor is a trade's number."""
+"""Ledger pagination for the HTTP API, run in the peer's thread. A cursor is a trade's number."""
 
 from typing import Any
 
@@ -7,13 +7,13 @@ from gossipbook.services.web.requests import MAX_ROWS, LedgerQuery
 
 
 class HistoryUnavailable(gb.GossipbookError):
-    """No linked peer has sent a block of the ledger in time; one may do so later."""
+    """No linked peer sent a ledger block in time. A retry may succeed."""
 
 
 async def read_page(peer: gb.Peer, query: LedgerQuery, author: gb.PeerId | None) -> gb.LedgerPage:
     """Return the final trades that a query selects; with `author`, those of this key.
 
-    Raises HistoryForgotten if they lie before the ledger, HistoryUnavailable, and UsageError.
+    Raises HistoryForgotten if they precede the ledger, HistoryUnavailable, and UsageError.
     """
     peer.genesis.market_index(query.market)
     if peer.finality is None:
@@ -44,7 +44,7 @@ async def read_page(peer: gb.Peer, query: LedgerQuery, author: gb.PeerId | None)
 async def _read_newest(
     peer: gb.Peer, market: str, author: gb.PeerId | None, *, count: int, first: int
 ) -> gb.LedgerPage:
-    """The ledger is read forwards, so double the range at its end until it has enough trades."""
+    """Return the newest trades. The ledger reads only forwards, so double the range as needed."""
     end, length = peer.replica.market(market).final_trade_count, count
     while True:
         start = max(first, end - length)

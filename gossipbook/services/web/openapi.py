@@ -24,16 +24,19 @@ ERRORS = {
     500: "The server or the store has failed. A write may have taken effect.",
     503: "The peer cannot answer or sign now; try again later.",
 }
-BODY_ERRORS = {408: "The body came too slowly.", 413: f"The body is over {MAX_BODY_BYTES:,} bytes."}
+BODY_ERRORS = {
+    408: "The body arrived too slowly.",
+    413: f"The body is over {MAX_BODY_BYTES:,} bytes.",
+}
 CURSOR_ERRORS = {410: "The range begins before the ledger's first trade."}
 
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One method of one path.
+    """An API operation: one method of one path.
 
-    `handler` takes the decoded query, and the body if there is one. Its name and docstring are
-    published. `response` is a type, or for the stream a tuple of the messages' types.
+    `handler` takes the decoded query, and the body if there is one. Its name and docstring appear
+    in the OpenAPI document. `response` is a type, or for the stream a tuple of message types.
     """
 
     method: str

@@ -23,7 +23,7 @@ CLOSED_ORDERS = 100
 
 
 async def status(peer: gb.Peer, query: requests.Strict) -> Fields:
-    """The peer, its markets and links, and whether it can sign and trades become final."""
+    """The peer's status: its markets and links, whether it can sign, and the state of finality."""
     return describe(peer)
 
 
@@ -81,7 +81,7 @@ async def trades(peer: gb.Peer, query: requests.TradesQuery) -> list[Fields]:
 
 
 async def orders(peer: gb.Peer, query: requests.OrdersQuery) -> Fields | list[Fields]:
-    """Own open or closed orders, the orders of one call (`client_id`), or one order (`id`)."""
+    """Own orders: the open or closed ones, those of one `client_id`, or one by `id`."""
     if [query.market, query.id, query.client_id].count(None) < 2:
         raise gb.UsageError("give one of market=, id= and client_id=, or none")
     if query.closed and (query.id or query.client_id):
@@ -102,12 +102,12 @@ def _one_order(peer: gb.Peer, order_id: gb.OrderId) -> Fields:
     order = order_fields(peer, order_id, peer.order(order_id))
     is_own = order_id.author == peer.peer_id
     if order["state"] == "unknown" or (order["state"] == "waiting" and not is_own):
-        raise HTTPException(404, "this peer does not know that order, or not any more")
+        raise HTTPException(404, "order not found; it has not reached this peer, or was pruned")
     return order
 
 
 def _key_of(peer: gb.Peer, author: str | None) -> gb.PeerId | None:
-    """Return the key that `author` gives by name or in hex. Raises UsageError."""
+    """Resolve a member's name or a hex peer id to a key. Raises UsageError."""
     if author is None:
         return None
     if re.fullmatch("[0-9a-fA-F]{64}", author) and is_valid_peer_id(key := bytes.fromhex(author)):

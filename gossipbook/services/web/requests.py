@@ -1,7 +1,7 @@
-"""The query parameters and bodies that the API accepts.
+"""The query parameters and bodies that the HTTP API accepts.
 
-These definitions are the only ones: decoding.py validates requests against them, and openapi.py
-derives the schema from them. A description completes the error message "give ...".
+This is their single definition: decoding.py validates requests against them, and openapi.py derives
+the schema from them. Each field's description completes the error message "give ...".
 """
 
 import re
@@ -22,7 +22,7 @@ MAX_ROWS = 1_000
 MAX_EXACT_INTEGER = 2**53 - 1
 """The largest integer that JavaScript reads exactly."""
 
-# ---------------------------------------------------------------- values that msgspec lacks
+# ---------------------------------------------------------------- custom value types
 
 
 class Amount(Decimal):
@@ -35,7 +35,7 @@ class Amount(Decimal):
 
     @classmethod
     def parse(cls, value: object) -> Self:
-        """Raises ValueError."""
+        """Parse a positive decimal. Raises ValueError."""
         is_plain_text = isinstance(value, str) and re.fullmatch(cls.TEXT, value)
         try:
             if (is_plain_text or _is_number(value)) and (amount := cls(str(value))) > 0:
@@ -52,7 +52,7 @@ class Seconds(timedelta):
 
     @classmethod
     def parse(cls, value: Any) -> Self:
-        """Raises ValueError."""
+        """Parse a positive number of seconds. Raises ValueError."""
         try:
             if _is_number(value) and value > 0:
                 return cls(seconds=float(value))
@@ -78,7 +78,7 @@ class ClientId:
 
     @classmethod
     def parse(cls, value: object) -> Self:
-        """Raises ValueError."""
+        """Parse an integer, or its decimal text. Raises ValueError."""
         if re.fullmatch(cls.DIGITS, str(value)) and (
             isinstance(value, int | str) and 0 < int(value) <= MAX_INTEGER
         ):
@@ -137,7 +137,7 @@ Wait = Annotated[
 
 
 class Strict(Struct, forbid_unknown_fields=True, frozen=True):
-    """A request in which an unknown name is an error, so that a misspelt one changes nothing."""
+    """A request that rejects unknown fields, so that a typo cannot go unnoticed."""
 
 
 # ---------------------------------------------------------------- queries
@@ -219,7 +219,7 @@ class _Order(Strict, frozen=True):
     expires_s: Lifetime | None = None
 
     def command(self) -> LimitOrder | MarketOrder:
-        """Raises UsageError."""
+        """Return the order as a command. Raises UsageError."""
         if self.type == "market":
             for name in ("price", "time_in_force", "post_only", "expires_s"):
                 if getattr(self, name) is not None:
@@ -245,7 +245,7 @@ class _Change(Strict, frozen=True):
     expires_s: Lifetime | None = None
 
     def applied_to(self, order_id: str) -> ReplaceOrder:
-        """Raises InvalidCommand."""
+        """Return the command that applies this change to an order. Raises InvalidCommand."""
         return ReplaceOrder(
             OrderId.parse(order_id),
             price=self.price,

@@ -54,14 +54,14 @@ class Order(TypedDict):
 
 
 class Result(Order):
-    """The order of a write. `refused` says why the book did not cancel or change it."""
+    """The order that a write affected. `refused` is why the book did not cancel or change it."""
 
     refused: NotRequired[str | None]
     client_id: NotRequired[Echo]
 
 
 class BatchResult(TypedDict):
-    """One order for each command, in their order."""
+    """One order for each command of the batch, in the same sequence."""
 
     orders: list[Result]
     client_id: NotRequired[Echo]
@@ -222,7 +222,7 @@ class Link(TypedDict):
 
 
 class Peer(TypedDict):
-    """`obstacle` says why the peer cannot sign now. `last_client_id` is its key's highest."""
+    """`obstacle` is why the peer cannot sign now. `last_client_id` is its key's highest."""
 
     peer_id: Key
     name: str | None
@@ -255,7 +255,7 @@ class EventMessage(TypedDict):
 
 
 class SnapshotMessage(TypedDict):
-    """Replaces all that the reader knows of a market."""
+    """Replaces the reader's whole state of a market."""
 
     type: Literal["snapshot"]
     market: str

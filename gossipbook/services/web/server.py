@@ -1,4 +1,4 @@
-"""The web server beside a peer: its options, its thread, and its restart after a failure."""
+"""The web server of a peer: its options, its thread, and its restart after a failure."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from gossipbook.errors import UsageError
 from gossipbook.peer.peer import Peer
 from gossipbook.services.ports import bound_address, listen
 from gossipbook.services.web.api import Api
-from gossipbook.services.web.connections import MOST_CONNECTIONS, Server
+from gossipbook.services.web.connections import MAX_CONNECTIONS, Server
 from gossipbook.services.web.guard import Access, Guard
 from gossipbook.services.web.tokens import load_token, new_token
 from gossipbook.transport.address import HostPort
@@ -47,12 +47,12 @@ async def serve(
 ) -> AsyncIterator[str]:
     """Serve the peer's page and its API at http://host:port, until the end of the block.
 
-    Gives the page's link once the port accepts connections. The link ends with the ``token`` that
-    writes need: by default a new one. With ``private``, reads need it, too. Port 0 picks a free
-    port, and the host "::" means all IPv4 and IPv6 addresses.
+    Yields the page's link once the port accepts connections. The link ends with the ``token`` that
+    writes need; by default a new one is generated. With ``private``, reads need it, too. Port 0
+    picks a free port, and the host "::" means all IPv4 and IPv6 addresses.
 
-    Requests must name an address, "localhost", ``host`` or one of ``allowed_hosts``, such as
-    "market.example.org". Pages of other sites are refused, except those of ``allowed_origins``,
+    The Host header must be an IP address, "localhost", ``host`` or one of ``allowed_hosts``, such
+    as "market.example.org". Cross-origin requests are refused, except from ``allowed_origins``,
     such as "http://localhost:5173".
 
     If the server fails, the peer keeps trading, the cause is logged, and the server restarts.
@@ -60,26 +60,26 @@ async def serve(
     """
     token = new_token() if token is None else token
     if not re.fullmatch("[!-~]+", token):
-        raise UsageError("this token fits into no header; use ASCII letters, digits and signs")
+        raise UsageError("invalid token: use printable ASCII characters without spaces")
     access = Access.of(hosts=allowed_hosts, origins=allowed_origins, private=private)
     if host:
         access = replace(access, hosts=access.hosts | {host.lower()})
     where = HostPort(host, port)
     listeners = await trio.to_thread.run_sync(
-        partial(listen, "the page", where, backlog=MOST_CONNECTIONS)
+        partial(listen, "the page", where, backlog=MAX_CONNECTIONS)
     )
     failure: BaseException | None = None
     async with BlockingPortal() as portal:
         guard = partial(Guard, access=access, token=token)
-        served = Served(listeners, partial(Api, peer, portal, token), guard)
-        thread = threading.Thread(target=served.run, name="gossipbook web", daemon=True)
+        supervisor = Supervisor(listeners, partial(Api, peer, portal, token), guard)
+        thread = threading.Thread(target=supervisor.run, name="gossipbook web", daemon=True)
         thread.start()
         try:
             yield f"http://{bound_address(host, listeners)}/#token={quote(token, safe='')}"
         except BaseException as error:  # raised below, outside the portal, which would wrap it
             failure = error
         with trio.CancelScope(shield=True):
-            served.stop()
+            supervisor.stop()
             await trio.to_thread.run_sync(thread.join)
             await portal.stop(cancel_remaining=True)
         for listener in listeners:
@@ -88,8 +88,8 @@ async def serve(
         raise failure
 
 
-class Served:
-    """The server in its thread."""
+class Supervisor:
+    """Runs the server in the calling thread, and restarts it after a failure."""
 
     def __init__(
         self,
@@ -100,22 +100,22 @@ class Served:
         self._listeners = listeners
         self._make_api = make_api
         self._guard = guard
-        self._is_over = threading.Event()
+        self._is_stopped = threading.Event()
         self._end: Callable[[], object] = lambda: None
 
     def run(self) -> None:
-        """Serve until it is stopped, and restart after a failure."""
-        while not self._is_over.is_set():
+        """Serve until ``stop`` is called."""
+        while not self._is_stopped.is_set():
             try:
                 asyncio.run(self._serve())
             except (Exception, SystemExit):
-                log.exception("the web server has failed; it starts again, and the peer trades on")
-            self._is_over.wait(RESTART_S)
+                log.exception("the web server has failed and will restart; the peer keeps trading")
+            self._is_stopped.wait(RESTART_S)
 
     def stop(self) -> None:
-        """End it, from another thread."""
-        self._is_over.set()
-        with suppress(RuntimeError):  # its loop has ended already
+        """Stop the server. This is safe to call from another thread."""
+        self._is_stopped.set()
+        with suppress(RuntimeError):  # its loop is already closed
             self._end()
 
     async def _serve(self) -> None:
@@ -127,7 +127,7 @@ class Served:
             server.stop()
 
         self._end = partial(asyncio.get_running_loop().call_soon_threadsafe, end)
-        if self._is_over.is_set():
+        if self._is_stopped.is_set():
             return
         copies = [listener.dup() for listener in self._listeners]  # the server closes them
         for copy in copies:

@@ -1,7 +1,7 @@
-"""Routes for the page's own files.
+"""Routes for the static files of the trading page.
 
-Their media types are fixed here. Python's ``mimetypes`` asks the system, which may call a script
-text/plain, and browsers refuse to run such a module.
+Their media types are fixed here. Python's ``mimetypes`` uses the system's table, which may map a
+script to text/plain, and browsers refuse to run such a module.
 """
 
 from functools import partial

@@ -1,6 +1,6 @@
-"""Sends a reader's messages to its client: as server-sent events, or over a WebSocket.
+"""Sends a reader's messages to its client, as server-sent events or over a WebSocket.
 
-That goes on until the client leaves, does not read, or the reader's messages end.
+A stream ends when the client disconnects or lags too far, or when its channel closes.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from gossipbook.services.web.channels import Reader
 
 HEARTBEAT_S = 15.0
 RETRY_MS = 500
-"""A browser that lost the stream asks again after so long."""
+"""The delay after which a browser reconnects to a lost stream."""
 SUBPROTOCOL = "gossipbook"
 """A browser that offers its token as a subprotocol needs another one for the server to select."""
 
 
 class EventStream:
-    """An answer with server-sent events."""
+    """An ASGI response that streams server-sent events."""
 
     media_type = "text/event-stream"
 
@@ -40,24 +40,27 @@ class EventStream:
                 await send_text("".join([f"data: {text}\n\n" for text in texts]))
             await send({"type": "http.response.body"})
 
-        async def beat() -> None:
+        async def send_heartbeats() -> None:
             while True:
                 await asyncio.sleep(HEARTBEAT_S)
                 await send_text(": still here\n\n")
 
-        async def until_it_leaves() -> None:
+        async def wait_for_disconnect() -> None:
             while (await receive())["type"] != "http.disconnect":
                 pass
 
         async with self._following as reader:
             headers = [
                 (b"content-type", f"{self.media_type}; charset=utf-8".encode()),
-                (b"x-accel-buffering", b"no"),  # nginx would hold messages back
+                (b"x-accel-buffering", b"no"),  # disables nginx's buffering
             ]
             await send({"type": "http.response.start", "status": 200, "headers": headers})
             await send_text(f"retry: {RETRY_MS}\n\n")
-            await until_one_ends(
-                send_messages(reader), beat(), until_it_leaves(), reader.is_lost.wait()
+            await race(
+                send_messages(reader),
+                send_heartbeats(),
+                wait_for_disconnect(),
+                reader.has_lagged.wait(),
             )
 
 
@@ -66,25 +69,25 @@ async def send_over(socket: WebSocket, reader: Reader) -> None:
         async for texts in reader.messages():
             for text in texts:
                 await socket.send_text(text)
-        await socket.close(1012)  # the peer is closing, or the feed begins anew
+        await socket.close(1012)  # the peer is closing, or the feed restarts
 
-    async def hear() -> None:
+    async def wait_for_close() -> None:
         while (await socket.receive())["type"] != "websocket.disconnect":
-            pass  # what a reader says changes nothing
+            pass  # messages from the client are ignored
 
     await socket.accept(SUBPROTOCOL if SUBPROTOCOL in socket.scope["subprotocols"] else None)
-    await until_one_ends(send(), hear(), reader.is_lost.wait())
+    await race(send(), wait_for_close(), reader.has_lagged.wait())
 
 
-async def until_one_ends(*jobs: Coroutine[Any, Any, object]) -> None:
-    """Run jobs side by side until one of them ends, or fails because the client has left."""
+async def race(*jobs: Coroutine[Any, Any, object]) -> None:
+    """Run jobs concurrently until one ends. Errors from a disconnected client are ignored."""
     tasks = [asyncio.ensure_future(job) for job in jobs]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
         for task in tasks:
             task.cancel()
-        ends = await asyncio.gather(*tasks, return_exceptions=True)
-    for end in ends:
-        if isinstance(end, Exception) and not isinstance(end, OSError | WebSocketDisconnect):
-            raise end
+        results = await asyncio.gather(*tasks, return_exceptions=True)
+    for result in results:
+        if isinstance(result, Exception) and not isinstance(result, OSError | WebSocketDisconnect):
+            raise result

@@ -1,4 +1,4 @@
-"""The subjects that readers follow: the peer, and its markets. They live in the peer's thread."""
+"""The sources of stream messages: the peer, and its markets. They run in the peer's thread."""
 
 from __future__ import annotations
 
@@ -27,93 +27,94 @@ from gossipbook.services.json_fields import (
 )
 from gossipbook.services.web.feed import MarketFeed
 
-LOOK_S = 0.25
-"""Prices change by themselves if an order expires."""
+POLL_S = 0.25
+"""The longest time between reads of the book: an order expires without an update."""
 PAUSE_S = 0.1
-"""The first change is told at once, then at most one in this time."""
+"""The minimum interval between change messages. The first change is sent at once."""
 PEER_S = 1.0
 
-Tell: TypeAlias = Callable[[Fields | None, bool], None]
-"""Takes a message, and whether it is whole: one that a reader can begin with."""
+Publish: TypeAlias = Callable[[Fields | None, bool], None]
+"""Takes a message, and whether it is a snapshot, with which a new reader can start."""
 
 
 class Subject(ABC):
-    """One thing that readers follow. It lives in the peer's thread."""
+    """A source of stream messages, which runs in the peer's thread."""
 
     def __init__(self, peer: Peer) -> None:
         self._peer = peer
-        self._tell: Tell = lambda message, is_whole: None
+        self._publish: Publish = lambda message, is_snapshot: None
 
-    async def run(self, tell: Tell) -> None:
-        """Tell all that happens, from a whole message on, until the peer is closed."""
-        self._tell = tell
+    async def run(self, publish: Publish) -> None:
+        """Publish a snapshot and then every change, until the peer closes."""
+        self._publish = publish
         await self._follow()
 
     @abstractmethod
     async def _follow(self) -> None: ...
 
     @abstractmethod
-    def tell_all(self) -> None:
-        """Tell a whole message, if there is one yet."""
+    def publish_snapshot(self) -> None:
+        """Publish a snapshot, unless the subject has not started yet."""
 
 
 class MarketSubject(Subject):
-    """One market with candles of one length."""
+    """The messages about one market, with candles of one interval."""
 
     def __init__(self, peer: Peer, market: str, candle: str) -> None:
         super().__init__(peer)
         self._market, self._candle = market, candle
         self.feed: MarketFeed | None = None
 
-    def tell_all(self) -> None:
+    def publish_snapshot(self) -> None:
         if self.feed is not None:
-            self._tell(self.feed.changes(), False)  # numbers go on from the whole message
-            self._tell(self.feed.snapshot(), True)
+            # Flush first, so that later changes follow the snapshot.
+            self._publish(self.feed.changes(), False)
+            self._publish(self.feed.snapshot(), True)
 
     async def _follow(self) -> None:
         async with self._peer.subscribe(self._market, history=False, buffer=4_096) as updates:
             self.feed = feed = MarketFeed(self._peer, self._market, self._candle)
-            self.tell_all()
+            self.publish_snapshot()
             while True:
-                with trio.move_on_after(LOOK_S):
+                with trio.move_on_after(POLL_S):
                     if (update := await anext(updates, None)) is None:
                         return
                     feed.note(update)
-                self._tell(feed.changes(), False)
+                self._publish(feed.changes(), False)
                 with trio.move_on_after(PAUSE_S):
                     async for update in updates:
                         feed.note(update)
 
 
 class PeerSubject(Subject):
-    """The state of the peer and its links, and what it tells its user."""
+    """The messages about the peer: its state, its links and its events."""
 
-    def tell_all(self) -> None:
-        self._tell({"type": "peer", **describe(self._peer)}, True)
+    def publish_snapshot(self) -> None:
+        self._publish({"type": "peer", **describe(self._peer)}, True)
 
     async def _follow(self) -> None:
-        deadline = self._next_look()
-        old_links, told = set(self._peer.peers()), describe(self._peer)
-        self.tell_all()
+        deadline = self._next_poll()
+        old_links, published = set(self._peer.peers()), describe(self._peer)
+        self.publish_snapshot()
         async with self._peer.events() as events:
             while True:
                 with trio.move_on_at(deadline) as waiting:
                     async for event in events:
                         if isinstance(event, PeerUp) and event.peer_id in old_links:
-                            old_links.remove(event.peer_id)  # it was there before the readers
+                            old_links.remove(event.peer_id)  # the link predates this stream
                             continue
                         kind, text = type(event).__name__, event.tell(self._name_of)
-                        self._tell({"type": "event", "event": kind, "text": text}, False)
+                        self._publish({"type": "event", "event": kind, "text": text}, False)
                         if isinstance(event, NetworkContinued):
-                            waiting.cancel()  # it may be a halt
+                            waiting.cancel()  # a market may have been halted
                     return
-                deadline = self._next_look()  # first, or a close in between would be sent late
-                if (now := describe(self._peer)) != told:
-                    self._tell({"type": "peer", **now}, False)
-                    told = now
+                deadline = self._next_poll()  # first, or a close in between would be sent late
+                if (now := describe(self._peer)) != published:
+                    self._publish({"type": "peer", **now}, False)
+                    published = now
 
-    def _next_look(self) -> float:
-        """Return trio's time after the usual pause, or when a market opens or closes before it."""
+    def _next_poll(self) -> float:
+        """Return the trio time of the next poll: after PEER_S, or when a market opens or closes."""
         now, markets = self._peer._driver.local_time(), self._peer.genesis.markets
         hours = [time for market in markets for time in (market.opens, market.closes) if time]
         ahead_s = [(time - now).total_seconds() for time in hours if time > now]
@@ -124,7 +125,7 @@ class PeerSubject(Subject):
 
 
 def describe(peer: Peer) -> Fields:
-    """The peer, its markets, its links, and whether it can sign and trades become final."""
+    """Return the peer's status: markets, links, whether it can sign, and the state of finality."""
     finality, now = peer.finality, peer._driver.local_time()
     unlinked = sum(map(is_merely_unlinked, peer.witnesses))
     votes = ("seal", "present", "needed", "witnesses", "stalled")

@@ -26,9 +26,10 @@ def new_token() -> str:
 
 
 def load_token(path: str | os.PathLike[str]) -> str:
-    """The token in this file, which only its owner can read; a new one if there is none.
+    """Return the token in this file. If there is no file, create it with a new token.
 
-    So links and scripts keep working after a restart. Delete the file to revoke them.
+    A new file is readable only by its owner. Persisting the token keeps links and scripts working
+    after a restart; delete the file to revoke them.
     """
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
@@ -40,12 +41,12 @@ def load_token(path: str | os.PathLike[str]) -> str:
         raise UsageError(f"{os.fspath(path)} cannot be written: {error.strerror}") from None
     token = lines_of(path)[0].strip()
     if not token:
-        raise UsageError(f"{os.fspath(path)} is empty; delete it, and the peer makes a new token")
+        raise UsageError(f"{os.fspath(path)} is empty; delete it, and the peer creates a new token")
     return token
 
 
 def has_token(request: HTTPConnection, token: str) -> bool:
-    """Return whether the request presents the token. Only the stream takes it outside a header."""
+    """Return whether the request has the token. Only the stream accepts it outside a header."""
     authorization = request.headers.get("authorization", "")
     presented = [re.sub("(?i)^bearer ", "", authorization).strip()]
     if request.scope["path"] == STREAM_PATH:

@@ -23,7 +23,7 @@ Options: TypeAlias = (
 """The part of a request that has `client_id` and `wait`."""
 
 FINAL_S = 30.0
-"""The longest wait for finality; a client asks again then, with the same client_id."""
+"""The longest wait for finality. After it, a client may retry with the same client_id."""
 
 log = logging.getLogger("gossipbook.web")
 
@@ -37,7 +37,7 @@ class FailedAfterSubmit(Exception):
 
 
 class Writes:
-    """The write requests that are in progress."""
+    """The handlers of write requests. Tracks those in progress, so that ``close`` can end them."""
 
     def __init__(self, peer: gb.Peer) -> None:
         self._peer = peer
@@ -55,12 +55,12 @@ class Writes:
     async def cancel(self, query: requests.CancelQuery) -> Fields | list[Fields]:
         """Cancel one own order (`id`), or all in a market (`market`).
 
-        `client_id` and `wait` go with `id` only.
+        `client_id` and `wait` are allowed only with `id`.
         """
         if query.id is not None and query.market is None:
             return await self._submit_one(gb.CancelOrder(gb.OrderId.parse(query.id)), query)
         if query.id is not None or query.market is None:
-            raise gb.UsageError("which orders? add ?id=ID for one, or ?market=SYMBOL for all there")
+            raise gb.UsageError("give either ?id=ID for one order, or ?market=SYMBOL for all")
         if query.client_id or query.wait:
             raise gb.UsageError(
                 "DELETE ?market= takes neither client_id nor wait, since it may need several "
@@ -87,8 +87,7 @@ class Writes:
         return result | _echo(options)
 
     async def _submit(self, commands: Sequence[gb.Command], options: Options) -> list[Fields]:
-        """Submit commands and return their orders; with `wait`, once those are final or the wait
-        has ended otherwise."""
+        """Submit commands and return their orders. With `wait`, first wait for finality."""
         if options.wait and self._peer.finality is None:
             raise gb.NoFinality(
                 f'wait is "final", but {self._peer.genesis.name!r} has no witnesses, so nothing is '
@@ -127,7 +126,10 @@ class Writes:
         raise gb.PeerClosed("the server stopped before the peer signed; try again after a restart")
 
     async def _wait_until_final(self, receipts: Sequence[gb.Receipt]) -> None:
-        """Wait for as long as possible. Raises only OrderVoided: otherwise the commands stand."""
+        """Wait for finality, a timeout or shutdown.
+
+        Raises only OrderVoided, since the commands remain in effect after any other error.
+        """
         try:
             with self._until_closed(), trio.move_on_after(FINAL_S):
                 for receipt in receipts:
@@ -141,8 +143,10 @@ class Writes:
 
     @contextmanager
     def _until_closed(self) -> Iterator[None]:
-        """A scope that only ``close`` cancels. It is shielded so that a request keeps its receipts
-        when the task that runs the server is cancelled."""
+        """Open a scope that only ``close`` cancels.
+
+        It is shielded so that a request keeps its receipts when the server's task is cancelled.
+        """
         with trio.CancelScope(shield=True) as scope:
             if self._is_closed:
                 scope.cancel()

@@ -1,4 +1,4 @@
-"""`gossipbook demo` in one process: the simulation at the pace of the clock, in lines or live."""
+"""`gossipbook demo` in one process: real-time pacing, plain output and the live screen."""
 
 import io
 import os
@@ -18,23 +18,23 @@ from gossipbook.cli.demo import screen
 
 @pytest.fixture
 def slept(monkeypatch):
-    """The command without waiting; the seconds that it would have slept."""
-    naps = []
+    """Replace sleeping with a fake clock, and return the list of sleep durations."""
+    durations = []
 
-    def nap(seconds):
-        naps.append(seconds)
+    def fake_sleep(seconds):
+        durations.append(seconds)
 
-    monkeypatch.setattr(demo, "monotonic", lambda: sum(naps))
-    monkeypatch.setattr(demo, "sleep", nap)
-    monkeypatch.setattr(screen, "sleep", nap)
-    return naps
+    monkeypatch.setattr(demo, "monotonic", lambda: sum(durations))
+    monkeypatch.setattr(demo, "sleep", fake_sleep)
+    monkeypatch.setattr(screen, "sleep", fake_sleep)
+    return durations
 
 
 def run(*options):
     return CliRunner().invoke(gossipbook, ["demo", "--peers", "4", "--orders", "150", *options])
 
 
-def test_the_command_tells_its_story_in_plain_lines_at_the_pace_of_the_clock(slept):
+def test_demo_prints_plain_lines_in_real_time(slept):
     result = run("--markets", "2")
     assert result.exit_code == 0, result.stderr
     assert "\x1b" not in result.stdout
@@ -53,17 +53,17 @@ def test_the_command_tells_its_story_in_plain_lines_at_the_pace_of_the_clock(sle
     assert sum(slept) == pytest.approx(ended_s, abs=0.1)
 
 
-def test_a_terminal_gets_live_screens_and_then_the_story(slept, monkeypatch):
+def test_terminal_shows_live_screens_then_the_narration(slept, monkeypatch):
     frames = []
     draw = screen.draw
 
-    def note(story, width, height):
-        states = [("down" if not peer.alive else peer.correct) for peer in story.world.peers]
-        frames.append((states, story.world.settled_roots()))
-        return draw(story, width, height)
+    def record_frame(scenario, width, height):
+        states = [("down" if not peer.alive else peer.correct) for peer in scenario.harness.peers]
+        frames.append((states, scenario.harness.settled_roots()))
+        return draw(scenario, width, height)
 
     monkeypatch.setattr(screen, "has_room", lambda console: True)
-    monkeypatch.setattr(screen, "draw", note)
+    monkeypatch.setattr(screen, "draw", record_frame)
     result = run()
     assert result.exit_code == 0, result.stderr
     assert "bob loses power" in result.stdout
@@ -76,44 +76,44 @@ def test_a_terminal_gets_live_screens_and_then_the_story(slept, monkeypatch):
 # ---------------------------------------------------------------- the screen
 
 
-def story_of(peers):
-    """A story in which everybody has traded for a moment."""
+def scenario_of(peers):
+    """Return a scenario in which 40 orders have been placed."""
     genesis = gb.Genesis("screens", markets=demo.MARKETS[:1])
-    world = gb.sim.Cluster(genesis, peers=peers, seed=1, watched=True)
-    told = screen.Story(
-        world,
+    harness = gb.sim.Cluster(genesis, peers=peers, seed=1, watched=True)
+    started_scenario = screen.Scenario(
+        harness,
         orders=100,
         seed=1,
         pause_ms=(10, 90),
         name=demo.NAMES.__getitem__,
-        show=lambda at_s, what: None,
+        show=lambda at_s, line: None,
     )
-    told._trade(40)
-    return told
+    started_scenario._trade(40)
+    return started_scenario
 
 
 @pytest.fixture(scope="module")
-def story():
-    return story_of(5)
+def scenario():
+    return scenario_of(5)
 
 
-def drawn(story, width, height):
-    story.said = [(at, f"happening {at} " + "word " * 9) for at in range(12)]
+def drawn(scenario, width, height):
+    scenario.narration = [(at, f"happening {at} " + "word " * 9) for at in range(12)]
     console = screen.Console(width=width, height=height, file=io.StringIO())
-    console.print(screen.draw(story, width, height))
+    console.print(screen.draw(scenario, width, height))
     return console.file.getvalue()
 
 
 @pytest.mark.parametrize("size", [(80, 24), (103, 24), (112, 32), (250, 80)])
-def test_a_drawing_fills_the_screen_and_no_more(story, size):
+def test_screen_fills_the_terminal_without_overflow(scenario, size):
     width, height = size
-    lines = drawn(story, width, height).splitlines()
+    lines = drawn(scenario, width, height).splitlines()
     assert len(lines) == height
     assert max(map(len, lines)) <= width
 
 
-def test_80_columns_and_24_lines_show_every_peer_and_the_newest_happening(story):
-    text = drawn(story, 80, 24)
+def test_smallest_screen_shows_every_peer_and_the_newest_event(scenario):
+    text = drawn(scenario, 80, 24)
     for name in ("alice", "bob", "carol", "dave", "erin", "entries", "busted", "books", "state"):
         assert f" {name} " in text
     assert "40 of 100 orders" in text
@@ -122,16 +122,16 @@ def test_80_columns_and_24_lines_show_every_peer_and_the_newest_happening(story)
     assert text.count("BTC-USD at alice") == 1
 
 
-def test_a_ladder_has_the_best_prices_in_its_middle(story):
-    lines = drawn(story, 112, 32).splitlines()
+def test_ladder_shows_the_best_prices_around_the_spread(scenario):
+    lines = drawn(scenario, 112, 32).splitlines()
     middle = next(at for at, line in enumerate(lines) if "spread" in line)
-    book = story.world.peers[0].book("BTC-USD")
+    book = scenario.harness.peers[0].book("BTC-USD")
     assert lines[middle - 1].split()[1] == f"{book.best_ask.price:,}"
     assert lines[middle + 1].split()[1] == f"{book.best_bid.price:,}"
 
 
-def test_peers_that_do_not_fit_are_counted():
-    text = drawn(story_of(23), 80, 24)
+def test_screen_counts_the_peers_that_do_not_fit():
+    text = drawn(scenario_of(23), 80, 24)
     shown = sum(f" {name} " in text for name in demo.NAMES)
     assert shown >= 9
     assert re.search(r"and \d+ more", text)
@@ -156,12 +156,12 @@ def test_small_and_dumb_terminals_get_plain_lines(monkeypatch, width, height, te
     assert screen.has_room(console) is room
 
 
-# ---------------------------------------------------------------- however it is stopped
+# ---------------------------------------------------------------- termination
 
 
 @pytest.fixture
 def started():
-    """The command in another process and in real time, once its first fault has begun."""
+    """The command in a subprocess, after it has printed its first line."""
     command = [sys.executable, "-m", "gossipbook", "demo", "--orders", "200"]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
@@ -172,8 +172,8 @@ def started():
 
 
 @pytest.mark.long
-@pytest.mark.skipif(os.name != "posix", reason="signals as POSIX has them")
-def test_an_interrupt_ends_it_at_once_and_cleanly(started):
+@pytest.mark.skipif(os.name != "posix", reason="needs POSIX signals")
+def test_sigint_exits_with_130_and_no_traceback(started):
     started.send_signal(signal.SIGINT)
     _, errors = started.communicate(timeout=20)
     assert started.returncode == 130
@@ -181,8 +181,8 @@ def test_an_interrupt_ends_it_at_once_and_cleanly(started):
 
 
 @pytest.mark.long
-@pytest.mark.skipif(os.name != "posix", reason="pipes as POSIX has them")
-def test_a_reader_that_has_seen_enough_gets_no_traceback(started):
+@pytest.mark.skipif(os.name != "posix", reason="needs POSIX pipes")
+def test_closed_stdout_exits_without_a_traceback(started):
     started.stdout.close()
     assert "Traceback" not in started.stderr.read()
     assert started.wait(timeout=20) == 1

@@ -1,4 +1,4 @@
-"""`gossipbook simulate`: the story ends well, every fault bites, and a bad end is told."""
+"""`gossipbook simulate`: peers converge, every fault takes effect, and failures are reported."""
 
 import json
 
@@ -9,7 +9,7 @@ import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.demo import scenario
 
-OTHER_WORLDS = ["--peers=3"], ["--markets=1"], ["--loss=0.4"], ["--peers=40", "--orders=20"]
+OTHER_NETWORKS = ["--peers=3"], ["--markets=1"], ["--loss=0.4"], ["--peers=40", "--orders=20"]
 SMALL = ["simulate", "--peers", "4", "--orders", "80", "--markets", "2"]
 
 
@@ -18,7 +18,7 @@ def run(*options):
 
 
 @pytest.mark.long
-def test_all_correct_peers_end_equal_and_the_same_seed_gives_the_same_words():
+def test_correct_peers_converge_and_same_seed_gives_same_output():
     first, second = run("--seed", "3"), run("--seed", "3")
     assert first.exit_code == 0, first.stderr
     assert first.stdout == second.stdout
@@ -28,52 +28,53 @@ def test_all_correct_peers_end_equal_and_the_same_seed_gives_the_same_words():
     assert "a naive replay" in first.stdout
 
 
-def test_json_tells_the_ending_and_the_story_goes_to_stderr():
+def test_json_result_goes_to_stdout_and_narration_to_stderr():
     result = run("--json")
     assert result.exit_code == 0, result.stderr
     assert "cut off" in result.stderr
     (line,) = result.stdout.splitlines()
-    told = json.loads(line)
-    assert told["ok"] is True
-    assert told["failure"] == ""
-    assert told["orders"] == 80
-    assert told["bytes_per_order"] > 100  # an entry alone takes about 180
-    assert told["messages_lost"] > told["messages"] // 20  # a tenth, and a partition besides
-    assert told["undone_per_order"] > 0
-    assert len(told["trace_hash"]) == 64
-    assert {peer["trades"] for peer in told["peers"] if peer["correct"]} == {told["trades"]}
-    assert told["final_trades_busted"] == 0 < told["trades_taken_back"]
-    peers = told["peers"]
+    outcome = json.loads(line)
+    assert outcome["ok"] is True
+    assert outcome["failure"] == ""
+    assert outcome["orders"] == 80
+    assert outcome["bytes_per_order"] > 100  # an entry alone takes about 180
+    # A tenth, plus those cut by the partition.
+    assert outcome["messages_lost"] > outcome["messages"] // 20
+    assert outcome["undone_per_order"] > 0
+    assert len(outcome["trace_hash"]) == 64
+    assert {peer["trades"] for peer in outcome["peers"] if peer["correct"]} == {outcome["trades"]}
+    assert outcome["final_trades_busted"] == 0 < outcome["trades_taken_back"]
+    peers = outcome["peers"]
     assert [peer["peer"] for peer in peers] == [0, 1, 2, 3, 4]  # four, and the one that joined
     assert [peer["peer"] for peer in peers if not peer["correct"]] == [2]
-    assert {peer["root"] for peer in peers if peer["correct"]} == {told["root"]}
-    assert all(count == 1 for count in told["proofs"])
+    assert {peer["root"] for peer in peers if peer["correct"]} == {outcome["root"]}
+    assert all(count == 1 for count in outcome["proofs"])
     assert set(peers[0]) == {
         "peer", "peer_id", "correct", "entries", "trades", "busted", "final", "root"
     }  # fmt: skip
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("options", OTHER_WORLDS)
-def test_small_large_and_lossy_worlds_end_well(options):
+@pytest.mark.parametrize("options", OTHER_NETWORKS)
+def test_small_large_and_lossy_networks_converge(options):
     result = run(*options)
     assert result.exit_code == 0, result.stderr
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("what", ["book", "trades"])
-def test_memory_that_rots_once_all_agree_is_a_bad_end(monkeypatch, what):
-    """Nothing has hashed the damage yet: equal roots alone would let it pass."""
-    honest = gb.sim.Cluster.run_until_converged
+def test_memory_corruption_after_convergence_fails_the_run(monkeypatch, what):
+    """The corrupt state has not been hashed yet, so comparing roots alone would miss it."""
+    converge = gb.sim.Cluster.run_until_converged
 
-    def then_damage(cluster, deadline):
-        honest(cluster, deadline)
-        for side in ("sell", "buy"):  # there was a checkpoint, and what was before it is not read
+    def converge_then_corrupt(cluster, deadline):
+        converge(cluster, deadline)
+        for side in ("sell", "buy"):  # history before the last checkpoint is not checked
             cluster.submit(0, gb.LimitOrder("BTC-USD", side, price="1", quantity=1))
-        honest(cluster, deadline)
+        converge(cluster, deadline)
         assert cluster.corrupt(1, "BTC-USD", what)
 
-    monkeypatch.setattr(gb.sim.Cluster, "run_until_converged", then_damage)
+    monkeypatch.setattr(gb.sim.Cluster, "run_until_converged", converge_then_corrupt)
     result = run()
     assert result.exit_code == 1
     assert "FAILED" in result.stderr
@@ -82,15 +83,15 @@ def test_memory_that_rots_once_all_agree_is_a_bad_end(monkeypatch, what):
     assert "hold the same books" not in result.stdout
 
 
-def test_a_fork_that_never_comes_out_is_a_bad_end(monkeypatch):
-    """Without the proof, peers that are equal are not enough."""
+def test_missing_fork_proof_fails_the_run(monkeypatch):
+    """Equal roots are not enough: every correct peer must also hold the proof."""
     monkeypatch.setattr(gb.sim.Cluster, "equivocate", lambda cluster, index, branches: None)
     result = run()
     assert result.exit_code == 1
     assert "peer 0 holds no fork proof" in result.stderr
 
 
-def test_peers_that_do_not_agree_in_time_exit_with_1(monkeypatch):
+def test_convergence_timeout_exits_with_1(monkeypatch):
     monkeypatch.setattr(scenario, "CONVERGENCE_DEADLINE_S", 0.0)
     result = run()
     assert result.exit_code == 1

@@ -1,4 +1,4 @@
-"""`gossipbook demo --web`: a market that goes on until it is stopped, with two pages."""
+"""`gossipbook demo --web`: a market with two web pages that runs until it is stopped."""
 
 import errno
 import json
@@ -28,16 +28,16 @@ def run(*options):
 
 
 def read(page, path):
-    with urlopen(page.partition("#")[0] + path, timeout=DEADLINE_S) as answer:
-        return answer.read()
+    with urlopen(page.partition("#")[0] + path, timeout=DEADLINE_S) as response:
+        return response.read()
 
 
-pytestmark = pytest.mark.skipif(os.name != "posix", reason="signals as POSIX has them")
+pytestmark = pytest.mark.skipif(os.name != "posix", reason="needs POSIX signals")
 
 
 @pytest.fixture
 def started():
-    """The command in a process of its own, and the two links that it prints."""
+    """The command in a subprocess, and the two links that it prints."""
     command = [sys.executable, "-m", "gossipbook", "demo", "--web", "--markets", "1"]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
@@ -72,7 +72,7 @@ def test_two_pages_show_one_market_until_an_interrupt(started):
 
 
 @pytest.mark.long
-def test_a_signal_that_ends_it_is_what_it_dies_of(started):
+def test_sigterm_is_reraised_after_cleanup(started):
     process, _ = started
     process.send_signal(signal.SIGTERM)
     _, errors = process.communicate(timeout=DEADLINE_S)
@@ -91,70 +91,70 @@ def two_free_ports():
 
 @pytest.mark.long
 def test_pages_are_served_at_the_given_port_and_the_next():
-    port, said = two_free_ports(), []
+    port, narration = two_free_ports(), []
 
-    def tell(at_s, sentence):
-        said.append(sentence)
+    def show(at_s, sentence):
+        narration.append(sentence)
         if "Ctrl-C" in sentence:
             signal.raise_signal(signal.SIGINT)
 
-    live_market.LiveMarket(MARKETS[:1], NAMES[:5], gb.Link(), 1, tell, opens=False, port=port).run()
-    assert said[1].startswith(f"alice's page: http://127.0.0.1:{port}/#token=")
-    assert said[2].startswith(f"bob's page: http://127.0.0.1:{port + 1}/#token=")
+    live_market.LiveMarket(MARKETS[:1], NAMES[:5], gb.Link(), 1, show, opens=False, port=port).run()
+    assert narration[1].startswith(f"alice's page: http://127.0.0.1:{port}/#token=")
+    assert narration[2].startswith(f"bob's page: http://127.0.0.1:{port + 1}/#token=")
 
 
-def test_a_closed_pipe_ends_it_with_the_error_that_click_knows():
-    def tell(at_s, sentence):
+def test_closed_stdout_raises_broken_pipe_error():
+    def show(at_s, sentence):
         raise BrokenPipeError(errno.EPIPE, "closed")
 
     market = live_market.LiveMarket(
-        markets=MARKETS[:1], names=NAMES[:5], link=gb.Link(), seed=1, tell=tell, opens=False
+        markets=MARKETS[:1], names=NAMES[:5], link=gb.Link(), seed=1, show=show, opens=False
     )
     with pytest.raises(BrokenPipeError):
         market.run()
 
 
 @pytest.mark.long
-def test_trades_at_the_second_peer_are_decided_once_the_network_is_whole_again(monkeypatch):
-    """Real time passes, a few seconds: the pages are served by a thread."""
-    monkeypatch.setattr(live_market, "TOGETHER_S", 1.0)
-    monkeypatch.setattr(live_market, "APART_S", 2.0)
-    monkeypatch.setattr(live_market, "ORDERS_A_SECOND", 60.0)
-    said = []
+def test_tentative_trades_become_final_or_roll_back_after_healing(monkeypatch):
+    """Takes a few seconds of real time, because a thread serves the pages."""
+    monkeypatch.setattr(live_market, "CONNECTED_S", 1.0)
+    monkeypatch.setattr(live_market, "PARTITION_S", 2.0)
+    monkeypatch.setattr(live_market, "ORDERS_PER_S", 60.0)
+    narration = []
 
-    def tell(at_s, sentence):
-        said.append(sentence)
+    def show(at_s, sentence):
+        narration.append(sentence)
         if "are decided" in sentence:
             signal.raise_signal(signal.SIGINT)
 
     market = live_market.LiveMarket(
-        markets=MARKETS[:1], names=NAMES[:5], link=gb.Link(), seed=1, tell=tell, opens=False
+        markets=MARKETS[:1], names=NAMES[:5], link=gb.Link(), seed=1, show=show, opens=False
     )
     assert market.run() == signal.SIGINT
-    assert said[4].startswith("bob and carol cut off from the rest for 2 s")
-    assert said[5] == "the partition heals"
-    seen, final, gone = map(int, re.findall(r"\d+", said[6]))
+    assert narration[4].startswith("bob and carol cut off from the rest for 2 s")
+    assert narration[5] == "the partition heals"
+    seen, final, gone = map(int, re.findall(r"\d+", narration[6]))
     assert seen == final + gone > 0
 
 
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        (("--page", "story.html"), "--web has none"),
+        (("--page", "story.html"), "which --web does not run"),
         (("--processes", "5"), "leave out --processes"),
         (("--orders", "50"), "leave out --orders"),
         (("--json",), "--web has no end"),
-        (("--keep", "folder"), "--web keeps nothing"),
+        (("--keep", "folder"), "--web persists nothing"),
         (("--peers", "4"), "--web needs 5 peers or more, not 4"),
     ],
 )
-def test_options_that_mean_nothing_for_it_are_errors(options, words):
+def test_web_rejects_options_that_do_not_apply(options, words):
     result = run(*options)
     assert result.exit_code == 2
     assert words in " ".join(result.stderr.split())
 
 
-def test_without_the_extra_the_error_names_the_command_that_helps(monkeypatch):
+def test_missing_web_extra_error_gives_the_install_command(monkeypatch):
     monkeypatch.delitem(sys.modules, "gossipbook.services.web", raising=False)
     monkeypatch.setitem(sys.modules, "uvicorn", None)
     result = run()

@@ -1,5 +1,4 @@
-"""The story as one HTML file: it shows what happened in the cluster, and nothing in it is markup
-that should be text."""
+"""The demo page: its recording matches the cluster, and all data in it is escaped."""
 
 import errno
 import json
@@ -21,7 +20,7 @@ from gossipbook.cli.commands.demo import page_pause_ms
 from gossipbook.cli.demo.page import make_page, read_template
 from gossipbook.cli.demo.page_file import open_in_browser
 from gossipbook.cli.demo.recorder import Recorder, Sample, Track
-from gossipbook.cli.demo.scenario import Story, trades_taken_back
+from gossipbook.cli.demo.scenario import Scenario, count_rollbacks
 
 SMALL = ["simulate", "--peers", "4", "--orders", "60", "--markets", "1"]
 MARKUP = "</script><!--<b>&"
@@ -32,7 +31,7 @@ def run(*options):
 
 
 class Page(HTMLParser):
-    """The elements of a page that have text of their own, as a browser reads them."""
+    """Parses a page into its elements and their direct text."""
 
     def __init__(self, text):
         super().__init__()
@@ -55,12 +54,12 @@ class Page(HTMLParser):
         self._open = None
 
     def text_of(self, tag, name=None):
-        (text,) = [text for one, key, text in self.texts if one == tag and key == name]
+        (text,) = [text for found, key, text in self.texts if found == tag and key == name]
         return text
 
     @property
-    def story(self):
-        return json.loads(self.text_of("script", "story"))
+    def recording(self):
+        return json.loads(self.text_of("script", "recording"))
 
 
 # ---------------------------------------------------------------- the recording
@@ -68,67 +67,69 @@ class Page(HTMLParser):
 
 @pytest.fixture(scope="module")
 def played():
-    """A story with its recorder, and what the cluster itself said at each of its frames."""
-    genesis = gb.Genesis("stories", [gb.Market("TEA"), gb.Market(MARKUP)])
+    """A finished scenario, its recorder, its result, and the cluster's actual state per frame."""
+    genesis = gb.Genesis("scenarios", [gb.Market("TEA"), gb.Market(MARKUP)])
     cluster = gb.sim.Cluster(
         genesis, peers=5, seed=4, watched=True, witnesses=4, track_arrivals=True
     )
     recorder, truth = Recorder(cluster, 100, (50, 150)), []
 
-    def look(cluster):
+    def record_truth(cluster):
         if len(truth) < len(recorder.times_ms):
             alive = [peer for peer in cluster.peers if peer.alive]
             counts = {peer.index: peer.statistics() for peer in alive}
             truth.append((counts, cluster.partitioned, {p.index for p in alive if not p.correct}))
 
-    cluster.on_step(look)
-    story = Story(cluster, orders=100, seed=4, pause_ms=(50, 150), show=lambda at_s, sentence: None)
-    ending = story.play("peers start")
+    cluster.on_step(record_truth)
+    scenario = Scenario(
+        cluster, orders=100, seed=4, pause_ms=(50, 150), show=lambda at_s, sentence: None
+    )
+    outcome = scenario.run("peers start")
     recorder.finish()
-    return story, recorder, ending, truth
+    return scenario, recorder, outcome, truth
 
 
 @pytest.mark.long
-def test_each_frame_has_the_counts_and_the_faults_of_the_cluster(played):
+def test_each_frame_matches_the_clusters_counts_and_faults(played):
     _, recorder, _, truth = played
     assert len(truth) > 50
     seen = set()
-    for frame, (counts, cut_off, cheats) in enumerate(truth):
+    for frame, (counts, cut_off, forked) in enumerate(truth):
         for index, (states, track) in enumerate(zip(recorder.states, recorder.counts, strict=True)):
             state = states.at(frame)
             seen.add(state)
             assert (state == "down") == (state is not None and index not in counts)
             assert (state == "cut off") == (index in cut_off)
-            assert (state == "cheat") == (index in cheats)
-            if state in ("up", "behind", "warned"):
-                assert (state == "warned") == bool(counts[index].fork_proofs)
+            assert (state == "forked") == (index in forked)
+            if state in ("up", "behind", "has proof"):
+                assert (state == "has proof") == bool(counts[index].fork_proofs)
             if index in counts:
                 assert track.at(frame) == (counts[index].trades, counts[index].final_trades)
-    assert seen == {None, "up", "behind", "cut off", "down", "cheat", "warned"}
+    assert seen == {None, "up", "behind", "cut off", "down", "forked", "has proof"}
 
 
-def test_trades_that_were_taken_back_are_counted_as_the_terminal_counts_them(played):
-    _, recorder, ending, _ = played
-    track = recorder.taken_back()
+def test_recorded_rollbacks_match_the_scenarios_count(played):
+    _, recorder, outcome, _ = played
+    track = recorder.rollbacks()
     assert track.values[0] == (0, 0)
-    assert track.values[-1] == trades_taken_back(recorder.cluster)
-    assert track.values[-1] == (ending["trades_taken_back"], 0)
-    assert ending["trades_taken_back"] > 0
+    assert track.values[-1] == count_rollbacks(recorder.cluster)
+    assert track.values[-1] == (outcome["trades_taken_back"], 0)
+    assert outcome["trades_taken_back"] > 0
 
 
-def test_peers_have_one_letter_when_they_have_one_book(played):
-    story, recorder, _, _ = played
-    cut, healed = story.turns[0], story.turns[1]
+def test_equal_books_get_the_same_letter(played):
+    scenario, recorder, _, _ = played
+    cut, healed = scenario.fault_events[0], scenario.fault_events[1]
     while_cut = recorder.frame_at(healed.at_s) - 1
     letters = [track.at(while_cut) for track in recorder.letters]
     assert letters == ["A", "A", "A", "A", "B", None]
-    assert cut.struck == (4,)
+    assert cut.affected == (4,)
     assert {track.values[-1] for track in recorder.letters} == {"A"}
     assert len({peer.root for peer in recorder.cluster.correct_peers}) == 1
 
 
-def test_the_last_frame_shows_the_best_prices_and_final_trades_of_each_peer(played):
-    _, recorder, ending, _ = played
+def test_last_frame_shows_each_peers_best_prices_and_final_trades(played):
+    _, recorder, outcome, _ = played
     views, sides = list(recorder.view_table), list(recorder.side_table)
     tapes = list(recorder.tape_table)
     for peer, tracks in zip(recorder.cluster.peers, recorder.views, strict=True):
@@ -137,12 +138,12 @@ def test_the_last_frame_shows_the_best_prices_and_final_trades_of_each_peer(play
         assert sides[bids][0] == book.best_bid.price
         assert sides[asks][0] == book.best_ask.price
         assert {code % 3 for code in tapes[tape]} == {1}  # final
-    assert recorder.counts[0].values[-1] == (ending["trades"], ending["trades"])
+    assert recorder.counts[0].values[-1] == (outcome["trades"], outcome["trades"])
 
 
-def test_an_order_travels_from_its_author_to_every_peer(played):
+def test_order_path_leads_from_its_author_to_every_peer(played):
     _, recorder, _, _ = played
-    at_ms, author, *hops = recorder.ways()[0]
+    at_ms, author, *hops = recorder.paths()[0]
     steps = [hops[place : place + 3] for place in range(0, len(hops), 3)]
     assert {receiver for _, receiver, _ in steps} == set(range(6)) - {author}
     assert steps[0][0] == author
@@ -150,15 +151,15 @@ def test_an_order_travels_from_its_author_to_every_peer(played):
     assert at_ms == round(recorder.cluster.arrivals(recorder.cluster.receipts[0])[0].at_s * 1000)
 
 
-def test_a_book_that_differs_for_a_blip_does_not_flicker():
+def test_smoothing_removes_short_lived_values():
     track = Track()
     for frame, letter in enumerate("AAABAACCCCCA"):
-        track.note(frame, letter)
+        track.record_value(frame, letter)
     track.smooth(lambda frame: 100 * frame, 200)
     assert track.fields() == [[0, 6, 11], ["A", "C", "A"]]
 
 
-def test_a_sample_of_many_is_small_and_even():
+def test_sample_is_bounded_and_evenly_spaced():
     sample = Sample(10)
     for item in range(1_000):
         if sample.wants_next():
@@ -169,30 +170,30 @@ def test_a_sample_of_many_is_small_and_even():
 
 
 @pytest.mark.parametrize(("orders", "lasts_s"), [(20, 32), (400, 32), (2_000, 32), (20_000, 300)])
-def test_the_story_of_a_page_lasts_half_a_minute_unless_there_are_very_many_orders(orders, lasts_s):
+def test_recorded_scenario_lasts_32_seconds_unless_orders_are_very_many(orders, lasts_s):
     assert orders * sum(page_pause_ms(orders)) / 2_000 == pytest.approx(lasts_s, rel=0.05)
 
 
 # ---------------------------------------------------------------- the page
 
 
-def test_names_and_markets_are_text_and_never_markup(played):
-    story, recorder, ending, _ = played
+def test_names_and_symbols_are_escaped(played):
+    scenario, recorder, outcome, _ = played
     names = [f"{MARKUP}{index}" for index in range(6)]
-    text = make_page(story, recorder, ending, names=names, command=MARKUP)
+    text = make_page(scenario, recorder, outcome, names=names, command=MARKUP)
     page = Page(text)
-    assert [peer["name"] for peer in page.story["peers"]] == names
-    assert page.story["markets"][1]["symbol"] == MARKUP
-    assert page.story["command"] == MARKUP
+    assert [peer["name"] for peer in page.recording["peers"]] == names
+    assert page.recording["markets"][1]["symbol"] == MARKUP
+    assert page.recording["command"] == MARKUP
     assert MARKUP not in text
     assert text.count("</script>") == 2
     assert "<!--" not in text
-    assert any(names[4] in chapter["says"] for chapter in page.story["chapters"])
+    assert any(names[4] in chapter["title"] for chapter in page.recording["chapters"])
 
 
-def test_the_page_may_run_its_own_script_and_connect_to_nothing(played):
-    story, recorder, ending, _ = played
-    text = make_page(story, recorder, ending, names="abcdef", command="")
+def test_content_security_policy_allows_only_inline_script_and_style(played):
+    scenario, recorder, outcome, _ = played
+    text = make_page(scenario, recorder, outcome, names="abcdef", command="")
     page = Page(text)
     rules = dict(rule.strip().split(" ", 1) for rule in page.policy.split(";"))
     for directive, tag in (("script-src", "script"), ("style-src", "style")):
@@ -202,61 +203,61 @@ def test_the_page_may_run_its_own_script_and_connect_to_nothing(played):
     assert not re.findall(r"(?:src|href)=\W?(?!data:)\w", text)
 
 
-def test_the_page_of_the_docs_is_one_of_today():
-    """If not: `python docs/images/story.py`."""
+def test_docs_page_has_the_current_script_and_style():
+    """To update it, run `python docs/images/story.py`."""
     shown = Page((ROOT / "docs/story.html").read_text("utf-8"))
     template = Page(read_template())
     for tag in ("script", "style"):
         assert shown.text_of(tag) == template.text_of(tag)
 
 
-def test_the_sentences_tell_the_story_with_the_numbers_of_this_run(played):
-    story, recorder, ending, _ = played
+def test_captions_describe_the_faults_with_the_runs_numbers(played):
+    scenario, recorder, outcome, _ = played
     names = ["Ann", "Ben", "Cleo", "Dan", "Eve", "Fay"]
-    page = Page(make_page(story, recorder, ending, names=names, command=""))
-    chapters = page.story["chapters"]
-    assert [chapter["says"] for chapter in chapters] == [
+    page = Page(make_page(scenario, recorder, outcome, names=names, command=""))
+    chapters = page.recording["chapters"]
+    assert [chapter["title"] for chapter in chapters] == [
         "5 traders, one order book, no server.",
         "Eve is cut off from the others.",
-        "The connection is back.",
+        "The partition heals.",
         "Fay joins with an empty book.",
         "Ben loses power.",
         "Ben is back.",
-        "Cleo cheats.",
+        "Cleo equivocates.",
         "All 5 honest traders hold the same book.",
     ]
-    assert "Only the larger side can make trades final" in chapters[1]["more"]
-    assert f"{ending['trades']} trades stand" in chapters[-1]["more"]
+    assert "Only the larger side can finalize trades" in chapters[1]["text"]
+    assert f"{outcome['trades']} trades stand" in chapters[-1]["text"]
     assert [chapter["peer"] for chapter in chapters] == [4, 4, 4, 5, 1, 1, 2, 4]
 
 
-def test_a_story_that_ends_badly_says_so(played):
-    story, recorder, ending, _ = played
-    failed = ending | {"failure": "peer 3 holds no fork proof"}
-    page = Page(make_page(story, recorder, failed, names="abcdef", command=""))
-    assert page.story["chapters"][-1]["more"] == "peer 3 holds no fork proof"
+def test_last_caption_reports_a_failure(played):
+    scenario, recorder, outcome, _ = played
+    failed = outcome | {"failure": "peer 3 holds no fork proof"}
+    page = Page(make_page(scenario, recorder, failed, names="abcdef", command=""))
+    assert page.recording["chapters"][-1]["text"] == "peer 3 holds no fork proof"
 
 
 # ---------------------------------------------------------------- the command
 
 
 @pytest.mark.long
-def test_the_same_seed_gives_the_same_bytes_and_the_same_story_as_without_a_page(tmp_path):
+def test_page_is_deterministic_and_recording_does_not_change_the_run(tmp_path):
     first, second = tmp_path / "one.html", tmp_path / "two.html"
-    told = [run(*SMALL, "--json", "--page", str(file)) for file in (first, second)]
-    assert [result.exit_code for result in told] == [0, 0], told[0].stderr
+    runs = [run(*SMALL, "--json", "--page", str(file)) for file in (first, second)]
+    assert [result.exit_code for result in runs] == [0, 0], runs[0].stderr
     assert first.read_bytes() == second.read_bytes()
     assert len(first.read_bytes()) < 200_000
-    assert told[0].stdout == run(*SMALL, "--json").stdout
-    assert f"wrote {first}" in told[0].stderr
+    assert runs[0].stdout == run(*SMALL, "--json").stdout
+    assert f"wrote {first}" in runs[0].stderr
     command = "gossipbook simulate --page story.html --peers 4 --markets 1 --orders 60"
-    assert Page(first.read_text("utf-8")).story["command"] == command
+    assert Page(first.read_text("utf-8")).recording["command"] == command
     assert sorted(tmp_path.iterdir()) == [first, second]
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("found", [True, False])
-def test_demo_writes_a_page_without_playing_first_and_opens_it(tmp_path, monkeypatch, found):
+def test_demo_writes_and_opens_a_page_without_sleeping(tmp_path, monkeypatch, found):
     opened = []
     monkeypatch.setattr(webbrowser, "get", lambda: webbrowser.BackgroundBrowser("firefox"))
     monkeypatch.setattr(webbrowser, "open", lambda url: opened.append(url) or found)
@@ -267,11 +268,11 @@ def test_demo_writes_a_page_without_playing_first_and_opens_it(tmp_path, monkeyp
     assert opened == [page.as_uri()]
     assert ("no browser was found" in result.stdout) is not found
     assert str(page) in result.stdout
-    names = [peer["name"] for peer in Page(page.read_text("utf-8")).story["peers"]]
+    names = [peer["name"] for peer in Page(page.read_text("utf-8")).recording["peers"]]
     assert names == ["Alice", "Bob", "Carol", "Dave"]
 
 
-def test_a_browser_for_terminals_counts_only_if_the_user_chose_it(monkeypatch):
+def test_terminal_browser_is_used_only_if_the_user_chose_it(monkeypatch):
     opened = []
     monkeypatch.setattr(webbrowser, "get", lambda: webbrowser.GenericBrowser("w3m"))
     monkeypatch.setattr(webbrowser, "open", lambda url: opened.append(url) or True)
@@ -282,15 +283,15 @@ def test_a_browser_for_terminals_counts_only_if_the_user_chose_it(monkeypatch):
     assert open_in_browser("file:///story.html")
 
 
-def test_a_page_that_cannot_be_written_is_an_error_before_the_story_begins(tmp_path, monkeypatch):
-    monkeypatch.setattr(gb.sim, "Cluster", None)  # no story can begin
+def test_unusable_page_path_is_rejected_before_the_run(tmp_path, monkeypatch):
+    monkeypatch.setattr(gb.sim, "Cluster", None)  # fails if the run starts
     notes = tmp_path / "notes.html"
     notes.write_text("my notes")
     for command in ("demo", "simulate"):
         for file, words in (
             (tmp_path, "is a folder; name a file in it"),
             (tmp_path / "new/story.html", f"there is no folder {tmp_path / 'new'}"),
-            (notes, "is no page that this command made"),
+            (notes, "is not a page written by this command"),
             (notes / "story.html", "there is no folder"),
         ):
             result = run(command, "--page", str(file))
@@ -299,7 +300,7 @@ def test_a_page_that_cannot_be_written_is_an_error_before_the_story_begins(tmp_p
     assert notes.read_text() == "my notes"
 
 
-def test_a_folder_without_permission_is_an_error_before_the_story_begins(tmp_path, monkeypatch):
+def test_read_only_folder_is_rejected_before_the_run(tmp_path, monkeypatch):
     def refuse(dir):
         raise PermissionError(errno.EACCES, "Permission denied", str(dir))
 
@@ -317,7 +318,7 @@ def test_a_folder_without_permission_is_an_error_before_the_story_begins(tmp_pat
         (("simulate", "--peers", "1000", "--page"), "room for 40 peers, not for 1000"),
     ],
 )
-def test_options_that_make_no_sense_together_are_errors(tmp_path, options, words):
+def test_conflicting_page_options_are_rejected(tmp_path, options, words):
     page = [str(tmp_path / "story.html")] * (options[-1] == "--page")
     result = run(*options, *page)
     assert result.exit_code == 2
@@ -329,31 +330,33 @@ def test_options_that_make_no_sense_together_are_errors(tmp_path, options, words
 
 
 @pytest.mark.long
-def test_the_page_plays_in_a_browser(played, tmp_path):
-    """Through all chapters, on a wide screen and on a phone, without an error or a request. In the
-    light and in the dark, axe-core finds nothing serious while a trader is cut off or down."""
-    story, recorder, ending, _ = played
+def test_page_plays_in_a_browser(played, tmp_path):
+    """All chapters play without errors or requests, on a wide light screen and a dark phone.
+
+    axe-core finds no serious violation while a trader is cut off or down.
+    """
+    scenario, recorder, outcome, _ = played
     file = tmp_path / "story.html"
     names = [f"{MARKUP}{index}" for index in range(6)]
-    file.write_text(make_page(story, recorder, ending, names=names, command=""), "utf-8")
+    file.write_text(make_page(scenario, recorder, outcome, names=names, command=""), "utf-8")
     with chromium() as browser:
         for width, scheme in ((1360, "light"), (390, "dark")):
-            trouble = []
+            problems = []
             page = browser.new_page(viewport={"width": width, "height": 800}, color_scheme=scheme)
-            page.on("pageerror", trouble.append)
-            page.on("console", lambda message, trouble=trouble: trouble.append(message.text))
-            page.on("request", lambda request, trouble=trouble: trouble.append(request.url))
+            page.on("pageerror", problems.append)
+            page.on("console", lambda message, problems=problems: problems.append(message.text))
+            page.on("request", lambda request, problems=problems: problems.append(request.url))
             page.goto(file.as_uri())
-            trouble.remove(file.as_uri())
+            problems.remove(file.as_uri())
             assert page.locator("#play").inner_text() == "Pause"
             page.keyboard.press("Space")
             assert page.locator("#play").inner_text() == "Play"
-            for chapter in Page(file.read_text("utf-8")).story["chapters"]:
-                assert page.locator("#said h2").inner_text() == chapter["says"]
-                if chapter["says"].endswith(("cut off from the others.", "loses power.")):
+            for chapter in Page(file.read_text("utf-8")).recording["chapters"]:
+                assert page.locator("#caption h2").inner_text() == chapter["title"]
+                if chapter["title"].endswith(("cut off from the others.", "loses power.")):
                     page.wait_for_function("() => !awake && !document.getAnimations().length")
                     assert serious_violations(page) == []
                 page.keyboard.press("ArrowRight")
-            assert page.locator("#play").inner_text() == "Again"
+            assert page.locator("#play").inner_text() == "Replay"
             assert page.evaluate("document.documentElement.scrollWidth") <= width
-            assert trouble == []
+            assert problems == []

@@ -1,6 +1,6 @@
-"""The demo as processes: the story is played, the judgement bites, and nothing is left behind.
+"""`gossipbook demo --processes`: runs the scenario, reports failures, and leaves no process behind.
 
-These are real processes in real time; each run is as short as its point allows.
+These tests use real processes in real time, so each run is as short as possible.
 """
 
 import json
@@ -28,20 +28,20 @@ COMMAND = [sys.executable, "-m", "gossipbook", "demo", "--processes", "3", "--se
 
 @pytest.fixture(scope="module")
 def played(tmp_path_factory):
-    """A run, and the folder in which its stores stay."""
+    """A finished run, and the folder with its stores."""
     folder = tmp_path_factory.mktemp("kept")
     options = ["--orders", "150", "--markets", "2", "--json", "--keep", str(folder)]
     return run_python(*COMMAND[1:], *options), folder
 
 
 @pytest.mark.long
-def test_the_acts_come_in_order_and_it_ends_well(played):
+def test_faults_occur_in_order_and_peers_converge(played):
     result, folder = played
     assert result.returncode == 0, result.stderr
-    acts = (
+    events = (
         "3 processes run",
         "carol cut off: frozen with SIGSTOP",
-        "carol goes on with SIGCONT",
+        "carol resumes with SIGCONT",
         "dave joins with an empty store",
         "bob is killed with SIGKILL",
         "bob starts again",
@@ -50,33 +50,37 @@ def test_the_acts_come_in_order_and_it_ends_well(played):
         "all 3 correct peers agree",
         f"the stores and logs of the processes are in {folder}",
     )
-    places = [result.stderr.index(act) for act in acts]
+    places = [result.stderr.index(event) for event in events]
     assert places == sorted(places)
-    ending = json.loads(result.stdout)
-    assert [peer["peer"] for peer in ending["peers"]] == ["alice", "bob", "carol", "dave"]
-    correct = [peer for peer in ending["peers"] if peer["correct"]]
+    outcome = json.loads(result.stdout)
+    assert [peer["peer"] for peer in outcome["peers"]] == ["alice", "bob", "carol", "dave"]
+    correct = [peer for peer in outcome["peers"] if peer["correct"]]
     assert [peer["peer"] for peer in correct] == ["alice", "bob", "dave"]
-    assert {peer["root"] for peer in correct} == {ending["root"]}
-    assert (ending["orders"], ending["proofs"], ending["messages_lost"]) == (150, [1, 1, 1], None)
-    assert {peer["final"] for peer in correct} == {ending["trades"]}
-    assert ending["final_trades_busted"] == 0 <= ending["trades_taken_back"]
+    assert {peer["root"] for peer in correct} == {outcome["root"]}
+    assert (outcome["orders"], outcome["proofs"], outcome["messages_lost"]) == (
+        150,
+        [1, 1, 1],
+        None,
+    )
+    assert {peer["final"] for peer in correct} == {outcome["trades"]}
+    assert outcome["final_trades_busted"] == 0 <= outcome["trades_taken_back"]
 
 
-def test_a_trade_that_a_prompt_calls_busted_is_taken_back_once(tmp_path):
+def test_repeated_busted_notification_counts_as_one_rollback(tmp_path):
     keys = "taker", "maker", "price", "quantity", "time"
     early, late = [dict.fromkeys(keys, name) for name in ("early", "late")]
-    told = [("busted", early), ("trade", early), ("busted", early), ("final", late)]
+    notifications = [("busted", early), ("trade", early), ("busted", early), ("final", late)]
     peer = RemotePeer(0, "alice", tmp_path, key="alice")
     peer.process = SimpleNamespace(returncode=None)
-    for news in (told, [("busted", late)], []):
+    for news in (notifications, [("busted", late)], []):
         peer.ask = {"news": {"news": [{"kind": kind, **of} for kind, of in news]}}.__getitem__
         peer.read_news()
-    assert peer.taken_back == ({("early",) * 5}, {("late",) * 5})
+    assert peer.rollbacks == ({("early",) * 5}, {("late",) * 5})
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["alice", "bob", "dave"])
-def test_the_stores_that_stay_are_sound(played, name):
+def test_kept_stores_pass_the_audit(played, name):
     result = CliRunner().invoke(gossipbook, ["audit", "--json", str(played[1] / f"{name}.db")])
     assert result.exit_code == 0
     assert json.loads(result.stdout)["fork_proofs"] == 1
@@ -93,12 +97,12 @@ def test_the_stores_that_stay_are_sound(played, name):
         ("sell 100 market in ONE", gb.MarketOrder("ONE", "sell", quantity="1E2")),
     ],
 )
-def test_a_command_is_written_as_people_type_it(typed, command):
+def test_as_line_formats_commands_in_prompt_syntax(typed, command):
     assert as_line(command) == typed
 
 
 def children_of(pid):
-    """The processes that a process has started and that have not ended, by /proc."""
+    """Return the ids of a process's live children, from /proc."""
     children = []
     for stat in Path("/proc").glob("[0-9]*/stat"):
         try:
@@ -135,7 +139,7 @@ def test_freeze_returns_once_the_process_has_stopped(sleeper):
     assert (state, sleeper.frozen, sleeper.process.poll()) == ("T", True, None)
 
 
-def test_freeze_reports_a_process_that_dies_meanwhile(sleeper):
+def test_freeze_reports_a_process_that_dies_before_it_stops(sleeper):
     sleeper.process.send_signal = lambda number: None
     os.kill(sleeper.process.pid, signal.SIGKILL)
     with pytest.raises(ProcessFailed, match="SIGKILL"):
@@ -144,7 +148,7 @@ def test_freeze_reports_a_process_that_dies_meanwhile(sleeper):
 
 @pytest.fixture
 def frozen(tmp_path):
-    """The demo at the moment when one of its processes is frozen, and reads no end of anything."""
+    """The demo while one of its processes is frozen, and so cannot notice EOF on stdin."""
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
     with subprocess.Popen(
         [*COMMAND, "--orders", "300"],
@@ -170,7 +174,7 @@ def frozen(tmp_path):
         (signal.SIGKILL, -signal.SIGKILL),
     ],
 )
-def test_no_process_stays_after_any_signal(frozen, tmp_path, number, status):
+def test_no_child_process_survives_a_signal(frozen, tmp_path, number, status):
     children = children_of(frozen.pid)
     assert len(children) == 3
     os.killpg(frozen.pid, number)  # as a terminal does
@@ -190,13 +194,13 @@ def test_no_process_stays_after_any_signal(frozen, tmp_path, number, status):
 
 
 @pytest.mark.long
-def test_a_process_that_ends_by_itself_is_a_bad_end_with_its_last_words(frozen, tmp_path):
+def test_crashed_process_fails_the_run_with_its_log_tail(frozen, tmp_path):
     os.kill(min(children_of(frozen.pid)), signal.SIGABRT)
     _, errors = frozen.communicate(timeout=60)
     assert frozen.returncode == 1
     assert "FAILED: Command 'alice' died with <Signals.SIGABRT: 6>.\n" in errors
     assert "is open on 'gossipbook demo'" in errors
-    (folder,) = tmp_path.iterdir()  # it stays where something went wrong
+    (folder,) = tmp_path.iterdir()  # retained after a failure
     assert (folder / "alice.db").exists()
 
 
@@ -209,7 +213,7 @@ def test_a_process_that_ends_by_itself_is_a_bad_end_with_its_last_words(frozen, 
         (["--web-port", "8080"], "--web-port is for the pages of a live market; add --web"),
         (["--processes", "2"], "3<=x<=12"),
         (["--keep", "here"], "--keep is for stores on disk; add --processes 5"),
-        (["--processes", "3", "--keep", "."], "holds stray already; name an empty or a new folder"),
+        (["--processes", "3", "--keep", "."], "already contains stray; name an empty or a new"),
         (["--processes", "3", "--keep", "stray/x"], "the folder stray/x cannot be used: Not a"),
     ],
 )

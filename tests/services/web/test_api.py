@@ -1,4 +1,4 @@
-"""The API of a peer over real HTTP, as programs, pages of other sites and rough clients use it."""
+"""The HTTP API of a peer over real sockets: routes, access control, streams and faulty clients."""
 
 from __future__ import annotations
 
@@ -33,24 +33,24 @@ from wsproto.events import AcceptConnection, CloseConnection, TextMessage
 from wsproto.events import Request as Upgrade
 
 import gossipbook as gb
-from gossipbook.cli.prompt.commands import Session
+from gossipbook.cli.prompt.session import Session
 from gossipbook.services import web
 from gossipbook.services.web import channels, connections, server
 
 WEB_EXAMPLES = Path(__file__).parents[3] / "examples" / "web"
 WITNESSED = gb.Genesis("web", GENESIS.markets)
-FAR = gb.OrderId("ONE", keypair(9).peer_id, 5, 0)
+UNKNOWN_ORDER = gb.OrderId("ONE", keypair(9).peer_id, 5, 0)
 
 
 @dataclass
 class Site:
-    """A peer that is served."""
+    """A peer, and the port of its web server."""
 
     peer: gb.Peer
     port: int
 
     async def ask(self, path: str, method: str = "GET", body: Any = None, **headers: str) -> Any:
-        """The status and the answer, with the token unless a header says otherwise."""
+        """Return the status and JSON body. Sends the token, unless a header overrides it."""
         return await trio.to_thread.run_sync(self.fetch, path, method, body, headers)
 
     def fetch(self, path: str, method: str, body: Any, headers: dict[str, str]) -> tuple[int, Any]:
@@ -58,8 +58,8 @@ class Site:
         headers = {"authorization": "Bearer secret"} | headers
         request = Request(f"http://127.0.0.1:{self.port}{path}", data, headers, method=method)
         try:
-            with urlopen(request, timeout=30) as answer:
-                return answer.status, json.load(answer)
+            with urlopen(request, timeout=30) as response:
+                return response.status, json.load(response)
         except HTTPError as error:
             with error:
                 return error.code, json.load(error)
@@ -68,7 +68,7 @@ class Site:
         return socket.create_connection(("127.0.0.1", self.port), timeout=30)
 
     def events(self, query: str = "market=ONE&candles=1s") -> Iterator[Any]:
-        """The messages of the stream, as a program in a thread reads them."""
+        """Yield the stream's server-sent events. This blocks, so call it in a thread."""
         with urlopen(f"http://127.0.0.1:{self.port}/api/stream?{query}", timeout=30) as stream:
             for line in stream:
                 if line.startswith(b"data: "):
@@ -91,13 +91,13 @@ async def served_peer(**options: Any) -> AsyncIterator[Site]:
 
 
 @real_time
-async def test_orders_are_placed_changed_cancelled_and_told_as_at_the_prompt() -> None:
+async def test_order_routes_return_the_same_fields_as_the_prompt() -> None:
     async with served_peer() as site:
         prompt = Session(site.peer)
         order = {"market": "ONE", "side": "sell", "price": "7", "quantity": 5, "client_id": "12"}
         _, placed = await site.ask("/api/orders", "POST", order | {"wait": "final"})
         assert (placed["state"], placed["remaining"], placed["final"]) == ("open", "5", True)
-        assert (await site.ask("/api/orders", "POST", order))[1] == placed, "it is the same call"
+        assert (await site.ask("/api/orders", "POST", order))[1] == placed, "a retry is idempotent"
         assert placed.pop("client_id") == "12"
         assert placed == (await prompt.answer("order 1")).fields["order"]
         assert (await site.ask("/api/orders?client_id=12"))[1] == [placed]
@@ -119,23 +119,23 @@ async def test_orders_are_placed_changed_cancelled_and_told_as_at_the_prompt() -
             await prompt.answer("orders")
         ).fields["orders"]
         _, cancelled = await site.ask("/api/orders?market=ONE", "DELETE")
-        assert [one["state"] for one in cancelled] == ["cancelled"]
+        assert [order["state"] for order in cancelled] == ["cancelled"]
         _, again = await site.ask(place, "DELETE")
         assert (again["state"], again["refused"]) == ("cancelled", "already-cancelled")
 
 
 @real_time
-async def test_books_trades_and_candles_are_those_of_the_peer() -> None:
+async def test_read_routes_return_the_peers_book_trades_candles_and_status() -> None:
     async with served_peer() as site, gb.open_peers(WITNESSED, 1) as _:
         await site.peer.submit([limit("sell", 100 + step, 2) for step in range(5)])
         _, book = await site.ask("/api/book?market=ONE&levels=2")
         assert book == {"market": "ONE", "bids": [], "asks": [["100", "2"], ["101", "2"]]}
         assert await site.ask("/api/trades?market=ONE&last=5&final=true") == (200, [])
         assert await site.ask("/api/candles?market=ONE&interval=1m") == (200, [])
-        _, told = await site.ask("/api/peer")
-        assert (told["peer_id"], told["network"]) == (site.peer.peer_id.hex(), "web")
-        assert (told["caught_up"], told["obstacle"], told["links"]) == (True, None, [])
-        assert told["finality"].keys() == {
+        _, reply = await site.ask("/api/peer")
+        assert (reply["peer_id"], reply["network"]) == (site.peer.peer_id.hex(), "web")
+        assert (reply["caught_up"], reply["obstacle"], reply["links"]) == (True, None, [])
+        assert reply["finality"].keys() == {
             "seal",
             "present",
             "needed",
@@ -143,7 +143,7 @@ async def test_books_trades_and_candles_are_those_of_the_peer() -> None:
             "stalled",
             "unlinked",
         }
-        assert [one["market"] for one in told["markets"]] == ["ONE", "TWO"]
+        assert [market["market"] for market in reply["markets"]] == ["ONE", "TWO"]
 
 
 ORDER = {"market": "ONE", "side": "buy", "price": 1, "quantity": 1}
@@ -162,14 +162,14 @@ MISTAKES = [
     ("GET", "/api/candles?market=ONE&interval=2m", None, 400, "UsageError", "'2m'"),
     ("GET", "/api/stream?market=GOLD", None, 404, "UnknownMarket", "GOLD"),
     ("GET", "/api/orders?id=7", None, 400, "InvalidCommand", "'7'"),
-    ("GET", f"/api/orders?id={FAR}", None, 404, "NotFound", "does not know"),
+    ("GET", f"/api/orders?id={UNKNOWN_ORDER}", None, 404, "NotFound", "order not found"),
     ("GET", "/api/orders?client_id=-1", None, 400, "UsageError", "'-1'"),
     ("GET", "/api/nothing", None, 404, "NotFound", "/api/nothing"),
     ("PUT", "/api/orders", {}, 405, "MethodNotAllowed", "PUT"),
     ("POST", "/api/orders", b"{", 400, "UsageError", "not valid JSON"),
     ("POST", "/api/orders", b"[" * 60_000, 400, "UsageError", "not valid JSON"),
     ("POST", "/api/orders", b'{"price": NaN}', 400, "UsageError", "NaN"),
-    ("POST", "/api/orders", b'{"price": 1, "price": 2}', 400, "UsageError", "twice"),
+    ("POST", "/api/orders", b'{"price": 1, "price": 2}', 400, "UsageError", "duplicate"),
     ("POST", "/api/orders", b" " * 70_000, 413, "RequestEntityTooLarge", "65,536"),
     ("POST", "/api/orders", [ORDER], 400, "UsageError", "one JSON object"),
     ("POST", "/api/orders", ORDER | {"prise": 2}, 400, "UsageError", "'prise'"),
@@ -182,37 +182,37 @@ MISTAKES = [
     ("POST", "/api/orders", ORDER | {"expires_s": "soon"}, 400, "InvalidCommand", "soon"),
     ("POST", "/api/orders", ORDER | {"client_id": 1.5}, 400, "UsageError", "1.5"),
     ("PATCH", "/api/orders", {"price": 2}, 400, "InvalidCommand", "order id"),
-    ("DELETE", "/api/orders", None, 400, "UsageError", "which orders"),
+    ("DELETE", "/api/orders", None, 400, "UsageError", "give either"),
     ("DELETE", "/api/orders?market=ONE&idd=3", None, 400, "UsageError", "'idd'"),
 ]
 
 
 @real_time
-async def test_a_mistake_places_nothing_and_is_told_in_words() -> None:
+async def test_invalid_request_places_nothing_and_reports_its_cause() -> None:
     async with served_peer() as site:
         await site.peer.submit(limit())
         wrong = []
         for method, path, body, *expected, words in MISTAKES:
-            status, told = await site.ask(path, method, body)
-            if [status, *told.values()][:2] != expected or words not in json.dumps(told):
-                wrong.append((method, path, str(body)[:60], expected, words, status, told))
+            status, reply = await site.ask(path, method, body)
+            if [status, *reply.values()][:2] != expected or words not in json.dumps(reply):
+                wrong.append((method, path, str(body)[:60], expected, words, status, reply))
         assert not wrong
         assert site.peer.entry_count == 1
 
 
-# ---------------------------------------------------------------- who may do what
+# ---------------------------------------------------------------- access control
 
 
 @real_time
-async def test_only_who_has_the_token_writes_and_other_sites_do_not_even_read() -> None:
+async def test_writes_need_the_token_and_foreign_origins_cannot_read() -> None:
     async with served_peer() as site:
         for headers in ({"authorization": ""}, {"authorization": "Bearer secre"}):
             for method in ("POST", "PATCH", "DELETE"):
-                path = "/api/orders" if method == "POST" else f"/api/orders?id={FAR}"
-                status, told = await site.ask(path, method, ORDER, **headers)
-                assert (status, told["error"]) == (401, "Unauthorized")
+                path = "/api/orders" if method == "POST" else f"/api/orders?id={UNKNOWN_ORDER}"
+                status, reply = await site.ask(path, method, ORDER, **headers)
+                assert (status, reply["error"]) == (401, "Unauthorized")
         port = site.port
-        strange: list[dict[str, str]] = [
+        foreign: list[dict[str, str]] = [
             {"origin": "https://example.org"},
             {"origin": "null"},
             {"origin": f"http://127.0.0.1:{port + 1}"},
@@ -220,20 +220,20 @@ async def test_only_who_has_the_token_writes_and_other_sites_do_not_even_read() 
             {"host": f"rebound.example:{port}", "origin": f"http://rebound.example:{port}"},
             {"host": ""},
         ]
-        for headers in strange:
+        for headers in foreign:
             for path in ("/api/peer", "/", "/api/stream"):
-                status, told = await site.ask(path, **headers)
-                assert (status, told["error"]) == (403, "Refused"), headers
+                status, reply = await site.ask(path, **headers)
+                assert (status, reply["error"]) == (403, "Refused"), headers
             assert (await site.ask("/api/orders", "POST", ORDER, **headers))[0] == 403
         own = ({"origin": f"http://127.0.0.1:{port}"}, {"host": f"localhost:{port}"}, {})
         for headers in (*own, {"host": f"[::1]:{port}"}, {"host": "127.0.0.1"}):
             assert (await site.ask("/api/peer", **headers))[0] == 200, headers
         status, _ = await site.ask("/api/orders", "OPTIONS", origin=f"http://127.0.0.1:{port}")
-        assert status == 405, "a browser asks so before it sends another site's order"
+        assert status == 405, "a preflight is only for allowed origins"
         assert site.peer.entry_count == 0
 
 
-def test_the_token_is_kept_in_a_file_that_only_its_owner_reads(tmp_path: Path) -> None:
+def test_load_token_persists_the_token_in_an_owner_only_file(tmp_path: Path) -> None:
     path = tmp_path / "alice.db.token"
     token = web.load_token(path)
     assert len(token) > 20 and web.load_token(path) == token
@@ -248,7 +248,7 @@ def test_the_token_is_kept_in_a_file_that_only_its_owner_reads(tmp_path: Path) -
 
 
 @real_time
-async def test_a_token_may_have_any_signs_that_a_header_can_hold() -> None:
+async def test_token_may_contain_any_printable_ascii_except_spaces() -> None:
     token = "a+b&c#%"
     async with gb.open_peers(WITNESSED, 1) as (peer,), web.serve(peer, port=0, token=token) as link:
         address, _, rest = link.partition("/#")
@@ -257,13 +257,13 @@ async def test_a_token_may_have_any_signs_that_a_header_can_hold() -> None:
         given = {"authorization": f"Bearer {token}"}
         assert (await site.ask("/api/orders", "POST", ORDER, **given))[0] == 200
         for wrong in ("", "two words", "geheim\u00fc", "two\nlines"):
-            with pytest.raises(gb.UsageError, match="fits into no header"):
+            with pytest.raises(gb.UsageError, match="invalid token"):
                 async with web.serve(peer, port=0, token=wrong):
                     pass
 
 
 @real_time
-async def test_an_address_that_is_taken_is_told_before_anything_runs() -> None:
+async def test_serve_raises_usage_error_if_the_port_is_in_use() -> None:
     async with served_peer() as site:
         with pytest.raises(gb.UsageError, match="another program listens there"):
             async with web.serve(site.peer, port=site.port):
@@ -275,36 +275,39 @@ async def test_an_address_that_is_taken_is_told_before_anything_runs() -> None:
 
 @pytest.mark.long
 @real_time
-async def test_the_stream_and_the_socket_tell_the_same_until_the_peer_closes() -> None:
-    """And the four rules give the book, also to those who come later."""
-    told: dict[str, list[Any]] = {"events": [], "socket": [], "late": []}
+async def test_sse_and_websocket_give_the_same_book_until_the_peer_closes() -> None:
+    """A reader that connects later reconstructs the same book, too."""
+    received: dict[str, list[Any]] = {"events": [], "socket": [], "late": []}
 
     def read(name: str, messages: Iterator[Any]) -> None:
-        told[name].extend(messages)
+        received[name].extend(messages)
 
     async with served_peer() as site:
         threads = [threading.Thread(target=read, args=("events", site.events()))]
         threads += [threading.Thread(target=read, args=("socket", socket_messages(site)))]
         for thread in threads:
             thread.start()
-        await until(lambda: len(told["events"]) > 1 < len(told["socket"]), "they have begun")
+        await until(
+            lambda: len(received["events"]) > 1 < len(received["socket"]),
+            "both streams have started",
+        )
         for step in range(5):
             await site.peer.place(limit("sell", 100 + step, 2))
         threads.append(threading.Thread(target=read, args=("late", site.events())))
         threads[-1].start()
-        await until(lambda: len(told["late"]) > 1, "one more reads")
+        await until(lambda: len(received["late"]) > 1, "the late stream has started")
         await site.peer.place(limit("sell", 99, 2))
         book = (await site.ask("/api/book?market=ONE"))[1]
 
         def all_is_final() -> bool:
-            orders = [reader_of(messages).orders.values() for messages in told.values()]
-            return all([order["final"] for order in one] == [True] * 6 for one in orders)
+            orders = [reader_of(messages).orders.values() for messages in received.values()]
+            return all([order["final"] for order in own] == [True] * 6 for own in orders)
 
-        await until(all_is_final, "all readers know that all orders are final")
+        await until(all_is_final, "all readers see all orders as final")
     for thread in threads:
         await trio.to_thread.run_sync(thread.join, 20)
         assert not thread.is_alive()
-    for messages in told.values():
+    for messages in received.values():
         assert messages[0]["type"] == "peer"
         assert reader_of(messages).sides == {"bids": {}, "asks": dict(book["asks"])}
 
@@ -333,7 +336,7 @@ async def test_stream_and_socket_continue_through_listings_and_signal_a_gap() ->
         ]
         for thread in threads:
             thread.start()
-        await until_both("they have begun", partial(of_type, "snapshot"))
+        await until_both("both streams have started", partial(of_type, "snapshot"))
 
         await witness.submit(tea("sell", "10.00", 1))
         await witness.approve(gb.ListMarket(gb.Market("RUM")))
@@ -372,7 +375,7 @@ async def test_stream_and_socket_continue_through_listings_and_signal_a_gap() ->
 
 
 def reader_of(messages: list[Any]) -> WebReader:
-    """A reader that follows the four rules, after these messages."""
+    """Return a reference reader that has applied these messages."""
     reader = WebReader()
     for message in messages:
         if message["type"] in ("snapshot", "change"):
@@ -383,7 +386,7 @@ def reader_of(messages: list[Any]) -> WebReader:
 def socket_messages(
     site: Site, query: str = "market=ONE&candles=1s", **headers: str
 ) -> Iterator[Any]:
-    """The messages of the stream over WebSocket, until it is closed."""
+    """Yield the stream's messages over a WebSocket, until it is closed."""
     client = WSConnection(ConnectionType.CLIENT)
     target = f"/api/stream?{query}"
     extra = [(name.encode(), value.encode()) for name, value in headers.items()]
@@ -406,7 +409,7 @@ def socket_messages(
 
 
 @real_time
-async def test_a_page_of_another_site_gets_no_socket() -> None:
+async def test_websocket_from_a_foreign_origin_is_refused() -> None:
     async with served_peer() as site:
 
         def read() -> list[Any]:
@@ -432,8 +435,8 @@ FRAMES = (
 )
 
 
-def be_rough(site: Site, seed: int) -> None:
-    """Connect, send something that no client should, and leave in some way."""
+def misbehave(site: Site, seed: int) -> None:
+    """Connect, send truncated or malformed data, and disconnect, as the seed determines."""
     random = Random(seed)
     with closing(site.connect()) as connection:
         connection.settimeout(0.02)
@@ -448,70 +451,70 @@ def be_rough(site: Site, seed: int) -> None:
             for _ in range(random.randrange(4)):
                 connection.sendall(random.choice((*FRAMES, random.randbytes(20))))
         except OSError:
-            pass  # the server has let it go
+            pass  # the server has closed the connection
         if seed % 4 == 0:
-            linger = b"\1\0\0\0\0\0\0\0"  # leave with a reset
+            linger = b"\1\0\0\0\0\0\0\0"  # close with a TCP reset
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
 
 
 @pytest.mark.long
 @real_time
-async def test_rough_clients_harm_neither_the_peer_nor_its_readers() -> None:
+async def test_malformed_clients_disturb_neither_the_peer_nor_other_readers() -> None:
     numbers: list[int] = []
 
     def read() -> None:
-        numbers.extend(one["number"] for one in site.events() if one["type"] == "change")
+        numbers.extend(event["number"] for event in site.events() if event["type"] == "change")
 
     async with served_peer() as site:
         reader = threading.Thread(target=read)
         reader.start()
         for seed in range(150):
-            await trio.to_thread.run_sync(be_rough, site, seed)
+            await trio.to_thread.run_sync(misbehave, site, seed)
             if seed % 10 == 0:
                 await site.peer.submit(limit("sell", 100 + seed, 1))
         assert (await site.ask("/api/peer"))[1]["entries"] == 15
-        await until(lambda: len(numbers) > 5, "the reader is told of orders")
+        await until(lambda: len(numbers) > 5, "the reader receives the orders")
     await trio.to_thread.run_sync(reader.join, 20)
-    assert numbers == list(range(numbers[0], numbers[0] + len(numbers))), "it missed nothing"
+    assert numbers == list(range(numbers[0], numbers[0] + len(numbers))), "no change is missing"
 
 
 @pytest.mark.long
 @real_time
-async def test_a_reader_that_does_not_read_is_let_go(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(channels, "MOST_BEHIND", 3)
+async def test_stalled_reader_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(channels, "MAX_QUEUED", 3)
 
-    def read_at_last() -> bytes:
+    def read_remaining() -> bytes:
         data = b""
         with suppress(ConnectionResetError):
-            while part := deaf.recv(65_536):
+            while part := stalled.recv(65_536):
                 data += part
         return data
 
     async with served_peer() as site:
-        with closing(socket.socket()) as deaf:
-            deaf.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
-            deaf.settimeout(30)
-            deaf.connect(("127.0.0.1", site.port))
-            deaf.sendall(STREAM)
-            await trio.to_thread.run_sync(deaf.recv, 100)  # it has begun
-            for step in range(12):  # each is told in some 90 kB
+        with closing(socket.socket()) as stalled:
+            stalled.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
+            stalled.settimeout(30)
+            stalled.connect(("127.0.0.1", site.port))
+            stalled.sendall(STREAM)
+            await trio.to_thread.run_sync(stalled.recv, 100)  # the stream has started
+            for step in range(12):  # each message is about 90 kB
                 await site.peer.submit([limit("sell", 100 + step, 2)] * 256)
                 await trio.sleep(0.12)
-            data = await trio.to_thread.run_sync(read_at_last)
+            data = await trio.to_thread.run_sync(read_remaining)
         assert b'"snapshot"' in data
-        assert not data.endswith(b"0\r\n\r\n"), "it ended in the middle"
+        assert not data.endswith(b"0\r\n\r\n"), "the stream was cut off"
 
 
 @real_time
-async def test_the_peer_trades_on_and_the_server_comes_back_if_it_fails(
+async def test_failed_server_restarts_while_the_peer_keeps_trading(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     serve, failures = server.Server.serve, iter([RuntimeError("out of luck"), SystemExit(3)])
 
     async def fail_at_first(self: Any, sockets: Any) -> None:
         for failure in failures:
-            for one in sockets:
-                one.close()
+            for listener in sockets:
+                listener.close()
             raise failure
         await serve(self, sockets)
 
@@ -520,16 +523,16 @@ async def test_the_peer_trades_on_and_the_server_comes_back_if_it_fails(
     async with served_peer() as site:
         await site.peer.submit(limit())
         assert (await site.ask("/api/peer"))[1]["entries"] == 1
-    assert caplog.text.count("the peer trades on") == 2
+    assert caplog.text.count("the peer keeps trading") == 2
     assert "out of luck" in caplog.text
 
 
 @pytest.mark.long
 @real_time
-async def test_more_connections_than_allowed_do_not_lock_others_out(
+async def test_idle_connections_over_the_limit_do_not_lock_out_other_clients(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(connections, "MOST_CONNECTIONS", 8)
+    monkeypatch.setattr(connections, "MAX_CONNECTIONS", 8)
     monkeypatch.setattr(connections, "REQUEST_S", 0.2)
     async with served_peer() as site:
         idle = [site.connect() for _ in range(12)]
@@ -541,20 +544,20 @@ async def test_more_connections_than_allowed_do_not_lock_others_out(
 
 # ---------------------------------------------------------------- the examples
 
-STORY = ["the order is open", "the best bid is 7", "and it is final"]
+EXPECTED_OUTPUT = ["the order is open", "the best bid is 7", "and it is final"]
 
 
 @pytest.mark.long
 @real_time
 @pytest.mark.parametrize("program", ["client.mjs", "client.py"])
-async def test_programs_in_other_languages_place_an_order_and_follow_it(program: str) -> None:
+async def test_example_clients_place_an_order_and_follow_it(program: str) -> None:
     runner = sys.executable if program.endswith(".py") else shutil.which("node")
     if runner is None:
         pytest.skip("needs node")
     async with served_peer() as site:
         command = [runner, str(WEB_EXAMPLES / program), f"http://127.0.0.1:{site.port}"]
         ended = await trio.run_process([*command, "secret", "ONE", "7"], capture_stdout=True)
-    assert ended.stdout.decode().splitlines() == STORY
+    assert ended.stdout.decode().splitlines() == EXPECTED_OUTPUT
 
 
 @real_time

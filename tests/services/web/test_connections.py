@@ -1,4 +1,4 @@
-"""The web server follows HTTP on every platform, and leaves the host program's logging alone."""
+"""The web server conforms to HTTP on every platform, and does not touch the host's logging."""
 
 import asyncio
 import logging
@@ -26,12 +26,12 @@ HALF_POST = b"POST /api/orders HTTP/1.1\r\nHost: localhost\r\nContent-Length: 50
 async def test_connections_disable_nagles_algorithm(monkeypatch: pytest.MonkeyPatch) -> None:
     options, received = [], connections.Connection.data_received
 
-    def note_option(self: Any, data: bytes) -> None:
+    def record_option(self: Any, data: bytes) -> None:
         connection = self.transport.get_extra_info("socket")
         options.append(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY))
         received(self, data)
 
-    monkeypatch.setattr(connections.Connection, "data_received", note_option)
+    monkeypatch.setattr(connections.Connection, "data_received", record_option)
     async with serving() as (_, client):
         await client.request("/api/peer")
     assert options and all(options)
@@ -110,9 +110,9 @@ def test_connection_that_arrives_while_the_server_stops_is_closed(steps: int) ->
 def test_reader_gets_the_peers_state_before_an_earlier_snapshot() -> None:
     async def read() -> list[str]:
         reader = channels.Reader()
-        reader.give("snapshot")
+        reader.enqueue("snapshot")
         reader.begin("peer")
-        reader.give("change")
+        reader.enqueue("change")
         reader.end()
         return [text async for texts in reader.messages() for text in texts]
 
@@ -181,8 +181,8 @@ async def test_server_neither_configures_nor_uses_uvicorns_loggers(
         with client.connect() as connection:
             connection.sendall(b"\0\r\n\r\n")
             connection.recv(1)
-        with closing(HTTPConnection(client.host, client.port)) as leaver:
-            leaver.request("POST", "/api/orders", "{", BEARER | {"Content-Length": "50"})
+        with closing(HTTPConnection(client.host, client.port)) as aborted:
+            aborted.request("POST", "/api/orders", "{", BEARER | {"Content-Length": "50"})
 
     caplog.set_level(1)
     before = configuration()

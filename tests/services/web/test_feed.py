@@ -25,7 +25,7 @@ class Stream:
 
     def next_message(self) -> Any:
         """Return what the feed sends now, after the reader has applied it; None for nothing."""
-        self._peer.depth("TEA")  # settles
+        self._peer.depth("TEA")  # applies pending entries
         for update in self._peer.updates[self._noted :]:
             if update.market == "TEA":
                 self._feed.note(update)
@@ -50,8 +50,8 @@ def self_trade(peer: gb.sim.SimulatedPeer, quantity: int) -> None:
 # ---------------------------------------------------------------- candles
 
 
-def test_candles_are_whole_or_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, number in (("CHARTED_TRADES", 20), ("MOST_CHARTED", 50)):
+def test_candles_are_complete_or_omitted(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, number in (("CHARTED_TRADES", 20), ("MAX_CHARTED", 50)):
         monkeypatch.setattr(feed, name, number)
     cluster = gb.sim.Cluster(GENESIS, peers=2, seed=1, watched=True)
     peer, reader = cluster.peers[0], WebReader()
@@ -73,15 +73,17 @@ def test_candles_are_whole_or_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
             followed.note(update)
         done = len(peer.updates)
         reader.read(json.dumps(followed.changes()))
-        whole = candles_of(peer.trades("ONE"))
-        assert reader.candles.items() <= whole.items()
-        assert set(reader.candles) == {ms for ms in whole if ms >= first}, "none is missing later"
-    assert first > min(whole), "the oldest were left out"
-    assert len(followed.candles(100)) < len(reader.candles), "it has begun anew"
+        complete = candles_of(peer.trades("ONE"))
+        assert reader.candles.items() <= complete.items()
+        assert set(reader.candles) == {ms for ms in complete if ms >= first}, (
+            "none is missing later"
+        )
+    assert first > min(complete), "the oldest were left out"
+    assert len(followed.candles(100)) < len(reader.candles), "the candles were rebuilt"
 
 
 def test_candle_that_outgrows_the_feed_is_removed(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, number in (("CHARTED_TRADES", 2), ("MOST_CHARTED", 3)):
+    for name, number in (("CHARTED_TRADES", 2), ("MAX_CHARTED", 3)):
         monkeypatch.setattr(feed, name, number)
     witness, _ = co_op().peers
     stream, volumes = Stream(witness, "1d"), []
@@ -179,7 +181,7 @@ def test_orders_that_closed_in_a_gap_follow_once_backfill_has_found_them() -> No
         assert stream.next_message() is None
 
 
-def test_snapshot_after_a_gap_has_the_outcome_of_an_old_order() -> None:
+def test_snapshot_after_a_gap_includes_the_outcome_of_an_old_order() -> None:
     cluster = co_op()
     witness, member = cluster.peers
     old = member.place(tea("buy", "10.00", 5))
@@ -198,7 +200,7 @@ def test_snapshot_after_a_gap_has_the_outcome_of_an_old_order() -> None:
 
 
 @pytest.mark.parametrize("is_in_gap", [False, True])
-def test_finer_units_leave_no_level_or_open_order_in_the_old_spelling(is_in_gap: bool) -> None:
+def test_finer_units_resend_levels_and_open_orders_with_new_decimals(is_in_gap: bool) -> None:
     cluster = co_op()
     witness, member = cluster.peers
     own = member.place(tea("buy", "10.00", 5))

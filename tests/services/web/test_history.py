@@ -163,7 +163,7 @@ async def test_missing_block_is_an_error_and_not_a_shorter_page(
         assert signed(await api.ok(FILLS)) == ["+1", "-1", "+2", "-2"]
 
 
-async def test_history_that_the_peer_lacks_has_its_own_status(
+async def test_unavailable_history_gives_status_410_or_503(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async with gb.open_peers(CO_OP, 1, witnesses=1) as (peer,), api_of(peer) as api:
@@ -177,7 +177,7 @@ async def test_history_that_the_peer_lacks_has_its_own_status(
         assert (await api.request("GET /api/position")).error == (503, "PositionUnknown")
 
 
-async def test_without_witnesses_there_is_a_position_but_no_final_fill() -> None:
+async def test_network_without_witnesses_has_positions_but_no_final_fills() -> None:
     async with gb.open_peer(GENESIS, keypair(1)) as peer, api_of(peer) as api:
         await peer.submit([limit("sell", 7, 3), limit("buy", 7, 3)])
         assert (await api.ok("GET /api/position?market=ONE"))["spent"] == "21"

@@ -1,7 +1,7 @@
 """The Node.js market maker of ``examples/web``, against real peers on loopback.
 
-The seed fixes the faults and the other traders' orders. Their interleaving is left to the machine,
-so every assertion holds for any timing.
+The seed fixes the faults and the other traders' orders, but not their interleaving, so every
+assertion must hold for any timing.
 """
 
 from __future__ import annotations
@@ -51,11 +51,11 @@ FINEST_TEA = gb.Market("TEA", tick_size="0.000000001", lot_size="0.000000001")
 PRICE, SPREAD, SIZE, LIMIT = map(Decimal, ["10", "0.105", "5.75", "1000"])
 FUTURE_ID = 9 * 10**18
 STEPS = 14
-"""From a start with unread fills to the response to the first batch."""
+"""The number of steps at which the bot can be killed, up to the response to its first batch."""
 
 
 class Bot:
-    """The market maker's folder, and one process after another on it."""
+    """The market maker's state folder, on which its process is started repeatedly."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder / "bot"
@@ -70,7 +70,7 @@ class Bot:
     async def running(
         self, *, kill_at_step: int | None = None, market: str = "TEA"
     ) -> AsyncIterator[trio.Process]:
-        """Start a process whose clock is an hour behind the last one's. Kills it at the end."""
+        """Run a process during the block, with a clock one hour behind that of the previous run."""
         self._starts += 1
         faults = {
             "killAtStep": kill_at_step,
@@ -129,7 +129,7 @@ def open_member(name: str, *linked: gb.Peer, **more: Any) -> AbstractAsyncContex
 
 @asynccontextmanager
 async def peer_of(bot: Bot, witness: gb.Peer) -> AsyncIterator[gb.Peer]:
-    """The bot's peer, with the same store and port each time."""
+    """Open and serve the bot's peer, with the same store and port each time."""
     async with (
         open_member("maker", witness, store=bot.folder.with_name("maker.db")) as peer,
         web.serve(peer, port=bot.port, token="secret") as link,
@@ -138,7 +138,7 @@ async def peer_of(bot: Bot, witness: gb.Peer) -> AsyncIterator[gb.Peer]:
         yield peer
 
 
-# ---------------------------------------------------------------- what the others do
+# ---------------------------------------------------------------- other traders and faults
 
 
 @asynccontextmanager
@@ -165,7 +165,7 @@ async def trading(random: Random, *traders: gb.Peer) -> AsyncIterator[None]:
 
 
 async def trade_with_itself(peer: gb.Peer) -> None:
-    """Make the key's bid meet its ask, after any better ones. One fill at least is then final."""
+    """Make a self-trade, after any better orders, so that the key has a new final fill."""
     await peer.place([tea("sell", "10", 1), gb.MarketOrder("TEA", "buy", quantity=1)])
 
 
@@ -193,11 +193,11 @@ async def kill_at_random_times(bot: Bot, random: Random, count: int) -> None:
         assert process.returncode == -signal.SIGKILL
 
 
-# ---------------------------------------------------------------- what must hold
+# ---------------------------------------------------------------- invariants
 
 
 def expected_quotes(peer: gb.Peer) -> list[tuple[str, Decimal, Decimal]]:
-    """The example's strategy, in Python's decimals."""
+    """Return the quotes of the example's strategy, computed independently with ``Decimal``."""
     market = peer.genesis.market("TEA")
     middle = PRICE - SPREAD * peer.position("TEA").quantity / LIMIT
     size = SIZE // market.lot_size * market.lot_size
@@ -219,7 +219,7 @@ async def until_quoting(peer: gb.Peer, witness: gb.Peer) -> None:
 
 
 def fills_in(trades: list[gb.Trade]) -> list[tuple[object, ...]]:
-    """The bot's fills among all trades, in the form of ``Bot.fills``."""
+    """Return the bot's fills among these trades, in the format of ``Bot.fills``."""
     return [
         (trade.id, str(own.order_id), own.side, other.order_id.author.hex(), *own[2:4])
         for trade in trades
@@ -242,7 +242,7 @@ def check_client_ids(batches: list[Any]) -> None:
 
 
 @real_time
-async def test_killed_and_absent_bot_sees_each_fill_once_and_ends_with_the_peers_position(
+async def test_bot_records_each_fill_once_despite_kills_pruning_and_state_sync(
     tmp_path: Path,
 ) -> None:
     random, bot = Random(SEED), Bot(tmp_path)
@@ -256,7 +256,7 @@ async def test_killed_and_absent_bot_sees_each_fill_once_and_ends_with_the_peers
                     await kill_at_steps(bot, peer, steps[::2])
                     await kill_at_random_times(bot, random, 3)
 
-                # The bot is away while its fills are pruned, and the units become finer.
+                # The bot is offline while its fills are pruned, and the units become finer.
                 await trade_with_itself(peer)
                 missed = peer.fills("TEA", last=1)
                 await list_market(FINER_TEA, witness, trader, peer)
@@ -268,14 +268,14 @@ async def test_killed_and_absent_bot_sees_each_fill_once_and_ends_with_the_peers
                 async with bot.running():
                     await until_quoting(peer, witness)
 
-            # Its peer is away, too, while its quotes trade, and then needs state sync.
+            # Its peer is offline, too, while its quotes trade, and then needs state sync.
             async with bot.running() as process:
                 await take_both_quotes(trader)
                 await list_market(FINEST_TEA, witness, trader)
                 await pass_live_checkpoints(witness)
                 log, held = witness.replica.logs[witness.peer_id], peer.replica.logs
                 await until(lambda: log.first > held[witness.peer_id].length, "logs are pruned")
-                await until(lambda: "will try again" in bot.output(), "the bot misses its peer")
+                await until(lambda: "will try again" in bot.output(), "the bot retries")
                 async with peer_of(bot, witness) as peer:
                     await until_quoting(peer, witness)
                     async with trading(random, witness, trader):
@@ -296,7 +296,7 @@ async def test_killed_and_absent_bot_sees_each_fill_once_and_ends_with_the_peers
 
 
 @real_time
-async def test_bot_begins_with_the_peers_position_and_refuses_files_that_do_not_fit(
+async def test_bot_starts_from_the_peers_position_and_rejects_mismatched_state_files(
     tmp_path: Path,
 ) -> None:
     bot = Bot(tmp_path)
@@ -345,7 +345,7 @@ async def test_bot_stops_buying_at_its_limit(tmp_path: Path) -> None:
             assert bot.position()[0] == LIMIT
 
 
-def test_decimals_agree_with_pythons() -> None:
+def test_javascript_decimals_match_python_decimals() -> None:
     numbers = ["0", "7", "-0.5", "-3.000", "0.000000000000000001", "9223372036854775807.25"]
     program = """
         import { format, multiply, parse, roundDown, roundUp } from "./decimal.mjs";

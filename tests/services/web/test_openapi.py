@@ -1,4 +1,4 @@
-"""The OpenAPI document: it names every route, and a real server conforms to it."""
+"""The OpenAPI document lists every route, and a real server conforms to it."""
 
 from __future__ import annotations
 
@@ -32,21 +32,21 @@ FUNDED = gb.Market(
     closes=datetime(2200, 1, 1, tzinfo=UTC),
 )
 GENESIS = gb.Genesis("schema", [TEA, FUNDED], MEMBERS, witnesses=[MEMBERS["alice"]])
-MANUAL = Path(__file__).parents[3] / "docs/guides/web.md"
+MANUAL = Path(__file__).parents[3] / "docs/reference/http_api.md"
 
 CHECKS = (
     *("not_a_server_error", "status_code_conformance", "content_type_conformance"),
     *("response_schema_conformance", "negative_data_rejection", "unsupported_method"),
     "ignored_auth",
 )
-"""Not positive_data_acceptance: no schema can say that a price must be on the market's tick."""
+"""Excludes positive_data_acceptance: a schema cannot require a price to be on the tick."""
 
 
 def two_peers() -> Any:
     return gb.open_peers(GENESIS, 2, keypairs=list(KEYS.values()))
 
 
-async def test_document_and_manual_name_every_route() -> None:
+async def test_openapi_document_and_reference_list_every_route() -> None:
     async with two_peers() as (alice, _), api_of(alice) as api:
         document = await api.ok("GET /api/openapi.json")
         routes = Api(alice, None, TOKEN).app().routes

@@ -33,7 +33,7 @@ ALICE, BOB, CAROL = "0", "1", "2"  # their addresses
 
 @asynccontextmanager
 async def traders(network: gb.MemoryNetwork) -> AsyncIterator[list[str]]:
-    """Links to the pages of Alice and Bob. Carol is the only witness."""
+    """Serve the pages of Alice and Bob, and yield their links. Carol is the only witness."""
     names = "alice", "bob", "carol"
     members = {name: keypair(index).peer_id for index, name in enumerate(names, 1)}
     markets = [gb.Market("TEA", tick_size="0.5"), gb.Market(MARKUP, tick_size="0.5")]

@@ -57,7 +57,7 @@ PHONE = {"viewport": {"width": 390, "height": 844}, "has_touch": True, "is_mobil
 
 @dataclass
 class Shop:
-    """Alice has the page. Bob is the only witness, so her trades stay tentative without him."""
+    """A network of two peers. Alice serves the page, and Bob is the only witness."""
 
     portal: BlockingPortal
     network: gb.MemoryNetwork
@@ -132,7 +132,7 @@ def jam(side: gb.Side, price: str, quantity: int | str) -> gb.LimitOrder:
 
 
 def decline(page: Page, warning: str) -> None:
-    """Expect this warning, and answer as a second Enter does."""
+    """Expect this warning, and decline by pressing Enter."""
     expect(page.get_by_role("alertdialog")).to_contain_text(warning)
     page.keyboard.press("Enter")
     expect(page.get_by_role("alertdialog")).to_be_hidden()
@@ -225,7 +225,9 @@ def test_second_click_on_cancel_cancels_no_other_order(
     assert len(shop.open_orders()) == 3
 
 
-def test_seventh_window_places_an_order(browser: Browser, shop: Shop) -> None:
+def test_seventh_window_can_trade_despite_the_browsers_connection_limit(
+    browser: Browser, shop: Shop
+) -> None:
     with pages(browser, *[shop.link] * 7) as windows:
         place(windows[-1], "buy", "1", "7")
         for page in windows:
@@ -291,7 +293,7 @@ def test_rollback_in_another_market_is_shown(shop: Shop, page: Page) -> None:
     expect(page.locator("#rollbacks")).to_contain_text("You did not buy 2 TEA at 100.00")
 
 
-def test_rollback_while_the_page_is_closed_is_found_and_a_final_trade_is_not(
+def test_reopened_page_reports_a_missed_rollback_but_not_an_old_final_trade(
     shop: Shop, page: Page
 ) -> None:
     shop.place(shop.bob, tea("sell", "99", 1))
@@ -395,7 +397,9 @@ def test_page_trades_under_a_sub_path_behind_tls(browser: Browser, tmp_path: Pat
 @pytest.mark.parametrize(
     "options", [{"color_scheme": "light"}, {"color_scheme": "dark", **PHONE}], ids=["wide", "phone"]
 )
-def test_axe_finds_nothing_serious(browser: Browser, shop: Shop, options: dict[str, Any]) -> None:
+def test_page_has_no_serious_accessibility_violations(
+    browser: Browser, shop: Shop, options: dict[str, Any]
+) -> None:
     shop.place(shop.bob, tea("sell", "99", 1), tea("buy", "90", 3))
     shop.place(shop.alice, tea("buy", "99", 1), tea("sell", "150", 1), jam("buy", "1", 1))
     with profile(browser, **options) as context:

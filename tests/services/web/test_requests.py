@@ -104,7 +104,7 @@ async def test_retry_after_pruning_does_not_report_a_refused_cancel_as_done() ->
         assert (await api.ok(route))["refused"] == "unknown"
 
 
-def test_null_is_an_absent_field() -> None:
+def test_null_is_treated_as_an_absent_field() -> None:
     nulls = dict.fromkeys(["type", "time_in_force", "post_only", "expires_s", "client_id", "wait"])
     assert order_in(json.dumps(ORDER | nulls)) == tea("buy", "10.00", 2)
     at_market = ORDER | nulls | {"type": "market", "price": None}
@@ -123,7 +123,7 @@ def test_number_keeps_more_digits_than_a_float() -> None:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_body_may_be_encoded_as_windows_saves_it(encoding: str) -> None:
+def test_body_may_be_utf16_or_have_a_byte_order_mark(encoding: str) -> None:
     body = json.dumps(ORDER).encode(encoding)
     assert decode_body(body, NewOrder).command() == tea("buy", "10.00", 2)
 
@@ -162,7 +162,7 @@ MISTAKES = [
     ("DELETE /api/orders?market=TEA&client_id=1", None, "UsageError", "/api/batch"),
     ("GET /api/fills?market=TEA&since=-1", None, "UsageError", "'-1'"),
     ("GET /api/fills?market=TEA&since=0&last=1", None, "UsageError", "leave out since"),
-    ("GET /api/fills?market=TEA&since=0&since=1", None, "UsageError", "twice"),
+    ("GET /api/fills?market=TEA&since=0&since=1", None, "UsageError", "duplicate"),
     ("GET /api/ledger?market=TEA&after=2026-01-31T12:00:00", None, "UsageError", "00Z"),
     ("GET /api/orders?last=5", None, "UsageError", "closed=true"),
     ("GET /api/orders?closed=true&client_id=5", None, "UsageError", "leave out"),

@@ -136,7 +136,7 @@ async def test_state_is_sent_at_the_moment_of_opening_closing_and_halting() -> N
     opens, closes = start + timedelta(seconds=2.25), start + timedelta(seconds=4.5)
     first_sent_s: dict[str, float] = {}
 
-    def record(message: Any, is_whole: bool) -> None:
+    def record(message: Any, is_snapshot: bool) -> None:
         name = message.get("event") or message["markets"][0]["state"]
         first_sent_s.setdefault(name, trio.current_time())
 
@@ -175,7 +175,7 @@ class FundsReader:
     def sent_after(self, seconds: float) -> Any:
         """Return `available` of the next message after this time, or "unchanged"."""
         self._cluster.run_for(seconds)
-        self._peer.depth("TEA")  # settles
+        self._peer.depth("TEA")  # applies pending entries
         for update in self._peer.updates[self._noted :]:
             if update.market == "TEA":
                 self._feed.note(update)
@@ -266,7 +266,7 @@ def test_trade_from_before_the_close_changes_the_funds_of_a_closed_market() -> N
     assert reader.sent_after(5) == amounts(6, 400)
 
 
-def test_snapshot_after_a_gap_has_the_funds_that_missed_trades_left() -> None:
+def test_snapshot_after_a_gap_has_funds_that_include_missed_trades() -> None:
     cluster = classroom()
     alice, bob, _ = cluster.peers
     bob.place(tea("buy", "100", 2))

@@ -186,7 +186,7 @@ async def test_submit_with_an_unknown_outcome_is_status_500(
 
 
 @pytest.mark.long
-async def test_cancel_all_reports_the_batches_before_a_refusal(
+async def test_failed_cancel_all_reports_the_cancellations_already_submitted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async with gb.open_peer(GENESIS, keypair(1)) as peer, served(peer) as client:

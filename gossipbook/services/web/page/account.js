@@ -1,5 +1,5 @@
-// What the stream does not carry, and is requested instead: the position and the final fills in the
-// chosen market, and the open orders of all markets.
+// Account data that the stream does not carry, and that is fetched instead: the position and the
+// final fills in the chosen market, and the open orders of all markets.
 
 import { get } from "./api.js";
 

@@ -15,7 +15,7 @@ const { remaining: quantityField, limit: priceField } = form.elements;
 let editing = null; // the order as it was when the dialog opened, and its market
 let isSending = false;
 
-// `amended` gets the order after a change.
+// `amended` is called with the order after a successful change.
 export function setUpAmendment(amended) {
   form.oninput = drawValue;
   quantityField.onkeydown = (event) => stepByKey(event, editing.market.lot_size);
@@ -74,8 +74,8 @@ async function send({ order, market }) {
   throw new Error(`Not amended: ${REASONS[amended.refused] ?? amended.refused}.`);
 }
 
-// Only what the user changed is sent, and a decrease is relative. Otherwise a fill that comes while
-// the dialog is open would be ordered again.
+// Only what the user changed is sent, and a decrease is relative. Otherwise a fill that occurs
+// while the dialog is open would be ordered again.
 function changeOf(order, quantity, price) {
   const change = compare(price, order.price) ? { price } : {};
   const growth = compare(quantity, order.remaining);

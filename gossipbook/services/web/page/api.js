@@ -4,7 +4,7 @@ import { recall, remember } from "./memory.js";
 
 const TIMEOUT_MS = 10_000;
 
-// It came in the link that the peer printed.
+// Return the stored token, which came from the link that the peer printed.
 export function token() {
   return recall("token");
 }
@@ -17,7 +17,7 @@ export class RequestError extends Error {
     this.code = code;
   }
 
-  // Whether a write may have taken effect all the same.
+  // Whether a write may have taken effect despite the error.
   get isUndecided() {
     return this.status === 0 || (this.status >= 500 && this.status !== 503);
   }
@@ -42,14 +42,14 @@ export async function request(method, route, { query, body, timeoutMs = TIMEOUT_
     });
     fields = await response.json(); // a proxy's error page is not JSON
   } catch {
-    throw new RequestError("The peer did not answer.");
+    throw new RequestError("The peer did not respond.");
   }
   if (response.ok) return fields;
   if (response.status === 401) {
     if (token() === sentToken) remember("token", null);
     throw new RequestError("The peer refused the token of this page.", 401);
   }
-  const message = fields.message ?? `The peer answered with status ${response.status}.`;
+  const message = fields.message ?? `The peer responded with status ${response.status}.`;
   throw new RequestError(message, response.status, fields.error);
 }
 

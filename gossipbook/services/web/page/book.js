@@ -7,7 +7,7 @@ import { isOpen } from "./market_view.js";
 const LEVELS_ON_PHONE = 6;
 const onPhone = matchMedia("(max-width: 700px)");
 
-// `choose` gets the price of a row that was clicked.
+// `choose` is called with the price of a clicked row.
 export function setUpBook(choose) {
   for (const side of ["asks", "bids"])
     $(`#${side}`).onclick = ({ target }) => {
@@ -26,7 +26,7 @@ export function drawBook({ view }) {
   const depth = (levels) => levels.reduce((sum, [, quantity]) => sum + Number(quantity), 0);
   const deepest = Math.max(depth(best.asks), depth(best.bids));
   for (const side of ["asks", "bids"]) {
-    let sum = 0; // only for the length of a bar, so digits may be lost
+    let sum = 0; // only for the length of a bar, so rounding is harmless
     const rows = best[side].map(([price, quantity]) => {
       sum += Number(quantity);
       return { price, quantity, share: sum / deepest, isOwn: own.has(price) };
@@ -52,7 +52,7 @@ function createLevel() {
 function showLevel(row, { price = "", quantity = "", share = 0, isOwn = false }) {
   row.dataset.price = price;
   row.classList.toggle("own", isOwn);
-  row.title = isOwn ? "An order of yours is here" : "";
+  row.title = isOwn ? "You have an order at this price" : "";
   row.style.setProperty("--share", `${(100 * share).toFixed(1)}%`);
   write(row.children[0], grouped(price));
   write(row.children[1], grouped(quantity));
@@ -60,7 +60,7 @@ function showLevel(row, { price = "", quantity = "", share = 0, isOwn = false })
 
 function spread({ asks: [ask], bids: [bid] }) {
   if (!ask && !bid) return "No orders yet";
-  if (!ask) return "Nobody sells";
-  if (!bid) return "Nobody buys";
+  if (!ask) return "No asks";
+  if (!bid) return "No bids";
   return `Spread ${grouped(subtract(ask[0], bid[0]))}`;
 }

@@ -1,4 +1,4 @@
-// The dialog that asks before a doubtful order is sent. "Back" has the focus, so that a second Enter
+// The dialog that confirms an order with warnings. "Back" has the focus, so that a second Enter
 // sends nothing.
 
 import { $, make, write } from "./elements.js";
@@ -14,7 +14,7 @@ export async function isConfirmed(question, warnings) {
   const isAccepted = await new Promise((resolve) => {
     $("#confirm").onclick = () => resolve(true);
     $("#decline").onclick = () => resolve(false);
-    dialog.onclose = () => dialog.open || resolve(false); // the previous question's may come late
+    dialog.onclose = () => dialog.open || resolve(false); // a previous close event may be late
   });
   dialog.close();
   return isAccepted;

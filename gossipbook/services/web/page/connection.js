@@ -5,7 +5,7 @@ import { get, openStream } from "./api.js";
 
 const RETRY_MS = 1000;
 const ANSWER_MS = 5000;
-const SILENCE_MS = 20_000; // a connection can be dead without an error; only a new one shows that
+const SILENCE_MS = 20_000; // reconnect after this: a connection can die without an error
 
 export class Connection {
   #socket = null;
@@ -13,10 +13,10 @@ export class Connection {
   #failures = 0;
   #timer;
 
-  // `queryOf` returns the stream's parameters once `takePeer` has got the peer's description. `take`
-  // gets each message, and `lost` the cause of a failure: "peer", "stream" or "token".
-  constructor({ queryOf, takePeer, take, lost }) {
-    Object.assign(this, { queryOf, takePeer, take, lost });
+  // `onPeer` receives the peer's status, after which `queryOf` returns the stream's parameters.
+  // `onMessage` receives each message, and `onLost` a failure's cause: "peer", "stream" or "token".
+  constructor({ queryOf, onPeer, onMessage, onLost }) {
+    Object.assign(this, { queryOf, onPeer, onMessage, onLost });
     // A phone drops the connections of hidden pages.
     document.addEventListener("visibilitychange", () => document.hidden || this.open());
     addEventListener("pagehide", () => this.close());
@@ -35,14 +35,14 @@ export class Connection {
       return;
     }
     if (!isCurrent()) return;
-    this.takePeer(peer);
+    this.onPeer(peer);
     const query = this.queryOf();
     this.#socket = openStream(query);
     this.#socket.onclose = () => this.#retry(this.#failures > 0 ? "stream" : null);
     this.#socket.onmessage = ({ data }) => {
       this.#failures = 0;
       this.#expectMore();
-      this.take(JSON.parse(data));
+      this.onMessage(JSON.parse(data));
       if (isCurrent() && this.queryOf() !== query) this.open();
     };
     this.#expectMore();
@@ -68,7 +68,7 @@ export class Connection {
   #retry(cause) {
     this.close();
     this.#failures += 1;
-    if (cause) this.lost(cause);
+    if (cause) this.onLost(cause);
     if (cause !== "token") this.#timer = setTimeout(() => this.open(), cause ? RETRY_MS : 0);
   }
 }

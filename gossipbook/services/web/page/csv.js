@@ -12,7 +12,7 @@ const COLUMNS = [
 const BYTE_ORDER_MARK = "\ufeff"; // without it, Excel does not read UTF-8
 const URL_LIFETIME_MS = 60_000;
 
-// Throws if a page cannot be read: a partial file would pass for a complete one.
+// Throws if a page cannot be read: a partial file could be mistaken for a complete one.
 export async function downloadFills(market) {
   const lines = [BYTE_ORDER_MARK, line(COLUMNS)];
   let query = { market };

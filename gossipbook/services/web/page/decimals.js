@@ -1,5 +1,5 @@
-// Prices and quantities are text. JavaScript's numbers would lose digits, so what must be exact is
-// counted in whole units of the last digit, as BigInt.
+// Exact decimal arithmetic on strings. JavaScript's numbers would lose digits, so prices and
+// quantities are computed as BigInt multiples of their last digit.
 
 export function digitsOf(text) {
   return text.split(".")[1]?.length ?? 0;
@@ -31,7 +31,7 @@ export function add(first, second) {
   return fromUnits(left + right, digits);
 }
 
-// `first` must not be the smaller one.
+// `first` must be at least `second`.
 export function subtract(first, second) {
   const [left, right, digits] = aligned(first, second);
   return fromUnits(left - right, digits);
@@ -53,23 +53,23 @@ export function isMultiple(text, unit) {
   return number % size === 0n;
 }
 
-// The number that is `count` multiples of `unit` away, and at least one of them.
+// Return `text` moved by `count` multiples of `unit`, but no less than `unit`.
 export function step(text, unit, count) {
   const [from, size] = aligned(text, unit);
   const below = from / size;
-  const start = count < 0 && from % size ? below + 1n : below; // off the grid: first onto it
+  const start = count < 0 && from % size ? below + 1n : below; // the first step snaps to the grid
   const multiple = start + BigInt(count);
   return fromUnits((multiple < 1n ? 1n : multiple) * toUnits(unit, digitsOf(unit)), digitsOf(unit));
 }
 
-// Thin spaces between thousands; they are not commas, which some people read as points.
+// Separate thousands with thin spaces, since some locales read a comma as a decimal point.
 export function grouped(text) {
   const [whole, fraction] = text.split(".");
   const groups = whole.replace(/\B(?=(\d{3})+$)/g, "\u202f");
   return fraction === undefined ? groups : `${groups}.${fraction}`;
 }
 
-// Return both numbers in the same units, and the decimals of those.
+// Return both numbers scaled to the same number of decimals, and that number.
 function aligned(first, second) {
   const digits = Math.max(digitsOf(first), digitsOf(second));
   return [toUnits(first, digits), toUnits(second, digits), digits];

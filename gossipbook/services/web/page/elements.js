@@ -1,4 +1,4 @@
-// Small helpers for elements. Text becomes text nodes, so nothing that users write is markup.
+// DOM helpers. Strings become text nodes, so user input is never parsed as markup.
 
 export const $ = (selector) => document.querySelector(selector);
 
@@ -13,8 +13,8 @@ export function write(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-// Make the children of `parent` fit the items. An element stays with the key of its item, so that
-// focus, hover and transitions stay where they are. `create` makes an element, `show` updates it.
+// Reconcile the children of `parent` with the items. Elements are reused by key, which preserves
+// focus, hover and transitions. `create` makes an element, and `show` updates it.
 export function fill(parent, items, { key, create, show }) {
   const wanted = new Map(items.map((item, index) => [String(key(item, index)), item]));
   const old = new Map();
@@ -34,7 +34,7 @@ export function clock(time, length = 8) {
   return new Date(time).toTimeString().slice(0, length);
 }
 
-// A time today, or the day with it.
+// Format a time, with its date unless that is today.
 export function moment(time) {
   const day = new Date(time).toDateString();
   return `${day === new Date().toDateString() ? "" : `${day.slice(4)} `}${clock(time)}`;

@@ -1,4 +1,4 @@
-// Our own fills in the chosen market: the newest final ones from the ledger, and those of the stream.
+// Own fills in the chosen market: the newest final ones from the ledger, and those from the stream.
 
 import { SHOWN_FILLS } from "./account.js";
 import { downloadFills } from "./csv.js";
@@ -23,7 +23,7 @@ export function setUpFills(state, redraw) {
   };
 }
 
-// Return the known fills, newest first. A self-trade is two.
+// Return the known fills, newest first. A self-trade yields two fills.
 export function ownFills({ peer, view, account }) {
   if (!view) return [];
   const streamed = [...view.ownTrades.values()].flatMap((trade) => fillsOf(trade, peer));

@@ -1,5 +1,5 @@
-// One market as the stream tells of it: a snapshot replaces everything, each change has the next
-// number, and quantities are absolute.
+// The state of one market, built from the stream: a snapshot replaces everything, changes are
+// numbered consecutively, and quantities are absolute.
 
 import { digitsOf, isZero, toUnits } from "./decimals.js";
 import { byTime } from "./elements.js";
@@ -23,19 +23,27 @@ export class MarketView {
     this.candles = new Map();
     this.orders = new Map();
     this.available = snapshot.available; // null in a market without funds
-    this.#take(snapshot);
+    this.#apply(snapshot);
   }
 
-  // Whether the change was the next one; after a gap only a new snapshot helps.
+  // Apply a change. Return false after a gap in the sequence, which needs a new snapshot.
   follow(change) {
     if (change.number !== this.number + 1) return false;
     this.number = change.number;
     if ("available" in change) this.available = change.available;
-    this.#take(change);
+    this.#apply(change);
     return true;
   }
 
-  #take({ bids = [], asks = [], busted = [], trades = [], final = [], candles = [], orders = [] }) {
+  #apply({
+    bids = [],
+    asks = [],
+    busted = [],
+    trades = [],
+    final = [],
+    candles = [],
+    orders = [],
+  }) {
     for (const [side, levels] of [
       [this.bids, bids],
       [this.asks, asks],
@@ -55,7 +63,7 @@ export class MarketView {
     for (const candle of candles)
       candle[5] ? this.candles.set(candle[0], candle) : this.candles.delete(candle[0]);
     for (const order of orders) this.orders.set(order.id, order);
-    this.#forget();
+    this.#prune();
   }
 
   #rollBack(id) {
@@ -66,7 +74,7 @@ export class MarketView {
       this.rolledBack.set(id, { ...trade, until: Date.now() + ROLLED_BACK_MS });
   }
 
-  #forget() {
+  #prune() {
     for (const trade of this.newestTrades().slice(TRADES)) this.trades.delete(trade.id);
     for (const id of [...this.ownTrades.keys()].slice(0, -OWN_TRADES)) this.ownTrades.delete(id);
     for (const [time] of this.sortedCandles().slice(0, -CANDLES)) this.candles.delete(time);
@@ -81,7 +89,7 @@ export class MarketView {
     const sign = side === "bids" ? -1 : 1;
     return levels
       .map((level) => [toUnits(level[0], digits), level])
-      .sort(([one], [other]) => (one < other ? -sign : one > other ? sign : 0))
+      .sort(([first], [second]) => (first < second ? -sign : first > second ? sign : 0))
       .slice(0, count)
       .map(([, level]) => level);
   }
@@ -90,7 +98,7 @@ export class MarketView {
     return [...this.trades.values()].reverse().sort(byTime);
   }
 
-  // The trades of others that were rolled back a moment ago.
+  // Return the recently rolled-back trades of other members.
   justRolledBack() {
     const now = Date.now();
     for (const [id, { until }] of this.rolledBack) if (until <= now) this.rolledBack.delete(id);
@@ -98,10 +106,10 @@ export class MarketView {
   }
 
   sortedCandles() {
-    return [...this.candles.values()].sort(([one], [other]) => one - other);
+    return [...this.candles.values()].sort(([first], [second]) => first - second);
   }
 
-  // Open ones first.
+  // Return own orders, newest first, with open orders before closed ones.
   newestOrders() {
     const orders = [...this.orders.values()].reverse().sort(byTime);
     return [...orders.filter(isOpen), ...orders.filter((order) => !isOpen(order))];

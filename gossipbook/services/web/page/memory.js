@@ -1,8 +1,8 @@
-// What the browser remembers for this page. If storage is forbidden or full, until a reload.
+// Per-page values in localStorage. If storage is blocked or full, they last only until a reload.
 
 const unsaved = new Map();
 
-// The path counts, since several peers may stand behind one address.
+// The key includes the path, since a proxy may serve several peers under one origin.
 function keyOf(name) {
   return `gossipbook ${location.pathname} ${name}`;
 }
@@ -16,7 +16,7 @@ export function recall(name) {
   }
 }
 
-// Remember a value; null forgets it.
+// Store a value; null deletes it.
 export function remember(name, value) {
   try {
     if (value === null) localStorage.removeItem(keyOf(name));

@@ -6,7 +6,7 @@ import { grouped, isMultiple, isZero, step } from "./decimals.js";
 const usesDecimalComma = (1.5).toLocaleString().includes(",");
 const UNITS = { price: "tick size", quantity: "lot size" };
 
-// Return the number in a field as the API takes it; undefined if there is none.
+// Return the number in a field in the API's format; undefined if there is none.
 export function numberIn(field) {
   const plain = field.value.replace(/\s/g, "").replace(",", ".");
   if (!/^(\d+\.?\d*|\.\d+)$/.test(plain)) return undefined;
@@ -37,7 +37,7 @@ export function commaWarnings(...fields) {
     );
 }
 
-// Let the arrow keys change a field by one unit, or ten with Shift. An empty one gets `first`.
+// Let the arrow keys change a field by one unit, or ten with Shift. If empty, use `first`.
 export function stepByKey(event, unit, first = unit) {
   const direction = { ArrowUp: 1, ArrowDown: -1 }[event.key];
   if (!direction || !unit) return;

@@ -1,23 +1,23 @@
-// An order and its state in words.
+// Formats an order and its state for display.
 
 import { add, compare, grouped, isZero, multiply } from "./decimals.js";
 import { moment } from "./elements.js";
 import { averagePrice } from "./position.js";
 
 export const REASONS = {
-  "already-filled": "it was filled already",
-  "already-cancelled": "it was cancelled already",
+  "already-filled": "it was already filled",
+  "already-cancelled": "it was already cancelled",
   "unknown-order": "there is no such order",
-  "fok-unfillable": "the book does not hold all of it at this price",
+  "fok-unfillable": "it cannot be filled completely at this price",
   "post-only-would-trade": "it would have traded at once",
-  "ioc-remainder": "nobody else trades at this price now",
-  "market-remainder": "the book offers no more",
-  "self-trade": "it met an order of your own",
-  "reduced-to-zero": "reduced to nothing",
+  "ioc-remainder": "no more liquidity at this price",
+  "market-remainder": "no more liquidity in the book",
+  "self-trade": "it would have traded with your own order",
+  "reduced-to-zero": "reduced to zero",
   "out-of-range": "it is too large for the market's finer units",
   "insufficient-funds": "it needs more funds than are available",
   "market-closed": "the market was not open",
-  expired: "its time was over",
+  expired: "it expired",
 };
 
 export function numberOf({ number }) {
@@ -26,18 +26,18 @@ export function numberOf({ number }) {
 
 export function whatOf({ side, quantity, price }) {
   if (!side) return "";
-  return `${side} ${grouped(quantity)} ${price ? `at ${grouped(price)}` : "at any price"}`;
+  return `${side} ${grouped(quantity)} ${price ? `at ${grouped(price)}` : "at market"}`;
 }
 
 export function stateOf(order, fills) {
   const { state, final } = order;
   if (state === "waiting") return "signed, not in the book yet";
-  if (state === "unknown") return "not known any more";
+  if (state === "unknown") return "no longer known to this peer";
   const parts = [outcomeOf(order), averageOf(order, fills), final ? "" : "may still change"];
   return parts.filter(Boolean).join(" · ");
 }
 
-// Empty unless the page knows all fills of the order.
+// Return the average price as text; empty unless the page has all fills of the order.
 function averageOf(order, fills) {
   if (isZero(order.filled)) return "";
   const own = fills.filter(({ order_id }) => order_id === order.id);

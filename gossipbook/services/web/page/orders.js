@@ -1,4 +1,4 @@
-// Our own orders: the open ones of all markets, then those of the chosen market that closed lately.
+// Own orders: the open ones of all markets, then the recently closed ones of the chosen market.
 
 import { startAmendment } from "./amendment.js";
 import { $, byTime, fill, make, write } from "./elements.js";
@@ -11,7 +11,7 @@ const list = $("#orders ul");
 
 let state, redraw;
 let shown = [];
-let holdTimer = null; // runs while the pointer is at work in the list
+let holdTimer = null; // runs while the pointer is active in the list
 let error = "";
 const cancelling = new Set();
 
@@ -58,7 +58,7 @@ function holdRows() {
   }, HOLD_MS);
 }
 
-// Return the orders in the places that they have now, followed by new ones.
+// Return the orders in their current rows, followed by new ones.
 function inPlace(orders) {
   const current = new Map(orders.map((order) => [order.id, order]));
   const kept = shown.map((order) => current.get(order.id) ?? { ...order, isGone: true });
@@ -99,7 +99,7 @@ function showRow(row, order) {
   write(what, whatOf(order));
   write(status, order.isGone ? "" : stateOf(order, state.fills));
   actions.hidden = !state.mayTrade;
-  actions.classList.toggle("idle", !isActive); // it keeps its room, and the row its height
+  actions.classList.toggle("idle", !isActive); // invisible, but keeps the row's height
   amendButton.hidden = order.state === "waiting";
   amendButton.ariaLabel = `Amend ${numberOf(order)}`;
   cancelButton.ariaLabel = `Cancel ${numberOf(order)}`;

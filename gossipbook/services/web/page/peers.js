@@ -1,4 +1,4 @@
-// The peers that this one is linked to, whether they hold the same book, and the news of them.
+// The list of linked peers, whether their books equal ours, and the log of network events.
 
 import { $, clock, fill, make, write } from "./elements.js";
 
@@ -15,7 +15,7 @@ export function drawPeers({ peer }) {
   write($("#agreement"), peer ? agreement(links) : "");
 }
 
-export function addNews(text) {
+export function addEvent(text) {
   const news = $("#peers ol");
   news.prepend(make("li", {}, make("time", {}, clock(Date.now())), ` ${text}`));
   while (news.children.length > NEWS) news.lastChild.remove();
@@ -30,7 +30,7 @@ function showPeer(item, link) {
   const equal = link.isOwn ? true : hasEqualBook(link);
   const [kind, words] = {
     true: ["same", "holds the same book"],
-    false: ["other", "holds another book"],
+    false: ["other", "holds a different book"],
     null: ["unknown", "not compared yet"],
   }[equal];
   mark.className = `root ${kind}`;
@@ -43,17 +43,17 @@ function showPeer(item, link) {
 }
 
 function delay({ round_trip_s: seconds }) {
-  return seconds === null ? "" : `\nanswers after ${Math.max(1, Math.round(seconds * 1000))} ms`;
+  return seconds === null ? "" : `\nround trip ${Math.max(1, Math.round(seconds * 1000))} ms`;
 }
 
-// Books are compared once a second while orders come in. Before that, equal entries will do, since
-// they make equal books. null: not known yet.
+// Return whether a peer's book equals ours, or null if unknown. Books are compared once a second
+// while orders arrive. Until then, equal entries imply equal books.
 function hasEqualBook({ book_equal: isEqual, entries_ahead: ahead, entries_behind: behind }) {
   return isEqual ?? (ahead === 0 && behind === 0 ? true : null);
 }
 
 function agreement(links) {
-  if (!links.length) return "linked to nobody";
+  if (!links.length) return "no linked peers";
   const others = links.filter((link) => hasEqualBook(link) === false).length;
   let books = links.every(hasEqualBook) ? "one book" : "comparing …";
   if (others) books = `${others} ${others === 1 ? "differs" : "differ"}`;

@@ -14,7 +14,7 @@ export function drawPosition({ market, account }) {
   $("#position").title = error?.message ?? "";
 }
 
-// With up to two decimals more than `price`, such as the tick size, has.
+// Format value / quantity with up to two more decimals than `price` has.
 export function averagePrice(value, quantity, price) {
   const average = divide(value, quantity, digitsOf(price) + 2);
   return grouped(average.replace(/0{1,2}$/, "").replace(/\.$/, ""));

@@ -6,7 +6,7 @@ import { add, compare, grouped, isZero, multiply, subtract } from "./decimals.js
 import { averagePrice } from "./position.js";
 
 const LIMITS = { buy: "1.05", sell: "0.95" }; // times the best price
-const MOST_LEVELS = 1000; // that the API returns
+const MAX_LEVELS = 1000; // the API's limit
 
 // Match an order against the opposite side's levels, best first. Return the quantity and value that
 // would trade, the worst price among them, and the quantity that is left.
@@ -27,7 +27,7 @@ export function sweep({ side, price: limit, quantity }, levels) {
 // be stale, or of another market.
 export async function priceWarnings(order, { market, tick_size }) {
   const { side, price } = order;
-  const { bids, asks } = await get("book", { market, levels: MOST_LEVELS });
+  const { bids, asks } = await get("book", { market, levels: MAX_LEVELS });
   const [own, opposite] = side === "buy" ? [bids, asks] : [asks, bids];
   const best = (opposite[0] ?? own[0])?.[0];
   const { quantity, value, worst, left } = sweep(order, opposite);
@@ -43,8 +43,8 @@ export async function priceWarnings(order, { market, tick_size }) {
         `${averagePrice(value, quantity, tick_size)}.`,
     );
   if (isZero(left)) return warnings;
-  if (opposite.length === MOST_LEVELS && worst === opposite.at(-1)[0] && (!price || isFar(price)))
-    warnings.push(`It would take more than ${MOST_LEVELS} price levels, and may trade ${far}.`);
+  if (opposite.length === MAX_LEVELS && worst === opposite.at(-1)[0] && (!price || isFar(price)))
+    warnings.push(`It would take more than ${MAX_LEVELS} price levels, and may trade ${far}.`);
   else if (!order.time_in_force && isFar(price))
     warnings.push(`${grouped(left)} would rest in the book at ${grouped(price)}: ${far}.`);
   return warnings;

@@ -9,8 +9,8 @@ import { compare, grouped } from "./decimals.js";
 import { $, fill, make, moment, write } from "./elements.js";
 import { recall, remember } from "./memory.js";
 
-const MOST_STORED = 500;
-const MOST_TRADES = 1000; // that the API returns
+const MAX_STORED = 500;
+const MAX_TRADES = 1000; // the API's limit
 
 export class Rollbacks {
   #state;
@@ -58,13 +58,13 @@ export class Rollbacks {
       );
   }
 
-  // Find out whether the trades that snapshots lacked were rolled back, or are merely older.
+  // Check whether the trades missing from a snapshot were rolled back, or are only too old for it.
   async checkMissing() {
     if (this.#isChecking || !this.#state.peer.caught_up) return;
     this.#isChecking = true;
     for (const [market, missing] of this.#missing) {
       this.#missing.delete(market);
-      // After a failure they stay tentative, and the next snapshot brings them here again.
+      // After a failure they stay tentative, and are checked again after the next snapshot.
       if (missing.length) await this.#check(market, missing).catch(() => {});
     }
     this.#isChecking = false;
@@ -88,8 +88,8 @@ export class Rollbacks {
 
   // The newest trades are read before the ledger, so that none moves between the two unseen.
   async #check(market, missing) {
-    const newest = await get("trades", { market, last: MOST_TRADES });
-    const hasAllTentative = newest.length < MOST_TRADES || newest[0].final;
+    const newest = await get("trades", { market, last: MAX_TRADES });
+    const hasAllTentative = newest.length < MAX_TRADES || newest[0].final;
     for (const trade of missing) {
       const found = newest.find((other) => isSame(other, trade));
       if (found && !found.final) continue;
@@ -123,7 +123,7 @@ export class Rollbacks {
   }
 
   #save(list, trades) {
-    const text = trades.length ? JSON.stringify(trades.slice(-MOST_STORED)) : null;
+    const text = trades.length ? JSON.stringify(trades.slice(-MAX_STORED)) : null;
     remember(this.#nameOf(list), text);
   }
 

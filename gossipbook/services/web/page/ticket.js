@@ -14,7 +14,7 @@ const HOW_TO_TRADE =
   "link, or the file with the token.";
 const form = $("#ticket form");
 
-let answer = { text: "" }; // to the latest order or amendment: text and isBad, or the order
+let answer = { text: "" }; // the latest result: { text, isBad } or { order }
 let isSending = false;
 
 export function setUpTicket(state, redraw) {
@@ -128,7 +128,7 @@ function read({ market, tick_size, lot_size }) {
   return order;
 }
 
-// The price to begin with: the best one on our own side.
+// Return the initial price: the best on the order's side, or else on the opposite side.
 function firstPrice(view) {
   const [own, other] = form.elements.side.value === "buy" ? ["bids", "asks"] : ["asks", "bids"];
   return (view?.best(own, 1)[0] ?? view?.best(other, 1)[0])?.[0];

@@ -29,7 +29,7 @@ export function cancelOrders(market) {
   return request("DELETE", "orders", { query: { market } });
 }
 
-// Call `send` with a client_id until the peer answers. A refused retry says nothing about earlier
+// Call `send` with a client_id until the peer responds. A refused retry does not rule out earlier
 // attempts, so the id is then kept for the user's next try. Another write to the target replaces it.
 async function submit(target, command, send) {
   const text = JSON.stringify(command);
