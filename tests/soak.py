@@ -1,10 +1,11 @@
-"""Fault schedules by the hour: ``python -m tests.soak --hours 8``, or ``make soak``.
+"""Soak test with random fault schedules: ``python -m tests.soak --hours 8``, or ``make soak``.
 
-Each round is one seed for Hypothesis and a hundred schedules, half of them with witnesses, and
-twenty stories in which some witnesses lie; in half of these, members and witnesses change. Then
-the black-box checker draws a hundred schedules for real peers; ``--only`` runs one of the two. The
-state file remembers what was done, so a soak that was interrupted goes on where it stopped. It
-stops at the first failure, with the shrunken schedule, the seed of the round and exit code 1.
+Each round uses one Hypothesis seed. The simulator runs 100 schedules, half of them with witnesses,
+and 20 scenarios with Byzantine witnesses, half of them with membership changes. The black-box
+checker then runs 100 schedules on real peers. ``--only`` selects one of the two.
+
+Progress is saved in a state file, so an interrupted soak resumes. The first failure ends the soak
+with exit code 1, and prints the shrunk schedule and the round's seed.
 """
 
 import argparse
@@ -16,7 +17,7 @@ from collections import Counter
 from pathlib import Path
 from secrets import randbits
 
-sys.path.insert(0, str(Path(__file__).parent))  # the slow twins
+sys.path.insert(0, str(Path(__file__).parent))  # for the test packages and reference models
 
 from blackbox.run import cases, check_cases
 from hypothesis import HealthCheck, Phase, given, seed, settings
@@ -27,12 +28,12 @@ from support.witness_stories import play_changing_story, play_story
 from gossipbook.sim.strategies import Schedule, fault_schedules, make_genesis
 
 SCHEDULES_PER_ROUND = 100
-SCHEDULES_PER_STORY = 10
+SCHEDULES_PER_SCENARIO = 10
 GENESIS = make_genesis(2)
 
 
 def run_round(round_seed: int, schedules: int, counts: Counter[str], only: str | None) -> None:
-    """Play the schedules of one seed. Raises what the first failing one raised, shrunken."""
+    """Run the schedules of one seed. Raises the first failure, after shrinking."""
     if only != "black-box":
         simulate(round_seed, schedules, counts)
     if only != "simulator":
@@ -55,14 +56,14 @@ def simulate(round_seed: int, schedules: int, counts: Counter[str]) -> None:
         cluster_seed=st.integers(0, 65_535),
         witnesses=st.sampled_from((0, 4)),
     )
-    def one_schedule(schedule: Schedule, cluster_seed: int, witnesses: int) -> None:
+    def check_schedule(schedule: Schedule, cluster_seed: int, witnesses: int) -> None:
         check_shape(schedule)
         run = play_and_check(schedule, GENESIS, cluster_seed, witnesses=witnesses)
         counts.update(what_bit(run))
 
-    one_schedule()
-    stories = schedules // SCHEDULES_PER_STORY
-    for number in range(round_seed * stories, (round_seed + 1) * stories):
+    check_schedule()
+    scenarios = schedules // SCHEDULES_PER_SCENARIO
+    for number in range(round_seed * scenarios, (round_seed + 1) * scenarios):
         for play in (play_story, play_changing_story):
             try:
                 counts.update(play(number))
@@ -72,11 +73,11 @@ def simulate(round_seed: int, schedules: int, counts: Counter[str]) -> None:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(description="Play random fault schedules for hours.")
-    parser.add_argument("--hours", type=float, default=1.0, help="how long (default 1)")
+    parser = argparse.ArgumentParser(description="Run random fault schedules for hours.")
+    parser.add_argument("--hours", type=float, default=1.0, help="duration (default 1)")
     parser.add_argument("--state", type=Path, default=Path("soak-state.json"))
     parser.add_argument("--round", type=int, default=SCHEDULES_PER_ROUND, dest="schedules")
-    parser.add_argument("--seed", type=int, help="play one round with this seed, and stop")
+    parser.add_argument("--seed", type=int, help="run one round with this seed, and stop")
     parser.add_argument("--only", choices=("simulator", "black-box"), help="default: both")
     options = parser.parse_args(arguments)
 
@@ -97,15 +98,15 @@ def main(arguments: list[str] | None = None) -> int:
         try:
             run_round(round_seed, options.schedules, counts, options.only)
         except KeyboardInterrupt:
-            print(f"interrupted; {options.state} holds what was finished")
+            print(f"interrupted; {options.state} has the completed rounds")
             return 130
         except Exception as error:
             traceback.print_exception(error, file=sys.stdout)  # with the schedule in its notes
             print(f"FAILED with seed {round_seed}, after {_describe(counts)}")
             print(
-                f"again: python -m tests.soak --seed {round_seed} --round {options.schedules}\n"
+                f"rerun: python -m tests.soak --seed {round_seed} --round {options.schedules}\n"
                 "then make the schedule above a test in tests/properties/test_regressions.py; "
-                "check_case(Case(...)) plays a black-box case"
+                "check_case(Case(...)) runs a black-box case"
             )
             return 1
         state["next_seed"] = round_seed + 1
@@ -122,7 +123,7 @@ def main(arguments: list[str] | None = None) -> int:
 def _load(path: Path) -> dict:  # type: ignore[type-arg]
     if path.exists():
         return json.loads(path.read_text())  # type: ignore[no-any-return]
-    # CI uses the seeds from 0 up: a soak starts somewhere else each time.
+    # CI uses the seeds from 0 up, so each soak starts at a random higher seed.
     return {"next_seed": 1_000 + randbits(40), "seconds": 0.0, "counts": {}}
 
 

@@ -1,6 +1,6 @@
-"""Black-box schedules that all have funds: ``PYTHONPATH=.:tests python -m blackbox 1000``.
+"""Command line for black-box cases with funds: ``PYTHONPATH=.:tests python -m blackbox 1000``.
 
-Stops at the first failure, with its case; ``check_case(Case(...))`` plays that again.
+It stops at the first failure and prints the case, which ``check_case(Case(...))`` reproduces.
 """
 
 import argparse
@@ -14,9 +14,9 @@ DRAWS_PER_ROUND = 50
 
 def main() -> None:
     parser = argparse.ArgumentParser(description="Check black-box schedules that all have funds.")
-    parser.add_argument("schedules", type=int, help="at least so many")
-    parser.add_argument("--seed", type=int, default=1_000, help="of the first round")
-    parser.add_argument("--no-shrink", action="store_true", help="report a failure as it is found")
+    parser.add_argument("schedules", type=int, help="minimum number of schedules")
+    parser.add_argument("--seed", type=int, default=1_000, help="seed of the first round")
+    parser.add_argument("--no-shrink", action="store_true", help="do not shrink a failing case")
     options = parser.parse_args()
     counts: Counter[str] = Counter()
     for seed in count(options.seed):

@@ -1,7 +1,8 @@
-"""The guarantees, checked on a recorded history against the reference replay.
+"""Checks the library's guarantees by comparing a recorded history with the reference replay.
 
-One excuse runs through them. A peer that lost its store learns its own log from its links, so it
-may deny an entry that some peer did not hold at that time (``_may_have_forgotten``).
+One exception applies throughout. A peer that lost its store recovers its own log from other peers,
+so it may be unaware of an entry that some peer lacked at the time of the loss
+(``_may_have_lost_entry``).
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class Checker:
             self._check_retention()
             await LedgerChecker(self._history, self._tap, self._peers, self.reference).check_all()
 
-    # ---------------------------------------------------------------- the end
+    # ---------------------------------------------------------------- final state
 
     def _check_end_state(self) -> None:
         for peer in self._peers:
@@ -61,9 +62,12 @@ class Checker:
 
     def _check_markets(self, listings: list[gb.Market]) -> None:
         proposed = (*self.reference.genesis.markets, *listings)
-        if any(market.has_terms for market in proposed):  # some of their changes change nothing
+        if any(market.has_terms for market in proposed):  # some changes of terms have no effect
             proposed = self.reference.revisions
-        for revisions in (self.reference.revisions, *[of.genesis.revisions for of in self._peers]):
+        for revisions in (
+            self.reference.revisions,
+            *[peer.genesis.revisions for peer in self._peers],
+        ):
             require(revisions == proposed, "each listing takes effect once", f"{revisions}")
         for sample in self._history.samples:
             require(
@@ -73,7 +77,8 @@ class Checker:
             )
 
     def _check_retention(self) -> None:
-        """Only commands push history out: in a short run, all cursors and client ids stay valid."""
+        """Check that cursors and client ids stay valid in a run with too few commands for
+        pruning."""
         if not self.reference.is_short:
             return
         errors = [
@@ -112,11 +117,11 @@ class Checker:
                 require(
                     not self._must_know(command, denied_s),
                     "receipts knows every submitted call",
-                    f"it denied {command.command_id} at {denied_s:.3f} s",
+                    f"no receipt for {command.command_id} at {denied_s:.3f} s",
                 )
 
     def _check_receipts(self, intent: Intent, command: Logged) -> None:
-        """The store that signed a call returns its receipt ever after, whatever is listed."""
+        """Check that the store that signed a call keeps returning its receipt, across listings."""
         rule, signed_s = "a call keeps its receipt", self._tap.signed_s[command.entry.id]
         if self._tap.wiped_s(intent.author, after_s=0) < inf:
             return
@@ -164,10 +169,10 @@ class Checker:
             is_true = set(result.fills) <= set(fills) and result.filled <= sum(
                 fill.quantity for fill in fills
             )
-            require(is_true, "a final result stands", f"{result}, but its fills are {fills}")
+            require(is_true, "a final result never changes", f"{result}, but its fills are {fills}")
 
     def _may_be_lost(self, author: gb.PeerId, attempt: Attempt) -> bool:
-        """Return whether the author's key ended, or the only store with the entry was lost."""
+        """Return whether the author's key was closed, or the entry's only copy was lost."""
         if author in self.reference.ended:
             return True
         holders = self._tap.holders(attempt.receipt.entry_id, before_s=inf, at_s=inf)
@@ -175,11 +180,11 @@ class Checker:
         return was_wiped and not any(holders[peer.peer_id] for peer in self._peers)
 
     def _must_know(self, command: Logged, time_s: float) -> bool:
-        """Return whether its author, once its log is confirmed, knows the command at this time."""
+        """Return whether the author must have the command at this time, if its log is confirmed."""
         signed_s = self._tap.signed_s[command.entry.id]
-        return signed_s < time_s and not self._may_have_forgotten(command, time_s)
+        return signed_s < time_s and not self._may_have_lost_entry(command, time_s)
 
-    def _may_have_forgotten(self, command: Logged, time_s: float) -> bool:
+    def _may_have_lost_entry(self, command: Logged, time_s: float) -> bool:
         entry = command.entry
         wiped_s = self._tap.wiped_s(entry.author, after_s=self._tap.signed_s[entry.id])
         holders = self._tap.holders(entry.id, before_s=wiped_s, at_s=time_s)
@@ -187,10 +192,12 @@ class Checker:
         return wiped_s <= time_s and not all(holders.values())
 
     def _check_cancels(self) -> None:
-        """Once all that was signed by the end of the call is final, none of the orders rests."""
+        """Check that no order rests once every entry signed before ``cancel_orders`` returned is
+        final.
+        """
         for call in self._history.cancels:
             if call.author in self.reference.ended:
-                continue  # the end of a key cancels its orders
+                continue  # closing a key cancels its orders
             if self._tap.wiped_s(call.author, after_s=call.ended_s) < inf:
                 continue  # the cancels may have been lost with the store
             signed = [
@@ -236,7 +243,7 @@ class Checker:
             author = self._peers[index].peer_id
             polls = [poll for poll in self._history.polls[::-1] if poll.author == author]
             polls = [poll for poll in polls if poll.market == market]
-            newest = polls[1].until if len(polls) > 1 else 0  # the last may be of the same instant
+            newest = polls[1].until if len(polls) > 1 else 0  # the last may coincide with the check
             missed = self.reference.trades(market, cursor, newest)
             require(not missed, rule, f"peer {index} never got {missed}")
 

@@ -1,7 +1,8 @@
-"""The guarantees of funds and hours.
+"""Black-box checks of the guarantees for funds and trading hours.
 
-Overdrafts, conservation and hours are checked by arithmetic on what the peers showed, without a
-matcher. Of the reference they use only which terms and which replacements each seal had.
+Overdrafts, conservation and hours are checked by arithmetic on what the peers reported, without a
+matching engine. The reference replay only supplies the market terms and key replacements at each
+seal.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ import gossipbook as gb
 from gossipbook.genesis import time_at
 
 BACKDATING = timedelta(seconds=2)
-"""How long after the close a seal may still have trades that are dated before it."""
+"""How long after a market closes a seal may still include trades dated before the close."""
 
 
 class FundsChecker:
@@ -45,7 +46,7 @@ class FundsChecker:
                     _compare(naive.market, shown, expected, f"at the end, at {peer!r}")
 
     def _check_positions(self, peer: gb.Peer, market: gb.Market) -> None:
-        """No member, with all its keys together, has sold or spent more than it had."""
+        """Check that no member has sold or spent more than its endowment, summed over its keys."""
         for lineage in _lineages(self._history.keys, self._reference.predecessors):
             quantity, cash = _endowment(market, lineage)
             for position in [peer.position(market.symbol, key) for key in lineage]:
@@ -56,7 +57,9 @@ class FundsChecker:
 
     def _check_hours(self) -> None:
         reference, has_seals = self._reference, bool(self._reference.genesis.witnesses)
-        entries = {of.command_id: of.entry for log in reference.commands.values() for of in log}
+        entries = {
+            logged.command_id: logged.entry for log in reference.commands.values() for logged in log
+        }
         for trade in self._final_trades():
             if has_seals:
                 seal = reference.seal_covering(entries[trade.command_id])
@@ -69,11 +72,13 @@ class FundsChecker:
             require(is_open, "nothing trades outside the hours", f"{trade} at {time} in {market}")
 
     def _final_trades(self) -> set[gb.Trade]:
-        """Return the trades that subscribers and readers got, and those that the peers hold."""
+        """Return the trades delivered to subscribers and ledger readers, or held by the peers."""
         history = self._history
         lists = [page.trades for page in history.pages]
         lists += [part.trades for stream in history.deliveries.values() for part in stream]
-        lists += [peer.trades(of.symbol) for peer in self._peers for of in peer.genesis.markets]
+        lists += [
+            peer.trades(market.symbol) for peer in self._peers for market in peer.genesis.markets
+        ]
         return {trade for trades in lists for trade in trades}
 
 
@@ -115,7 +120,7 @@ def _lineages(
 
 
 def _endowment(market: gb.Market, lineage: list[gb.PeerId]) -> gb.Funds:
-    """A member has one endowment: that of its newest key with a row, or the default."""
+    """Return a member's endowment: the row of its newest key that has one, or else the default."""
     rows = [market.funds[key] for key in (*lineage, None) if key in market.funds]
     return rows[0] if rows else gb.Funds()
 

@@ -1,4 +1,4 @@
-"""What the public API returned to the programs of one run. It survives crashes, like a journal."""
+"""The recorded results of a black-box run's public API calls. The record survives peer crashes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Outcome = Literal["unknown", "not placed", "stored"]
 
 
 class Violation(AssertionError):
-    """A guarantee was broken. ``rule`` names it."""
+    """A violated guarantee, identified by ``rule``."""
 
     def __init__(self, rule: str, detail: str) -> None:
         super().__init__(f"{rule}: {detail}")
@@ -29,7 +29,8 @@ def require(condition: object, rule: str, detail: str) -> None:
 
 @dataclass
 class Attempt:
-    """One call of ``submit`` or ``place``. Its outcome stays unknown if the peer crashes in it."""
+    """One call of ``submit`` or ``place``. The outcome stays unknown if the peer crashes
+    meanwhile."""
 
     outcome: Outcome = "unknown"
     ended_s: float | None = None
@@ -40,19 +41,21 @@ class Attempt:
 
 @dataclass
 class Intent:
-    """One command that a trader wants carried out once. Without a ``client_id`` it is a limit order
-    with an expiry that no other order has."""
+    """A command that a trader wants executed exactly once.
+
+    Without a ``client_id``, it is a limit order that is identified by a unique expiry.
+    """
 
     author: gb.PeerId
     command: gb.Command
     client_id: int | None
     revision_count: int
-    """The number of market revisions that the trader's peer knew when it wrote the command."""
+    """The number of market revisions at the trader's peer when the command was created."""
     attempts: list[Attempt] = field(default_factory=list)
     denied_s: list[float] = field(default_factory=list)
-    """The times at which ``receipts`` answered that it was not submitted."""
+    """The times at which ``receipts`` reported the command as not submitted."""
     looked_up: list[gb.Receipt] = field(default_factory=list)
-    """The other answers of ``receipts``."""
+    """The receipts that ``receipts`` returned."""
 
 
 @dataclass
@@ -72,9 +75,9 @@ class Delivery:
     trades: list[gb.Trade]
     cursor: int
     gap: range | None
-    """The ledger numbers of the trades before it that were not delivered, if it signals a gap."""
+    """The ledger numbers of the trades that were skipped before this update, if any."""
     recovered: list[gb.Trade] = field(default_factory=list)
-    """What the ledger returned for the gap."""
+    """The skipped trades, as read from the ledger."""
 
     @property
     def count(self) -> int:
@@ -83,7 +86,7 @@ class Delivery:
 
 @dataclass
 class Page:
-    """An answer of ``ledger``, and the seals that the peer was at during the call."""
+    """A result of ``ledger``, and the peer's range of seal numbers during the call."""
 
     market: str
     query: dict
@@ -93,7 +96,7 @@ class Page:
 
 @dataclass
 class Poll:
-    """An answer of ``fills(since=, final=True)``."""
+    """A result of ``fills(since=, final=True)``."""
 
     author: gb.PeerId
     market: str
@@ -107,12 +110,12 @@ class Account(NamedTuple):
 
     available: gb.Funds
     reserved: gb.Funds
-    """By its orders in the book that have not expired."""
+    """The funds reserved by the key's unexpired resting orders."""
 
 
 @dataclass
 class Sample:
-    """The final state that a peer showed at one moment."""
+    """The finalized state that a peer reported at one moment."""
 
     author: gb.PeerId
     time_s: float
@@ -129,7 +132,7 @@ class Sample:
 @dataclass
 class History:
     faults_s: list[float]
-    """The times at which faults begin, roughly, in seconds after the programs started."""
+    """The approximate start times of the faults, in seconds after the programs started."""
     trading_ends_s: float
     keys: list[gb.PeerId] = field(default_factory=list)
     """Every key with which a peer has started."""
@@ -137,18 +140,18 @@ class History:
     intents: list[Intent] = field(default_factory=list)
     cancels: list[CancelAll] = field(default_factory=list)
     deliveries: dict[tuple[int, str], list[Delivery]] = field(default_factory=dict)
-    """By peer index and market, over all restarts."""
+    """The deliveries by peer index and market, across restarts."""
     polls: list[Poll] = field(default_factory=list)
     samples: list[Sample] = field(default_factory=list)
     pages: list[Page] = field(default_factory=list)
     outcomes: set[gb.OrderStatus] = field(default_factory=set)
     """Each status in which a peer showed an own order as closed and final."""
     prunings: list[str] = field(default_factory=list)
-    """The errors that said that a cursor was too old."""
+    """The errors that reported a cursor as too old."""
     running: dict[gb.PeerId, gb.Peer] = field(default_factory=dict)
     """The latest peer of each key that runs programs."""
 
-    def note_outcomes(self, orders: Iterable[gb.OrderStatus]) -> None:
+    def record_outcomes(self, orders: Iterable[gb.OrderStatus]) -> None:
         self.outcomes.update(order for order in orders if order.final and order.state != "open")
 
     def elapsed_s(self) -> float:

@@ -1,4 +1,4 @@
-"""The guarantees of the ledger, and of what a returning peer recovers from it."""
+"""Black-box checks of the ledger, and of the order outcomes that a returning peer recovers."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ import gossipbook as gb
 from gossipbook.book.payload import Placement, Replacement
 
 BACKFILL_S = 60.0
-"""The time in which a converged peer must know the outcomes of its orders."""
+"""The time within which a converged peer must recover the outcomes of its orders."""
 
-REMEMBERED_ORDERS = 1_000
+RETAINED_ORDERS = 1_000
 
 
 class LedgerChecker:
@@ -48,7 +48,7 @@ class LedgerChecker:
     # ---------------------------------------------------------------- the ledger
 
     async def _read_ledger(self, peer: gb.Peer) -> None:
-        """Read each market whole, in pages, and with each filter."""
+        """Read each market's ledger in full, in pages, and with each filter."""
         history = self._history
         for market in self._reference.markets:
             whole = await read_page(peer, history, market)
@@ -86,7 +86,7 @@ class LedgerChecker:
     # ---------------------------------------------------------------- own orders
 
     async def _require_own_orders(self, peer: gb.Peer) -> None:
-        """A peer knows each order that its present store has signed."""
+        """Check that the peer has a status for each order signed since it last lost its store."""
         orders = [
             command
             for command in self._reference.commands[peer.peer_id]
@@ -95,7 +95,7 @@ class LedgerChecker:
         doubtful = self._replaced_under_terms(peer.peer_id)
         order_ids = [
             command.command_id
-            for command in orders[-REMEMBERED_ORDERS:]
+            for command in orders[-RETAINED_ORDERS:]
             if self._tap.wiped_s(peer.peer_id, after_s=self._tap.signed_s[command.entry.id]) == inf
         ]
         with trio.move_on_after(BACKFILL_S):
@@ -113,8 +113,9 @@ class LedgerChecker:
                 self._history.outcomes.add(order)
 
     def _replaced_under_terms(self, author: gb.PeerId) -> set[gb.OrderId]:
-        """Return the orders of which the ledger may not show whether they were filled: they have
-        traded, and have a replacement that funds or hours may have rejected."""
+        """Return the orders whose outcome the ledger may not determine: those that have traded, and
+        have a replacement that may have been rejected for funds or hours.
+        """
         reference = self._reference
         symbols = {market.symbol for market in reference.revisions if market.has_terms}
         targets = {
@@ -122,21 +123,27 @@ class LedgerChecker:
             for command_id, command, *_ in reference.commands[author]
             if isinstance(command, Replacement) and command_id.market in symbols
         }
-        return {of for of in targets if of in reference.orders and reference.orders[of].filled}
+        return {
+            target
+            for target in targets
+            if target in reference.orders and reference.orders[target].filled
+        }
 
     def _check_outcomes(self) -> None:
         for order in self._history.outcomes:
-            true = self._reference.orders.get(order.order_id)
-            is_true = true is not None and _is_outcome_of(order, true)
-            require(is_true, "the outcome of an order is true", f"{order!r}, not {true!r}")
+            expected = self._reference.orders.get(order.order_id)
+            is_true = expected is not None and _is_outcome_of(order, expected)
+            require(is_true, "the outcome of an order is true", f"{order!r}, not {expected!r}")
 
 
-def _is_outcome_of(shown: gb.OrderStatus, true: gb.OrderStatus) -> bool:
-    """Compare a closed order with the replay, in which only a command removes an expired one."""
-    outcomes = [(true.state, true.reason)] if true.state != "open" else []
-    if true.expires is not None:
+def _is_outcome_of(shown: gb.OrderStatus, expected: gb.OrderStatus) -> bool:
+    """Return whether a closed order's status is consistent with the replay, which removes an
+    expired order only at the next command.
+    """
+    outcomes = [(expected.state, expected.reason)] if expected.state != "open" else []
+    if expected.expires is not None:
         outcomes.append(("cancelled", "expired"))
-    if outcomes and true.state != "filled":
+    if outcomes and expected.state != "filled":
         outcomes.append(("cancelled", None))  # the ledger shows neither reasons nor rejections
     terms = attrgetter("side", "filled", "time")
-    return terms(shown) == terms(true) and (shown.state, shown.reason) in outcomes
+    return terms(shown) == terms(expected) and (shown.state, shown.reason) in outcomes

@@ -1,5 +1,4 @@
-"""Programs that read: subscribers that resume from their cursors, a reader of the ledger, and a
-recorder of snapshots."""
+"""Black-box reader programs: resuming subscribers, a ledger reader and a state sampler."""
 
 from __future__ import annotations
 
@@ -19,7 +18,7 @@ SAMPLE_EVERY_S = 0.7
 ARGUMENTS = ("start", "limit", "author", "after", "before", "since")
 
 NOTICE_S = 4.0
-"""The time in which a peer that has caught up must notice that a new link is ahead of it."""
+"""The time within which a caught-up peer must detect that a newly linked peer is ahead."""
 
 
 async def subscribers(peer: gb.Peer, history: History, index: int) -> None:
@@ -41,8 +40,9 @@ async def subscribers(peer: gb.Peer, history: History, index: int) -> None:
 
 
 class Subscriber:
-    """Reads the final trades of a market once each, across restarts, and fills gaps from the
-    ledger."""
+    """A program that reads each final trade of a market exactly once, across restarts, and fills
+    gaps from the ledger.
+    """
 
     def __init__(
         self, peer: gb.Peer, market: str, history: History, deliveries: list[Delivery]
@@ -64,9 +64,10 @@ class Subscriber:
                         await self._read(None)
 
     async def _read(self, since: int | None) -> None:
-        """Without a cursor, the first gap begins with the market, and so with trades that are
-        known."""
-        known = 0 if since is not None else sum(known.count for known in self._deliveries)
+        """Record updates from ``since``. Without a cursor, the first gap starts at the market's
+        first trade, so the trades already delivered are removed from it.
+        """
+        known = 0 if since is not None else sum(delivery.count for delivery in self._deliveries)
         async with self._peer.subscribe(self._market, final=True, since=since, buffer=8) as updates:
             async for update in updates:
                 trades = [event for event in update.events if isinstance(event, gb.Trade)]
@@ -82,7 +83,7 @@ class Subscriber:
 
 
 async def fill_gaps(peer: gb.Peer, market: str, deliveries: list[Delivery]) -> None:
-    """Read the trades that a subscriber still lacks, as the documentation of ``Forgotten`` says."""
+    """Read the trades that a subscriber missed, following the documentation of ``Forgotten``."""
     for delivery in deliveries:
         gap = delivery.gap
         if gap and len(delivery.recovered) < len(gap):  # a restarted peer may be behind at first
@@ -100,7 +101,7 @@ async def ledger_reader(peer: gb.Peer, history: History) -> None:
 
 
 def random_query(history: History, market: str, names: Sequence[str]) -> dict:
-    """Draw these arguments for ``ledger``, from times and cursors that the programs have seen."""
+    """Draw the named arguments for ``ledger`` from the recorded times and cursors."""
     polls = [poll for poll in history.polls if poll.market == market]
     times = [fill.time for poll in polls for fill in poll.fills]
     choices = {
@@ -115,7 +116,7 @@ def random_query(history: History, market: str, names: Sequence[str]) -> dict:
 
 
 async def read_page(peer: gb.Peer, history: History, market: str, **query) -> gb.LedgerPage:
-    """Call ``ledger``, and record its answer."""
+    """Call ``ledger``, and record its result."""
     first_seal = peer.finality.seal
     page = await peer.ledger(market, **query)
     history.pages.append(Page(market, query, page, range(first_seal, peer.finality.seal + 1)))
@@ -123,8 +124,9 @@ async def read_page(peer: gb.Peer, history: History, market: str, **query) -> gb
 
 
 class Recorder:
-    """Samples a peer's books, positions, orders and fills, regularly and whenever it has caught
-    up."""
+    """A program that samples a peer's books, positions, orders and fills, periodically and at each
+    ``CaughtUp`` event.
+    """
 
     def __init__(self, peer: gb.Peer, history: History) -> None:
         self._peer = peer
@@ -138,8 +140,10 @@ class Recorder:
         return [market.symbol for market in self._peer.genesis.markets]
 
     async def run(self, *, subscribes: bool) -> None:
-        """``subscribes``: whether to compare positions with aggregates, too. A peer without any
-        subscriber takes other code paths."""
+        """Sample until cancelled. With ``subscribes``, also compare positions with aggregates.
+
+        This is optional because a peer without subscribers takes different code paths.
+        """
         async with AsyncExitStack() as stack:
             events = await stack.enter_async_context(self._peer.events(buffer=10_000))
             while True:
@@ -174,7 +178,8 @@ class Recorder:
             self._sample()
 
     def _check_caught_up(self, *, link_age_s: float) -> None:
-        """A peer that has caught up has what its links had made final when they were linked."""
+        """Check that a caught-up peer has every seal that its linked peers had when they
+        connected."""
         peer = self._peer
         if peer.caught_up and peer.finality is not None:
             for link in peer.links():
@@ -182,7 +187,7 @@ class Recorder:
                 require(
                     peer.finality.seal >= seal or link.since_s <= link_age_s,
                     "caught_up is true only with the real book",
-                    f"it is at seal {peer.finality.seal}; a link had seal {seal} when it opened, "
+                    f"the peer is at seal {peer.finality.seal}; a link had seal {seal} when it opened, "
                     f"{link.since_s} s ago",
                 )
 
@@ -223,7 +228,7 @@ class Recorder:
             },
         )
         self._history.samples.append(sample)
-        self._history.note_outcomes(orders)
+        self._history.record_outcomes(orders)
         for market in self._markets:
             self._poll_fills(market)
 
@@ -241,15 +246,17 @@ class Recorder:
 def accounts(
     peer: gb.Peer, market: str, keys: Sequence[gb.PeerId], *, final: bool
 ) -> dict[gb.PeerId, Account]:
-    """Return what the peer shows as available, and what the orders in its book reserve."""
+    """Return each key's available funds, and the funds that its resting orders reserve."""
     now = time_at(peer.replica.sealed.not_before_ms if final else present_ms(peer))
     orders = [
-        of for of in peer.book(market, final=final).orders if not of.expires or now < of.expires
+        order
+        for order in peer.book(market, final=final).orders
+        if not order.expires or now < order.expires
     ]
     members, shown = peer.membership.members, {}
     for key in keys:
         if members is not None and key not in members and not peer.replica.is_closed(key):
-            continue  # it has yet to be admitted
+            continue  # not admitted yet
         own = [order for order in orders if order.order_id.author == key]
         reserved = gb.Funds(
             sum(order.quantity for order in own if order.side == "sell"),
@@ -260,10 +267,10 @@ def accounts(
 
 
 def present_ms(peer: gb.Peer) -> int:
-    """Return the time by which orders have expired. Seals may be ahead of the clock."""
+    """Return the current time for order expiry. Seals may be ahead of the local clock."""
     return max(peer.running.local_ms, peer.replica.sealed.not_before_ms)
 
 
 def book_rows(book: gb.Book) -> list[tuple]:
-    """Return the resting orders as the reference lists them."""
+    """Return the resting orders in the reference model's format."""
     return [(order.order_id, order.side, order.price, order.quantity) for order in book.orders]

@@ -1,7 +1,7 @@
-"""The true history of a run: the tapped entries and seals, replayed by the reference matcher.
+"""The expected result of a run: the recorded entries and seals, replayed by the reference model.
 
-The converged peer names the last seal and the head of each log. All else follows from hashes.
-The reference model counts the approvals of listings itself, and shares no code with the market
+A converged peer supplies the last seal and the head of each log; the rest follows from the hash
+chains. The reference model counts listing approvals itself, and shares no code with the market
 table.
 """
 
@@ -27,15 +27,15 @@ from gossipbook.replica.final_position import unpack_position
 END_OF_TIME_MS = 1 << 46
 
 KEPT_CHECKPOINTS = 16
-"""History is pruned after so many checkpoints, however few commands they have."""
+"""History is pruned after this many checkpoints, however few commands they contain."""
 
 
 class Logged(NamedTuple):
-    """A command that counts, and where it stands."""
+    """A command in the converged logs, with its entry."""
 
     command_id: gb.CommandId
     instruction: Instruction
-    """As it was signed: in the units of the revision that it names."""
+    """The instruction as signed, in the units of the revision that it refers to."""
     client_id: int
     entry: Entry
 
@@ -49,7 +49,7 @@ class AfterSeal(NamedTuple):
     predecessors: dict[gb.PeerId, gb.PeerId]
     """The key that each replacement key has replaced."""
     available: dict[str, dict[gb.PeerId, Amounts]]
-    """By market with funds; only after the seals that were sampled."""
+    """Available funds by market and key. Only filled in for sampled seals."""
 
 
 class Reference:
@@ -64,14 +64,14 @@ class Reference:
         seals = _seals_up_to(tap, peer.replica.sealed.id)
         self._times_ms = [0, *[seal.time_ms for seal in seals]]
         self._keys, self._sampled = tap.owners, sampled
-        self._note_seal({}, [RevisedMarket(market) for market in genesis.markets], {})
+        self._record_seal({}, [RevisedMarket(market) for market in genesis.markets], {})
         self.markets = naive_replay(
             genesis,
             entries,
             until_ms=END_OF_TIME_MS,
             seals=seals,
             forks=self.forked,
-            after_seal=self._note_seal,
+            after_seal=self._record_seal,
         )
         self.predecessors = self.seals[-1].predecessors
         self.revisions = tuple(self.markets.listings.revisions)
@@ -92,7 +92,7 @@ class Reference:
         )
         """Whether the run is too short for any history to be pruned."""
 
-    def _note_seal(self, log_lengths, markets: list[RevisedMarket], heirs) -> None:
+    def _record_seal(self, log_lengths, markets: list[RevisedMarket], successors) -> None:
         counts = Counter({naive.market.symbol: len(naive.events) for naive in markets})
         books = {naive.market.symbol: naive.orders() for naive in markets}
         listed = tuple(naive.market for naive in markets)
@@ -102,7 +102,7 @@ class Reference:
             for naive in markets
             if naive.market.funds and len(self.seals) in self._sampled
         }
-        predecessors = {new: old for old, new in heirs.items()}
+        predecessors = {new: old for old, new in successors.items()}
         self.seals.append(
             AfterSeal(dict(log_lengths), listed, counts, books, time_ms, predecessors, available)
         )
@@ -119,7 +119,7 @@ class Reference:
         return {row[0] for book in self.seals[seal].books.values() for row in book}
 
     def trades(self, market: str, since: int = 0, until: int | None = None) -> list[gb.Trade]:
-        """Return the trades between two cursors; a count of commands is one."""
+        """Return the trades between two cursors. A command count is also a valid cursor."""
         start, _ = unpack_position(since)
         end = None if until is None else unpack_position(until)[0]
         commands = self.markets[market].events[start:end]
@@ -137,7 +137,7 @@ class Reference:
         before: datetime | None = None,
         since: int = 0,
     ) -> tuple[list[gb.Trade], int]:
-        """Return what ``ledger`` answers at a seal: the trades, and ``next``."""
+        """Return the expected result of ``ledger`` at a seal: the trades, and ``next``."""
         state = self.seals[: seal + 1][-1]  # a later seal can only let orders expire
         trades = self.trades(market, until=state.command_counts[market])
         start, read = start or 0, len(self.trades(market, until=since))

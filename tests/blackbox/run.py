@@ -1,8 +1,8 @@
 """The black-box checker: traders, subscribers and recorders on real peers under generated faults.
 
-The programs use the public API only, and record what it returned. At the end that history is
-checked against an independent replay. Every feature of the library belongs in these programs, and
-every kind of fault in these schedules.
+The programs use only the public API, and record its results. At the end, that history is checked
+against an independent replay. Every feature of the library should be used by these programs, and
+every kind of fault should occur in these schedules.
 """
 
 from __future__ import annotations
@@ -34,10 +34,10 @@ from gossipbook.sim import filler
 from gossipbook.sim.schedule import Step
 
 MARKETS = (gb.Market("TEA"), gb.Market("RICE", self_trade="cancel-resting"))
-SOMEBODY = gb.Keypair.from_seed(bytes(32)).peer_id
+PLACEHOLDER_MEMBER = gb.Keypair.from_seed(bytes(32)).peer_id
 
 NETWORKS = ((4, 4), (5, 4), (5, 4), (3, 1), (4, 1), (4, 3), (2, 1), (1, 1), (3, 0))
-"""Peers, and witnesses among them."""
+"""Network sizes, as (peers, witnesses among them)."""
 
 NAT_NETWORKS = (
     (5, 5, [0]),
@@ -50,7 +50,7 @@ NAT_NETWORKS = (
     (3, 1, [1]),
     (3, 0, [0]),
 )
-"""The same, and the peers that can be dialled."""
+"""Networks behind NAT, as (peers, witnesses, indices of the dialable peers)."""
 
 TRADING_AFTER_STEPS_S = 3.0
 
@@ -63,7 +63,8 @@ SETTINGS = settings(
 
 
 class Case(NamedTuple):
-    """All that decides a run. The last of several peers places the schedule's orders."""
+    """The complete input of a run. With several peers, the last one places the schedule's
+    orders."""
 
     schedule: testing.Schedule
     seed: int = 0
@@ -82,7 +83,7 @@ class Case(NamedTuple):
 
 
 def _genesis(checkpoint_every: int, markets: tuple[gb.Market, ...], *, is_open: bool) -> gb.Genesis:
-    members = None if is_open else [SOMEBODY]
+    members = None if is_open else [PLACEHOLDER_MEMBER]
     return gb.Genesis(
         "black box", markets, members, witnesses=[], checkpoint_every=checkpoint_every
     )
@@ -96,9 +97,11 @@ def case_of(*steps: Step, peers: int = 5, witnesses: int = 4, **options) -> Case
 
 @st.composite
 def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False) -> Case:
-    """Draw a network and a schedule for it, with all these kinds of faults or with a few: that
-    makes rare kinds meet. Listings often join the few. ``behind_nat``: only one or two peers can
-    ever be dialled."""
+    """Draw a network and a fault schedule.
+
+    The schedule uses either all of ``faults`` or a small subset, often with listings added, so that
+    rare faults coincide. With ``behind_nat``, only one or two peers are ever dialable.
+    """
     peers, witnesses, dialable = draw(
         st.sampled_from(NAT_NETWORKS if behind_nat else [(*sizes, None) for sizes in NETWORKS])
     )
@@ -129,8 +132,9 @@ def cases(draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False) -> Case:
 
 @st.composite
 def cases_with_funds(draw) -> Case:
-    """Draw a case in which both markets have tight funds and often hours, and the witnesses change
-    these. Half of them concentrate on partitions and absences, and many end with a lost key."""
+    """Draw a case in which both markets have scarce funds and often hours, which the witnesses
+    change. Half of the cases focus on partitions and absences, and many end with a lost key.
+    """
     case = draw(cases() | cases(("partition", "membership", "absence", "lost_store", "listing")))
     schedule = case.schedule
     members = range(schedule.witnesses, schedule.peers)
@@ -158,7 +162,7 @@ def cases_with_funds(draw) -> Case:
 def check_cases(
     strategy: st.SearchStrategy[Case], *, draws: int, draw_seed: int, shrinks: bool = True
 ) -> Counter[str]:
-    """Check the cases of so many draws, each schedule once. Returns the sums of their counts."""
+    """Draw ``draws`` cases, check each distinct schedule once, and return the summed counts."""
     counts: Counter[str] = Counter()
     passed: set[testing.Schedule] = set()
 
@@ -175,7 +179,7 @@ def check_cases(
 
 
 def search(faults: tuple[str, ...], is_wanted: Callable[[Exception], bool]) -> None:
-    """Draw cases with these kinds of faults, and raise the first failure that is wanted."""
+    """Check cases with these fault kinds, and raise the first error that ``is_wanted`` accepts."""
 
     @seed(0)
     @settings(SETTINGS, max_examples=400, phases=[Phase.generate])
@@ -191,7 +195,7 @@ def search(faults: tuple[str, ...], is_wanted: Callable[[Exception], bool]) -> N
 
 
 def check_case(case: Case) -> Counter[str]:
-    """Run the case. Returns counts of what happened; raises Violation or NotConverged."""
+    """Run the case, and return its event counts. Raises Violation or NotConverged."""
     schedule = case.schedule
     history = _empty_history(schedule)
     indices = range(max(1, schedule.peers - 1))

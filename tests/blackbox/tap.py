@@ -1,4 +1,4 @@
-"""Stores that record what is written to them: the raw material of the reference replay."""
+"""Store wrappers that record every write, as input for the reference replay."""
 
 from __future__ import annotations
 
@@ -34,7 +34,9 @@ class Tap:
         return min([start_s for start_s in starts_s[1:] if start_s >= after_s], default=inf)
 
     def holders(self, entry_id: bytes, *, before_s: float, at_s: float) -> dict[gb.PeerId, bool]:
-        """Return, for each peer's store of time ``at_s``, whether it had the entry earlier."""
+        """Return, per peer, whether the store it used at ``at_s`` had the entry before
+        ``before_s``.
+        """
         return {
             store.owner: store.written_s.get(entry_id, inf) < before_s
             for store in self._stores

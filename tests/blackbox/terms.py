@@ -1,4 +1,4 @@
-"""Funds and hours for a schedule: those of the genesis, and the changes during the run."""
+"""Strategies for market funds and hours: the terms in the genesis, and changes during a run."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ from gossipbook.sim.schedule import Step
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
 ENDOWMENTS = (gb.Funds(6, 600), gb.Funds(3, 300), gb.Funds(12, 1_500), gb.Funds(9, 0))
-"""Orders are for 1 to 5 at about 100, so a few of them use up each of these."""
+"""Orders have a quantity of 1 to 5 at a price near 100, so a few exhaust any of these."""
 
 CHANGES = ("raise", "raise", "halt", "halt", "reopen", "close soon", "next round")
 
 
 def at(seconds: float) -> datetime:
-    """Return the time so long after the start of a run."""
+    """Return the time ``seconds`` after the start of a run."""
     return datetime.fromtimestamp(VIRTUAL_EPOCH_S + seconds, UTC)
 
 
 @st.composite
 def with_terms(draw, market: gb.Market, *, peers: int, is_open: bool) -> gb.Market:
-    """Draw funds for all, by key, or both, and sometimes hours."""
+    """Draw default funds, funds per key, or both, and sometimes hours."""
     amounts = st.sampled_from(ENDOWMENTS)
     named = range(peers) if is_open else sorted(draw(st.sets(st.integers(0, peers - 1))))
     funds = {testing.peer_key(index): draw(amounts) for index in named}
@@ -67,7 +67,9 @@ def with_changes(draw, steps: Sequence[Step], markets: Sequence[gb.Market]) -> t
 def _listings(
     kind: str, market: gb.Market, time_s: float, *, factor: int
 ) -> list[testing.MarketListing]:
-    """A raise exceeds all earlier funds, so it overdraws nobody and is never refused."""
+    """Return the listings for one kind of change. A raise exceeds all earlier funds, so it causes
+    no overdraft and is never refused.
+    """
 
     def listing(clear: Iterable[str] = (), **terms) -> testing.MarketListing:
         return testing.MarketListing(gb.Market(market.symbol, **terms), tuple(clear))
@@ -85,8 +87,11 @@ def _listings(
 
 
 async def lower_funds(peer: gb.Peer, history: History, times_s: Sequence[float]) -> None:
-    """At each of these times, approve a cut of all funds by a quarter. Witnesses do that on their
-    own, so approvals race with orders and with other changes, and many are refused."""
+    """Approve a 25% reduction of all funds at each of ``times_s``.
+
+    The witnesses act independently, so approvals race with orders and other changes, and many are
+    refused.
+    """
     for time_s in times_s:
         if time_s < history.elapsed_s():
             continue

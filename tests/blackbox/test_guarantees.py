@@ -35,7 +35,7 @@ def test_guarantees_hold_under_all_default_faults():
         ("membership", "ended keys"),
     ],
 )
-def test_guarantees_hold_where_a_rare_fault_meets_crashes(kind, effect):
+def test_guarantees_hold_when_rare_fault_coincides_with_crashes(kind, effect):
     counts = check_cases(cases((kind, "crash")), draws=25, draw_seed=3)
     assert counts[effect], counts
 
@@ -47,14 +47,14 @@ def test_subscribers_lose_no_trade_at_a_listing():
 
 
 @pytest.mark.long
-def test_peer_that_is_cut_off_during_a_listing_converges():
+def test_peer_partitioned_during_listing_converges():
     steps = RunFor(1500), Begin(Partition((0,))), LIST_JAM, FINER_TEA, FINER_JAM, RunFor(6000)
     counts = check_case(case_of(*steps, End(0)))
     assert counts["orders in later revisions"] and not counts["gaps"]
 
 
 @pytest.mark.long
-def test_member_that_was_absent_during_listings_recovers_its_trades_after_a_crash():
+def test_member_absent_during_listings_recovers_its_trades_after_crash():
     absence = Begin(Absence(0)), LIST_JAM, FINER_TEA, FINER_JAM, RunFor(3000), End(0)
     counts = check_case(case_of(RunFor(3000), *absence, RunFor(700), Begin(Crash(0)), End(4)))
     assert counts["trades in gaps"]

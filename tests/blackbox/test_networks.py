@@ -16,13 +16,13 @@ def test_guarantees_hold_behind_nat_from_start_to_end():
 
 
 @pytest.mark.long
-def test_guarantees_hold_where_slow_links_and_nat_meet_crashes():
+def test_guarantees_hold_with_slow_links_nat_and_crashes():
     counts = check_cases(cases(("nat", "latency", "bandwidth", "crash")), draws=6, draw_seed=6)
     assert counts["Undialable"] and counts["LinkQuality"] and counts["trades"], counts
 
 
 @pytest.mark.long
-def test_only_relay_restarts_with_an_empty_store_during_round_trips_of_two_seconds():
+def test_tunnels_recover_when_sole_relay_loses_its_store_on_slow_links():
     distant = Begin(LinkQuality(gb.Link(latency=(1.0, 1.1))))
     case = case_of(RunFor(3000), distant, Begin(Crash(4, "lost")), End(1), RunFor(30_000))
     counts = check_case(case._replace(schedule=replace(case.schedule, dialable=(4,))))
@@ -30,7 +30,7 @@ def test_only_relay_restarts_with_an_empty_store_during_round_trips_of_two_secon
 
 
 @pytest.mark.long
-def test_tunnels_give_way_to_direct_links_when_ports_open_again():
+def test_direct_links_replace_tunnels_when_ports_reopen():
     closed = [Begin(Undialable(index)) for index in range(4)]
     restart = Begin(Crash(0)), Begin(Crash(1)), End(4), End(5), RunFor(8000)
     counts = check_case(case_of(RunFor(1500), *closed, *restart))

@@ -1,4 +1,4 @@
-"""Violations of the black-box checker's rules, each reduced to a hand-written run."""
+"""Regression tests: failures found by the black-box checker, each reduced to a fixed scenario."""
 
 from datetime import timedelta
 
@@ -16,14 +16,14 @@ SMALL = GENESIS.changed(checkpoint_every=8)
 
 
 async def prune(peer):
-    """Make the peers that are linked with this one prune all that has happened."""
+    """Submit filler commands until the connected peers have pruned all earlier history."""
     for _ in range(filler.ROUNDS):
         for batch in filler.batches(SMALL, peer.peer_id):
             await peer.submit(batch)
         await trio.sleep(filler.ROUND_S)
 
 
-async def test_order_that_was_rejected_in_a_gap_gets_no_wrong_outcome():
+async def test_order_rejected_during_absence_gets_no_wrong_outcome():
     async with testing.open_cluster(SMALL, 3, witnesses=1) as cluster:
         witness, relay, member = cluster.peers
         cluster.partition({0})
@@ -68,7 +68,7 @@ async def test_place_waits_for_its_result_while_a_partition_interrupts_backfill(
     assert [result.state for result in results] == ["filled"]
 
 
-async def test_order_whose_replacement_a_stale_store_lacks_gets_no_wrong_outcome():
+async def test_order_gets_no_wrong_outcome_when_stale_store_lacks_its_replacement():
     async with testing.open_cluster(SMALL, 2, witnesses=1) as cluster:
         witness, member = cluster.peers
         order_id = (await member.place(limit("buy"))).order.order_id

@@ -1,4 +1,4 @@
-"""The checker is checked: each guarantee, broken on purpose, is reported under its own name."""
+"""Mutation tests of the black-box checker: each injected bug is reported under the right rule."""
 
 import re
 from copy import copy
@@ -44,7 +44,7 @@ from gossipbook.testing import (
 )
 
 
-def acknowledge_another_place(patch):
+def acknowledge_wrong_seq(patch):
     submit = Driver.submit
 
     async def sabotaged(self, instructions, approval=b"", client_id=0):
@@ -54,7 +54,7 @@ def acknowledge_another_place(patch):
     patch(Driver, "submit", sabotaged)
 
 
-def forget_client_ids(patch):
+def ignore_client_ids(patch):
     patch(OwnCalls, "find", lambda *_: None)
 
 
@@ -72,13 +72,13 @@ def raise_after_submitting(patch):
     async def sabotaged(self, instructions, approval=b"", client_id=0):
         answer = await submit(self, instructions, approval, client_id)
         if client_id % 7 == 3:
-            raise gb.WriteRolledBack("or so it says")
+            raise gb.WriteRolledBack("false report of a rollback")
         return answer
 
     patch(Driver, "submit", sabotaged)
 
 
-def answer_before_the_own_log_is_back(patch):
+def answer_before_own_log_is_recovered(patch):
     patch(OwnLog, "is_recovered", property(lambda _: True))
 
 
@@ -95,7 +95,7 @@ def drop_trades_from_updates(patch):
     publish = Subscription.publish
 
     def sabotaged(self, item):
-        if isinstance(item, gb.Update) and self._buffer < 100:  # the aggregates have long ones
+        if isinstance(item, gb.Update) and self._buffer < 100:  # aggregates use large buffers
             final = tuple(event for event in item.final if not isinstance(event, gb.Trade))
             item = replace(item, final=final)
         publish(self, item)
@@ -127,12 +127,12 @@ def hide_own_orders(patch):
 
 
 SABOTAGES = [
-    (acknowledge_another_place, "crash", "every acknowledged order is accounted for"),
-    (forget_client_ids, "crash", "a retry acts once"),
+    (acknowledge_wrong_seq, "crash", "every acknowledged order is accounted for"),
+    (ignore_client_ids, "crash", "a retry acts once"),
     (accept_any_reused_id, "crash", "a reused client id is refused"),
     (refuse_every_retry, "crash", "a true retry is accepted"),
     (raise_after_submitting, "crash", '"not placed" is true'),
-    (answer_before_the_own_log_is_back, "lost_store", "receipts knows every submitted call"),
+    (answer_before_own_log_is_recovered, "lost_store", "receipts knows every submitted call"),
     (cancel_all_but_one, "crash", "cancel_orders leaves nothing"),
     (drop_trades_from_updates, "crash", "each final trade reaches a subscriber once"),
     (skip_trades_without_a_signal, "absence", "a subscription loses no trade"),
@@ -147,7 +147,7 @@ SABOTAGES = [
 @pytest.mark.parametrize(
     ("sabotage", "kind", "rule"), SABOTAGES, ids=[row[0].__name__ for row in SABOTAGES]
 )
-def test_checker_finds_a_broken_guarantee(monkeypatch, sabotage, kind, rule):
+def test_checker_detects_violated_guarantee(monkeypatch, sabotage, kind, rule):
     sabotage(monkeypatch.setattr)
 
     with pytest.raises(Violation, match=re.escape(rule)):
@@ -264,7 +264,7 @@ def fetch_no_blocks(patch):
     patch(BlockExchange, "fetch", lambda _, block_id, then: then(None))
 
 
-def name_too_short_a_gap(patch):
+def report_too_short_gap(patch):
     publish = Subscription.publish
 
     def sabotaged(self, item):
@@ -276,15 +276,15 @@ def name_too_short_a_gap(patch):
     patch(Subscription, "publish", sabotaged)
 
 
-def forget_missed_orders(patch):
+def drop_missed_orders(patch):
     patch(Past, "add_missed", lambda *_: None)
 
 
-def forget_recovered_orders_at_a_restart(patch):
+def drop_recovered_orders_at_restart(patch):
     statuses, beside = MissedOrders.statuses, Past.beside
     recovered = set()
 
-    def noting(self):
+    def recording(self):
         recovered.update(orders := statuses(self))
         return orders
 
@@ -294,11 +294,11 @@ def forget_recovered_orders_at_a_restart(patch):
         stored.missed, stored._at = [], {number: known._replace(closed=closed)}
         return beside(stored, number, **options)
 
-    patch(MissedOrders, "statuses", noting)
+    patch(MissedOrders, "statuses", recording)
     patch(Past, "beside", sabotaged)
 
 
-def overlook_missed_fills(patch):
+def ignore_missed_fills(patch):
     patch(MissedOrders, "_add_fill", lambda *_: None)
 
 
@@ -340,10 +340,10 @@ SABOTAGES_IN_CASES = [
     (include_the_end_of_a_time_range, LISTINGS, "the ledger equals the replay"),
     (ignore_since_in_the_ledger, LISTINGS, "the ledger equals the replay"),
     (fetch_no_blocks, NEWCOMER, "every peer can read the whole ledger"),
-    (name_too_short_a_gap, RETURN, "a subscriber can fill its gaps from the ledger"),
-    (forget_missed_orders, RETURN, "a member knows the outcome of each order"),
-    (forget_recovered_orders_at_a_restart, RETURN, "a member knows the outcome of each order"),
-    (overlook_missed_fills, RETURN, "the outcome of an order is true"),
+    (report_too_short_gap, RETURN, "a subscriber can fill its gaps from the ledger"),
+    (drop_missed_orders, RETURN, "a member knows the outcome of each order"),
+    (drop_recovered_orders_at_restart, RETURN, "a member knows the outcome of each order"),
+    (ignore_missed_fills, RETURN, "the outcome of an order is true"),
     (guess_why_an_order_closed, RETURN, "the outcome of an order is true"),
 ]
 
@@ -354,9 +354,7 @@ SABOTAGES_IN_CASES = [
     SABOTAGES_IN_CASES,
     ids=[row[0].__name__ for row in SABOTAGES_IN_CASES],
 )
-def test_checker_finds_a_broken_guarantee_of_listings_or_the_ledger(
-    monkeypatch, sabotage, case, rule
-):
+def test_checker_detects_violated_listing_or_ledger_guarantee(monkeypatch, sabotage, case, rule):
     sabotage(monkeypatch.setattr)
 
     with pytest.raises(Violation, match=re.escape(rule)):
@@ -415,7 +413,7 @@ def test_guarantees_hold_across_a_partition_a_lost_key_and_a_halt():
 @pytest.mark.parametrize(
     ("sabotage", "rule"), SABOTAGES_OF_TERMS, ids=[row[0].__name__ for row in SABOTAGES_OF_TERMS]
 )
-def test_checker_finds_a_broken_guarantee_of_funds_or_hours(monkeypatch, sabotage, rule):
+def test_checker_detects_violated_funds_or_hours_guarantee(monkeypatch, sabotage, rule):
     sabotage(monkeypatch.setattr)
 
     with pytest.raises(Violation, match=re.escape(rule)):
@@ -424,7 +422,7 @@ def test_checker_finds_a_broken_guarantee_of_funds_or_hours(monkeypatch, sabotag
 
 
 @pytest.mark.long
-def test_checker_finds_a_peer_that_does_not_close(monkeypatch):
+def test_checker_detects_peer_that_hangs_on_close(monkeypatch):
     monkeypatch.setattr(Driver, "close", lambda *_, **__: trio.sleep_forever())
 
     with pytest.raises(gb.NotConverged, match="a peer does not close"):

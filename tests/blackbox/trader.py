@@ -21,7 +21,7 @@ NOT_PLACED = (
     gb.IdentityForked,
     gb.WriteRolledBack,
 )
-"""The errors after which, by the documentation of ``submit``, nothing was submitted."""
+"""The errors that, according to the documentation of ``submit``, mean nothing was submitted."""
 
 FAR_FUTURE = datetime(2100, 1, 1, tzinfo=UTC)
 
@@ -29,7 +29,8 @@ BURST_LEAD_S = 0.015
 
 
 class Trader:
-    """One run of the trader of one peer. The history is its journal."""
+    """The trading program of one peer, until the next restart. It uses the history as its
+    journal."""
 
     def __init__(self, peer: gb.Peer, history: History) -> None:
         self._peer = peer
@@ -53,7 +54,7 @@ class Trader:
             await self._pause()
 
     async def _pause(self) -> None:
-        """Wait for the next action; or for the next fault, so that it strikes amid a burst."""
+        """Sleep until the next action, or start a burst of orders just before the next fault."""
         pause_s, now_s = random.choice((0.004, 0.05, 0.4, 0.8, 1.6)), self._history.elapsed_s()
         waits_s = [fault_s - BURST_LEAD_S - now_s for fault_s in self._history.faults_s]
         waits_s = [wait_s for wait_s in waits_s if 0 < wait_s < pause_s]
@@ -64,7 +65,7 @@ class Trader:
             await trio.sleep(pause_s)
 
     async def _recover(self) -> None:
-        """Do at once what programs do after a restart, without waiting to catch up."""
+        """Perform typical recovery calls right after a restart, without waiting to catch up."""
         steps = [self._ask_for_receipts, self._cancel_all, self._retry_latest]
         for step in random.sample(steps, random.randint(0, len(steps))):
             await step()
@@ -75,7 +76,7 @@ class Trader:
         await self._submit(self._new_intent(self._order()))
 
     async def _burst(self) -> None:
-        """Trade with whoever is there, or with ourselves, as fast as we can."""
+        """Submit crossing sells and buys in quick succession."""
         market = self._market()
         for side in ("sell", "buy") * 8:
             order = gb.LimitOrder(market.symbol, side, price=100, quantity=market.lot_size)
@@ -117,7 +118,7 @@ class Trader:
             )
 
     async def _reuse_id(self) -> None:
-        """Give the id of an open order to one of the other side, which has to be refused."""
+        """Check that reusing an open order's client id for the opposite side is refused."""
         peer = self._peer
         open_ids = {order.order_id for order in peer.orders() if order.final}
         for intent in self._intents_with_id():
@@ -162,7 +163,7 @@ class Trader:
         with self._attempt(intent) as attempt, trio.move_on_after(2):
             attempt.result = await self._peer.place(intent.command, client_id=intent.client_id)
             attempt.receipt, attempt.outcome = attempt.result.receipt, "stored"
-            self._history.note_outcomes([attempt.result.order])
+            self._history.record_outcomes([attempt.result.order])
 
     @contextmanager
     def _attempt(self, intent: Intent) -> Iterator[Attempt]:
@@ -172,7 +173,7 @@ class Trader:
         try:
             yield attempt
         except (gb.OrderVoided, gb.HistoryForgotten) as error:
-            attempt.error = error  # it was signed, and its result is not available
+            attempt.error = error  # the command was signed, but its result is unavailable
         except NOT_PLACED as error:
             is_called_wrong = type(error) in (gb.UsageError, gb.InvalidCommand, gb.UnknownMarket)
             require(
@@ -200,7 +201,7 @@ class Trader:
         return intent
 
     def _market(self) -> gb.Market:
-        """Draw a market in its present units; often the one that was listed or revised last."""
+        """Draw a market in its current units, favouring the one listed or revised last."""
         genesis = self._peer.genesis
         return random.choice((*genesis.markets, *genesis.later_revisions[-1:] * 2))
 
@@ -225,7 +226,7 @@ class Trader:
 
 
 def _price(market: gb.Market) -> Decimal:
-    """Draw a price; after a revision, often one that the earlier units lack."""
+    """Draw a price. After a revision, it is often not representable in the earlier units."""
     return random.randint(99, 101) + random.choice((-1, 0, 1)) * market.tick_size
 
 

@@ -1,11 +1,12 @@
-"""What must hold of a peer's own log after a restart, whatever happened before.
+"""Invariants of a peer's own log and votes after a restart, checked against the ``journal``.
 
-The log is compared with what the world knows (``notes``): every order that was acknowledged is
-there, with the same content and at its place; every entry that another peer saw is there under the
-same id, so no second entry was signed with its seq; an order that was rolled back or withdrawn is
-not there; and no order is there twice, although calls without an answer are repeated. As a witness
-the peer holds what it helped to seal, and never votes otherwise than before. A violation is a
-sentence that names the entry or the seal.
+- Every acknowledged order is in the log, unchanged and at its acknowledged position.
+- Every entry that another peer received is in the log with the same id, so no seq was signed twice.
+- No rolled-back or withdrawn order is in the log.
+- No order is in the log twice, although unanswered calls are retried.
+- A witness has the entries of the seals that it accepted, and never casts conflicting votes.
+
+Each violation is returned as a message that identifies the entry or the seal.
 """
 
 from __future__ import annotations
@@ -25,36 +26,36 @@ from gossipbook.replica.replica import Replica
 
 @dataclass(frozen=True)
 class Balance:
-    """What became of all orders that were ever tried."""
+    """The outcomes of all orders that were ever attempted, as counts."""
 
     entries: int
     acknowledged: int
-    """At once, or when the call was repeated."""
+    """Orders acknowledged on the first call or on a retry."""
     unanswered: int
-    """Nobody was told anything, and the call was not repeated yet."""
+    """Orders whose call got no result and has not been retried yet."""
     stood: int
-    """Found when the call was repeated: the peer had died between disk and answer."""
+    """Orders that a retry found in the log: the peer was killed between the write and the reply."""
     lost: int
-    """Placed only when the call was repeated."""
+    """Orders that only the retry placed."""
     forgotten: int
-    """When the call was repeated, a checkpoint had been made, and nobody could tell any more."""
+    """Orders whose outcome was unknown at the retry, because their client id had been pruned."""
     rolled_back: int
     withdrawn: int
-    """Cancelled, which means: not submitted."""
+    """Orders whose call was cancelled, and which were therefore not submitted."""
     undecided_stood: int
     undecided_gone: int
 
 
 def check_own_log(log: Sequence[Entry], notes: Notes) -> list[str]:
-    """The promises that are broken; none, if all is well."""
+    """Return the violations in the peer's own log."""
     orders = orders_of(log)
     return [
-        *_broken_chain(log),
-        *_not_as_acknowledged(log, orders, notes),
-        *_not_as_seen(log, notes),
-        *_not_as_refused(orders, notes),
+        *_chain_violations(log),
+        *_acknowledgement_violations(log, orders, notes),
+        *_replication_violations(log, notes),
+        *_refusal_violations(orders, notes),
         *[
-            f"order {order} stands {count} times in the log"
+            f"order {order} appears {count} times in the log"
             for order, count in Counter(order for entry in orders for order in entry).items()
             if count > 1
         ],
@@ -62,120 +63,127 @@ def check_own_log(log: Sequence[Entry], notes: Notes) -> list[str]:
 
 
 def check_finality(replica: Replica, notes: Notes) -> list[str]:
-    """What a witness has forgotten or contradicted; none, if all is well."""
+    """Return the violations by a witness: lost entries, and conflicting seals or votes."""
     network_id = replica.genesis.network_id
     seals = dict[int, Seal]()
-    broken = []
+    violations = []
     for number, encoded in dict.fromkeys(notes.sealed):
         seal = Seal.decode(bytes.fromhex(encoded), network_id)
         if seals.setdefault(number, seal) != seal:
-            broken.append(f"seal {number} is final twice")
-    broken += [
-        f"our seal {seal.number} is another one than that of others"
+            violations.append(f"seal {number} has two final values")
+    violations += [
+        f"local seal {seal.number} differs from that of the other peers"
         for seal, _ in replica.seals
         if seals.get(seal.number, seal) != seal
     ]
     for number, view, kind, value in dict.fromkeys(notes.voted):
         if (view, kind) == (0, ACCEPT) and number in seals and seals[number].id.hex() == value:
-            broken += _not_held(replica, seals[number])
-    return broken + _contradictions(notes.voted)
+            violations += _missing_entries(replica, seals[number])
+    return violations + _conflicting_votes(notes.voted)
 
 
-def _contradictions(voted: Iterable[Voted]) -> list[str]:
-    """One vote of a kind in each view; and not both "final" and "skip"."""
-    said: dict[tuple[int, int, str], Voted] = {}
-    broken = []
+def _conflicting_votes(voted: Iterable[Voted]) -> list[str]:
+    """Return the conflicts: two votes of one kind in a view, or both "final" and "skip"."""
+    first_votes: dict[tuple[int, int, str], Voted] = {}
+    violations = []
     for vote in dict.fromkeys(voted):
         kind = {ACCEPT: "accept", STATE: "state"}.get(vote.kind, "end")
-        if said.setdefault((vote.number, vote.view, kind), vote) != vote:
-            broken.append(f"it voted twice: {said[vote.number, vote.view, kind]} and {vote}")
-    return broken
+        if first_votes.setdefault((vote.number, vote.view, kind), vote) != vote:
+            violations.append(
+                f"conflicting votes: {first_votes[vote.number, vote.view, kind]} and {vote}"
+            )
+    return violations
 
 
-def _not_held(replica: Replica, seal: Seal) -> Iterator[str]:
-    """Whoever accepts a new seal has all that it covers on the disk, until a checkpoint takes its
-    place."""
+def _missing_entries(replica: Replica, seal: Seal) -> Iterator[str]:
+    """Yield a violation for each log that an accepted seal covers and the replica lacks.
+
+    A witness must keep those entries on disk until a checkpoint replaces them.
+    """
     for author, length, head_id in seal.logs:
         log = replica.logs.get(author)
         held = log is not None and length <= log.length
         if held and log.first < length:
             held = log.id_at(length - 1) == head_id
         if not held:
-            yield f"it accepted seal {seal.number}, and lacks some of {short(author)}"
+            yield f"the witness accepted seal {seal.number}, but lacks entries of {short(author)}"
 
 
 def balance(log: Sequence[Entry], notes: Notes) -> Balance:
-    """Add up what became of the orders."""
-    there = {order for entry in orders_of(log) for order in entry}
-    acknowledged = {one.order for one in notes.acknowledged}
+    """Count the orders by outcome."""
+    logged = {order for entry in orders_of(log) for order in entry}
+    acknowledged = {ack.order for ack in notes.acknowledged}
     undecided = {order for order, how in notes.refused.items() if how == UNDECIDED}
     undecided -= notes.repeated.keys()
-    how_many = Counter([*notes.refused.values(), *notes.repeated.values()])
+    outcomes = Counter([*notes.refused.values(), *notes.repeated.values()])
     unanswered = {order for orders in notes.unanswered.values() for order in orders}
     return Balance(
         entries=len(log),
         acknowledged=len(acknowledged),
         unanswered=len(unanswered - undecided),
-        stood=how_many[STOOD],
-        lost=how_many[LOST],
-        forgotten=how_many[FORGOTTEN],
-        rolled_back=how_many[ROLLED_BACK],
-        withdrawn=how_many[WITHDRAWN],
-        undecided_stood=len(undecided & there),
-        undecided_gone=len(undecided - there),
+        stood=outcomes[STOOD],
+        lost=outcomes[LOST],
+        forgotten=outcomes[FORGOTTEN],
+        rolled_back=outcomes[ROLLED_BACK],
+        withdrawn=outcomes[WITHDRAWN],
+        undecided_stood=len(undecided & logged),
+        undecided_gone=len(undecided - logged),
     )
 
 
 def orders_of(log: Sequence[Entry]) -> list[list[str]]:
-    """The orders in each entry, as the notes name them."""
+    """Return the orders in each entry, as the hex strings that identify them in the journal."""
     return [
-        [encode_payload((one,)).hex() for one in decode_payload(entry.payload, 2)] for entry in log
+        [encode_payload((instruction,)).hex() for instruction in decode_payload(entry.payload, 2)]
+        for entry in log
     ]
 
 
-def _broken_chain(log: Sequence[Entry]) -> list[str]:
-    broken = []
+def _chain_violations(log: Sequence[Entry]) -> list[str]:
+    violations = []
     head = NO_ENTRY
     for seq, entry in enumerate(log):
         if (entry.seq, entry.prev) != (seq, head):
-            broken.append(f"entry {seq} does not continue the one before it: {entry!r}")
+            violations.append(f"entry {seq} does not continue the one before it: {entry!r}")
         head = entry.id
-    newest = log[-16:]  # 60 us each
-    broken += [
+    newest = log[-16:]  # each signature check takes 60 us
+    violations += [
         f"entry {entry.seq}: its signature is bad"
         for entry in newest
         if not signature_is_good(entry.author, entry.id, entry.signature)
     ]
-    return broken
+    return violations
 
 
-def _not_as_acknowledged(
+def _acknowledgement_violations(
     log: Sequence[Entry], orders: Sequence[Sequence[str]], notes: Notes
 ) -> list[str]:
-    broken = []
-    for one in notes.acknowledged:
-        if one.seq >= len(log):
-            broken.append(f"{one} is gone: the log has {len(log)} entries")
-        elif one.entry_id not in (log[one.seq].id.hex(), NO_ENTRY.hex()):  # a checkpoint has no ids
-            broken.append(f"{one}: another entry has its seq, {log[one.seq].id.hex()}")
-        elif orders[one.seq][one.index : one.index + 1] != [one.order]:
-            broken.append(f"{one}: the entry says {orders[one.seq]}")
-    return broken
+    violations = []
+    for ack in notes.acknowledged:
+        if ack.seq >= len(log):
+            violations.append(f"{ack} is lost: the log has {len(log)} entries")
+        elif ack.entry_id not in (log[ack.seq].id.hex(), NO_ENTRY.hex()):  # a checkpoint has no ids
+            violations.append(f"{ack}: another entry has its seq, {log[ack.seq].id.hex()}")
+        elif orders[ack.seq][ack.index : ack.index + 1] != [ack.order]:
+            violations.append(f"{ack}: the entry contains {orders[ack.seq]}")
+    return violations
 
 
-def _not_as_seen(log: Sequence[Entry], notes: Notes) -> list[str]:
-    broken = []
+def _replication_violations(log: Sequence[Entry], notes: Notes) -> list[str]:
+    violations = []
     for seq, entry_id in dict.fromkeys(notes.seen):
         if seq >= len(log):
-            broken.append(f"entry {seq} ({entry_id}) was seen by others, and is gone")
+            violations.append(f"entry {seq} ({entry_id}) was sent to other peers, but is lost")
         elif log[seq].id.hex() != entry_id:
-            broken.append(f"fork at {seq}: others saw {entry_id}, the log has {log[seq].id.hex()}")
-    return broken
+            violations.append(
+                f"fork at {seq}: others saw {entry_id}, the log has {log[seq].id.hex()}"
+            )
+    return violations
 
 
-def _not_as_refused(orders: Sequence[Sequence[str]], notes: Notes) -> list[str]:
+def _refusal_violations(orders: Sequence[Sequence[str]], notes: Notes) -> list[str]:
     return [
-        f"order {order} was {notes.refused[order]}, and stands at {seq}"
+        f"order {order} was {notes.refused[order]}, but is in entry {seq}"
         for seq, entry in enumerate(orders)
         for order in entry
         if notes.refused.get(order) in (ROLLED_BACK, WITHDRAWN)

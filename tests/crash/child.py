@@ -1,19 +1,20 @@
-"""The process that is killed: a peer that submits for all it is worth, and one that watches it.
+"""The child process of the crash tests: a peer that submits orders, and a peer that observes it.
 
-Both peers live in this one process, on a memory network. The *submitter* keeps its log on the disk
-that fails. The *witness* is another author; its store lies elsewhere, and it notes every entry of
-the submitter at the moment in which it comes off the wire. Each start begins with the question that
-all this is about: does the submitter's log hold what the world knows of it? Only then the witness
-is opened, so that nobody can have given anything back.
+Both peers run in this process, on a memory network. The *submitter* stores its log on the faulty
+disk. The *witness* is another author, with its store elsewhere; it records each of the submitter's
+entries on receipt. Every process first checks the submitter's log against the journal. The witness
+is opened only afterwards, so that it cannot have restored lost entries.
 
-Where there are checkpoints, both are witnesses of what is final, and so is a third peer: two can go
-on without the submitter. Then its votes are noted, too.
+With checkpoints, both peers and a third one are consensus witnesses, two of which form a quorum
+without the submitter. The submitter's votes are then recorded too.
 
-    trade     several tasks submit at full speed, in real time, until something kills them
-    script    the same few submits in every run, in virtual time, so that calls can be numbered
-              (both first repeat what the process before them got no answer to)
-    show      the witness is shown what there is, and then the process dies
-    look      only the question
+The scenarios::
+
+    trade     several tasks submit at full speed, in real time, until the process is killed
+    script    a fixed sequence of submits, in virtual time, so that disk calls can be numbered
+              (both first retry the calls that the previous process left unanswered)
+    show      the witness replicates the submitter's log, and then the process is killed
+    check     only the initial check
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ WITNESS = gb.Keypair.from_seed(b"\2" * 32)
 THIRD = gb.Keypair.from_seed(b"\3" * 32)
 
 CHECKPOINT_EVERY = 10
-"""Commands, where there are checkpoints."""
+"""The checkpoint interval in commands, for runs with checkpoints."""
 
 TRADERS = 4
 
@@ -57,16 +58,16 @@ PROCESS_S = 1_000.0
 """Virtual time between the starts of two processes."""
 
 RECOVER_S = 3.0
-"""What the store and the peer may take to recover once the disk works."""
+"""The time within which the store and the peer must recover once the disk is healed."""
 
 AGREE_S = 30.0
 
 SLOW_LINK = gb.Link(latency=(0.01, 0.03))
-"""So that a witness dies while others know its vote, and nothing has come of it yet."""
+"""A link slow enough that a witness can be killed between sending a vote and the decision."""
 
 
 def genesis(checkpoint_every: int) -> gb.Genesis:
-    """With witnesses, of whom two are enough, where there shall be checkpoints."""
+    """Return the genesis. With checkpoints it has three witnesses, two of which form a quorum."""
     if not checkpoint_every:
         return gb.Genesis("crash", MARKETS)
     return gb.Genesis(
@@ -79,12 +80,12 @@ def genesis(checkpoint_every: int) -> gb.Genesis:
 
 
 def run(fields: dict[str, Any]) -> int:
-    """Do one task; the exit code."""
+    """Run one task, and return the exit code."""
     return run_process(Process(Task.from_json(fields)))
 
 
 def run_process(process: Process) -> int:
-    """Run a process to its end; the exit code."""
+    """Run a process to completion, and return the exit code."""
     task, clock = process.task, None
     if task.scenario != "trade":
         clock = MockClock(autojump_threshold=0)
@@ -95,7 +96,7 @@ def run_process(process: Process) -> int:
 
 
 class Process:
-    """One life of the submitter, from opening its store to closing it or dying."""
+    """One run of the submitter, from opening its store until it closes or is killed."""
 
     def __init__(self, task: Task) -> None:
         self.task = task
@@ -110,17 +111,17 @@ class Process:
         )
         self.refused_opens = 0
         self.disk_works = False
-        """For certain, and for good."""
+        """Whether the disk has been healed permanently."""
 
     async def run(self) -> None:
         self._arm()
         async with AsyncExitStack() as stack:
             if self.task.absent:
-                await self._go_on_without_submitter(await self._open_others(stack))
+                await self._advance_without_submitter(await self._open_others(stack))
                 return
             submitter = await self._open_submitter(stack)
             self._check(submitter)
-            if self.task.scenario != "look":
+            if self.task.scenario != "check":
                 witness, *_ = await self._open_others(stack)
                 await self._work(submitter, witness)
             log, damage = own_log(submitter, self.notebook.read()), submitter.damage
@@ -136,12 +137,12 @@ class Process:
         if self.task.file_limit_bytes:
             _limit_files(self.task.file_limit_bytes)
         if self.task.scenario != "trade":
-            trio.lowlevel.spawn_system_task(_let_time_pass)
+            trio.lowlevel.spawn_system_task(_limit_virtual_time)
 
     def _leave(
         self, log: Sequence[Entry], damage: Sequence[str], *, history_begins: int, chunks: int
     ) -> None:
-        """The peers have ended well: leave the result."""
+        """Write ``result.json`` after a clean shutdown."""
         result = Result(
             self.disk.call_count,
             self.disk.failure_count,
@@ -161,7 +162,7 @@ class Process:
     async def _open_failing(
         self, stack: AsyncExitStack, keypair: gb.Keypair, **options: Any
     ) -> gb.Peer:
-        """Open the peer on the failing disk; while that fails, again and again."""
+        """Open the peer on the faulty disk, retrying while injected faults prevent it."""
         while True:
             opened = self._open(keypair, "submitter", store=self.store_path, **options)
             try:
@@ -174,7 +175,7 @@ class Process:
                 self.heal()
 
     async def _open_others(self, stack: AsyncExitStack) -> list[gb.Peer]:
-        """The witness; and the third peer, where there are checkpoints."""
+        """Open the witness and, in runs with checkpoints, the third peer."""
         others = [await stack.enter_async_context(self._open_other(WITNESS, "witness"))]
         if self.task.checkpoint_every:
             others.append(await stack.enter_async_context(self._open_other(THIRD, "third")))
@@ -204,14 +205,16 @@ class Process:
 
     def _check(self, submitter: gb.Peer) -> None:
         notes = self.notebook.read()
-        broken = check_own_log(own_log(submitter, notes), notes)
-        broken += check_finality(submitter.replica, notes)
-        broken += [f"there is a fork proof: {proof}" for proof in submitter.proofs()]
+        violations = check_own_log(own_log(submitter, notes), notes)
+        violations += check_finality(submitter.replica, notes)
+        violations += [f"there is a fork proof: {proof}" for proof in submitter.proofs()]
         if not self.task.damaged:
-            broken += [f"the store reports damage: {what}" for what in submitter.damage]
-        for what in broken:
-            self.notebook.violation(what)
-        assert not broken, broken[0]
+            violations += [
+                f"the store reports damage: {violation}" for violation in submitter.damage
+            ]
+        for violation in violations:
+            self.notebook.violation(violation)
+        assert not violations, violations[0]
 
     # ---------------------------------------------------------------- the disk
 
@@ -220,29 +223,29 @@ class Process:
         return self.disk.failure_count > 0 or self.task.file_limit_bytes > 0
 
     def heal(self) -> None:
-        """From now on the disk works."""
+        """Remove all disk faults and the file size limit."""
         self.disk_works = True
         self.disk.heal()
         _limit_files(resource.RLIM_INFINITY)
 
     def _objections(self, error: gb.StoreError) -> Iterator[str]:
-        """What is wrong with an error that a submit raised."""
+        """Yield what is wrong with an error that ``submit`` raised."""
         text = str(error)
         if not self.has_failed:
             yield "the disk never failed"
         if self.disk_works:
-            yield "the disk has been working again for long"
+            yield "the disk was healed long ago"
         if str(self.store_path) not in text:
             yield "the error does not name the file"
         if isinstance(error, gb.WriteUndecided):
             if not self.task.fault.lasting or self.task.fault.error == NO_SPACE:
-                yield "the disk can be read, so what became of the write can be known"
+                yield "the disk can be read, so the outcome of the write can be determined"
             if "not known" not in text:
-                yield "the error does not say what happened"
+                yield "the error does not state that the outcome is unknown"
         elif not isinstance(error, gb.WriteRolledBack):
-            yield "an error of another kind"
+            yield "unexpected error type"
         elif "nothing was sent" not in text or "submit again" not in text:
-            yield "the error does not say what to do"
+            yield "the error does not state the remedy"
 
     # ---------------------------------------------------------------- working
 
@@ -253,7 +256,7 @@ class Process:
         if self.task.scenario == "trade":
             await self._trade(trader, witness)
         elif self.task.scenario == "script":
-            await self._play(trader, witness)
+            await self._run_script(trader, witness)
         with trio.move_on_after(AGREE_S) as scope:
             await gb.wait_until_equal([submitter, witness])
         if scope.cancelled_caught:
@@ -263,17 +266,17 @@ class Process:
         if self.task.scenario == "show":
             die()
 
-    async def _go_on_without_submitter(self, others: Sequence[gb.Peer]) -> None:
-        """Until the others have dropped what the submitter needs next.
+    async def _advance_without_submitter(self, others: Sequence[gb.Peer]) -> None:
+        """Trade until the other peers have pruned the history that the submitter needs next.
 
-        Not where one of them was killed before it knew that it had never voted: then it needs the
-        submitter, too.
+        Does nothing if one of them was killed before it confirmed that it had never voted, because
+        that peer needs the submitter in order to resume voting.
         """
         if not all(peer.running.witnessing.sealing.may_vote for peer in others):
             return
         witness = others[0]
         last_seal = witness.replica.sealed.number
-        trade = [  # leaves nothing behind: the more rests, the later is the next checkpoint
+        trade = [  # fills completely: resting orders would delay the next checkpoint
             gb.LimitOrder("AAA", "buy", price=110, quantity=3),
             gb.LimitOrder("AAA", "sell", price=90, quantity=3),
         ]
@@ -293,9 +296,10 @@ class Process:
             await witness.submit(self._others_order())
             await trio.sleep(self.random.uniform(0, 0.02))
 
-    async def _play(self, trader: Trader, witness: gb.Peer) -> None:
-        """The script: waves of three submits at once. A fault that lasts is over when some waves
-        were refused."""
+    async def _run_script(self, trader: Trader, witness: gb.Peer) -> None:
+        """Submit waves of three concurrent calls. A lasting fault is healed after ``heal_after``
+        refused waves.
+        """
         refused_waves = 0
         for _ in range(self.task.waves):
             refused_before = trader.refused_count
@@ -310,9 +314,10 @@ class Process:
                 if not self.task.fault.lasting or refused_waves >= self.task.heal_after:
                     await self._recover()
             await witness.submit(self._others_order())
-            await trio.sleep(0.1)  # it comes in, and is written with the next wave or before
+            # The order arrives, and is persisted by the next wave at the latest.
+            await trio.sleep(0.1)
         if self.has_failed:
-            self.heal()  # what strikes in closing is left to strike
+            self.heal()  # a fault that has not occurred yet stays armed for the shutdown
 
     async def _recover(self) -> None:
         self.heal()
@@ -326,17 +331,17 @@ class Process:
 
 
 def own_log(submitter: gb.Peer, notes: Notes) -> list[Entry]:
-    """All of it: what was dropped behind a checkpoint comes from what others saw."""
+    """Return the submitter's complete log, taking pruned entries from the journal."""
     log = submitter.replica.logs.get(SUBMITTER.peer_id)
     if log is None:
         return []
-    dropped: list[Entry] = []
+    pruned: list[Entry] = []
     entry_id = log.begin_at(log.first).head_id
     while (written := notes.written.get(entry_id.hex())) is not None:
-        dropped += decode_run(bytes.fromhex(written), submitter.genesis.network_id)
-        entry_id = dropped[-1].prev
-    assert len(dropped) == log.first, f"{log.first} entries were dropped, {len(dropped)} were seen"
-    return [*reversed(dropped), *log.entries]
+        pruned += decode_run(bytes.fromhex(written), submitter.genesis.network_id)
+        entry_id = pruned[-1].prev
+    assert len(pruned) == log.first, f"{log.first} entries were pruned, {len(pruned)} were seen"
+    return [*reversed(pruned), *log.entries]
 
 
 def die() -> None:
@@ -348,8 +353,8 @@ def _limit_files(size_bytes: int) -> None:
     resource.setrlimit(resource.RLIMIT_FSIZE, (size_bytes, hard))
 
 
-async def _let_time_pass() -> None:
-    """So that there is always a next deadline to jump to; and an end of time."""
+async def _limit_virtual_time() -> None:
+    """Give the mock clock a deadline to jump to, and exit when virtual time runs out."""
     await trio.sleep(PROCESS_S - 10)
-    print("the end of virtual time", file=sys.stderr)
+    print("virtual time limit exceeded", file=sys.stderr)
     os._exit(4)

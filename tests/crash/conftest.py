@@ -1,4 +1,4 @@
-"""The failing disk and the process that forks quickly, for all tests here."""
+"""Session fixtures of the crash tests: the fault-injection library and the fork server."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from crash.scripted import Stage
 
 @pytest.fixture(scope="session")
 def folder() -> Iterator[Path]:
-    """Where everything lies."""
+    """The scratch folder for all files of the session."""
     with scratch() as folder:
         yield folder
 
 
 @pytest.fixture(scope="session")
 def library(folder: Path) -> Path:
-    """The failing disk, to preload."""
+    """The compiled fault-injection library, for ``LD_PRELOAD``."""
     impossible = why_impossible()
     if impossible is not None:
         pytest.skip(impossible)
@@ -30,12 +30,12 @@ def library(folder: Path) -> Path:
 
 @pytest.fixture(scope="session")
 def server(library: Path) -> Iterator[ForkServer]:
-    """Runs processes with a failing disk."""
+    """A fork server whose processes have the fault-injection library preloaded."""
     with ForkServer(library) as server:
         yield server
 
 
 @pytest.fixture(scope="session")
 def stage(server: ForkServer, folder: Path) -> Stage:
-    """Where scripts are played."""
+    """The runner for scripted faults."""
     return Stage(server, folder)

@@ -1,17 +1,17 @@
-/* A disk that fails on command: preloaded into a process, it stands between SQLite and the kernel.
+/* Disk fault injection: a preloaded library that intercepts SQLite's system calls.
  *
- * Calls that change files of one folder (write, fsync, ftruncate, unlink, rename; on demand reads,
- * too) are numbered from 1 when faulty_io_arm is called. At the call with the chosen number the
- * process is killed, or the call fails with an error; everything else passes through. Where a trace
- * is wanted, each change is written to it when it was carried out, with its data, so that
- * power_loss.py can tell what a disk might have kept had the power gone at that moment.
+ * Calls that modify files in one folder (write, fsync, ftruncate, unlink, rename, and optionally
+ * reads) are numbered from 1, starting at faulty_io_arm. At the selected call, the process is
+ * killed or the call fails; all other calls pass through. If tracing is enabled, each executed
+ * change is appended to the trace with its data, so that power_loss.py can compute what the disk
+ * might contain after a power loss at that moment.
  *
- * A trace record: 1 byte kind, 1 byte whether it succeeded, 2 bytes length of the name, 8 bytes
- * offset, 8 bytes length; then the name inside the folder, then the data (of a write; of a rename
- * the new name). The last words of a process have DEATH added to the kind of the call that killed
- * it. Numbers are the machine's own.
+ * A trace record has the kind (1 byte), success (1), name length (2), offset (8) and data length
+ * (8), then the name relative to the folder, then the data (for a rename, the new name). The last
+ * record of a killed process has DEATH added to the kind of the fatal call. Integers are in native
+ * byte order.
  *
- * Linux only: it asks /proc which file a descriptor means, and calls the kernel itself.
+ * Linux only: it resolves descriptors through /proc, and makes raw system calls.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -36,7 +36,7 @@ enum fault {
     KILL_INSIDE, /* half of the bytes are written, then the process dies */
     KILL_AFTER,
     FAIL,
-    FAIL_SHORT, /* a disk that fills up takes half of the bytes, and the next call fails */
+    FAIL_SHORT, /* like a disk that fills up: writes half of the bytes, and fails the next call */
 };
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -71,9 +71,9 @@ long faulty_io_count(void) { return count; }
 
 long faulty_io_failures(void) { return failures; }
 
-/* ------------------------------------------------------------- which files are meant */
+/* ------------------------------------------------------------- path matching */
 
-/* The name inside the folder ("" for the folder itself), or NULL where the path leads elsewhere. */
+/* Return the name relative to the folder ("" for the folder itself), or NULL if outside it. */
 static const char *inside(const char *path) {
     if (folder_length == 0) return NULL;
     if (strncmp(path, folder, folder_length) == 0) return path + folder_length;
@@ -91,18 +91,18 @@ static const char *name_of(int descriptor, char *path) {
     return inside(path);
 }
 
-/* ------------------------------------------------------------- what happens to a call */
+/* ------------------------------------------------------------- fault injection */
 
-/* Count the call; NOTHING, or what strikes it. */
-static enum fault strikes(enum kind kind) {
+/* Count the call, and return the fault to inject, or NOTHING. */
+static enum fault fault_for(enum kind kind) {
     if (!(kinds & kind)) return NOTHING;
     count++;
     if (fault == NOTHING || !(lasting ? count >= at : count == at)) return NOTHING;
     return fault;
 }
 
-static void note(enum kind kind, const char *name, int succeeded, off_t offset, const void *data,
-                 size_t length) {
+static void record(enum kind kind, const char *name, int succeeded, off_t offset, const void *data,
+                   size_t length) {
     if (trace < 0) return;
     uint8_t head[20] = {(uint8_t)kind, (uint8_t)succeeded};
     uint16_t name_length = (uint16_t)strlen(name);
@@ -111,11 +111,11 @@ static void note(enum kind kind, const char *name, int succeeded, off_t offset, 
     memcpy(head + 4, numbers, sizeof numbers);
     struct iovec parts[3] = {
         {head, sizeof head}, {(void *)name, name_length}, {(void *)data, length}};
-    if (syscall(SYS_writev, trace, parts, 3) < 0) abort(); /* a trace with a gap would lie */
+    if (syscall(SYS_writev, trace, parts, 3) < 0) abort(); /* an incomplete trace is invalid */
 }
 
 static void die(enum kind kind, const char *name) {
-    note(kind | DEATH, name, 1, 0, NULL, 0);
+    record(kind | DEATH, name, 1, 0, NULL, 0);
     kill(getpid(), SIGKILL);
     for (;;) pause();
 }
@@ -126,16 +126,16 @@ static long fail(void) {
     return -1;
 }
 
-/* A call that happens as a whole or not at all. */
-static long whole(enum kind kind, const char *name, off_t offset, const char *new_name, long number,
-                  long one, long two, long three, long four) {
+/* Execute a system call that takes effect entirely or not at all, subject to the fault. */
+static long run_atomic(enum kind kind, const char *name, off_t offset, const char *new_name,
+                       long number, long one, long two, long three, long four) {
     pthread_mutex_lock(&lock);
-    enum fault now = strikes(kind);
+    enum fault now = fault_for(kind);
     if (now == KILL_BEFORE || now == KILL_INSIDE) die(kind, name);
     long result = now == FAIL || now == FAIL_SHORT ? fail() : syscall(number, one, two, three, four);
     int error = errno;
     if (kind != READ)
-        note(kind, name, result == 0, offset, new_name, new_name ? strlen(new_name) : 0);
+        record(kind, name, result == 0, offset, new_name, new_name ? strlen(new_name) : 0);
     if (now == KILL_AFTER) die(kind, name);
     pthread_mutex_unlock(&lock);
     errno = error;
@@ -146,7 +146,7 @@ static ssize_t write_some(int descriptor, const char *name, const void *data, si
                           off_t offset) {
     ssize_t written = syscall(SYS_pwrite64, descriptor, data, length, offset);
     int error = errno;
-    if (written > 0) note(WRITE, name, 1, offset, data, (size_t)written);
+    if (written > 0) record(WRITE, name, 1, offset, data, (size_t)written);
     errno = error;
     return written;
 }
@@ -154,7 +154,7 @@ static ssize_t write_some(int descriptor, const char *name, const void *data, si
 static ssize_t write_at(int descriptor, const char *name, const void *data, size_t length,
                         off_t offset) {
     pthread_mutex_lock(&lock);
-    enum fault now = strikes(WRITE);
+    enum fault now = fault_for(WRITE);
     ssize_t result = 0;
     if (now == KILL_BEFORE) die(WRITE, name);
     if (now == FAIL_SHORT && length > 1) {
@@ -174,7 +174,7 @@ static ssize_t write_at(int descriptor, const char *name, const void *data, size
     return result;
 }
 
-/* ------------------------------------------------------------- the calls that are stood in for */
+/* ------------------------------------------------------------- intercepted calls */
 
 ssize_t pwrite64(int descriptor, const void *data, size_t length, off64_t offset) {
     char path[PATH_MAX];
@@ -201,7 +201,8 @@ ssize_t pread64(int descriptor, void *data, size_t length, off64_t offset) {
     char path[PATH_MAX];
     const char *name = kinds & READ ? name_of(descriptor, path) : NULL;
     if (name == NULL) return syscall(SYS_pread64, descriptor, data, length, offset);
-    return whole(READ, name, 0, NULL, SYS_pread64, descriptor, (long)data, (long)length, offset);
+    return run_atomic(READ, name, 0, NULL, SYS_pread64, descriptor, (long)data, (long)length,
+                      offset);
 }
 
 ssize_t pread(int descriptor, void *data, size_t length, off_t offset) {
@@ -212,7 +213,7 @@ int fsync(int descriptor) {
     char path[PATH_MAX];
     const char *name = name_of(descriptor, path);
     if (name == NULL) return (int)syscall(SYS_fsync, descriptor);
-    return (int)whole(SYNC, name, 0, NULL, SYS_fsync, descriptor, 0, 0, 0);
+    return (int)run_atomic(SYNC, name, 0, NULL, SYS_fsync, descriptor, 0, 0, 0);
 }
 
 int fdatasync(int descriptor) { return fsync(descriptor); }
@@ -221,7 +222,7 @@ int ftruncate64(int descriptor, off64_t length) {
     char path[PATH_MAX];
     const char *name = name_of(descriptor, path);
     if (name == NULL) return (int)syscall(SYS_ftruncate, descriptor, length);
-    return (int)whole(TRUNCATE, name, length, NULL, SYS_ftruncate, descriptor, length, 0, 0);
+    return (int)run_atomic(TRUNCATE, name, length, NULL, SYS_ftruncate, descriptor, length, 0, 0);
 }
 
 int ftruncate(int descriptor, off_t length) { return ftruncate64(descriptor, length); }
@@ -229,13 +230,13 @@ int ftruncate(int descriptor, off_t length) { return ftruncate64(descriptor, len
 int unlink(const char *path) {
     const char *name = inside(path);
     if (name == NULL) return (int)syscall(SYS_unlinkat, AT_FDCWD, path, 0);
-    return (int)whole(UNLINK, name, 0, NULL, SYS_unlinkat, AT_FDCWD, (long)path, 0, 0);
+    return (int)run_atomic(UNLINK, name, 0, NULL, SYS_unlinkat, AT_FDCWD, (long)path, 0, 0);
 }
 
 int rename(const char *old_path, const char *new_path) {
     const char *name = inside(old_path), *new_name = inside(new_path);
     if (name == NULL || new_name == NULL)
         return (int)syscall(SYS_renameat, AT_FDCWD, old_path, AT_FDCWD, new_path);
-    return (int)whole(RENAME, name, 0, new_name, SYS_renameat, AT_FDCWD, (long)old_path, AT_FDCWD,
-                      (long)new_path);
+    return (int)run_atomic(RENAME, name, 0, new_name, SYS_renameat, AT_FDCWD, (long)old_path,
+                           AT_FDCWD, (long)new_path);
 }

@@ -1,8 +1,8 @@
-"""The failing disk, from Python: build it, and tell it when to fail.
+"""Python interface to the disk fault-injection library, ``faulty_io.c``.
 
-``build`` compiles ``faulty_io.c``. A process started with the result in ``LD_PRELOAD`` calls
-``FaultyDisk``: ``arm`` names a folder and a ``Fault``, the change to a file in that folder at which
-it strikes, counted from 1. What the process does elsewhere is not touched and not counted.
+``build`` compiles the library. A process that has it in ``LD_PRELOAD`` calls ``FaultyDisk.arm``
+with a folder and a ``Fault``. Calls that modify files in that folder are numbered from 1, and the
+fault selects one by number. Other files are neither affected nor counted.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ KIND_NAMES = {
 }
 
 ACTIONS = ("nothing", "kill-before", "kill-inside", "kill-after", "fail", "fail-short")
-"""As the C side numbers them."""
+"""The fault actions, in the order of ``enum fault`` in the C source."""
 
 NO_SPACE = errno.ENOSPC
 BROKEN = errno.EIO
@@ -37,9 +37,9 @@ BROKEN = errno.EIO
 
 @dataclass(frozen=True)
 class Fault:
-    """What happens to a call: which action, at the how-manieth call of these kinds.
+    """An action to inject at call number ``at``, counting only calls of these ``kinds``.
 
-    ``lasting``: to all later ones, too, until the disk is healed.
+    With ``lasting``, the action also applies to all later calls, until the disk is healed.
     """
 
     action: str = "nothing"
@@ -53,21 +53,21 @@ class Fault:
             return "no fault"
         if self.action.startswith("kill"):
             return f"{self.action} call {self.at}"
-        lasts = " and on" if self.lasting else ""
+        lasts = " and later" if self.lasting else ""
         return f"{errno.errorcode[self.error]} ({self.action}) at call {self.at}{lasts}"
 
 
 def why_impossible() -> str | None:
-    """Why no failing disk can be built here, or None."""
+    """Return why the library cannot be built on this machine, or None if it can."""
     if sys.platform != "linux":
-        return "the failing disk is preloaded in Linux's way"
+        return "disk fault injection requires Linux"
     if _compiler() is None:
-        return "there is no C compiler (cc or gcc) to build the failing disk with"
+        return "disk fault injection requires a C compiler (cc or gcc)"
     return None
 
 
 def build(folder: Path) -> Path:
-    """Compile it into a folder; the library to preload."""
+    """Compile the library into ``folder``, and return its path."""
     compiler = _compiler()
     assert compiler is not None, why_impossible()
     library = folder / "faulty_io.so"
@@ -83,7 +83,7 @@ def _compiler() -> str | None:
 
 
 class FaultyDisk:
-    """The library that was preloaded into this process."""
+    """A handle to the fault-injection library that is preloaded into this process."""
 
     def __init__(self) -> None:
         self._library = ctypes.CDLL(os.environ["LD_PRELOAD"])
@@ -91,9 +91,9 @@ class FaultyDisk:
         self._library.faulty_io_failures.restype = ctypes.c_long
 
     def arm(self, folder: Path, fault: Fault, *, trace: Path | None = None) -> None:
-        """Count changes in ``folder`` from now on, and let the fault strike.
+        """Start counting changes in ``folder``, and schedule the fault.
 
-        ``trace``: append there what is changed, for ``power_loss``.
+        If ``trace`` is given, each change is appended to that file, for ``power_loss``.
         """
         descriptor = -1
         if trace is not None:
@@ -109,15 +109,15 @@ class FaultyDisk:
         )
 
     def heal(self) -> None:
-        """Let everything pass from now on."""
+        """Stop injecting faults."""
         self._library.faulty_io_heal()
 
     @property
     def call_count(self) -> int:
-        """How many calls were counted since it was armed."""
+        """The number of calls counted since ``arm``."""
         return int(self._library.faulty_io_count())
 
     @property
     def failure_count(self) -> int:
-        """How many calls failed by its doing."""
+        """The number of calls that failed with an injected error."""
         return int(self._library.faulty_io_failures())

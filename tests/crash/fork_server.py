@@ -1,9 +1,9 @@
-"""Starts processes quickly: it has imported everything, and only forks.
+"""A fork server that starts test processes quickly, by importing everything once.
 
-``ForkServer`` is the harness's end: a subprocess with the failing disk preloaded, which runs one
-task after another, each in a child of its own, and kills it when its time is over. Started as a
-program this file is the other end: it reads tasks from its input, a line of JSON each, and answers
-with how the child ended.
+``ForkServer`` is the client. It starts a subprocess with the fault-injection library preloaded,
+which runs each task in a forked child and kills the child at its deadline. Run as a program, this
+file is the server: it reads one JSON task per line from standard input, and replies with the
+child's exit status.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from typing import Any
 
 TESTS = Path(__file__).parent.parent
 
-LONGEST_S = 60.0
-"""A process that has not ended by then hangs."""
+HANG_TIMEOUT_S = 60.0
+"""A process that runs for longer is considered hung."""
 
 
 @dataclass(frozen=True)
 class Ending:
-    """How a process ended: its exit code, or the signal as a negative number."""
+    """The exit status of a process. ``code`` is the exit code, or the negated signal number."""
 
     code: int
     hung: bool
@@ -36,10 +36,10 @@ class Ending:
 
 
 class ForkServer:
-    """Runs tasks in processes with a failing disk. A context manager."""
+    """A context manager that runs tasks in processes with disk fault injection."""
 
     def __init__(self, library: Path, *, package: Path | None = None) -> None:
-        """``package``: the folder from which to import gossipbook, instead of this checkout."""
+        """Start the server. With ``package``, it imports gossipbook from that folder."""
         paths = [str(package or TESTS.parent), str(TESTS)]
         self._process = subprocess.Popen(
             [sys.executable, str(Path(__file__))],
@@ -59,10 +59,10 @@ class ForkServer:
         traceback: TracebackType | None,
     ) -> None:
         with suppress(BrokenPipeError):
-            self._process.communicate()  # the end of its input is the end
+            self._process.communicate()  # the server exits at the end of its input
 
     def run(self, task: dict[str, Any], *, kill_after_s: float | None = None) -> Ending:
-        """Do a task in a process of its own; kill it after a while, if it has not ended by then."""
+        """Run a task in a new process, and kill it if it still runs after ``kill_after_s``."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.write(json.dumps({"task": task, "kill_after_s": kill_after_s}) + "\n")
@@ -72,11 +72,11 @@ class ForkServer:
         return Ending(**json.loads(answer))
 
 
-# -------------------------------------------------------------------- the other end
+# -------------------------------------------------------------------- server
 
 
 def serve() -> None:
-    """Run the tasks that come in, until no more come."""
+    """Run the tasks from standard input until it is closed."""
     import gc
 
     from crash import child, ledger, next_network
@@ -84,22 +84,22 @@ def serve() -> None:
     programs = dict.fromkeys(next_network.SCENARIOS, next_network)
     programs |= dict.fromkeys(ledger.SCENARIOS, ledger)
     gc.collect()
-    gc.freeze()  # a child need not copy what it does not change
+    gc.freeze()  # keeps the collector from touching, and so copying, shared pages
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD})
     for line in sys.stdin:
-        order = json.loads(line)
+        request = json.loads(line)
         started = time.monotonic()
         pid = os.fork()
         if pid == 0:
             signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGCHLD})
-            task = order["task"]
-            _be_child(programs.get(task["scenario"], child), task)
-        code, hung = _wait(pid, order["kill_after_s"])
+            task = request["task"]
+            _run_child(programs.get(task["scenario"], child), task)
+        code, hung = _wait(pid, request["kill_after_s"])
         ending = {"code": code, "hung": hung, "seconds": time.monotonic() - started}
         print(json.dumps(ending), flush=True)
 
 
-def _be_child(child: Any, task: dict[str, Any]) -> None:
+def _run_child(child: Any, task: dict[str, Any]) -> None:
     code = 1
     try:
         import faulthandler
@@ -108,7 +108,7 @@ def _be_child(child: Any, task: dict[str, Any]) -> None:
         log = os.open(Path(task["folder"], "child.log"), os.O_WRONLY | os.O_CREAT | os.O_APPEND)
         os.dup2(log, 1)
         os.dup2(log, 2)
-        faulthandler.dump_traceback_later(LONGEST_S - 5, file=sys.stderr)
+        faulthandler.dump_traceback_later(HANG_TIMEOUT_S - 5, file=sys.stderr)
         try:
             code = child.run(task)
         except BaseException:
@@ -119,8 +119,8 @@ def _be_child(child: Any, task: dict[str, Any]) -> None:
 
 
 def _wait(pid: int, kill_after_s: float | None) -> tuple[int, bool]:
-    """How the child ended, and whether it was too late for that."""
-    signal.sigtimedwait({signal.SIGCHLD}, LONGEST_S if kill_after_s is None else kill_after_s)
+    """Wait for the child, killing it at the deadline. Return its exit code and whether it hung."""
+    signal.sigtimedwait({signal.SIGCHLD}, HANG_TIMEOUT_S if kill_after_s is None else kill_after_s)
     ended, status = os.waitpid(pid, os.WNOHANG)
     if ended == 0:
         os.kill(pid, signal.SIGKILL)

@@ -1,8 +1,8 @@
-"""The process that is killed while it writes its ledger file.
+"""The child process for crashes during writes to the ledger file.
 
-Except in ``ledger-backfill`` it is the only peer and the only witness, so a trade that it loses is
-lost permanently. Each process makes some trades (``support/store_ledgers.py``), and then reads the
-whole ledger without a link::
+Except in ``ledger-backfill``, its peer is the only peer and the only witness, so a trade that it
+loses is lost permanently. Each process makes some trades (``support/store_ledgers.py``), and then
+reads the whole ledger while disconnected. The scenarios::
 
     ledger-writing     the file is created, and own blocks are added
     ledger-backlog     another program locks the file for two checkpoints, so pruning has to wait
@@ -46,22 +46,22 @@ SCENARIOS = (
     "ledger-continuing",
 )
 
-KEPT = timedelta(seconds=1.5 * PROCESS_S)
-"""The trades of this process and of the one before it."""
+RETENTION = timedelta(seconds=1.5 * PROCESS_S)
+"""A retention period that covers the trades of this process and the previous one."""
 
 BATCH = 3
-"""Trades in a wave. Every second wave fills a block, so some trades are in none yet."""
+"""The trades per wave. Every second wave fills a block, so some trades are not yet in a block."""
 
 BACKFILL_S = 2.0
 
 
 def run(fields: dict[str, Any]) -> int:
-    """Do one task; the exit code."""
+    """Run one task, and return the exit code."""
     return run_process(LedgerProcess(Task.from_json(fields)))
 
 
 class LedgerProcess(Process):
-    """One life of a peer that keeps a ledger."""
+    """One run of a peer that stores a ledger."""
 
     async def run(self) -> None:
         self._arm()
@@ -75,7 +75,7 @@ class LedgerProcess(Process):
             if self.task.scenario == "ledger-backfill":
                 peer = await self._backfill(stack)
             else:
-                keep = KEPT if self.task.scenario == "ledger-retention" else None
+                keep = RETENTION if self.task.scenario == "ledger-retention" else None
                 peer = await self._open_failing(stack, WITNESS, keep_trades=keep, alone=True)
                 if self.task.scenario == "ledger-backlog":
                     await self._make_backlog(peer)
@@ -118,7 +118,7 @@ class LedgerProcess(Process):
         await self._pause(RECOVER_S)
 
     async def _backfill(self, stack: AsyncExitStack) -> gb.Peer:
-        """Return the member, cut off from the witness once it has had time for every block."""
+        """Open the member, give it time to backfill every block, and return it disconnected."""
         witness = await self._open_witness(stack)
         member = await self._open_failing(stack, MEMBER, bootstrap=["witness"])
         await self._pause(BACKFILL_S)
@@ -148,7 +148,7 @@ class LedgerProcess(Process):
                 raise
 
     async def _check_ledger(self, peer: gb.Peer) -> None:
-        if not self.task.fault.action.startswith("kill"):  # a kill may still come in closing
+        if not self.task.fault.action.startswith("kill"):  # a kill stays armed for the shutdown
             self.heal()
         first, count = 0, trade_count(peer)
         batches = self._acknowledged_batches()
@@ -172,7 +172,7 @@ class LedgerProcess(Process):
             self._check_retention(peer)
 
     def _check_retention(self, peer: gb.Peer) -> None:
-        horizon_ms = peer.replica.sealed.time_ms - KEPT // timedelta(milliseconds=1)
+        horizon_ms = peer.replica.sealed.time_ms - RETENTION // timedelta(milliseconds=1)
         if blocks_in(ledger_path(self.store_path))[0].time_ms < horizon_ms:
             self.notebook.violation("blocks outlast the retention period")
 

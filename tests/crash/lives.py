@@ -1,9 +1,9 @@
-"""The life of one store: many processes open it, one after another, and most of them are killed.
+"""Crash trials: a series of processes open the same store, and most of them are killed.
 
-``Life`` runs the processes in a folder, follows the disk through all of them, takes the power away
-where it is told to, and raises ``Violation`` as soon as a promise is broken. ``live`` is a life
-with random deaths: at a random time, some while after the disk has failed once, or before, inside
-or after a random change to the store. ``Counts`` adds up over many lives.
+``Trial`` runs the processes in one folder, tracks the disk state across them, simulates power
+losses on request, and raises ``Violation`` as soon as an invariant fails. ``run_random_trial``
+kills processes at a random time, some time after a disk error, or before, during or after a random
+write to the store. ``Counts`` accumulates statistics over many trials.
 """
 
 from __future__ import annotations
@@ -26,12 +26,11 @@ from crash.tasks import FINISHED, VIOLATED, Result, Task
 KILLED = -9
 
 LONGEST_TRADE_S = 0.35
-"""Within it a process is killed at a random time; opening the store takes the first few
-hundredths."""
+"""The latest time of a random kill. Opening the store takes the first few tens of milliseconds."""
 
 
 class Violation(AssertionError):
-    """A promise was broken; everything that shows it is in a folder."""
+    """A violated invariant. ``folder`` contains the evidence."""
 
     def __init__(self, folder: Path, what: str, *, task: Task) -> None:
         super().__init__(f"{what}\n  task: {json.dumps(task.to_json())}\n  see {folder}")
@@ -41,13 +40,13 @@ class Violation(AssertionError):
 
 @dataclass
 class Counts:
-    """What happened, over many lives."""
+    """Statistics over any number of trials."""
 
     kills: Counter[str] = field(default_factory=Counter)
-    """By point: at a random time, or at which call."""
+    """The kills by location: at a random time, or at which disk call."""
     events: Counter[str] = field(default_factory=Counter)
     orders: Counter[str] = field(default_factory=Counter)
-    """As ``checks.Balance`` names what became of them."""
+    """The orders by outcome, keyed by the fields of ``checks.Tally``."""
 
     @property
     def kill_count(self) -> int:
@@ -62,7 +61,7 @@ class Counts:
         )
 
     def lines(self) -> list[str]:
-        """A summary for people."""
+        """Return a human-readable summary."""
         lines = [f"{self.kill_count} kills:"]
         lines += [f"  {count:6} {point}" for point, count in sorted(self.kills.items())]
         for title, counter in (("events", self.events), ("orders", self.orders)):
@@ -71,7 +70,7 @@ class Counts:
 
 
 class Life:
-    """One folder, and the processes that work in it."""
+    """A series of processes that run in one folder, on the same store."""
 
     def __init__(
         self,
@@ -82,13 +81,15 @@ class Life:
         template: Path | None = None,
         checkpoint_every: int = 0,
     ) -> None:
-        """``template``: the folder of another life; this one goes on from a copy of it.
-        ``checkpoint_every``: see ``Task``."""
+        """Start in an empty folder, or from a copy of ``template``, the folder of another trial.
+
+        For ``checkpoint_every``, see ``Task``.
+        """
         self.folder = folder
         self.counts = Counts()
         self.random = Random(f"life {seed}")
         self.calls: list[Record] = []
-        """What the last process did to its files."""
+        """The disk calls of the last process."""
         self._server = server
         self._seed = seed
         self.checkpoint_every = checkpoint_every
@@ -108,7 +109,7 @@ class Life:
         kill_after_s: float | None = None,
         **fields: Any,
     ) -> Ending:
-        """Run a process to its end, whatever ends it. Raises Violation."""
+        """Run a process until it exits or is killed. Raises Violation."""
         task = Task(
             folder=str(self.folder),
             scenario=scenario,
@@ -119,25 +120,25 @@ class Life:
             **{"trace": True, **fields},
         )
         self._process_count += 1
-        self._remember_disk()
+        self._back_up_disk()
         (self.folder / "result.json").unlink(missing_ok=True)
         ending = self._server.run(task.to_json(), kill_after_s=kill_after_s)
-        last_words = self._follow_disk()
+        fatal_call = self._apply_trace()
         self.counts.events["processes"] += 1
-        self._judge(ending, task)
+        self._check_exit(ending, task)
         if ending.code == KILLED:
-            self.counts.kills[_point(task, last_words, kill_after_s)] += 1
+            self.counts.kills[_kill_location(task, fatal_call, kill_after_s)] += 1
         return ending
 
     def lose_power(self, *, kept: float | None = None) -> None:
-        """After a death: what was not synced is gone, or some of it."""
+        """Simulate a power loss after a kill: some or all of the unsynced data is lost."""
         lost_count = self._disk.lose_power(kept=kept)
         self.counts.events["power losses"] += 1
         self.counts.events["sectors lost"] += lost_count
 
     @property
     def result(self) -> Result | None:
-        """What the last process left; None if it was killed."""
+        """The result of the last process, or None if it was killed."""
         path = self.folder / "result.json"
         if not path.exists():
             return None
@@ -145,11 +146,11 @@ class Life:
 
     @property
     def notes(self) -> Notes:
-        """What the world knows."""
+        """The contents of the journal."""
         return Notebook(self.folder / "notes").read()
 
     def keep_as_template(self) -> Path:
-        """Its folder, for other lives to go on from."""
+        """Return the folder, prepared as a template for other trials."""
         (self.folder / "process-count").write_text(str(self._process_count))
         (self.folder / "trace").unlink(missing_ok=True)
         return self.folder
@@ -157,14 +158,16 @@ class Life:
     def remove(self) -> None:
         shutil.rmtree(self.folder)
 
-    def _remember_disk(self) -> None:
-        """So that whoever finds a violation can start this process again."""
+    def _back_up_disk(self) -> None:
+        """Copy the disk, so that a process that finds a violation can be rerun."""
         before = self.folder / "disk-before"
         shutil.rmtree(before, ignore_errors=True)
         shutil.copytree(self._disk_folder, before)
 
-    def _follow_disk(self) -> str:
-        """What happened on the disk; and at which call the process was killed there."""
+    def _apply_trace(self) -> str:
+        """Apply the trace to the disk model. Return the call at which the process was killed, if
+        any.
+        """
         path = self.folder / "trace"
         trace = path.read_bytes() if path.exists() else b""
         self._disk.follow(trace)
@@ -176,7 +179,7 @@ class Life:
         name = deaths[-1].name or "the folder"
         return f"{KIND_NAMES[deaths[-1].kind & ~DEATH]} of {name}"
 
-    def _judge(self, ending: Ending, task: Task) -> None:
+    def _check_exit(self, ending: Ending, task: Task) -> None:
         if ending.code in (FINISHED, KILLED) and not ending.hung:
             return
         if ending.code == VIOLATED:
@@ -190,10 +193,10 @@ class Life:
         raise Violation(self.folder, f"{what}\n{tail}", task=task)
 
 
-def _point(task: Task, last_words: str, kill_after_s: float | None) -> str:
-    """Where a process was killed, in words."""
-    if last_words:
-        return f"{task.fault.action.removeprefix('kill-')} a {last_words}"
+def _kill_location(task: Task, fatal_call: str, kill_after_s: float | None) -> str:
+    """Describe where a process was killed."""
+    if fatal_call:
+        return f"{task.fault.action.removeprefix('kill-')} a {fatal_call}"
     if kill_after_s is not None:
         return "at a random time" + (", the disk failing" if task.fault.at else "")
     if task.scenario == "show":
@@ -204,12 +207,12 @@ def _point(task: Task, last_words: str, kill_after_s: float | None) -> str:
 def live(
     server: ForkServer, folder: Path, seed: int, *, kills: int, checkpoint_every: int = 0
 ) -> Counts:
-    """A life with so many deaths, most of them violent; then it must end well."""
+    """Run a trial with ``kills`` random kills, and then check that the store is intact."""
     life = Life(server, folder, seed, checkpoint_every=checkpoint_every)
     while life.counts.kill_count < kills:
         if checkpoint_every and life.random.random() < 0.2:
             life.start("trade", absent=True)
-        _die_somehow(life)
+        _run_and_kill(life)
         if life.random.random() < 0.5:
             life.lose_power()
     finish(life)
@@ -218,16 +221,16 @@ def live(
 
 
 def finish(life: Life) -> Result:
-    """Two processes that nobody kills: the peers trade and agree, and the store opens again."""
+    """Run two processes without faults: the peers trade and converge, and the store reopens."""
     life.start("trade", trade_s=0.1)
-    life.start("look")
+    life.start("check")
     result = life.result
-    assert result is not None, "a process that ended well leaves a result"
+    assert result is not None, "a process that exits normally must write a result"
     life.counts.add_balance(result.balance)
     return result
 
 
-def _die_somehow(life: Life) -> None:
+def _run_and_kill(life: Life) -> None:
     random = life.random
     at = random.randint(1, random.choice([30, 300]))
     how = random.random()

@@ -1,14 +1,14 @@
-"""The process that is killed while its network is continued, or its markets change.
+"""The child process for crashes during a network continuation or a market listing.
 
-Its operator does what the documentation says, and the same again after each death::
+It performs the documented operator steps, and repeats them after each kill. The scenarios::
 
-    continuing  `gossipbook continue`, and the first start of this peer, which alone has the state
-    following   another peer made the next network: this one starts with its file and the old store
+    continuing  `gossipbook continue`, and the first start of the only peer that has the state
+    following   this peer starts with its old store and the network file that another peer made
     listing     the peers run, and two witnesses list a market, in-band
-    last-word   this witness says its last word, and goes on in the old network without a vote
+    last-word   this witness signs its last word, and stays in the old network without voting
 
-All begin with the stores that ``prepare`` leaves. After that no order meets another: so the books
-must hold exactly what was acknowledged and not cancelled.
+All scenarios start from the stores that ``prepare`` leaves. No orders match after that, so the
+books must contain exactly the orders that were acknowledged and not cancelled.
 """
 
 from __future__ import annotations
@@ -48,12 +48,13 @@ SCENARIOS = ("prepare", "continuing", "following", "listing", "last-word")
 OLD = genesis(CHECKPOINT_EVERY)
 LISTED = gb.Market("CCC")
 BOUGHT = 7
-"""By the submitter, before all this."""
+"""The quantity that the submitter buys in ``prepare``."""
 
 
 def prepare_others(folder: Path, scenario: str) -> None:
-    """Do what other operators have to do first. Note what the submitter's will be told, as it is on
-    a copy of the store: a death must not change it."""
+    """Perform the other operators' steps, and record the expected output of the submitter's command
+    by running it on a copy of the store. A kill must not change that output.
+    """
     copy = Path(shutil.copytree(folder / "disk", folder / "copy")) / "peer.db"
     if scenario == "continuing":
         (folder / "word").write_text(gb.last_word(folder / "witness.db", WITNESS))
@@ -67,7 +68,7 @@ def prepare_others(folder: Path, scenario: str) -> None:
 
 
 def continue_from(store: Path, folder: Path) -> gb.Genesis:
-    """Make the next network with a market more; its file comes beside the store."""
+    """Continue the network with one more market, writing its file next to the store."""
     markets = [*OLD.markets, LISTED]
     file, word = store.with_name("next.network"), (folder / "word").read_text()
     gb.continue_network(store, file, OLD.changed(markets=markets), [word])
@@ -75,21 +76,21 @@ def continue_from(store: Path, folder: Path) -> gb.Genesis:
 
 
 def run(fields: dict[str, Any]) -> int:
-    """Do one task; the exit code."""
+    """Run one task, and return the exit code."""
     return run_process(Operator(Task.from_json(fields)))
 
 
 class Operator(Process):
-    """One life of the submitter, and what its operator types before it."""
+    """One run of the submitter, preceded by its operator's commands."""
 
     @property
-    def _has_said(self) -> Path:
-        """A file that is there once the last word was printed: how many votes were heard before."""
-        return self.folder / "has-said"
+    def _last_word_marker(self) -> Path:
+        """A file created after the last word was printed. It holds the number of earlier votes."""
+        return self.folder / "last-word-printed"
 
     async def run(self) -> None:
         self._arm()
-        self.genesis = self._before_the_start()
+        self.genesis = self._run_operator_commands()
         async with AsyncExitStack() as stack:
             submitter = await self._open_submitter(stack)
             others = await self._open_others(stack)
@@ -101,41 +102,42 @@ class Operator(Process):
             peers = [submitter, *others]
             with trio.move_on_after(AGREE_S) as scope:
                 await gb.wait_until_equal(peers)
-                for peer in peers:  # until it knows who traded how much
+                for peer in peers:  # until its trade totals are complete
                     await peer.wait_until_caught_up()
-            broken = ["the peers do not agree"] if scope.cancelled_caught else []
-            broken += self._broken(peers, self.notebook.read())
+            violations = ["the peers do not agree"] if scope.cancelled_caught else []
+            violations += self._state_violations(peers, self.notebook.read())
             if (ledger := [trade.quantity for trade in await submitter.ledger("AAA")]) != [BOUGHT]:
-                broken.append(f"the ledger has trades of {ledger}, instead of one of {BOUGHT}")
+                violations.append(f"the ledger has trades of {ledger}, instead of one of {BOUGHT}")
             log, damage = submitter.replica.logs[SUBMITTER.peer_id].entries, submitter.damage
-        for what in [*broken, *self._broken_files()]:
-            self.notebook.violation(what)
+        for violation in [*violations, *self._file_violations()]:
+            self.notebook.violation(violation)
         self._leave(log, damage, history_begins=0, chunks=0)
 
-    # ---------------------------------------------------------------- what is typed
+    # ---------------------------------------------------------------- operator commands
 
-    def _before_the_start(self) -> gb.Genesis:
-        """Returns what is in the network file with which the peer is started."""
+    def _run_operator_commands(self) -> gb.Genesis:
+        """Run the scenario's commands, and return the genesis with which to start the peer."""
         match self.task.scenario:
             case "continuing":
                 made = continue_from(self.store_path, self.folder)
-                self._must_be_told(made.network_id.hex())
+                self._check_output(made.network_id.hex())
                 return made
             case "following":
                 return gb.Genesis.load(self.folder / "next.network")
-            case "last-word" if not self._has_said.exists():
-                self._must_be_told(gb.last_word(self.store_path, SUBMITTER))
-                self._has_said.write_text(str(len(self.notebook.read().voted)))
+            case "last-word" if not self._last_word_marker.exists():
+                self._check_output(gb.last_word(self.store_path, SUBMITTER))
+                self._last_word_marker.write_text(str(len(self.notebook.read().voted)))
         return OLD
 
-    def _must_be_told(self, told: str) -> None:
-        if told != (self.folder / "expected").read_text():
-            self.notebook.violation(f"the command told something else than without a death: {told}")
+    def _check_output(self, output: str) -> None:
+        if output != (self.folder / "expected").read_text():
+            self.notebook.violation(f"a kill changed the command's output: {output}")
 
     # ---------------------------------------------------------------- trading
 
     async def _prepare(self, trader: Trader, submitter: gb.Peer, others: Sequence[gb.Peer]) -> None:
-        """A trade, orders that rest, and some that nobody else has when all are killed."""
+        """Make a trade, some resting orders and some unreplicated commands, then kill the
+        process."""
         await others[0].submit(gb.LimitOrder("AAA", "sell", price=50, quantity=BOUGHT))
         await trio.sleep(0.2)
         bought = await submitter.submit(gb.LimitOrder("AAA", "buy", price=50, quantity=BOUGHT))
@@ -152,7 +154,7 @@ class Operator(Process):
         die()
 
     async def _trade(self, trader: Trader, submitter: gb.Peer, others: Sequence[gb.Peer]) -> None:
-        """Orders that rest; meanwhile the witnesses do what the scenario is about."""
+        """Submit resting orders while the witnesses perform the scenario's change."""
         is_listing = self.task.scenario == "listing"
         for peer in others if is_listing else ():
             await until(lambda: peer.can_submit, "the witness may sign")  # noqa: B023
@@ -167,9 +169,9 @@ class Operator(Process):
             await trader.submit([trader.order_that_rests()])
         await until(lambda: others[0].replica.sealed.number > last_seal, "the next seal")
 
-    # ---------------------------------------------------------------- what must hold
+    # ---------------------------------------------------------------- invariants
 
-    def _broken(self, peers: Sequence[gb.Peer], notes: Notes) -> Iterator[str]:
+    def _state_violations(self, peers: Sequence[gb.Peer], notes: Notes) -> Iterator[str]:
         orders, _ = orders_in(notes)
         for peer in peers:
             resting = {
@@ -178,23 +180,23 @@ class Operator(Process):
                 if order.order_id.author == SUBMITTER.peer_id
             }
             if resting != orders:
-                yield f"the books of {peer.address} hold {resting}, and acknowledged are {orders}"
+                yield f"the books of {peer.address} hold {resting}, expected {orders}"
             if (bought := peer.position("AAA", SUBMITTER.peer_id).bought) != BOUGHT:
                 yield f"{peer.address} counts {bought} instead of {BOUGHT} bought"
             if proofs := peer.proofs():
                 yield f"{peer.address} has a fork proof: {proofs}"
             if peer.genesis != peers[0].genesis:
                 yield f"{peer.address} is in another network"
-        if self._has_said.exists():  # it may send old votes again, and sign what became of it all
-            heard = int(self._has_said.read_text())
-            later = set(notes.voted[heard:]) - set(notes.voted[:heard])
+        if self._last_word_marker.exists():  # resent votes and checkpoint votes are allowed
+            earlier = int(self._last_word_marker.read_text())
+            later = set(notes.voted[earlier:]) - set(notes.voted[:earlier])
             if later := {vote for vote in later if vote.kind != STATE}:
-                yield f"it voted after its last word: {later}"
+                yield f"the witness voted after its last word: {later}"
         networks = [OLD, peers[0].genesis]
-        yield from _signed_twice(notes, [one.network_id for one in networks])
+        yield from _signed_twice(notes, [network.network_id for network in networks])
 
-    def _broken_files(self) -> Iterator[str]:
-        """What the store held is kept in an archive, whole, and nothing else is left beside it."""
+    def _file_violations(self) -> Iterator[str]:
+        """Check that a continuation leaves one complete archive, and that no stray files remain."""
         _, closed = orders_in(self.notebook.read())
         files = sorted(self.store_path.parent.iterdir())
         archives = [path for path in files if path.name.removeprefix("peer.db.until-").isdigit()]
@@ -205,7 +207,7 @@ class Operator(Process):
             archive = read_store(path)
             missing = [place for place in closed if archive.order(own_order(*place)) is None]
             if archive.loaded.damage or archive.genesis != OLD or missing:
-                yield f"{path.name} lacks {missing}, and is damaged: {archive.loaded.damage}"
+                yield f"{path.name} lacks {missing}, or is corrupt: {archive.loaded.damage}"
         for path in files:
             known = path in archives or path.name in ("peer.db", "peer.db.ledger", "next.network")
             if not known and path.suffix != ".lock":
@@ -217,20 +219,23 @@ def own_order(seq: int, index: int) -> gb.CommandId:
 
 
 def orders_in(notes: Notes) -> tuple[dict[tuple[int, int], int], list[tuple[int, int]]]:
-    """The orders that must rest in the books, with their quantity, and those that were cancelled:
-    by place in the log."""
+    """Return the orders that must be resting, with their quantities, and the cancelled orders.
+
+    Orders are identified by (seq, index).
+    """
     resting, cancelled = dict[tuple[int, int], int](), list[tuple[int, int]]()
-    for one in notes.acknowledged:
-        (instruction,) = decode_payload(bytes.fromhex(one.order), 2)
+    for ack in notes.acknowledged:
+        (instruction,) = decode_payload(bytes.fromhex(ack.order), 2)
         if isinstance(instruction, Cancellation):
             cancelled.append((instruction.target_seq, instruction.target_index))
         else:
-            resting[one.seq, one.index] = instruction.quantity
+            resting[ack.seq, ack.index] = instruction.quantity
     return {place: resting[place] for place in resting if place not in cancelled}, cancelled
 
 
 def _signed_twice(notes: Notes, networks: Iterable[bytes]) -> Iterator[str]:
-    """An entry number with two contents in one network. An id depends on the network."""
+    """Yield a violation for each seq signed twice in one network. Entry ids depend on the
+    network."""
     signed = dict[tuple[bytes, int], str]()
     for seq, entry_id in dict.fromkeys(notes.seen):
         written = bytes.fromhex(notes.written[entry_id])

@@ -1,19 +1,19 @@
-"""What a peer that may die at any moment has said and heard: lines in files, each written at once.
+"""The journal of the crash tests: an unbuffered record of a peer's externally visible actions.
 
-The notes lie outside the disk that fails, and what was handed to the kernel outlives a kill. So
-they are what the rest of the world knows of the peer. Now and then a kill comes in the middle of a
-line: that was not told to anybody, and the next process takes it away::
+The journal is outside the faulty disk, and data passed to the kernel survives a kill. It therefore
+represents what clients and other peers have observed. A line that a kill interrupts counts as never
+observed, and the next process truncates it. There is one file per record type::
 
     tried         a call is about to be made: its id, and its orders
     acknowledged  submit has returned
-    refused       submit has raised or was cancelled: nothing was submitted, or that is not known
-    repeated      a call without an answer was made again, and has one now
-    seen          an entry of the peer has come over the wire to another one
-    voted         so has a vote that it cast as a witness
+    refused       submit raised or was cancelled: nothing was submitted, or the outcome is unknown
+    repeated      an unanswered call was retried, and now has a result
+    seen          another peer has received one of the peer's entries
+    voted         another peer has received one of the peer's votes
     sealed        a seal is final at another peer
-    violations    a promise is broken
+    violations    an invariant is violated
 
-An order is named by its encoded instruction; whoever writes here makes each order different.
+An order is identified by its encoded instruction, so writers must make every order unique.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ ROLLED_BACK = "rolled-back"
 UNDECIDED = "undecided"
 WITHDRAWN = "withdrawn"
 
-STOOD = "stood"
+STOOD = "stored"
 LOST = "lost"
-FORGOTTEN = "forgotten"
+FORGOTTEN = "too-old"
 
 
 class Acknowledged(NamedTuple):
-    """Where ``submit`` said that an order stands."""
+    """An order, and the log position that ``submit`` returned for it."""
 
     seq: int
     index: int
@@ -43,7 +43,7 @@ class Acknowledged(NamedTuple):
 
 
 class Voted(NamedTuple):
-    """What a witness signed."""
+    """A vote that a witness signed."""
 
     number: int
     view: int
@@ -53,34 +53,34 @@ class Voted(NamedTuple):
 
 @dataclass(frozen=True)
 class Notes:
-    """All that was noted so far."""
+    """The parsed contents of the journal."""
 
     tried: dict[int, list[str]]
     """The orders of each call, by its id."""
     acknowledged: Sequence[Acknowledged]
     refused: dict[str, str]
-    """By order: ROLLED_BACK, UNDECIDED or WITHDRAWN."""
+    """The outcome of each refused order: ROLLED_BACK, UNDECIDED or WITHDRAWN."""
     repeated: dict[str, str]
-    """By order what the repetition found: STOOD, LOST (it was placed then) or FORGOTTEN."""
+    """The outcome of each retried order: STORED, LOST (the retry placed it) or TOO_OLD."""
     seen: Sequence[tuple[int, str]]
-    """(seq, entry id), in the order in which they came."""
+    """The (seq, entry id) of each entry that another peer received, in order of arrival."""
     written: dict[str, str]
-    """By entry id: what was seen, encoded as a run of one."""
+    """Each received entry by id, encoded as a run of one entry."""
     voted: Sequence[Voted]
     sealed: Sequence[tuple[int, str]]
-    """(number, encoded seal)."""
+    """The (number, encoded seal) of each final seal."""
     violations: Sequence[str]
 
     @property
     def unanswered(self) -> dict[int, list[str]]:
-        """The calls of which nobody knows whether they were placed."""
-        answered = {one.order for one in self.acknowledged} | self.repeated.keys()
-        answered |= {order for order, how in self.refused.items() if how != UNDECIDED}
+        """The orders of the calls whose outcome is unknown, by client id."""
+        answered = {ack.order for ack in self.acknowledged} | self.repeated.keys()
+        answered |= {order for order, outcome in self.refused.items() if outcome != UNDECIDED}
         return {call: orders for call, orders in self.tried.items() if orders[0] not in answered}
 
 
 class Notebook:
-    """Writes notes. Several processes may have written to it, one after another."""
+    """The writer and reader of the journal's files, which successive processes append to."""
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir(exist_ok=True)
@@ -91,11 +91,11 @@ class Notebook:
         self._write("tried", [" ".join([str(client_id), *orders])])
 
     def acknowledged(self, acknowledged: Iterable[Acknowledged]) -> None:
-        lines = [f"{one.seq} {one.index} {one.entry_id} {one.order}" for one in acknowledged]
+        lines = [f"{ack.seq} {ack.index} {ack.entry_id} {ack.order}" for ack in acknowledged]
         self._write("acknowledged", lines)
 
-    def refused(self, orders: Iterable[str], how: str) -> None:
-        self._write("refused", [f"{how} {order}" for order in orders])
+    def refused(self, orders: Iterable[str], outcome: str) -> None:
+        self._write("refused", [f"{outcome} {order}" for order in orders])
 
     def repeated(self, orders: Iterable[str], found: str) -> None:
         self._write("repeated", [f"{found} {order}" for order in orders])
@@ -126,7 +126,7 @@ class Notebook:
                 Acknowledged(int(seq), int(index), entry_id, order)
                 for seq, index, entry_id, order in acknowledged
             ],
-            refused={order: how for how, order in refused},
+            refused={order: outcome for outcome, order in refused},
             repeated={order: found for found, order in repeated},
             seen=[(int(seq), entry_id) for seq, entry_id, _ in seen],
             written={entry_id: written for _, entry_id, written in seen},
@@ -143,11 +143,11 @@ class Notebook:
         if descriptor is None:
             flags = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
             descriptor = self._files[name] = os.open(self._folder / name, flags, 0o600)
-            told = os.pread(descriptor, os.fstat(descriptor).st_size, 0)
-            os.ftruncate(descriptor, told.rfind(b"\n") + 1)
+            contents = os.pread(descriptor, os.fstat(descriptor).st_size, 0)
+            os.ftruncate(descriptor, contents.rfind(b"\n") + 1)
         os.write(descriptor, "".join(f"{line}\n" for line in lines).encode())
 
     def _lines(self, name: str) -> list[str]:
         path = self._folder / name
         text = path.read_text() if path.exists() else ""
-        return text.split("\n")[:-1]  # a last line without its end was being written
+        return text.split("\n")[:-1]  # drop a partially written last line

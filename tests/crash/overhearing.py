@@ -1,6 +1,7 @@
-"""What other peers hear of the submitter: its entries, its votes as a witness, and what is final.
+"""Hooks that record the submitter's entries and votes, and final seals, at the other peers.
 
-It is noted before anything can follow from it: so the notes have all that the world may know.
+Entries and votes are recorded before they are processed, so the journal includes everything that
+those peers may have acted on.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from gossipbook.sync.checkpoints import StateVotes
 
 
 class RecordingVerifier(Verifier):
-    """Of another peer: it notes an author's entries as they come off the wire."""
+    """A verifier that records one author's entries as they are received."""
 
     __slots__ = ("_author", "_notebook")
 
@@ -39,27 +40,27 @@ class RecordingVerifier(Verifier):
 
 
 def overhear_votes(peer: gb.Peer, witness: PeerId, notebook: Notebook) -> None:
-    """Note what a witness tells this peer, and each seal that is final here."""
+    """Record the votes of ``witness`` that ``peer`` receives, and each seal that it finalizes."""
     protocol = peer.running
     handle = protocol.handle
-    noted = max((number for number, _ in notebook.read().sealed), default=0)
+    last_recorded = max((number for number, _ in notebook.read().sealed), default=0)
 
-    def overheard(what: Input, now: Instant) -> list[Output]:
-        nonlocal noted
-        if isinstance(what, Received):
-            message = decode_message(what.data, max_size=protocol.config.max_frame_bytes)
+    def handle_and_record(event: Input, now: Instant) -> list[Output]:
+        nonlocal last_recorded
+        if isinstance(event, Received):
+            message = decode_message(event.data, max_size=protocol.config.max_frame_bytes)
             if isinstance(message, Votes | StateVotes):
                 notebook.voted(
                     Voted(*vote[:3], vote.value.hex())
                     for vote in message.votes
                     if vote.witness == witness
                 )
-        outputs = handle(what, now)
-        if protocol.replica.sealed.number > noted:
+        outputs = handle(event, now)
+        if protocol.replica.sealed.number > last_recorded:
             for seal, _ in protocol.replica.seals:
-                if seal.number > noted:
+                if seal.number > last_recorded:
                     notebook.sealed(seal.number, seal.encode().hex())
-            noted = protocol.replica.sealed.number
+            last_recorded = protocol.replica.sealed.number
         return outputs
 
-    protocol.handle = overheard  # type: ignore[method-assign]
+    protocol.handle = handle_and_record  # type: ignore[method-assign]

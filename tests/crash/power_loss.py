@@ -1,18 +1,18 @@
-"""What a disk may hold after the power is gone: a model, fed with a trace of the failing disk.
+"""A model of the disk's contents after a power loss, driven by a fault-injection trace.
 
-The kernel keeps what was written in its cache, and puts it on the disk when it likes, in any order;
-only ``fsync`` makes it. So after a power loss each sector that was written since the last sync may
-be new or old. ``Disk`` follows a trace and knows both::
+The kernel writes cached data to the disk at any time and in any order; only ``fsync`` forces it.
+After a power loss, each sector written since the last sync may therefore be old or new. ``Disk``
+applies a trace and tracks both versions::
 
-    write            the cache has it; its sectors are dirty
-    sync             the dirty sectors of that file are on the disk
-    sync that fails  some of them are, and the others never will be: Linux marks them as clean
-    unlink, rename   may be undone until the folder is synced, the last one first
+    write           updates the cache, and marks the sectors as dirty
+    sync            persists the file's dirty sectors
+    failed sync     persists some of them; the rest never are, because Linux marks them as clean
+    unlink, rename  may be undone, newest first, until the folder is synced
 
-``lose_power`` makes the files of the folder what one such accident leaves. A process that is killed
-loses nothing of this: the cache outlives it.
+``lose_power`` rewrites the folder to one possible outcome. A kill alone loses nothing, because the
+cache survives it.
 
-Left out: creating a file and truncating it count at once.
+Simplification: file creation and truncation are durable immediately.
 """
 
 from __future__ import annotations
@@ -32,8 +32,7 @@ _HEAD = struct.Struct("=BBHqq")
 
 
 class Record(NamedTuple):
-    """One change, as the failing disk noted it; with DEATH in its kind, the last words of a process
-    that was killed there."""
+    """One traced disk call. DEATH in ``kind`` marks the call at which the process was killed."""
 
     kind: int
     succeeded: bool
@@ -43,7 +42,7 @@ class Record(NamedTuple):
 
 
 def read_trace(data: bytes) -> Iterator[Record]:
-    """The records of a trace; one that was cut off at the end does not count."""
+    """Yield the records of a trace, ignoring a truncated last record."""
     at = 0
     while at + _HEAD.size <= len(data):
         kind, succeeded, name_length, offset, length = _HEAD.unpack_from(data, at)
@@ -56,12 +55,12 @@ def read_trace(data: bytes) -> Iterator[Record]:
 
 @dataclass(eq=False)
 class CachedFile:
-    """A file as processes see it, and as it is on the disk for certain."""
+    """A file's cached contents, and its durable contents."""
 
     cached: bytearray = field(default_factory=bytearray)
     stored: bytearray = field(default_factory=bytearray)
     dirty: set[int] = field(default_factory=set)
-    """The numbers of the sectors that may be either."""
+    """The numbers of the sectors that may be old or new after a power loss."""
 
     @classmethod
     def synced(cls, data: bytes) -> CachedFile:
@@ -81,7 +80,7 @@ class CachedFile:
         self.dirty = {sector for sector in self.dirty if sector * SECTOR_BYTES < length}
 
     def store(self, sectors: set[int]) -> None:
-        """These sectors reach the disk."""
+        """Persist these sectors."""
         for sector in sorted(sectors):
             start = sector * SECTOR_BYTES
             data = self.cached[start : start + SECTOR_BYTES]
@@ -89,8 +88,8 @@ class CachedFile:
             self.stored[start : start + len(data)] = data
         self.dirty -= sectors
 
-    def turn_into(self, data: bytes) -> None:
-        """The cache holds this, whatever was told of it; what is new of it is dirty."""
+    def set_cached(self, data: bytes) -> None:
+        """Set the cached contents to ``data``, and mark the changed sectors as dirty."""
         if len(data) < len(self.cached):
             self.truncate(len(data))
         for start in range(0, len(data), SECTOR_BYTES):
@@ -100,21 +99,23 @@ class CachedFile:
 
 
 class Disk:
-    """The files of one folder, followed through a trace."""
+    """A model of the files in one folder."""
 
     def __init__(self, folder: Path, random: Random) -> None:
-        """What is in the folder now counts as being on the disk."""
+        """Treat the folder's current contents as durable."""
         self._folder = folder
         self._random = random
         self.files: dict[str, CachedFile] = {
             path.name: CachedFile.synced(path.read_bytes()) for path in folder.iterdir()
         }
         self._undo: list[dict[str, CachedFile | None]] = []
-        """For each unlink and rename that is not certain: what the names meant before it."""
+        """For each unlink or rename that is not yet durable, the files previously under its names.
+        """
 
     def follow(self, trace: bytes) -> None:
-        """Everything in a trace has happened; and whoever was killed may have done one thing more
-        than it told, so look at the folder."""
+        """Apply a trace, and then reconcile the model with the folder, because a killed process may
+        have made one more change than it traced.
+        """
         for record in read_trace(trace):
             if not record.kind & DEATH:
                 self._apply(record)
@@ -122,23 +123,23 @@ class Disk:
         for name in self.files.keys() - present.keys():
             self._rename(name, None)
         for name, data in present.items():
-            self.files.setdefault(name, CachedFile()).turn_into(data)
+            self.files.setdefault(name, CachedFile()).set_cached(data)
 
     def lose_power(self, *, kept: float | None = None) -> int:
-        """Make the folder what a power loss now could leave; how many sectors were lost.
+        """Rewrite the folder as after a power loss, and return the number of sectors lost.
 
-        ``kept`` is the chance of a sector that was not synced. Without it, one in four accidents
-        loses all of them, and one in four none.
+        ``kept`` is the probability that an unsynced sector survives. By default it is drawn: 0 or 1
+        in a quarter of the calls each, and 0.5 otherwise.
         """
-        chance = self._random.choice((0.0, 0.5, 0.5, 1.0)) if kept is None else kept
+        probability = self._random.choice((0.0, 0.5, 0.5, 1.0)) if kept is None else kept
         for names in reversed(self._undo[self._random.randint(0, len(self._undo)) :]):
-            self._take_back(names)
+            self._roll_back(names)
         self._undo.clear()
         lost_count = 0
         for file in self.files.values():
-            lucky = self._some(file.dirty, chance)
-            lost_count += len(file.dirty) - len(lucky)
-            file.store(lucky)
+            surviving = self._sample(file.dirty, probability)
+            lost_count += len(file.dirty) - len(surviving)
+            file.store(surviving)
             file.cached, file.dirty = bytearray(file.stored), set()
         for path in self._folder.iterdir():
             path.unlink()
@@ -159,7 +160,7 @@ class Disk:
         elif record.kind == TRUNCATE:
             file.truncate(record.offset)
         elif record.kind == SYNC:
-            file.store(set(file.dirty) if record.succeeded else self._some(file.dirty, 0.5))
+            file.store(set(file.dirty) if record.succeeded else self._sample(file.dirty, 0.5))
             file.dirty.clear()
         elif record.kind == UNLINK:
             self._rename(record.name, None)
@@ -175,12 +176,12 @@ class Disk:
         del self.files[name]
         self._undo.append(before)
 
-    def _take_back(self, names: dict[str, CachedFile | None]) -> None:
+    def _roll_back(self, names: dict[str, CachedFile | None]) -> None:
         for name, file in names.items():
             if file is None:
                 self.files.pop(name, None)
             else:
                 self.files[name] = file
 
-    def _some(self, sectors: set[int], chance: float) -> set[int]:
-        return {sector for sector in sorted(sectors) if self._random.random() < chance}
+    def _sample(self, sectors: set[int], probability: float) -> set[int]:
+        return {sector for sector in sorted(sectors) if self._random.random() < probability}

@@ -1,7 +1,7 @@
-"""Packages that break one promise each, to see whether the harness notices.
+"""Source mutations that each violate one durability guarantee, to test the crash harness.
 
-A ``Sabotage`` is a change to the sources, made in a copy. If the sources have changed, and the
-place is not found any more, making it fails and says which one.
+A ``Sabotage`` is applied to a copy of the package. It fails, with its name, if the text to replace
+does not occur exactly once.
 """
 
 from __future__ import annotations
@@ -22,25 +22,25 @@ SOURCES = Path(gossipbook.__file__).parent
 
 @dataclass(frozen=True)
 class Sabotage:
-    """In one file, one piece of text instead of another."""
+    """A replacement of ``old`` by ``new`` in one source file."""
 
     name: str
     file: str
     old: str
     new: str
     strikes: Callable[[Case, Record], bool]
-    """The cases that can show it: with the call at which each strikes."""
+    """Selects the cases that can expose the bug, given a case and the disk call of its fault."""
     violation: str
-    """The words of the violation that has to be found."""
+    """A substring of the expected violation message."""
     script: str = "starting"
 
     def make(self, folder: Path) -> Path:
-        """The sources with this change, in a folder to import from."""
+        """Copy the package into ``folder``, apply the mutation, and return ``folder``."""
         copy = folder / "gossipbook"
         shutil.copytree(SOURCES, copy, ignore=shutil.ignore_patterns("__pycache__"))
         path = copy / self.file
         text = path.read_text()
-        assert text.count(self.old) == 1, f"{self.name}: {self.file} reads differently by now"
+        assert text.count(self.old) == 1, f"{self.name}: expected one match in {self.file}"
         path.write_text(text.replace(self.old, self.new))
         return folder
 
@@ -49,7 +49,7 @@ def killed(case: Case, call: Record) -> bool:
     return case.fault.action.startswith("kill") and not (case.shown or case.power_loss)
 
 
-def powerless(case: Case, call: Record) -> bool:
+def killed_with_power_loss(case: Case, call: Record) -> bool:
     return case.fault.action.startswith("kill") and case.power_loss and not case.shown
 
 
@@ -57,8 +57,8 @@ def killed_after_commit(case: Case, call: Record) -> bool:
     return case.fault.action == "kill-after" and killed(case, call) and is_commit(call)
 
 
-def broken_commit(case: Case, call: Record) -> bool:
-    """A sync fails, and then the process dies."""
+def killed_after_failed_commit(case: Case, call: Record) -> bool:
+    """Return whether the case fails a commit's sync, and then kills the process."""
     return case.fault.error == BROKEN and case.die_after == "failure" and is_commit(call)
 
 
@@ -74,18 +74,18 @@ SABOTAGES = (
         "                self._writes.append(output)\n"
         "                self.give(gossip.Persisted(output.token))\n",
         killed,
-        "is gone: the log has",
+        "is lost: the log has",
     ),
     Sabotage(
         "does not wait for the disk",
         "storage/sqlite/files.py",
         "PRAGMA synchronous = FULL",
         "PRAGMA synchronous = OFF",
-        powerless,
-        "is gone: the log has",
+        killed_with_power_loss,
+        "is lost: the log has",
     ),
     Sabotage(
-        "sends before the store has it",
+        "sends an entry before it is persisted",
         "signing/signer.py",
         "            self._saver.save_own(write)\n",
         "            self._saver.save_own(write)\n"
@@ -93,10 +93,10 @@ SABOTAGES = (
         "            self._relay.spread(self._own_id, PUSH_TO_ALL)\n"
         "            self._relay.push()\n",
         killed,
-        "was seen by others, and is gone",
+        "was sent to other peers, but is lost",
     ),
     Sabotage(
-        "drops entries before the checkpoint is on the disk",
+        "prunes entries before the checkpoint is persisted",
         "storage/sqlite/database.py",
         "        execute, data = self._connection.execute, checkpoint.encode()\n",
         "        execute, data = self._connection.execute, checkpoint.encode()\n"
@@ -106,40 +106,42 @@ SABOTAGES = (
         "        execute('COMMIT')\n"
         "        execute('BEGIN IMMEDIATE')\n",
         killed_after_commit,
-        "is gone: the log has",
+        "is lost: the log has",
         script="forgetting",
     ),
     Sabotage(
-        "takes a failed commit for rolled back without looking",
+        "assumes that a failed commit was rolled back",
         "storage/sqlite/store.py",
         "if not self._file.roll_back() and self._look(write.entries):",
         "if not self._file.roll_back() and not write.entries:",
-        lambda case, call: broken_commit(case, call) and not case.fault.lasting,
-        "was rolled-back, and stands",
+        lambda case, call: killed_after_failed_commit(case, call) and not case.fault.lasting,
+        "was rolled-back, but is in entry",
     ),
     Sabotage(
-        "believes what it reads at the start without a sync",
+        "trusts unsynced data at startup",
         "storage/sqlite/store.py",
         "can be read, too\n            self._file.make_durable()\n",
         "can be read, too\n            pass\n",
         lambda case, _: case.shown,
-        "was seen by others, and is gone",
+        "was sent to other peers, but is lost",
     ),
     Sabotage(
-        "believes what it finds after an error without a sync",
+        "trusts unsynced data after an error",
         "storage/sqlite/store.py",
         "            self._file.make_durable()\n            self._is_durable = True\n",
         "            self._is_durable = True\n",
-        lambda case, call: broken_commit(case, call) and case.fault.lasting and case.power_loss,
-        "is gone: the log has",
+        lambda case, call: (
+            killed_after_failed_commit(case, call) and case.fault.lasting and case.power_loss
+        ),
+        "is lost: the log has",
     ),
     Sabotage(
-        "places a call again that is repeated",
+        "executes a retried call twice",
         "signing/own_log.py",
         "        call = self.calls.find(queued.client_id) if queued.client_id else None\n",
         "        call = None\n",
         killed_after_commit,
-        "stands 2 times in the log",
+        "appears 2 times in the log",
     ),
     Sabotage(
         "prunes before the ledger is written",
@@ -155,7 +157,7 @@ SABOTAGES = (
         "storage/sqlite/ledger_file.py",
         "synchronous = FULL",
         "synchronous = OFF",
-        lambda case, call: powerless(case, call) and is_commit(call),
+        lambda case, call: killed_with_power_loss(case, call) and is_commit(call),
         "trades are lost",
         script="ledger-backlog",
     ),
@@ -164,7 +166,7 @@ SABOTAGES = (
         "storage/sqlite/ledger_file.py",
         "        sync_folder(self.path.parent)\n",
         "",
-        lambda case, call: powerless(case, call) and is_commit(call),
+        lambda case, call: killed_with_power_loss(case, call) and is_commit(call),
         "trades are lost",
         script="ledger-backlog",
     ),

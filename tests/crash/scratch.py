@@ -1,7 +1,7 @@
-"""Where stores lie while they are maltreated, and how the evidence of a violation is kept.
+"""Scratch folders for the crash tests, and preservation of the evidence of a violation.
 
-In memory, where the system has such a folder: what a sync is good for, ``power_loss`` decides, and
-nobody has to wait for a real disk.
+The folders are in memory if the system supports it. ``power_loss`` models the effect of syncs, so a
+real disk would only slow the tests down.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ MEMORY = Path("/dev/shm")
 
 @contextmanager
 def scratch(where: Path | None = None) -> Iterator[Path]:
-    """A new folder, until the end of the block; ``where`` instead of in memory."""
+    """Yield a temporary folder: under ``where`` if given, and otherwise preferably in memory."""
     base = where or (MEMORY if MEMORY.is_dir() else None)
     with tempfile.TemporaryDirectory(prefix="gossipbook-crash-", dir=base) as folder:
         yield Path(folder)
@@ -27,11 +27,11 @@ def scratch(where: Path | None = None) -> Iterator[Path]:
 
 @contextmanager
 def keeping_evidence(folder: Path) -> Iterator[None]:
-    """A violation inside the block leaves all that shows it in ``folder``."""
+    """Copy the failing trial's files into ``folder`` if the block raises Violation."""
     try:
         yield
     except Violation as violation:
         kept = Path(tempfile.mkdtemp(prefix="crash-violation-", dir=folder))
         shutil.copytree(violation.folder, kept, dirs_exist_ok=True)
-        violation.add_note(f"the store, the notes and the log of that life are kept in {kept}")
+        violation.add_note(f"the trial's store, journal and log are saved in {kept}")
         raise

@@ -1,17 +1,17 @@
-"""A script in which one call to the disk goes wrong: every call, in every way.
+"""Exhaustive disk fault injection: every kind of fault at every disk call of a fixed script.
 
-A script is a process that does the same in every run (``child``), so the calls that change its
-files can be numbered. ``Script`` gives a case for each call and each way to go wrong, and ``Stage``
-plays them: the process dies there, or the call fails and the process goes on, dies later, or loses
-power; afterwards a process on a disk that works has to find everything as it was promised.
+A script is a deterministic process (``child``), so the calls that modify its files can be numbered.
+``Script`` generates a case for each call and fault, and ``ScriptRunner`` runs the cases. The
+process is killed at the call, or the call fails and the process continues, is killed later, or
+loses power. A process on a healthy disk then checks all invariants. The scripts::
 
-    starting       a new store, thirty submits, and a proper end
-    recovering     a store whose process was killed is opened again
-    checkpointing  so many submits that SQLite moves its log into the main file
-    mending        a damaged store is opened, and is set aside and written anew
-    forgetting     a witness signs checkpoints, and drops what came before them
-    returning      a witness was away, and takes over a checkpoint of the others
-    joining        a newcomer does
+    starting       a new store, thirty submits, and a clean shutdown
+    recovering     a store is reopened after a kill
+    checkpointing  enough submits that SQLite moves its write-ahead log into the main file
+    repairing      a corrupt store is opened, moved aside and rewritten
+    pruning        a witness signs checkpoints, and prunes the history before them
+    returning      a witness that was offline installs a checkpoint from the others
+    joining        a new peer installs a checkpoint from the others
 
 More scripts are in ``next_network`` (continuations and listings) and in ``ledger``.
 """
@@ -46,18 +46,18 @@ FAILURES = (
     Fault("fail-short", error=NO_SPACE, kinds=WRITE),
     Fault("fail", error=NO_SPACE, kinds=WRITE, lasting=True),
 )
-"""A full disk refuses to write, and does everything else."""
+"""The injected I/O errors. A full disk fails only writes."""
 
 
 @dataclass(frozen=True)
 class Case:
-    """What goes wrong, and what else happens because of it."""
+    """A fault in a script, and the kills or power loss that follow it."""
 
     script: str
     fault: Fault
     die_after: str = ""
     shown: bool = False
-    """The next process shows others what it finds, and dies."""
+    """Whether the next process replicates its log to other peers, and is then killed."""
     power_loss: bool = False
 
     def __str__(self) -> str:
@@ -70,7 +70,7 @@ class Case:
 
 @dataclass
 class Script:
-    """A script, and the calls that it makes when nothing goes wrong."""
+    """A script, and the disk calls that it makes without faults."""
 
     name: str
     waves: int
@@ -81,30 +81,32 @@ class Script:
     """See ``child``, ``next_network`` and ``ledger``."""
     calls: Sequence[Record] = ()
     places: Sequence[int] = ()
-    """The calls that cases are made for, counted from 1."""
+    """The numbers of the calls at which to inject faults, counted from 1."""
 
     def cases(self) -> Iterator[Case]:
         yield from self.kills()
         yield from self.failures()
 
     def call_of(self, case: Case) -> Record:
-        """The call at which a case strikes."""
+        """Return the call at which the case's fault is injected."""
         kinds = case.fault.kinds
         return [call for call in self.calls if call.kind & kinds][case.fault.at - 1]
 
     def kills(self) -> Iterator[Case]:
-        """Death before, inside and after every call; every second time with the power."""
+        """Yield a kill before, during and after every call, with and without a power loss."""
         for at in self.places:
             for action in KILLS:
                 if action != "kill-inside" or self.calls[at - 1].kind == WRITE:
                     for power_loss in (False, True):
                         yield Case(self.name, Fault(action, at), power_loss=power_loss)
-            # Written, not synced, and yet it can be read.
+            # Data that is written but not synced is still readable after a restart.
             if self.calls[at - 1].kind == SYNC and self.scenario == "script":
                 yield Case(self.name, Fault("kill-before", at), shown=True, power_loss=True)
 
     def failures(self) -> Iterator[Case]:
-        """Every call fails, once or from then on; while a network goes on, kills are enough."""
+        """Yield a transient and a lasting failure of every call. The ``next_network`` scenarios are
+        tested with kills only.
+        """
         for at in () if self.scenario in next_network.SCENARIOS else self.places:
             for failure in FAILURES:
                 if self.calls[at - 1].kind & failure.kinds:
@@ -118,7 +120,7 @@ class Script:
 
 
 class Stage:
-    """Where scripts are played: a folder with what they start from."""
+    """Runs the cases of scripts, and caches the initial state of each script in a folder."""
 
     def __init__(self, server: ForkServer, folder: Path) -> None:
         self._server = server
@@ -127,8 +129,9 @@ class Stage:
         self._scripts: dict[str, Script] = {}
 
     def script(self, name: str) -> Script:
-        """The script of that name. What it starts from is made when it is first asked for, and it
-        is played once without a fault."""
+        """Return the named script. The first call builds its initial state, and runs it once
+        without faults to record its disk calls.
+        """
         if name not in self._scripts:
             self._scripts[name] = self._prepare(name)
         return self._scripts[name]
@@ -138,8 +141,8 @@ class Stage:
         life = self._life(script)
         life.start(script.scenario, waves=script.waves, damaged=script.damaged)
         script.calls = life.calls
-        assert life.result is not None, "a process that ended well leaves a result"
-        assert bool(life.result.damage) == script.damaged, "the damage shows"
+        assert life.result is not None, "a process that exits normally must write a result"
+        assert bool(life.result.damage) == script.damaged, "only a corrupt store reports damage"
         script.places = range(1, len(script.calls) + 1)
         if name == "checkpointing":
             script.places = _checkpoint(script.calls)
@@ -149,7 +152,7 @@ class Stage:
         return script
 
     def play(self, case: Case) -> Counts:
-        """Play a case, and look what became of it. Raises Violation."""
+        """Run a case, check the recovered store, and return the counts. Raises Violation."""
         script = self.script(case.script)
         life = self._life(script)
         life.start(
@@ -159,13 +162,13 @@ class Stage:
             damaged=script.damaged,
             die_after=case.die_after,
         )
-        life.counts.events[_what_happened(life)] += 1
+        life.counts.events[_outcome(life)] += 1
         if case.shown:
             life.start("show", damaged=script.damaged)
         if case.power_loss:
             life.lose_power(kept=0.0 if case.shown else None)
         life.start(script.scenario, waves=2, damaged=script.damaged)
-        assert life.result is not None, "a process that ended well leaves a result"
+        assert life.result is not None, "a process that exits normally must write a result"
         life.counts.add_balance(life.result.balance)
         life.remove()
         return life.counts
@@ -188,7 +191,7 @@ class Stage:
         make(life)
         return life.keep_as_template()
 
-    # ---------------------------------------------------------------- what they start from
+    # ---------------------------------------------------------------- initial states
 
     def starting(self) -> Script:
         return Script("starting", waves=10)
@@ -203,13 +206,15 @@ class Stage:
         return Script("recovering", waves=2, template=self._template("killed", killed))
 
     def mending(self) -> Script:
-        """An entry of the witness is damaged in the main file; newer ones are in the log beside."""
+        """Return the script that opens a store whose main file has a corrupt entry of the witness,
+        with newer entries in the write-ahead log.
+        """
 
         def damaged(life: Life) -> None:
-            # More pages of the witness's entries than SQLite renews when it splits one.
+            # The witness's entries must fill more pages than SQLite rewrites in a page split.
             life.start("script", waves=160)
             life.start("script", Fault("kill-before", 60))
-            _damage_an_entry(life.folder / "disk" / "peer.db")
+            _corrupt_entry(life.folder / "disk" / "peer.db")
 
         template = self._template("damaged", damaged)
         return Script("mending", waves=2, template=template, damaged=True)
@@ -218,20 +223,20 @@ class Stage:
         return Script("forgetting", waves=10, checkpoint_every=CHECKPOINT_EVERY)
 
     def returning(self) -> Script:
-        def away(life: Life) -> None:
+        def offline(life: Life) -> None:
             life.start("script", Fault("kill-before", 260))
             life.start("script", absent=True)
 
-        return self._taking_over("returning", away)
+        return self._state_sync("returning", offline)
 
     def joining(self) -> Script:
-        return self._taking_over("joining", lambda life: life.start("script", absent=True))
+        return self._state_sync("joining", lambda life: life.start("script", absent=True))
 
-    def _taking_over(self, name: str, before: Callable[[Life], object]) -> Script:
+    def _state_sync(self, name: str, before: Callable[[Life], object]) -> Script:
         template = self._template(f"{name}-from", before, checkpoint_every=CHECKPOINT_EVERY)
         return Script(name, waves=3, template=template, checkpoint_every=CHECKPOINT_EVERY)
 
-    def going_on(self, name: str) -> Script:
+    def network_change(self, name: str) -> Script:
         def prepared(life: Life) -> None:
             life.start("prepare")
             next_network.prepare_others(life.folder, name)
@@ -264,16 +269,16 @@ PREPARE: dict[str, Callable[[Stage], Script]] = {
     "forgetting": Stage.forgetting,
     "returning": Stage.returning,
     "joining": Stage.joining,
-    "continuing": partial(Stage.going_on, name="continuing"),
-    "following": partial(Stage.going_on, name="following"),
-    "listing": partial(Stage.going_on, name="listing"),
-    "last-word": partial(Stage.going_on, name="last-word"),
+    "continuing": partial(Stage.network_change, name="continuing"),
+    "following": partial(Stage.network_change, name="following"),
+    "listing": partial(Stage.network_change, name="listing"),
+    "last-word": partial(Stage.network_change, name="last-word"),
     **{name: partial(Stage.ledger, name=name) for name in ledger.SCENARIOS},
 }
 
 
 def _checkpoint(calls: Sequence[Record]) -> range:
-    """The calls of the first checkpoint, and a few around it."""
+    """Return the numbers of the calls of SQLite's first WAL checkpoint, and a few around them."""
     names = [(call.kind, call.name) for call in calls]
     first = names.index((WRITE, "peer.db"))
     last = names.index((SYNC, "peer.db"), first)
@@ -294,9 +299,10 @@ def _ledger_calls(calls: Sequence[Record]) -> list[int]:
     return places
 
 
-def _damage_an_entry(path: Path) -> None:
-    """Change a bit in the signature of an entry of the witness, on a page of the main file that the
-    log beside it does not hold anew."""
+def _corrupt_entry(path: Path) -> None:
+    """Flip a bit in the signature of one of the witness's entries, on a page of the main file that
+    the write-ahead log does not supersede.
+    """
     main, log = path.read_bytes(), Path(f"{path}-wal").read_bytes()
     renewed = {
         int.from_bytes(log[at : at + 4], "big") for at in range(32, len(log), 24 + PAGE_BYTES)
@@ -315,8 +321,8 @@ def _damage_an_entry(path: Path) -> None:
     path.write_bytes(main[:at] + bytes([main[at] ^ 1]) + main[at + 1 :])
 
 
-def _what_happened(life: Life) -> str:
-    """How the fault showed."""
+def _outcome(life: Life) -> str:
+    """Describe the visible effect of the fault."""
     result = life.result
     if result is None:
         return "killed"
@@ -325,4 +331,4 @@ def _what_happened(life: Life) -> str:
     balance = result.balance
     if balance.rolled_back or balance.undecided_gone or balance.undecided_stood:
         return "submits were refused"
-    return "nobody noticed"
+    return "no visible effect"

@@ -1,12 +1,12 @@
-"""Kills and failing disks by the thousand: ``python -m tests.crash.soak``, or ``make soak-crash``.
+"""Crash soak test: ``python -m tests.crash.soak``, or ``make soak-crash``.
 
-    --kills 1000      lives of stores whose process is killed again and again, until so many kills
-    --scripts         besides, every script of ``scripted``: every call killed and failed (an hour)
-    --only ledger     of the scripts, those whose names begin so
+    --kills 1000      run random trials until this many processes were killed
+    --scripts         also kill and fail every call of every script in ``scripted`` (takes an hour)
+    --only ledger     run only the scripts whose names have this prefix
 
-What was done is kept in a state file, so a soak that was interrupted goes on where it stopped. The
-first violation ends it with exit code 1: the folder of that life is kept, with the store as it was
-before and after the last process, what the world knew, and the task to run again.
+Progress is saved in a state file, so an interrupted soak resumes. The first violation ends the soak
+with exit code 1. The trial's folder is then saved, with the store before and after the last process
+and the journal, and the failing task is printed.
 """
 
 from __future__ import annotations
@@ -29,20 +29,20 @@ from crash.lives import Counts, Violation, live
 from crash.scratch import keeping_evidence, scratch
 from crash.scripted import PREPARE, Stage
 
-KILLS_PER_LIFE = 20
+KILLS_PER_TRIAL = 20
 CASES_PER_SAVE = 50
 
 
 @dataclass
 class Progress:
-    """What was done so far."""
+    """The resumable state of a soak."""
 
     path: Path
     """The state file."""
     next_seed: int = field(default_factory=lambda: 1_000 + randbits(40))
-    """CI uses the seeds from 0 up: a soak starts somewhere else each time."""
+    """The next trial's seed. CI uses the seeds from 0 up, so a soak starts at a random one."""
     scripts: Counter[str] = field(default_factory=Counter)
-    """For each part of a script: how many of its cases were played."""
+    """The number of completed cases, by script and fault type."""
     counts: Counts = field(default_factory=Counts)
 
     def save(self) -> None:
@@ -50,29 +50,29 @@ class Progress:
         temporary.write_bytes(pickle.dumps(self))
         temporary.replace(self.path)
 
-    def tell(self, what: str) -> None:
+    def report(self, what: str) -> None:
         print(f"{what}; {self.counts.kill_count} kills", flush=True)
 
 
-def live_until(server: ForkServer, folder: Path, progress: Progress, kills: int) -> None:
-    """Lives with random deaths, until so many were counted."""
+def run_trials(server: ForkServer, folder: Path, progress: Progress, kills: int) -> None:
+    """Run random trials until the total number of kills reaches ``kills``."""
     while progress.counts.kill_count < kills:
         seed = progress.next_seed
-        name = f"life-{seed}"
-        progress.counts += _live(server, folder / name, seed)
+        name = f"trial-{seed}"
+        progress.counts += _run_trial(server, folder / name, seed)
         progress.next_seed += 1
         progress.save()
-        progress.tell(name)
+        progress.report(name)
 
 
-def _live(server: ForkServer, folder: Path, seed: int) -> Counts:
-    """Every second life is that of a witness."""
+def _run_trial(server: ForkServer, folder: Path, seed: int) -> Counts:
+    """Run one random trial. With an odd seed, the submitter is a witness."""
     checkpoint_every = CHECKPOINT_EVERY if seed % 2 else 0
-    return live(server, folder, seed, kills=KILLS_PER_LIFE, checkpoint_every=checkpoint_every)
+    return live(server, folder, seed, kills=KILLS_PER_TRIAL, checkpoint_every=checkpoint_every)
 
 
-def play_scripts(server: ForkServer, folder: Path, progress: Progress, only: str) -> None:
-    """Every case of every script whose name begins with ``only``, from where we stopped."""
+def run_scripts(server: ForkServer, folder: Path, progress: Progress, only: str) -> None:
+    """Run the remaining cases of every script whose name starts with ``only``."""
     for name in [name for name in PREPARE if name.startswith(only)]:
         stage = Stage(server, folder)
         script = stage.script(name)
@@ -84,23 +84,23 @@ def play_scripts(server: ForkServer, folder: Path, progress: Progress, only: str
                     done += 1
                 progress.scripts[key] = done
                 progress.save()
-                progress.tell(f"{key}: {done} of {len(cases)} cases")
+                progress.report(f"{key}: {done} of {len(cases)} cases")
 
 
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(description="Kill peers, and fail their disks.")
     parser.add_argument("--kills", type=int, default=1_000, help="random kills (default 1000)")
-    parser.add_argument("--scripts", action="store_true", help="every call of every script, too")
-    parser.add_argument("--only", default="", help="the scripts whose names begin so")
+    parser.add_argument("--scripts", action="store_true", help="also run all scripted faults")
+    parser.add_argument("--only", default="", help="prefix of the scripts to run")
     parser.add_argument("--state", type=Path, default=Path("soak-crash.state"))
-    parser.add_argument("--seed", type=int, help="live one life with this seed, and stop")
-    parser.add_argument("--folder", type=Path, help="where the stores lie (default: in memory)")
+    parser.add_argument("--seed", type=int, help="run one trial with this seed, and stop")
+    parser.add_argument("--folder", type=Path, help="folder for the stores (default: in memory)")
     parser.add_argument("--package", type=Path, help="import gossipbook from this folder instead")
     options = parser.parse_args(arguments)
 
     impossible = why_impossible()
     if impossible is not None:
-        print(f"no soak: {impossible}")
+        print(f"cannot run: {impossible}")
         return 2
     with scratch(options.folder) as folder:
         library = build(folder)
@@ -110,26 +110,28 @@ def main(arguments: list[str] | None = None) -> int:
 
 def _soak(options: argparse.Namespace, server: ForkServer, folder: Path) -> int:
     if options.seed is not None:
-        return _watch(lambda: print(*_live(server, folder / "life", options.seed).lines()))
+        return _run_and_report(
+            lambda: print(*_run_trial(server, folder / "trial", options.seed).lines())
+        )
     progress = Progress(options.state)
     if options.state.exists():
         progress = pickle.loads(options.state.read_bytes())
-        print(f"going on with {options.state}")
+        print(f"resuming {options.state}")
 
     def everything() -> None:
-        live_until(server, folder, progress, options.kills)
+        run_trials(server, folder, progress, options.kills)
         if options.scripts:
-            play_scripts(server, folder, progress, options.only)
+            run_scripts(server, folder, progress, options.only)
 
-    code = _watch(everything)
+    code = _run_and_report(everything)
     print(*progress.counts.lines(), sep="\n")
     if code == 0:
         print("no violation")
     return code
 
 
-def _watch(work: Callable[[], None]) -> int:
-    """Do it, and keep what shows a violation; the exit code."""
+def _run_and_report(work: Callable[[], None]) -> int:
+    """Call ``work``, save the evidence of any violation, and return the exit code."""
     try:
         with keeping_evidence(Path.cwd()):
             work()
@@ -137,7 +139,7 @@ def _watch(work: Callable[[], None]) -> int:
         print(f"VIOLATION: {violation}", *violation.__notes__, sep="\n")
         return 1
     except KeyboardInterrupt:
-        print("interrupted; what was finished is in the state file")
+        print("interrupted; progress is saved in the state file")
         return 130
     return 0
 

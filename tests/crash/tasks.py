@@ -1,4 +1,4 @@
-"""What one process is told to do, and what it leaves: plain values that travel as JSON."""
+"""The task and the result of a crash test's child process, both passed as JSON."""
 
 from __future__ import annotations
 
@@ -15,32 +15,33 @@ FINISHED, VIOLATED = 0, 3
 
 @dataclass(frozen=True)
 class Task:
-    """What one process does, and what happens to it."""
+    """The scenario that a child process runs, and the faults injected into it."""
 
     folder: str
     scenario: str
     seed: int
     number: int = 0
-    """The how-manieth process in this folder."""
+    """The index of this process among those that have run in the folder."""
     fault: Fault = field(default_factory=Fault)
     trace: bool = False
     trade_s: float = 1.0
-    """How long a trade goes on where nothing ends it."""
+    """The duration of the ``trade`` scenario, unless the process is killed earlier."""
     waves: int = 10
-    """Of a script: three submits each."""
+    """The number of waves in a script, with three submits each."""
     heal_after: int = 3
-    """Where a fault lasts: the disk works again after so many waves were refused."""
+    """The number of refused waves after which a lasting fault is healed."""
     die_after: str = ""
-    """"failure": when a wave is over in which something failed. "recovery": when the disk works
-    again and the peer has had time to find out what is on it."""
+    """When to kill the process. "failure": after the first wave with a failed disk call.
+    "recovery": after the disk is healed and the peer has had time to recover.
+    """
     file_limit_bytes: int = 0
-    """No file of the process may become larger, until the disk is healed."""
+    """The maximum size of any file of the process until the disk is healed, or 0 for no limit."""
     checkpoint_every: int = 0
-    """With witnesses, and a checkpoint after so many commands; 0: without any."""
+    """The checkpoint interval in commands, or 0 for a network without witnesses."""
     absent: bool = False
-    """The submitter stays away, and the others go on without it."""
+    """Whether the submitter stays offline while the other peers trade."""
     damaged: bool = False
-    """The store was damaged on purpose."""
+    """Whether the store was corrupted on purpose."""
 
     def to_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -52,19 +53,19 @@ class Task:
 
 @dataclass(frozen=True)
 class Result:
-    """What a process that was not killed leaves in ``result.json``."""
+    """The contents of ``result.json``, written by a process that was not killed."""
 
     calls: int
     failures: int
     refused_opens: int
     damage: Sequence[str]
-    """What the store reported when it was opened."""
+    """The corruption that the store reported when it was opened."""
     history_begins: int
-    """At this checkpoint; what came before was dropped."""
+    """The number of the oldest retained checkpoint. Earlier history was pruned."""
     chunks: int
-    """So many pieces of checkpoints came from others."""
+    """The number of checkpoint chunks received from other peers."""
     balance: Balance
 
     @classmethod
     def from_json(cls, fields: dict[str, Any]) -> Result:
-        return cls(**{**fields, "balance": Balance(**fields["balance"])})
+        return cls(**{**fields, "tally": Balance(**fields["tally"])})

@@ -1,7 +1,7 @@
-"""The harness notices a peer that breaks a promise.
+"""Tests that the crash harness detects violations.
 
-Packages with one promise broken each are put to it. The checks that none of these reaches are given
-notes that contradict a log.
+The harness runs on mutated packages that each violate one guarantee. Checks that no mutation
+reaches are tested with a journal that contradicts a log.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from random import Random
 import pytest
 from crash.checks import check_finality, check_own_log
 from crash.fork_server import ForkServer
-from crash.lives import Violation
 from crash.notes import WITHDRAWN, Acknowledged, Notebook, Voted
 from crash.sabotage import SABOTAGES, Sabotage
 from crash.scripted import Stage
+from crash.trials import Violation
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy
 from support.repetition import repeated
 
@@ -25,29 +25,29 @@ from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, Seal, SealedLog
 from gossipbook.replica.replica import Replica
 
 TRIES = 60
-"""A promise may hold by chance: so many cases are tried, until one shows that it is broken."""
+"""The maximum number of cases per mutation, since not every case exposes the bug."""
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("broken", repeated([*SABOTAGES]), ids=lambda broken: broken.name)
-def test_a_broken_promise_is_noticed(
-    library: Path, folder: Path, tmp_path: Path, broken: Sabotage
+@pytest.mark.parametrize("sabotage", repeated([*SABOTAGES]), ids=lambda sabotage: sabotage.name)
+def test_harness_detects_mutation(
+    library: Path, folder: Path, tmp_path: Path, sabotage: Sabotage
 ) -> None:
-    lives = folder / broken.name.replace(" ", "-")
-    lives.mkdir()
-    with ForkServer(library, package=broken.make(tmp_path)) as server:
-        stage = Stage(server, lives)
-        found = any(broken.violation in violation for violation in violations_of(stage, broken))
-    assert found, f"a peer that {broken.name} passes for a good one"
+    trials = folder / sabotage.name.replace(" ", "-")
+    trials.mkdir()
+    with ForkServer(library, package=sabotage.make(tmp_path)) as server:
+        stage = Stage(server, trials)
+        found = any(sabotage.violation in violation for violation in violations_of(stage, sabotage))
+    assert found, f"a peer that {sabotage.name} was not detected"
 
 
-def violations_of(stage: Stage, broken: Sabotage) -> Iterator[str]:
+def violations_of(stage: Stage, sabotage: Sabotage) -> Iterator[str]:
     try:
-        script = stage.script(broken.script)
-    except Violation as violation:  # it shows without any fault
+        script = stage.script(sabotage.script)
+    except Violation as violation:  # the bug shows even without a fault
         yield violation.what
         return
-    cases = [case for case in script.cases() if broken.strikes(case, script.call_of(case))]
+    cases = [case for case in script.cases() if sabotage.strikes(case, script.call_of(case))]
     Random(1).shuffle(cases)
     for case in cases[:TRIES]:
         try:
@@ -61,7 +61,7 @@ LOG = [AUTHOR.write(buy(5, lots), hlc=at(lots)) for lots in (1, 2, 3)]
 NAMES = [encode_payload([buy(5, lots)]).hex() for lots in (1, 2, 3)]
 
 
-def test_a_log_that_contradicts_what_others_know_is_noticed(tmp_path: Path) -> None:
+def test_log_that_contradicts_journal_is_detected(tmp_path: Path) -> None:
     notebook = Notebook(tmp_path / "notes")
     truth = [Acknowledged(seq, 0, entry.id.hex(), NAMES[seq]) for seq, entry in enumerate(LOG)]
     notebook.acknowledged(truth)
@@ -73,22 +73,22 @@ def test_a_log_that_contradicts_what_others_know_is_noticed(tmp_path: Path) -> N
     notebook.refused([NAMES[2]], WITHDRAWN)
     moved, changed, forked, withdrawn = check_own_log(LOG, notebook.read())
     assert "another entry has its seq" in moved
-    assert "the entry says" in changed
+    assert "the entry contains" in changed
     assert forked.startswith("fork at 1")
-    assert "was withdrawn, and stands at 2" in withdrawn
+    assert "was withdrawn, but is in entry 2" in withdrawn
 
 
-def test_a_witness_that_contradicts_or_forgets_its_votes_is_noticed(tmp_path: Path) -> None:
+def test_conflicting_votes_and_lost_sealed_entries_are_detected(tmp_path: Path) -> None:
     notebook, replica = Notebook(tmp_path / "notes"), Replica(GENESIS)
     sealed = SealedLog(LOG[0].author, 2, LOG[1].id)
     seal = Seal.make(GENESIS.network_id, 1, NO_SEAL, START_MS, [sealed])
     notebook.sealed(1, seal.encode().hex())
     notebook.voted([Voted(5, 0, ACCEPT, "aa"), Voted(5, 0, FINAL, "aa"), Voted(5, 1, SKIP, "00")])
-    assert check_finality(replica, notebook.read()) == [], "others may know more"
+    assert check_finality(replica, notebook.read()) == [], "other peers may be ahead"
     notebook.voted([Voted(1, 0, ACCEPT, seal.id.hex())])
     notebook.voted([Voted(5, 0, ACCEPT, "bb"), Voted(5, 0, SKIP, "00")])
     lacking, accepted, ended = check_finality(replica, notebook.read())
-    assert "lacks some of" in lacking
-    assert accepted.startswith("it voted twice") and ended.startswith("it voted twice")
+    assert "lacks entries of" in lacking
+    assert accepted.startswith("conflicting votes") and ended.startswith("conflicting votes")
     replica.add(LOG[:2], local_ms=START_MS + 9)
     assert check_finality(replica, notebook.read()) == [accepted, ended]

@@ -1,7 +1,8 @@
-"""A disk that is full or broken: submits fail and say why, and nothing acknowledged is lost.
+"""Tests with a full or failing disk: submits fail with a clear error, and no acknowledged order is
+lost.
 
-The processes judge themselves (``child``): an error names the file and what to do, reading goes on,
-and once the disk works again nothing is refused any more. Here the faults are chosen.
+This file selects the faults. The child processes (``child``) check that each error gives the file
+and the remedy, that reads keep working, and that submits succeed once the disk is healed.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from support.repetition import repeated
         ("joining", 41),
     ],
 )
-def test_nothing_acknowledged_is_lost_whichever_call_fails(
+def test_io_error_at_any_call_loses_no_acknowledged_order(
     stage: Stage, script: str, every: int, share: int, tmp_path: Path
 ) -> None:
     counts = Counts()
@@ -47,10 +48,10 @@ def test_nothing_acknowledged_is_lost_whichever_call_fails(
 
 @pytest.mark.long
 @pytest.mark.parametrize("at", [1, 2, 3, 20])
-def test_a_peer_recovers_from_a_full_disk_without_being_opened_anew(
+def test_peer_recovers_from_full_disk_without_restart(
     server: ForkServer, folder: Path, tmp_path: Path, at: int
 ) -> None:
-    """From the n-th write in the middle of trading on the disk is full, for three waves."""
+    """The disk fills up at a write during trading, and stays full for three waves."""
     with keeping_evidence(tmp_path):
         life = Life(server, folder / f"full-{at}", seed=1)
         fault = Fault("fail-short", 100 + at, NO_SPACE, lasting=True, kinds=WRITE)
@@ -65,16 +66,16 @@ def test_a_peer_recovers_from_a_full_disk_without_being_opened_anew(
 
 @pytest.mark.long
 @pytest.mark.parametrize("kinds", repeated([WRITE, SYNC | READ]))
-def test_a_disk_may_fail_until_memory_has_dropped_what_was_to_be_written(
+def test_peer_recovers_after_unwritten_history_was_pruned_from_memory(
     server: ForkServer, folder: Path, tmp_path: Path, kinds: int
 ) -> None:
-    """The other witnesses go on meanwhile, past several checkpoints."""
+    """The other witnesses advance by several checkpoints while the disk fails."""
     with keeping_evidence(tmp_path):
         life = Life(server, folder / f"outrun-{kinds}", seed=1, checkpoint_every=10)
         fault = Fault("fail", 60, NO_SPACE if kinds == WRITE else BROKEN, lasting=True, kinds=kinds)
         life.start("script", fault, waves=40, heal_after=35)
         result = life.result
-        life.start("look")
+        life.start("check")
         life.remove()
     assert result is not None
     assert result.failures > 0
@@ -83,11 +84,12 @@ def test_a_disk_may_fail_until_memory_has_dropped_what_was_to_be_written(
 
 @pytest.mark.long
 @pytest.mark.parametrize(("kinds", "first"), [(SYNC, 16), (SYNC | READ, 46)])
-def test_while_nobody_can_tell_what_is_on_the_disk_submits_fail_and_reading_goes_on(
+def test_submits_fail_and_reads_work_while_write_outcome_is_undecided(
     server: ForkServer, folder: Path, tmp_path: Path, kinds: int, first: int
 ) -> None:
-    """From a sync on every sync fails, or every read, too. What was being committed is in the file
-    or not; that shows when the disk works."""
+    """Every sync fails from some point on, and optionally every read. Whether the pending commit
+    reached the file is determined once the disk is healed.
+    """
     counts = Counts()
     with keeping_evidence(tmp_path):
         for at in range(first, first + 12):
@@ -97,16 +99,17 @@ def test_while_nobody_can_tell_what_is_on_the_disk_submits_fail_and_reading_goes
             counts.add_balance(life.result.balance)
             life.remove()
     assert counts.orders["undecided_gone"] > 0
-    assert counts.orders["undecided_stood"] > 0, "found when the disk works, it stands"
-    assert counts.orders["entries"] >= 12 * 12, "and trading goes on"
+    assert counts.orders["undecided_stood"] > 0, "a write found after recovery stays in the log"
+    assert counts.orders["entries"] >= 12 * 12, "trading resumes"
 
 
 @pytest.mark.long
-def test_what_follows_a_failed_sync_does_not_rest_on_it(
+def test_writes_after_failed_sync_do_not_depend_on_its_data(
     server: ForkServer, stage: Stage, folder: Path, tmp_path: Path
 ) -> None:
-    """No later sync brings back what a failed one has dropped. So a witness whose disk works again
-    writes nothing behind it that others are told of."""
+    """A later sync does not persist the data that a failed sync dropped. After recovery, a witness
+    must therefore not publish anything whose durability depends on that data.
+    """
     calls = enumerate(stage.script("forgetting").calls, 1)
     syncs = [at for at, call in calls if (call.kind, call.name) == (SYNC, "peer.db-wal")]
     with keeping_evidence(tmp_path):
@@ -114,19 +117,19 @@ def test_what_follows_a_failed_sync_does_not_rest_on_it(
             life = Life(server, folder / f"resting-{at}", seed=1, checkpoint_every=CHECKPOINT_EVERY)
             life.start("script", Fault("fail", at, BROKEN, lasting=True), die_after="recovery")
             life.lose_power(kept=0.0)
-            life.start("look")
+            life.start("check")
             life.remove()
 
 
-def test_a_limit_on_the_size_of_files_is_a_full_disk(
+def test_file_size_limit_is_handled_like_full_disk(
     server: ForkServer, folder: Path, tmp_path: Path
 ) -> None:
-    """With no failing disk between: the kernel itself refuses (RLIMIT_FSIZE)."""
+    """The error comes from the kernel (RLIMIT_FSIZE), not from fault injection."""
     with keeping_evidence(tmp_path):
         life = Life(server, folder / "limit", seed=1)
         life.start("script", file_limit_bytes=150_000, trace=False, waves=15)
         result = life.result
-        life.start("look", trace=False)
+        life.start("check", trace=False)
         life.remove()
     assert result is not None
     assert result.failures == 0

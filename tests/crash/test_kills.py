@@ -1,7 +1,7 @@
-"""A peer that is killed: what was acknowledged is there, and its log never forks. Whoever repeats
-the calls that had no answer places each order exactly once.
+"""Tests that kill a peer: acknowledged orders survive, the log never forks, and retrying unanswered
+calls places each order exactly once.
 
-A few hundred deaths here; ``make soak-crash`` has a thousand and more. Each test prints its counts.
+These tests perform a few hundred kills; ``make soak-crash`` performs a thousand or more.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from crash.scratch import keeping_evidence
 from crash.scripted import Stage
 from support.repetition import repeated
 
-LONGEST_LIFE_S = 30
-MOST_LIVES = 20
+MAX_KILL_AFTER_S = 30
+MAX_TRIALS = 20
 
 
-def told(counts: Counts) -> Counts:
+def print_counts(counts: Counts) -> Counts:
     print(*counts.lines(), sep="\n")
     return counts
 
 
 def missing(counts: Counts, kills: int) -> list[str]:
-    """What has to happen before a test of so many kills has seen enough."""
+    """Return the coverage goals that ``counts`` does not meet yet."""
     orders, events = counts.orders, counts.events
     enough = {
         "kills": counts.kill_count >= kills,
@@ -41,27 +41,27 @@ def missing(counts: Counts, kills: int) -> list[str]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("kills", repeated([26, 100]))
-def test_each_order_stands_once_whenever_its_peer_is_killed(
+def test_each_order_is_logged_exactly_once_across_random_kills(
     server: ForkServer, folder: Path, tmp_path: Path, kills: int
 ) -> None:
     counts = Counts()
     with keeping_evidence(tmp_path):
-        for seed in range(MOST_LIVES):  # what happens in one depends on how busy the machine is
+        for seed in range(MAX_TRIALS):  # a trial's coverage depends on the machine's load
             if missing(counts, kills):
-                counts += live(server, folder / f"life-{seed}", seed, kills=kills // 2)
-    told(counts)
+                counts += live(server, folder / f"trial-{seed}", seed, kills=kills // 2)
+    print_counts(counts)
     assert missing(counts, kills) == []
     assert counts.orders["unanswered"] == counts.orders["forgotten"] == 0
 
 
 @pytest.mark.parametrize("kills", repeated([10, 40]))
-def test_a_witness_that_is_killed_at_any_time_forgets_and_contradicts_nothing(
+def test_killed_witness_keeps_its_entries_and_casts_no_conflicting_vote(
     server: ForkServer, folder: Path, tmp_path: Path, kills: int
 ) -> None:
-    """Now and then it also stays away until only a checkpoint of the others takes it further."""
+    """The witness sometimes also stays offline until it needs state sync to catch up."""
     with keeping_evidence(tmp_path):
         counts = live(server, folder / "witness", 3, kills=kills, checkpoint_every=10)
-    told(counts)
+    print_counts(counts)
     assert counts.orders["acknowledged"] >= 50
     assert counts.orders["unanswered"] == 0
 
@@ -84,7 +84,7 @@ def test_a_witness_that_is_killed_at_any_time_forgets_and_contradicts_nothing(
         ("last-word", 17),
     ],
 )
-def test_acknowledged_orders_outlive_a_kill_at_any_call(
+def test_acknowledged_orders_survive_kill_at_any_call(
     stage: Stage, script: str, every: int, share: int, tmp_path: Path
 ) -> None:
     counts = Counts()
@@ -93,16 +93,16 @@ def test_acknowledged_orders_outlive_a_kill_at_any_call(
     with keeping_evidence(tmp_path):
         for case in cases:
             counts += stage.play(case)
-    told(counts)
+    print_counts(counts)
     assert counts.kill_count >= len(cases) > 0
     assert counts.events["power losses"] >= len(cases) // 4
 
 
 @pytest.mark.long
-def test_what_was_written_and_not_synced_is_shown_to_nobody(
+def test_unsynced_entries_are_never_sent_to_peers(
     server: ForkServer, folder: Path, tmp_path: Path
 ) -> None:
-    """Killed between write and sync; opened, and seen by others; then the power goes."""
+    """The peer is killed between write and sync, restarts, replicates, and then loses power."""
     seen_count = 0
     with keeping_evidence(tmp_path):
         for at in range(14, 26):
@@ -111,14 +111,14 @@ def test_what_was_written_and_not_synced_is_shown_to_nobody(
             life.start("show")
             seen_count += len(life.notes.seen)
             life.lose_power(kept=0.0)
-            life.start("look")
+            life.start("check")
             life.remove()
     assert seen_count > 20
 
 
 @pytest.mark.long
-def test_a_store_is_made_whole_or_not_at_all(stage: Stage, tmp_path: Path) -> None:
-    """Killed at each call until it stands under its name, the next start makes it again."""
+def test_store_creation_is_atomic(stage: Stage, tmp_path: Path) -> None:
+    """After a kill at any call before the store's final rename, the next start recreates it."""
     script = stage.script("starting")
     made = next(at for at, call in enumerate(script.calls, 1) if call.name == "peer.db.new-wal")
     counts = Counts()
@@ -131,20 +131,20 @@ def test_a_store_is_made_whole_or_not_at_all(stage: Stage, tmp_path: Path) -> No
 
 
 @pytest.mark.long
-def test_errors_once_are_survived_together_with_kills(
+def test_peer_survives_transient_sync_error_followed_by_kill_and_power_loss(
     server: ForkServer, folder: Path, tmp_path: Path
 ) -> None:
-    """The disk fails a sync, the peer goes on for a while and is killed, and the power goes."""
+    """A sync fails once, and the peer keeps trading for a while before it is killed."""
     counts = Counts()
     with keeping_evidence(tmp_path):
         life = Life(server, folder / "both", seed=5)
         kill_after_s = 0.3
-        while not counts.orders["rolled_back"] and kill_after_s < LONGEST_LIFE_S:
+        while not counts.orders["rolled_back"] and kill_after_s < MAX_KILL_AFTER_S:
             for at in range(6, 12):
                 fault = Fault("fail", at, BROKEN, kinds=SYNC)
                 life.start("trade", fault, kill_after_s=kill_after_s)
                 life.lose_power()
-            life.start("look")
+            life.start("check")
             assert life.result is not None
             counts.add_balance(life.result.balance)
             kill_after_s *= 3  # a busy machine gets less far in the same time

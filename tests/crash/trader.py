@@ -1,8 +1,8 @@
-"""Who submits: orders that are each different from all others, and a note of what became of each.
+"""The trader of the crash tests: submits unique orders, and journals the outcome of each.
 
-An order carries a serial number as its quantity, or is the only one to change its target; so its
-encoded instruction names it (``notes``), and an order that stands twice in a log would show. Every
-call has an id, and the note of it says what is needed to make it again.
+Each command has a serial number as its quantity, or is the only one to change its target. Its
+encoded instruction therefore identifies it in the ``journal``, and duplicates in a log are
+detectable. Every call has a client id, and is journaled with enough data to retry it.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from crash.notes import (
 import gossipbook as gb
 from gossipbook.book.payload import decode_payload, encode_payload, to_instructions, user_command
 
-IMPATIENCE_S = 0.005
-"""After which one submit in ten is cancelled."""
+SHORT_TIMEOUT_S = 0.005
+"""The timeout after which one submit in ten is cancelled."""
 
 
 class Trader:
-    """Submits to one peer."""
+    """A program that submits orders to one peer."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class Trader:
         random: Random,
         objections: Callable[[gb.StoreError], Iterable[str]],
     ) -> None:
-        """``objections`` says what is wrong with an error that ``submit`` raised."""
+        """``error_problems`` yields what is wrong with an error that ``submit`` raised."""
         self._peer = peer
         self._notebook = notebook
         self._random = random
@@ -53,7 +53,7 @@ class Trader:
         self.refused_count = 0
 
     async def repeat(self) -> None:
-        """Repeat every call that has no answer: the peer died over it, or could not tell."""
+        """Retry every call that was interrupted by a kill, or whose outcome was undecided."""
         for client_id, names in self._notebook.read().unanswered.items():
             length = self._peer.replica.head(self._peer.peer_id).length
             try:
@@ -61,22 +61,22 @@ class Trader:
             except gb.ClientIdTooOld:
                 self._notebook.repeated(names, FORGOTTEN)
             except gb.StoreError as error:
-                self._refused(error)  # the next process repeats it
+                self._refused(error)  # the next process retries the call
             else:
                 stood = receipts[0].command_id.seq < length
                 self._acknowledged(names, receipts)
                 self._notebook.repeated(names, STOOD if stood else LOST)
 
     async def trade(self) -> None:
-        """Submit at full speed, for ever."""
+        """Submit at full speed until cancelled."""
         while True:
             kind = self._random.choices(["single", "list", "change"], [5, 2, 3])[0]
-            patience_s = self._random.choices([math.inf, IMPATIENCE_S], [9, 1])[0]
-            with trio.move_on_after(patience_s):
+            timeout_s = self._random.choices([math.inf, SHORT_TIMEOUT_S], [9, 1])[0]
+            with trio.move_on_after(timeout_s):
                 await self.submit(self.commands(kind))
 
     def commands(self, kind: str) -> list[gb.Command]:
-        """One new order, or several, or a change of an earlier one, where there is one."""
+        """Return one new order, several, or a change to an earlier order if there is one."""
         if kind == "list":
             return [self._new_order() for _ in range(self._random.randint(2, 5))]
         if kind == "change" and self._orders:
@@ -87,7 +87,7 @@ class Trader:
         return [self._new_order()]
 
     async def submit(self, commands: Sequence[gb.Command]) -> None:
-        """Note the attempt, submit, and note what came of it."""
+        """Submit the commands, and journal the attempt and its outcome."""
         instructions = to_instructions(commands, self._peer.genesis, self._peer.peer_id)
         names = [encode_payload((instruction,)).hex() for instruction in instructions]
         client_id = next(self._client_ids)
@@ -110,16 +110,16 @@ class Trader:
         ]
 
     def order_that_rests(self) -> gb.LimitOrder:
-        """A new order that nobody else's meets, if all are of this kind."""
+        """Return a new order that never matches, provided that all orders come from this method."""
         return gb.LimitOrder("AAA", "buy", price=1, quantity=next(self._serial))
 
     def read(self) -> None:
-        """Reading goes on, whatever the disk does: books, and the orders that were acknowledged."""
+        """Check that the books and the acknowledged orders are readable, whatever the disk does."""
         assert len(self._peer.root) == 32
         for market in self._peer.genesis.markets:
             self._peer.book(market.symbol)
         if self._peer.genesis.witnesses:
-            return  # at a checkpoint all forget the orders that have ended
+            return  # checkpoints prune closed orders
         for order_id in self._orders:
             assert self._peer.order(order_id) is not None, f"{order_id} was acknowledged"
 
@@ -145,7 +145,7 @@ class Trader:
         )
 
     def _command(self, name: str) -> gb.Command:
-        """What was submitted under this name."""
+        """Decode a command from its identifier in the journal."""
         markets = self._peer.genesis.markets
         (instruction,) = decode_payload(bytes.fromhex(name), len(markets))
         return user_command(instruction, markets[instruction.market], self._peer.peer_id)

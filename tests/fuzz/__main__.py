@@ -1,10 +1,9 @@
-"""Coverage-guided fuzzing by the million: ``python -m tests.fuzz --inputs 10000000``.
+"""Coverage-guided fuzzing: ``python -m tests.fuzz --inputs 10000000``.
 
-Each target of ``targets`` runs under atheris in a process of its own, one after the other, in
-rounds of a million inputs in all. The corpus folder keeps the inputs that led to something new, so
-the next run, also after an interruption, begins with all that was learnt. A run stops at the first
-input that fails, says how to see that again, and ends with code 1. Arguments after ``--`` go to
-libFuzzer as they are (``-- -seed=1``).
+The targets in ``targets`` run under atheris, one process at a time, in rounds of a million inputs
+in total. Inputs that add coverage are saved in the corpus folder, so the next run starts from them,
+even after an interruption. The first failing input ends the run with exit code 1, and prints the
+command that reproduces it. Arguments after ``--`` are passed to libFuzzer (``-- -seed=1``).
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ LIBFUZZER = ("-print_final_stats=1", "-timeout=30", "-rss_limit_mb=2048", "-verb
 def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.fuzz", description="Fuzz gossipbook.")
     parser.add_argument("--target", default="all", choices=["all", *TARGETS])
-    parser.add_argument("--inputs", type=int, default=ROUND_INPUTS, help="how many (%(default)s)")
+    parser.add_argument("--inputs", type=int, default=ROUND_INPUTS, help="total (%(default)s)")
     parser.add_argument("--corpus", type=Path, default=Path(".fuzz"))
     parser.add_argument("--reproduce", type=Path, metavar="FILE", help="run the target on FILE")
     parser.add_argument("libfuzzer", nargs="*", help="after --: arguments for libFuzzer")
@@ -41,7 +40,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         print(f"{options.target}: {options.reproduce} passes")
         return 0
     if importlib.util.find_spec("atheris") is None:
-        parser.error("atheris is not installed; pip install -e '.[fuzz]' brings it")
+        parser.error("atheris is not installed: run pip install -e '.[fuzz]'")
     names = list(TARGETS) if options.target == "all" else [options.target]
     share = sum(TARGETS[name].per_mille for name in names)
     for done in range(0, options.inputs, ROUND_INPUTS):
@@ -55,7 +54,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _fuzz(name: str, runs: int, corpus: Path, libfuzzer: Sequence[str]) -> bool:
-    """Run a target on so many inputs, and return whether all of them passed."""
+    """Run a target on ``runs`` inputs, and return whether all of them passed."""
     print(f"{name}: {runs:,} inputs", flush=True)
     found, crashes = corpus / name, corpus / "crashes"
     if not found.exists():
@@ -71,8 +70,8 @@ def _fuzz(name: str, runs: int, corpus: Path, libfuzzer: Sequence[str]) -> bool:
     print(f"{ended.stderr}\nFAILED: {name} ended with code {ended.returncode}")
     for crash in {*crashes.iterdir()} - before:
         print(
-            f"again: python -m tests.fuzz --target {name} --reproduce {crash}\n"
-            f"then copy that file to tests/fuzz/regressions/{name}/, so that it is never forgotten"
+            f"rerun: python -m tests.fuzz --target {name} --reproduce {crash}\n"
+            f"then copy that file to tests/fuzz/regressions/{name}/ as a regression test"
         )
     return False
 
@@ -81,4 +80,4 @@ if __name__ == "__main__":
     try:
         sys.exit(main())
     except KeyboardInterrupt:
-        sys.exit("interrupted; the corpus folder keeps what was learnt")
+        sys.exit("interrupted; progress is saved in the corpus folder")

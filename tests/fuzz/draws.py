@@ -1,8 +1,8 @@
-"""Choices that come out of a fuzzer's bytes, through the interface of a seeded generator.
+"""A ``SeededRandom`` whose choices are read from a fuzzer's input.
 
-What asks a ``SeededRandom`` for chance can be steered by a fuzzer instead: each choice takes a byte
-or two, in order, so that a changed byte changes one choice and the fuzzer sees what came of it.
-Where the bytes end, every further choice is the first.
+This lets a fuzzer steer any code that takes a ``SeededRandom``. Each choice consumes the next byte
+or two, so mutating a byte changes one choice. Once the input is exhausted, every choice is the
+first option.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from hashlib import shake_128
 
 from gossipbook.randomness import SeededRandom
 
-STRETCHED_ABOVE_BITS = 32
-"""Wider draws (hashes, keys) are made from two bytes: nobody hits upon one by trying."""
+EXPANDED_ABOVE_BITS = 32
+"""Wider values (hashes, keys) are expanded from two bytes, since a fuzzer cannot guess them."""
 
 
 class Draws(SeededRandom):
-    """A stream of draws fixed by the bytes it is made from."""
+    """A stream of choices determined by a byte string."""
 
     __slots__ = ("_at", "_data")
 
@@ -26,11 +26,11 @@ class Draws(SeededRandom):
         self.bits = self._bits
 
     def __bool__(self) -> bool:
-        """Whether there is anything left to draw from."""
+        """Return whether any input remains."""
         return self._at < len(self._data)
 
     def take(self, count: int) -> bytes:
-        """The next so many bytes; fewer at the end."""
+        """Consume and return up to ``count`` bytes."""
         taken = self._data[self._at : self._at + count]
         self._at += count
         return taken
@@ -41,7 +41,7 @@ class Draws(SeededRandom):
         return int.from_bytes(self.take(((limit - 1).bit_length() + 7) // 8), "big") % limit
 
     def _bits(self, count: int) -> int:
-        if count <= STRETCHED_ABOVE_BITS:
+        if count <= EXPANDED_ABOVE_BITS:
             return int.from_bytes(self.take((count + 7) // 8), "big") % (1 << count)
         size = (count + 7) // 8
         return int.from_bytes(shake_128(self.take(2)).digest(size), "big") % (1 << count)

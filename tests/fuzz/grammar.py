@@ -1,8 +1,7 @@
-"""Well-formed messages of every kind, with fields that may mean anything.
+"""A generator of well-formed protocol messages of every kind, with arbitrary field values.
 
-``Grammar`` is a stranger's vocabulary. What it says is shaped like the truth: lengths around those
-that a side holds, roots that are right or made up, entries and proofs that were signed beforehand
-and fit anywhere or nowhere.
+The values are plausible: log lengths near the receiver's, roots that are correct or invented, and
+presigned entries and proofs that may or may not fit the receiver's state.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ T = TypeVar("T")
 
 
 class Grammar:
-    """Draws messages of one author to one side."""
+    """Draws messages from one attacker to one honest peer."""
 
     def __init__(self, draws: Draws, keypair: Keypair, side: Side, pool: Pool) -> None:
         self.random = draws
@@ -91,7 +90,7 @@ class Grammar:
             lambda: messages.GetSeals(number(), has_lost_votes=self._coin()),
             lambda: messages.StateVotes(some(self.state_vote, least=1)),
             lambda: messages.GetHandovers(number()),
-            lambda: messages.Handovers(self._contents(), some(self._vouched, least=1, most=3)),
+            lambda: messages.Handovers(self._contents(), some(self._certificate, least=1, most=3)),
             lambda: messages.GetChunk(number(), self._small()),
             lambda: messages.Chunk(number(), self._small(), self._bytes(self.random.below(60))),
             lambda: self.random.choice([GetSumVotes, CannotVote])(number()),
@@ -107,13 +106,13 @@ class Grammar:
         )
 
     def message(self) -> Message:
-        """The next message."""
+        """Draw a message of any kind."""
         return self.random.choice(self._kinds)()
 
     # ---------------------------------------------------------------- signed parts
 
     def seeking(self) -> Seeking:
-        """One of our own, mostly fresh and signed."""
+        """Draw a ``Seeking`` announcement signed by the attacker, sometimes under another's id."""
         time_ms = self.random.choice([self.side.replica.sealed.time_ms, NOW_MS, HIGHEST])
         relays = self._some(lambda: (self._author(), self._address()), most=MAX_RELAYS)
         seeking = Seeking(self.keypair.peer_id, time_ms, bytes(64), self._address(), relays)
@@ -122,21 +121,21 @@ class Grammar:
         return seeking if self.random.below(4) else seeking._replace(witness=self._author())
 
     def run(self) -> bytes:
-        """A part of one of the histories that an author of the pool could tell."""
+        """Draw a run of entries, usually from one of the pool's logs, and sometimes forged."""
         author = self.random.choice(self._pool.authors)
         how = self.random.below(256)
         entries = self._pool.entries_of(author, how & 3)
         first = self.random.below(len(entries))
         part = entries[first : first + 1 + (how >> 2 & 7)]
         if how >> 5 == 7:
-            return self._run_in_the_way()
+            return self._run_from_state()
         if how >> 5 == 6:
             part = [*part[:-1], fresh(part[-1])]
             part[-1].signature = bytes(64)
         return encode_run(part)
 
-    def _run_in_the_way(self) -> bytes:
-        """True entries of any author, or one of our own that fits anywhere or nowhere."""
+    def _run_from_state(self) -> bytes:
+        """Draw entries that the receiver already has, or a new entry at an arbitrary position."""
         random, replica = self.random, self.side.replica
         log = replica.logs.get(self._author())
         if log is not None and log.entries and self._coin():
@@ -159,7 +158,7 @@ class Grammar:
         return encode_run([entry])
 
     def head(self) -> Head:
-        """A true head, or one near it, or one beyond all logs."""
+        """Draw a log head: the true one, one near it, or one far beyond any log."""
         random = self.random
         head = self.side.replica.head(self._author())
         if random.below(4) == 0:
@@ -169,7 +168,7 @@ class Grammar:
         return Head(head.author, length, EntryId(self._bytes(32)) if length else NO_ENTRY, k)
 
     def proofs(self) -> tuple[bytes, ...]:
-        """Proofs of forks, one of them perhaps with another signature."""
+        """Draw fork proofs, sometimes including one with an invalid signature."""
         proofs = self._pool.proofs[self.random.choice(self._pool.authors)]
         chosen = self.random.sample(proofs, 1 + self.random.below(3))
         if self.random.below(4) == 1:
@@ -178,7 +177,7 @@ class Grammar:
         return tuple(chosen)
 
     def seal(self) -> Seal:
-        """The next seal as the other might propose it, or with heads of any kind."""
+        """Draw a valid proposal for the next seal, or a seal with arbitrary heads."""
         replica = self.side.replica
         if self._coin() and replica.has_witnesses:
             draft = NextSeal(replica).draft(self.side.protocol.local_ms, may_be_empty=True)
@@ -191,19 +190,19 @@ class Grammar:
         time_ms = self.random.choice([0, self.side.protocol.local_ms, HIGHEST])
         network_id = replica.genesis.network_id
         seal = Seal.make(network_id, number, replica.sealed.id, time_ms, logs, proofs)
-        if time_ms == 0:  # it takes no draw, so recorded scripts keep their meaning
+        if time_ms == 0:  # consumes no input, so recorded scripts keep their meaning
             return UpgradeSeal.of(seal, network_id, len(logs), bytes(32))
         return seal
 
     def block(self) -> Block:
-        """A side's block or a made-up one, with its data, with none, or with wrong data."""
+        """Draw a stored or invented block, with correct, empty or wrong data."""
         sides = self.side.world.sides.values()
         known = self._one_of([block for side in sides for block in side.store.blocks.values()])
         id, _, data = known or (self._bytes(32), 0, self._bytes(9))
         return Block(id, self.random.choice([data, b"", data[1:]]))
 
     def vote(self, seal: Seal | None = None) -> Vote:
-        """One of our own, as good as it may be."""
+        """Draw a vote signed by the attacker, sometimes under another's id."""
         random, seal = self.random, seal or self.seal()
         kind = random.below(3)
         value = NO_SEAL if kind == SKIP else seal.id
@@ -211,16 +210,21 @@ class Grammar:
         vote = vote.signed_by(self.keypair, self.side.replica.genesis.network_id)
         return vote if random.below(4) else vote._replace(witness=self._author())
 
-    def state_vote(self, vouched: Vouched | None = None) -> Vote:
-        """One of our own on a checkpoint, as good as it may be."""
-        vouched, network_id = vouched or self._vouched(), self.side.replica.genesis.network_id
-        root = SealId(vouched.root(network_id))
-        vote = Vote(vouched.number or 1, self.random.below(2), STATE, root, self.keypair.peer_id)
+    def state_vote(self, certificate: Vouched | None = None) -> Vote:
+        """Draw a checkpoint vote signed by the attacker, sometimes under another's id."""
+        certificate, network_id = (
+            certificate or self._certificate(),
+            self.side.replica.genesis.network_id,
+        )
+        root = SealId(certificate.root(network_id))
+        vote = Vote(
+            certificate.number or 1, self.random.below(2), STATE, root, self.keypair.peer_id
+        )
         vote = vote.signed_by(self.keypair, network_id)
         return vote if self.random.below(4) else vote._replace(witness=self._author())
 
     def sum_vote(self) -> SumVote:
-        """One of our own on the sums at a checkpoint: true, or as good as it may be."""
+        """Draw a vote on true or false trade totals, sometimes under another's id."""
         replica = self.side.replica
         number = self.random.choice(replica.checkpoints).number
         sums = replica.past.sums_at(number)
@@ -231,17 +235,19 @@ class Grammar:
         vote = vote.signed_by(self.keypair, replica.genesis.network_id)
         return vote if self.random.below(4) else vote._replace(witness=self._author())
 
-    def _vouched(self) -> Vouched:
-        """A true checkpoint, or one that nobody has, or one that names others; with our votes."""
-        vouched = self.random.choice(self.side.replica.checkpoints).vouched
+    def _certificate(self) -> Vouched:
+        """Draw a checkpoint certificate: a true one, or one with the attacker's votes and possibly
+        a wrong number or wrong witnesses.
+        """
+        certificate = self.random.choice(self.side.replica.checkpoints).vouched
         match self.random.below(4):
             case 0:
-                vouched = vouched._replace(number=self._number())
+                certificate = certificate._replace(number=self._number())
             case 1:
-                vouched = vouched._replace(witnesses=self._some(self._author))
+                certificate = certificate._replace(witnesses=self._some(self._author))
             case 2:
-                return vouched
-        return vouched._replace(votes=self._some(lambda: self.state_vote(vouched), most=2))
+                return certificate
+        return certificate._replace(votes=self._some(lambda: self.state_vote(certificate), most=2))
 
     def _contents(self) -> bytes:
         contents = self.random.choice(self.side.replica.checkpoints).contents.encode()
@@ -285,7 +291,7 @@ class Grammar:
         return self._one_of(ADDRESSES) or self._bytes(20)
 
     def _one_of(self, known: Sequence[T]) -> T | None:
-        """One of them, or none of them."""
+        """Draw an element of ``known``, or None."""
         at = self.random.below(len(known) + 1)
         return known[at] if at < len(known) else None
 
@@ -304,7 +310,9 @@ class Grammar:
         return self._author(), random.choice([0, 1, 5, 1 << 61]), 1 + random.below(5_000)
 
     def _cuts(self) -> tuple[Cut, ...]:
-        """True cuts, some with another root of the books, some left out; and some made up."""
+        """Draw the receiver's recent cuts, some omitted or with a wrong book root, and invented
+        ones.
+        """
         cuts = []
         for cut in self.side.replica.cuts.recent(local_ms=self.side.protocol.local_ms, count=4):
             how = self.random.below(3)

@@ -1,7 +1,7 @@
-"""Fuzz targets for the ledger, for extended checkpoints, and for market revisions.
+"""Fuzz targets for the ledger, extended checkpoints and market revisions.
 
-Most of these bytes are certified by a quorum or come from the peer's own store, so they need not
-have one encoding only. But what is accepted must be usable: no later step may raise on it.
+Most of these inputs are certified by a quorum or come from the peer's own store, so their encoding
+need not be canonical. But accepted input must be usable: no later step may raise on it.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ TRADED = _traded()
 
 
 def rows(data: bytes) -> None:
-    """Trades of a block: each can be read, and encoding them again gives the same trades."""
+    """Check that a block's trades are readable, and survive an encoding round trip."""
     try:
         found = Rows.decode(data)
         columns = found.columns
@@ -72,13 +72,14 @@ def rows(data: bytes) -> None:
 
 
 def block(data: bytes) -> None:
-    """Blocks: one encoding, and children that cover consecutive trades."""
+    """Check that blocks are encoded canonically, and that their children cover consecutive
+    trades."""
     try:
         children, encoded = decode_block(data)
     except EncodingError:
         return
     again = encode([pack_references(children), encoded])
-    assert again == data, "what is accepted is not what would be written"
+    assert again == data, "accepted a non-canonical encoding"
     _check_references(children)
 
 
@@ -90,34 +91,35 @@ def _check_references(references: Roots) -> None:
 
 
 def extension(data: bytes) -> None:
-    """Extensions, without their marker: one encoding, and usable in a checkpoint that passes."""
+    """Check that an extension (given without its marker) is canonical, and usable in a
+    checkpoint."""
     try:
         found = Extension.decode(MARKER + data)
     except EncodingError:
         return
-    assert found.encode() == MARKER + data, "what is accepted is not what would be written"
+    assert found.encode() == MARKER + data, "accepted a non-canonical encoding"
     for ledger in found.ledgers:
         _check_references(ledger.roots)
     _use(replace(EXTENDED, parts=(*EXTENDED.parts[:-1], MARKER + data)))
 
 
 def checkpoint(data: bytes) -> None:
-    """Checkpoints: a replica can begin with each that passes ``check``."""
+    """Check that a replica can start from any checkpoint that passes ``check``."""
     try:
         found = Checkpoint.decode(data)
     except RemoteError:
         return
-    assert Checkpoint.decode(found.encode()) == found, "what is kept cannot be read again"
+    assert Checkpoint.decode(found.encode()) == found, "the stored form does not round-trip"
     _use(found)
 
 
 def beside(data: bytes) -> None:
-    """Local metadata of a checkpoint: any bytes are ignored or usable, never fatal."""
+    """Check that arbitrary local metadata of a checkpoint is usable or ignored, and never fatal."""
     assert _use(replace(EXTENDED, beside=data)), "local metadata makes a checkpoint invalid"
 
 
 def _use(found: Checkpoint) -> bool:
-    """Do what a peer does with a stored checkpoint. Return whether it passed ``check``."""
+    """Load and store a checkpoint as a peer does. Return whether it passed ``check``."""
     try:
         found.check(SEALED)
     except RemoteError:
@@ -129,30 +131,30 @@ def _use(found: Checkpoint) -> bool:
             while reading.advance() is not None:
                 reading.supply(None)
         end = Reading(replica.ledger(market.symbol), Query(start=totals.trades))
-        assert end.advance() is None and end.page.next == totals.trades, "the ledger ends elsewhere"
+        assert end.advance() is None and end.page.next == totals.trades, "wrong ledger length"
         roots = replica.ledger(market.symbol).roots
-        assert not roots or roots[-1].span.end == totals.trades, "the ledger ends elsewhere"
+        assert not roots or roots[-1].span.end == totals.trades, "wrong ledger length"
     replica.past.note_trades(Rows.decode(ROWS))
     stored = Checkpoint.decode(replica.to_store(found).encode())
     again = Replica(SEALED, checkpoint=stored, owner=OWNER).to_store(stored)
-    assert again.beside == stored.beside, "what is kept cannot be read again"
+    assert again.beside == stored.beside, "the stored form does not round-trip"
     return True
 
 
 def holdings(data: bytes) -> None:
-    """Holdings in a market's part of a checkpoint: one encoding, which an engine carries on."""
+    """Check that a checkpoint's holdings are canonical, and that an engine preserves them."""
     part = encode([*decode(TRADED, max_size=len(TRADED))[:4], data])
     try:
         found = decode_market(part)
     except EncodingError:
         return
     engine = MatchingEngine(FUNDED, begin=part)
-    assert found.encode() == part == engine.carried(), "what is accepted is not what is written"
+    assert found.encode() == part == engine.carried(), "accepted a non-canonical encoding"
     assert all(engine.available(author) is not None for author in found.holdings)
 
 
 def missed(data: bytes) -> None:
-    """Orders that closed during an absence: each gets a final status, and can be stored again."""
+    """Check that orders closed during an absence get a final status, and can be stored again."""
     try:
         found = MissedOrders.decode(data, OWNER)
     except EncodingError:
@@ -165,7 +167,7 @@ def missed(data: bytes) -> None:
 
 
 def revisions(data: bytes) -> None:
-    """Comments in a network file with a valid checksum: they never change the network."""
+    """Check that comments in a network file with a valid checksum never change the network."""
     comments = [f"# {line}".strip() for line in data.decode(errors="replace").split("\n")]
     lines = ["gossipbook network 1", "# sealed", f"id {SEALED.network_id.hex()}", *comments]
     lines += ["genesis", b64encode(SEALED.encode()).decode()]
@@ -184,9 +186,9 @@ def revisions(data: bytes) -> None:
 
 
 def salvage(data: bytes) -> None:
-    """Pages of a corrupt ledger file: every block that is found has its hash."""
+    """Check that every block salvaged from a corrupt ledger file has a valid hash and time."""
     with folder_in_memory() as folder:
         (folder / "ledger").write_bytes(data.ljust(PAGE_BYTES, b"\1") + data)
         for found in salvage_blocks(folder / "ledger"):
-            assert found.id == block_id(found.data), "a block with another hash"
+            assert found.id == block_id(found.data), "a block does not match its hash"
             assert -MAX_INTEGER - 1 <= found.time_ms <= MAX_INTEGER, "a time that SQLite refuses"

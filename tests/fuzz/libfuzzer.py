@@ -1,8 +1,8 @@
-"""One target under libFuzzer: ``python -m fuzz.libfuzzer NAME [libFuzzer's arguments]``.
+"""Runs one target under libFuzzer: ``python -m fuzz.libfuzzer NAME [libFuzzer's arguments]``.
 
-Only ``gossipbook`` is instrumented: what the targets and their worlds do guides nobody. libFuzzer
-ends the process by itself, with code 0 after the runs it was given and another one where an input
-failed. For people, ``python -m tests.fuzz`` starts this and keeps the count.
+Only ``gossipbook`` is instrumented, so coverage of the targets and harnesses does not guide the
+fuzzer. libFuzzer exits with code 0 after the requested runs, and with another code if an input
+fails. ``python -m tests.fuzz`` is the front end that starts this program.
 """
 
 import sys

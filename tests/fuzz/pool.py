@@ -1,12 +1,12 @@
-"""Entries that cheats have ready: signed by known keys, true and forked, dated well and badly.
+"""Presigned entries for the fuzzer's attackers: valid and forked, with good and bad timestamps.
 
-Signing takes as long as a whole step of a script, so what a fuzzer's cheats say is signed
-beforehand: per author a main log and branches off it. ::
+Signing takes as long as a whole script step, so each author has a main log and branches that are
+signed in advance::
 
-    main    0 -- 1 -- 2 -- 3 -- 4 -- 5 -- 6 -- 7       3 is dated 10 s ahead, 6 decodes to nothing
-             \\        \\-- 3'-- 4'                       at once, in the past
-              \\-- 1"-- 2"                              at the end of all timestamps
-    0°                                                 alone, dated before the network began
+    main    0 -- 1 -- 2 -- 3 -- 4 -- 5 -- 6 -- 7       3 is dated 10 s ahead, 6 is undecodable
+             \\        \\-- 3'-- 4'                       backdated to the network's start
+              \\-- 1"-- 2"                              dated at the maximum timestamp
+    0°                                                 dated before the network's start
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from gossipbook.log.entry import Entry, signed_header
 from gossipbook.log.fork import prove_fork
 
 NOW_MS = 10_000
-"""When scripts begin, after the network's start."""
+"""The start time of scripts, relative to the network's start."""
 
 LATEST = (1 << 63) - 1
-"""In the year 6429: no timestamp can be later."""
+"""The maximum timestamp, in the year 6429."""
 
 
 class Pool:
-    """What the authors with these numbers could say in one network."""
+    """The presigned logs and fork proofs of the numbered test authors in one network."""
 
     def __init__(self, genesis: Genesis, numbers: Sequence[int]) -> None:
         self.logs: dict[PeerId, list[list[Entry]]] = {}
@@ -43,14 +43,14 @@ class Pool:
         self.authors = list(self.logs)
 
     def entries_of(self, author: PeerId, branch: int) -> list[Entry]:
-        """One history of the author; the main one for branches that there are none of."""
+        """Return one branch of the author's log, or the main log if there is no such branch."""
         logs = self.logs[author]
         return logs[branch] if branch < len(logs) else logs[0]
 
 
 @cache
 def pool_of(genesis: Genesis, numbers: tuple[int, ...]) -> Pool:
-    """The pool, signed once a process."""
+    """Return the pool, which is signed once per process."""
     return Pool(genesis, numbers)
 
 
@@ -85,12 +85,12 @@ def _main_log(number: int) -> list[tuple[list[Instruction], int]]:
 
 
 def _proofs(genesis: Genesis, logs: list[list[Entry]]) -> list[bytes]:
-    """ForkProofs of the forks at 3, at 1 and at 0."""
+    """Return the encoded proofs of the forks at seq 3, 1 and 0."""
     main = logs[0]
     pairs = [(main[3], logs[1][3]), (main[1], logs[2][1]), (main[0], logs[3][0])]
     proofs = []
-    for one, other in pairs:
-        proof = prove_fork(genesis.network_id, signed_header(one), signed_header(other))
+    for first, second in pairs:
+        proof = prove_fork(genesis.network_id, signed_header(first), signed_header(second))
         assert proof is not None
         proofs.append(proof.encode())
     return proofs

@@ -1,6 +1,7 @@
-"""Rules broken on purpose, one at a time: what a fuzz target has to notice.
+"""Mutations that the fuzz targets must detect.
 
-Each takes a rule out of the package while a test runs. Next to it stands what the target says then.
+Each mutation monkeypatches one rule out of the package, and is paired with a pattern for the error
+that the target must then raise.
 """
 
 from __future__ import annotations
@@ -52,40 +53,41 @@ from gossipbook.transport import address, handshake
 from gossipbook.transport.framing import HEAD_BYTES, FrameReader, framed
 from gossipbook.transport.handshake import Hello
 
-Break = Callable[[MonkeyPatch], None]
+Mutation = Callable[[MonkeyPatch], None]
 
 
-def replaced(owner: object, name: str, value: object) -> Break:
+def replaced(owner: object, name: str, value: object) -> Mutation:
     return lambda patch: patch.setattr(owner, name, value)
 
 
-def instead(owner: object, name: str, wrong: Callable[..., Any]) -> Break:
-    """Has ``wrong`` called, with the right function before its other arguments."""
-    right = getattr(owner, name)
-    return replaced(owner, name, lambda *given, **named: wrong(right, *given, **named))
+def wrapped(owner: object, name: str, replacement: Callable[..., Any]) -> Mutation:
+    """Return a mutation that calls ``replacement``, with the original function as first
+    argument."""
+    original = getattr(owner, name)
+    return replaced(owner, name, lambda *given, **named: replacement(original, *given, **named))
 
 
 def _nothing(*_: Any, **__: Any) -> None:
-    """In place of a check or a duty."""
+    """Do nothing, in place of a check or a required action."""
 
 
-def _tell_now(right: Any, self: Signing) -> None:
-    right(self)
+def _send_before_persisting(original: Any, self: Signing) -> None:
+    original(self)
     if self.own.in_flight is not None:
         for link in self._peering.links.values():
             self._outbox.send(link.id, News((encode_run([self.own.in_flight.entry]),)))
 
 
-def _believe(_: Any, self: Relay, link: Any, entries: Any, spans: Any, **__: Any) -> None:
+def _skip_verification(_: Any, self: Relay, link: Any, entries: Any, spans: Any, **__: Any) -> None:
     self._checking[0] = _Checking(link.id, False, 0, tuple(entries), spans)
     self.on_verified(Verified(0, entries))
 
 
 def _raise(kind: type[Exception]) -> Callable[..., None]:
-    def wrong(*_: Any) -> None:
-        raise kind("unforeseen")
+    def replacement(*_: Any) -> None:
+        raise kind("unexpected error")
 
-    return wrong
+    return replacement
 
 
 def _fire_now(_: Any, self: Settling) -> None:
@@ -93,12 +95,14 @@ def _fire_now(_: Any, self: Settling) -> None:
         self._outbox.reset("release", self._outbox.now_us)
 
 
-def _ban_for_ever(_: Any, self: AddressBook, peer_id: Any, now_us: int) -> None:
+def _ban_without_limit(_: Any, self: AddressBook, peer_id: Any, now_us: int) -> None:
     self._banned_until_us[peer_id] = now_us + self._config.ban_us
 
 
-def _forget_entries(right: Any, genesis: Any, stored: Any, *given: Any, **named: Any) -> Any:
-    return right(genesis, replace(stored, entries=[]), *given, **named)
+def _drop_stored_entries(
+    original: Any, genesis: Any, stored: Any, *given: Any, **named: Any
+) -> Any:
+    return original(genesis, replace(stored, entries=[]), *given, **named)
 
 
 def _no_anti_entropy(patch: MonkeyPatch) -> None:
@@ -106,59 +110,74 @@ def _no_anti_entropy(patch: MonkeyPatch) -> None:
     patch.setattr(AntiEntropy, "ask_for_all", _nothing)  # which catching up would do instead
 
 
-def _remember_proofs(right: Any, self: Forks, link: Any, message: Any, news: Any) -> None:
-    right(self, link, message, news)
+def _remember_proofs(original: Any, self: Forks, link: Any, message: Any, news: Any) -> None:
+    original(self, link, message, news)
     for data in message.proofs:
         proof = ForkProof.decode(data, self._replica.genesis.network_id)
         self._proven[link][proof.author] = 0
 
 
-def _ask_any_link(right: Any, self: Any, id: bytes, fetch: Any, _: Any) -> None:
-    right(self, id, fetch, list(self._peering.links.values()))
+def _ask_any_link(original: Any, self: Any, id: bytes, fetch: Any, _: Any) -> None:
+    original(self, id, fetch, list(self._peering.links.values()))
 
 
-PROTOCOL: dict[str, tuple[Break, str]] = {
-    "own entries leave too early": (instead(Signing, "_next_batch", _tell_now), "before the disk"),
-    "signatures are not checked": (instead(Relay, "_check", _believe), "never verified"),
-    "an honest question is refused": (
+PROTOCOL: dict[str, tuple[Mutation, str]] = {
+    "own entries are sent before they are persisted": (
+        wrapped(Signing, "_next_batch", _send_before_persisting),
+        "before it is persisted",
+    ),
+    "signatures are not checked": (wrapped(Relay, "_check", _skip_verification), "never verified"),
+    "a valid request is refused": (
         replaced(Fetching, "on_get_entries", _raise(ProtocolViolation)),
         "honest peer was dropped",
     ),
-    "a timer is always due": (instead(Settling, "schedule_release", _fire_now), "timers fired"),
-    "strangers are claimed without end": (
+    "a timer is always due": (wrapped(Settling, "schedule_release", _fire_now), "timers fired"),
+    "unknown authors are accepted without limit": (
         replaced(Fetching, "_too_many_unknown", lambda *_: False),
-        "strangers claimed over a link",
+        "unknown authors claimed over a link",
     ),
-    "bans are kept for ever": (instead(AddressBook, "ban", _ban_for_ever), "bans: 5, where at"),
-    "a peer forgets its own log": (
-        instead(machine, "restored", _forget_entries),
+    "bans are stored without limit": (
+        wrapped(AddressBook, "ban", _ban_without_limit),
+        "bans: 5 exceeds",
+    ),
+    "a restart loses the own log": (
+        wrapped(machine, "restored", _drop_stored_entries),
         "signed again|is lost",
     ),
-    "the loads of dead links stay": (replaced(Requests, "forget_link", _nothing), "link that is"),
+    "closed links keep their requests": (
+        replaced(Requests, "forget_link", _nothing),
+        "closed link",
+    ),
     "voided entries stay in the books": (replaced(Replica, "_void", _nothing), "peer [AB]"),
-    "users are not told": (
-        instead(market, "net_change", lambda right, old, new: (right(old, new)[0], ())),
-        "was never told so|was told wrong",
+    "new events are not emitted": (
+        wrapped(market, "net_change", lambda original, old, new: (original(old, new)[0], ())),
+        "was never told so|reader has wrong events",
     ),
-    "nobody settles": (replaced(Settling, "schedule", _nothing), "nobody settles them"),
-    "nobody looks after submits": (
+    "pending entries are not applied": (replaced(Settling, "schedule", _nothing), "no apply timer"),
+    "queued submits are not rechecked": (
         replaced(Signing, "check_may_sign", _nothing),
-        "submits wait",
+        "queued submits have no timer",
     ),
-    "fetching pauses for ever": (replaced(state_sync, "ANSWER_TIMEOUT_US", 1 << 40), "a pause in"),
-    "any proof is remembered": (instead(Forks, "_take", _remember_proofs), "proofs shown over"),
+    "fetching pauses indefinitely": (
+        replaced(state_sync, "ANSWER_TIMEOUT_US", 1 << 40),
+        "a pause in",
+    ),
+    "any proof is remembered": (wrapped(Forks, "_take", _remember_proofs), "proofs shown over"),
     "frontiers are not compared": (_no_anti_entropy, "not equal"),
-    "an error of another kind": (replaced(Forks, "on_ids", _raise(KeyError)), "unforeseen"),
+    "a handler raises an unexpected error": (
+        replaced(Forks, "on_ids", _raise(KeyError)),
+        "unexpected error",
+    ),
     "submits of a failed write get no answer": (
         replaced(OwnLog, "failed", lambda self, _: self._decide() and []),
         "not equal after 40 s: .* [1-9] submits",
     ),
-    "capabilities are not looked at": (
+    "capabilities are ignored": (
         replaced(Link, "has", lambda _, capability: capability is Capability.LEDGER),
         "to a link without the capability",
     ),
     "blocks are asked of any link": (
-        instead(block_exchange.BlockExchange, "_ask", _ask_any_link),
+        wrapped(block_exchange.BlockExchange, "_ask", _ask_any_link),
         "GetBlock.* to a link without the capability",
     ),
     "checkpoints are offered to 0.3": (
@@ -170,7 +189,7 @@ PROTOCOL: dict[str, tuple[Break, str]] = {
         "block reads for a link",
     ),
     "blocks are served without a budget": (
-        instead(block_exchange, "TokenBucket", lambda right, _: right(1_000_000)),
+        wrapped(block_exchange, "TokenBucket", lambda original, _: original(1_000_000)),
         "blocks are served to one link",
     ),
     "blocks are not verified": (
@@ -179,7 +198,7 @@ PROTOCOL: dict[str, tuple[Break, str]] = {
     ),
     "reads of blocks get no answer": (replaced(LocalBlocks, "read", _nothing), "[1-9] loads"),
 }
-"""Rules of the protocol object, and what its target says when they are gone."""
+"""Mutations of the protocol state machine, each with a pattern for the expected error."""
 
 
 # -------------------------------------------------------------------- decoders
@@ -191,11 +210,11 @@ def _frames_of_any_length(_: Any, self: FrameReader, start: int) -> int | None:
     return end if start + HEAD_BYTES <= end <= len(buffer) else None
 
 
-def _hellos_with_something_behind(right: Any, frame: bytes) -> Any:
+def _allow_trailing_byte(original: Any, frame: bytes) -> Any:
     try:
-        return right(frame)
+        return original(frame)
     except EncodingError:
-        return right(frame[:-1])
+        return original(frame[:-1])
 
 
 def _any_order_on_tape(_: Any, self: tape.TapeReader, entry: Entry) -> None:
@@ -204,7 +223,7 @@ def _any_order_on_tape(_: Any, self: tape.TapeReader, entry: Entry) -> None:
 
 
 def _no_evidence() -> bytes:
-    """Two headers of one author that can stand in one log."""
+    """Return a false fork proof, made of two headers from the same unforked log."""
     entries = pool_of(GENESIS, STRANGERS).entries_of(STRANGER_KEYS[STRANGERS[0]].peer_id, 0)
     first, second = signed_header(entries[0]), signed_header(entries[5])
     return ForkProof(entries[0].author, 0, first, second).encode()
@@ -246,18 +265,18 @@ def _ledger_with_a_further_trade() -> bytes:
     return EXTENDED.extension._replace(ledgers=ledgers).encode()[1:]
 
 
-DECODERS: dict[str, tuple[str, bytes, Break, str]] = {
-    "longer forms of numbers": (
+DECODERS: dict[str, tuple[str, bytes, Mutation, str]] = {
+    "overlong integers": (
         "encoding",
         bytes.fromhex("1801"),
         replaced(encoding, "_LEAST", (0, 0, 0, 0)),
-        "not what would be written",
+        "non-canonical encoding",
     ),
-    "flags that mean nothing": (
+    "undefined flags": (
         "message",
         encoding.encode([0, 4, b""]),
         replaced(fetching, "require", _nothing),
-        "not what would be written",
+        "non-canonical encoding",
     ),
     "a first entry that follows another": (
         "run",
@@ -265,13 +284,13 @@ DECODERS: dict[str, tuple[str, bytes, Break, str]] = {
         replaced(entry, "_check_fields", _nothing),
         "starts a log after another entry",
     ),
-    "seals in longer forms": (
+    "seals with overlong integers": (
         "seal",
         Seal.make(GENESIS.network_id, 1, NO_SEAL, 0, ()).encode().replace(b"\1", b"\x18\1", 1),
         replaced(encoding, "_LEAST", (0, 0, 0, 0)),
-        "not what would be written",
+        "non-canonical encoding",
     ),
-    "evidence of nothing": (
+    "fork proofs without a fork": (
         "proof",
         _no_evidence(),
         replaced(fork, "fork_seq", lambda _, first, second: min(first.seq, second.seq)),
@@ -280,7 +299,7 @@ DECODERS: dict[str, tuple[str, bytes, Break, str]] = {
     "frames of any length": (
         "framing",
         bytes([3, 0, 0]) + framed([bytes(9)]),
-        instead(FrameReader, "_end_of_frame", _frames_of_any_length),
+        wrapped(FrameReader, "_end_of_frame", _frames_of_any_length),
         "a frame that is too long",
     ),
     "addresses without brackets": (
@@ -289,28 +308,28 @@ DECODERS: dict[str, tuple[str, bytes, Break, str]] = {
         replaced(address.HostPort, "__str__", lambda self: f"{self.host}:{self.port}"),
         "is not HOST:PORT",
     ),
-    "hellos with something behind them": (
+    "hellos with trailing bytes": (
         "handshake",
         Hello(bytes(32), PeerId(bytes(32)), bytes(32)).encode() + b"!",
-        instead(handshake, "_fields", _hellos_with_something_behind),
-        "not what would be written",
+        wrapped(handshake, "_fields", _allow_trailing_byte),
+        "non-canonical encoding",
     ),
-    "orders in markets that there are not": (
+    "orders in unknown markets": (
         "payload",
         encode_payload([Placement(2, 0, 1, 1, 0)]),
         replaced(targets, "decode_calls", lambda data, _: payload.decode_calls(data, 1 << 62)),
-        "an order in no market",
+        "an order in an unknown market",
     ),
     "members in any order": (
         "genesis",
         _members_in_wrong_order(),
         replaced(genesis.network, "_checked_members", lambda given, _="": given and tuple(given)),
-        "one network has two names",
+        "one network has two ids",
     ),
     "a tape in any order": (
         "tape",
         _tape_backwards(),
-        instead(tape.TapeReader, "_connect", _any_order_on_tape),
+        wrapped(tape.TapeReader, "_connect", _any_order_on_tape),
         "not in merge order",
     ),
     "children with a gap between them": (
@@ -329,7 +348,7 @@ DECODERS: dict[str, tuple[str, bytes, Break, str]] = {
         "extension",
         _ledger_with_a_further_trade(),
         replaced(checkpoint.Checkpoint, "check", _nothing),
-        "the ledger ends elsewhere",
+        "wrong ledger length",
     ),
 }
-"""The same of the decoders: the target, an input, the rule that is gone, and what is said."""
+"""Mutations of the decoders, as (target, input, mutation, pattern for the expected error)."""

@@ -1,12 +1,15 @@
-"""A fuzzer's bytes as a script: what happens to two honest peers, step by step.
+"""Interprets a fuzzer's input as a script of events for two honest peers.
 
-The first bytes choose the world (limits, who may write, clocks, what goes by itself). Then each
-step takes a byte for what happens and a few more for how: frames between the two are delivered,
-lost, doubled; strangers link up and say whatever the grammar, the mutator or their pool of signed
-entries gives, or answer what they were asked, truly or not; writes land, fail or hang; signatures
-are answered late; time passes. When the bytes end, the strangers go, everything that hangs is
-answered, and the two have to become equal: to each other, to their logs replayed by hand, and to
-what their readers were told.
+The first two bytes configure the harness: limits, membership, and which I/O completes
+automatically. Each step then consumes one byte for its kind, and a few for its parameters:
+
+- Frames between the two peers are delivered, dropped, duplicated or reordered.
+- Attackers connect, send generated, corrupted or presigned messages, and give true or false
+  replies.
+- Writes complete, fail or stall, signature checks complete late, and time passes.
+
+At the end of the input, the attackers disconnect and all pending I/O completes. The two peers must
+then converge, and match both a replay of their logs and the events that their readers received.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ A_KEY, B_KEY = Keypair.from_seed(b"\x01" * 32), Keypair.from_seed(b"\x02" * 32)
 STRANGERS = (11, 12, 13, 14, 15)
 STRANGER_KEYS = {number: Keypair.from_seed(bytes([number]) * 32) for number in STRANGERS}
 STOLEN = 1
-"""The number of A's key: in some worlds the strangers have it, too."""
+"""The number of A's key, which the attackers also have under ``Kind.STOLEN_KEY``."""
 
 MEMBERS_ONLY = Genesis(
     "members",
@@ -73,20 +76,22 @@ OFFSETS_US = (0, 0, 0, 200_000, -200_000, 3_000_000, -3_000_000, 3_600_000_000)
 
 
 class Kind(IntFlag):
-    """The first byte of a script: what the world is like."""
+    """The first byte of a script: the configuration of the harness."""
 
     MEMBERS_ONLY = 1
     TIGHT = 2  # every limit is low
-    STOLEN_KEY = 4  # strangers have A's key, too
+    STOLEN_KEY = 4  # the attackers also have A's key
     MORE_CONTACTS = 8
-    ALONE = 16  # the sides sign without asking anybody
-    WATCHED = 32  # somebody reads the updates
-    LINKED = 64  # the two have a link when the script begins
-    STRANGER = 128  # A has one to a stranger
+    ALONE = 16  # the peers skip the double-sign check
+    WATCHED = 32  # readers consume the updates
+    LINKED = 64  # the two peers start out linked
+    STRANGER = 128  # A starts out linked to an attacker
 
 
 class Pace(IntFlag):
-    """Of the second byte (the seed of both sides' chance): what goes by itself after each step."""
+    """The low bits of the second byte (the peers' RNG seed): the I/O that completes after each
+    step.
+    """
 
     WRITES = 1
     VERIFIES = 2
@@ -95,7 +100,8 @@ class Pace(IntFlag):
 
 
 LEDGER_SEEDS = 0xE0
-"""With a second byte from this on, a script begins after checkpoints, with blocks in the ledger."""
+"""If the second byte is at least this value, the script starts with checkpoints and ledger blocks.
+"""
 
 STEPS = (
     "wait",
@@ -123,7 +129,7 @@ STEPS = (
     "use",
     "restart",
 )
-"""The steps, by the names of the methods; one that stands twice happens twice as often."""
+"""The names of the step methods. A name that is listed twice is chosen twice as often."""
 
 EQUAL_WITHIN_US = 40_000_000
 HOP_US = 1_000
@@ -131,7 +137,7 @@ MAX_ROUNDS = 4_000
 
 
 def play(data: bytes) -> World:
-    """Play the script to its end. Raises AssertionError where a promise is broken."""
+    """Run a script to its end. Raises AssertionError if an invariant is violated."""
     decode_run.cache_clear()
     script = Script(Draws(data))
     while script.draws:
@@ -141,7 +147,7 @@ def play(data: bytes) -> World:
 
 
 class Script:
-    """A world, and the steps that a script can take in it."""
+    """A harness, and the steps that a script can perform on it."""
 
     def __init__(self, draws: Draws) -> None:
         self.draws = draws
@@ -192,9 +198,9 @@ class Script:
         choice = self.draws.below(256)
         self.side = self.world.sides["AAAB"[choice >> 6]]
         getattr(self, STEPS[(choice & 63) % len(STEPS)])()
-        self._go_by_itself()
+        self._complete_automatic_io()
 
-    def _go_by_itself(self) -> None:
+    def _complete_automatic_io(self) -> None:
         for side in self.world.sides.values():
             while Pace.VERIFIES in self.pace and side.verifying:
                 side.verify(0)
@@ -211,14 +217,14 @@ class Script:
         self.world.advance(self.draws.choice(DELAYS_US))
 
     def deliver(self) -> None:
-        """Some of the frames that are on their way to the side."""
+        """Deliver some of the frames in flight to the current side."""
         for _ in range(1 + self.draws.below(8)):
             for pipe in self._pipes():
                 if pipe.inbound[self.side.name]:
                     self.world.deliver(pipe, self.side)
 
     def disturb(self) -> None:
-        """A frame is lost, doubled, or overtakes others."""
+        """Drop, duplicate or reorder a frame."""
         pipes = [pipe for pipe in self._pipes() if pipe.inbound[self.side.name]]
         if not pipes:
             return
@@ -233,57 +239,57 @@ class Script:
     def _pipes(self) -> list[Pipe]:
         return [far.pipe for far in self.side.links.values() if far.pipe is not None]
 
-    # ---------------------------------------------------------------- what strangers say
+    # ---------------------------------------------------------------- attackers
 
     def say(self) -> None:
-        """A well-formed message with fields that may mean anything."""
-        self._let_say(lambda far: [self.grammar_of(far).message()])
+        """Send a well-formed message with arbitrary field values from an attacker."""
+        self._send_from_attacker(lambda far: [self.grammar_of(far).message()])
 
     def tell_entries(self) -> None:
-        """Signed entries of anybody's, whole or forged."""
-        self._let_say(self._entries)
+        """Send valid or forged entries of any author from an attacker."""
+        self._send_from_attacker(self._entries)
 
     def _entries(self, far: Far) -> list[Message]:
         runs = tuple([self.grammar_of(far).run() for _ in range(1 + self.draws.below(3))])
         return [News(runs, reply=bool(self.draws.below(2)))]
 
     def answer(self) -> None:
-        """Answer one of the last things that the side said to a stranger."""
-        self._let_say(self._answers)
+        """Reply to one of the recent messages that the side sent to an attacker."""
+        self._send_from_attacker(self._answers)
 
     def _answers(self, far: Far) -> Sequence[Message]:
         heard = far.heard
         return self._replies(heard[-1 - self.draws.below(len(heard))]) if heard else ()
 
     def say_garbage(self) -> None:
-        """Any bytes at all, or a message that has been damaged on its way."""
-        self._let_say(self._garbage)
+        """Send arbitrary bytes or a corrupted message from an attacker."""
+        self._send_from_attacker(self._garbage)
 
     def _garbage(self, far: Far) -> list[Message | bytes]:
         match self.draws.below(4):
             case 0:
                 return [self.draws.take(self.draws.below(64))]
             case 1:
-                return [self._damaged(self.draws.choice(EXAMPLES))]
+                return [self._corrupted(self.draws.choice(EXAMPLES))]
             case 2 if far.heard:
                 return [far.heard[-1]]  # an echo
-        return [self._damaged(self.grammar_of(far).message())]
+        return [self._corrupted(self.grammar_of(far).message())]
 
-    def _let_say(self, words: Callable[[Far], Iterable[Message | bytes]]) -> None:
-        """A stranger that is linked says these words, until it is cut off."""
+    def _send_from_attacker(self, generate: Callable[[Far], Iterable[Message | bytes]]) -> None:
+        """Send the generated messages from a linked attacker, stopping if its link is dropped."""
         linked = [(link, far) for link, far in self.side.links.items() if far.pipe is None]
         if linked:
             link, far = self.draws.choice(linked)
-            for word in words(far):
+            for item in generate(far):
                 if link in self.side.links:
-                    frame = word if isinstance(word, bytes) else encode_message(word)
+                    frame = item if isinstance(item, bytes) else encode_message(item)
                     self.side.hear(link, frame)
 
     def link_stranger(self) -> None:
-        """A stranger connects, or is found where the side has dialled."""
+        """Link an attacker, by an inbound connection or at an address that the side has dialled."""
         number = self.draws.choice(STRANGERS)
         how = self.draws.below(8)
-        if how == 7:  # one that sends our own hello back
+        if how == 7:  # the attacker reflects the side's own hello
             self.side.link_stranger(self.side.keypair.peer_id, self.side.address, dialled=False)
             return
         peer_id = STRANGER_KEYS[number].peer_id
@@ -294,10 +300,10 @@ class Script:
         self.side.link_stranger(peer_id, address, dialled=dialled)
 
     def grammar_of(self, far: Far) -> Grammar:
-        keypair = next(one for one in STRANGER_KEYS.values() if one.peer_id == far.peer_id)
+        keypair = next(key for key in STRANGER_KEYS.values() if key.peer_id == far.peer_id)
         return Grammar(self.draws, keypair, self.side, self.pool)
 
-    def _damaged(self, message: Message) -> bytes:
+    def _corrupted(self, message: Message) -> bytes:
         damaged = bytearray(encode_message(message))
         for _ in range(1 + self.draws.below(3)):
             at = self.draws.below(max(1, len(damaged)))
@@ -310,10 +316,11 @@ class Script:
                     del damaged[at : at + 1 + self.draws.below(8)]
         return bytes(damaged)
 
-    def _replies(self, question: Message) -> Sequence[Message]:
-        """A stranger's answers to a question: the truth as the other side knows it, or near it."""
+    def _replies(self, request: Message) -> Sequence[Message]:
+        """Return an attacker's replies to a request, based on the other side's state or the
+        pool."""
         replica = self.world.other(self.side).protocol.replica
-        match question:
+        match request:
             case messages.Ping(token):
                 wall_us = self.world.epoch_us + self.world.now_us
                 return [messages.Pong(token, max(0, wall_us + self.draws.choice(OFFSETS_US)))]
@@ -345,7 +352,7 @@ class Script:
                 runs.append(encode_run(entries))
         return News(tuple(runs), reply=True)
 
-    # ---------------------------------------------------------------- what users, disks, threads do
+    # ---------------------------------------------------------------- users, disks and threads
 
     def submit(self) -> None:
         orders = [self._order() for _ in range(1 + self.draws.below(3))]
@@ -386,7 +393,7 @@ class Script:
             self.side.verify(self.draws.below(len(self.side.verifying)))
 
     def use(self) -> None:
-        """Smaller things that users and clocks do."""
+        """Perform a minor user action, or change the side's clock."""
         match self.draws.below(6):
             case 0:
                 self.side.leave_and_return()
@@ -405,7 +412,7 @@ class Script:
                 self.side.book("AAA")
 
     def _use_ledger(self) -> None:
-        """The ledger is lost, its user reads it, or a stranger floods the side with requests."""
+        """Lose the ledger, read it, or flood the side with block requests from an attacker."""
         match self.draws.below(3):
             case 0:
                 self.side.lose_ledger()
@@ -413,7 +420,7 @@ class Script:
                 for root in self.side.replica.ledger("AAA").roots:
                     self.side.load(root)
             case _:
-                self._let_say(self._flood)
+                self._send_from_attacker(self._flood)
 
     def _flood(self, far: Far) -> Iterator[Message]:
         request = GetBlock(self.grammar_of(far).block().id)
@@ -423,9 +430,9 @@ class Script:
                 self.side.answer_ledger_call()
 
     def restart(self) -> None:
-        """The side is killed, and starts again with what is on its disk; or what is left of it."""
+        """Crash the side and restart it, sometimes from a stale or corrupt store."""
         if self.side.transaction and self.draws.below(2):
-            for _ in range(self.side.transaction):  # what was in doubt is there after all
+            for _ in range(self.side.transaction):  # the undecided transaction did commit
                 self.side.land()
         self.side.crash()
         how, kept = self.draws.below(8), self.draws.below(4)
@@ -456,10 +463,10 @@ class Script:
         else:
             side.refuse_dial(address)
 
-    # ---------------------------------------------------------------- the end
+    # ---------------------------------------------------------------- final checks
 
     def finish(self) -> None:
-        """Strangers go, nothing hangs any more; then everything has to be as promised."""
+        """Disconnect the attackers, complete all pending I/O, and check the final state."""
         world = self.world
         for side in world.sides.values():
             side.clock_offset_us = 0
@@ -477,21 +484,21 @@ class Script:
             assert a.book_root() == b.book_root(), "equal logs, unequal books"
 
     def _converge(self) -> None:
-        """Let everything happen until the sides are equal, and nothing waits."""
+        """Run until the sides are equal and nothing is pending."""
         world = self.world
         until_us = world.now_us + EQUAL_WITHIN_US
         for _ in range(MAX_ROUNDS):
-            self._let_everything_happen()
-            if self._is_over():
+            self._complete_all_io()
+            if self._has_converged():
                 break
             soonest_us = min(side.timer_us for side in world.sides.values())
             busy = any(pipe.inbound[name] for pipe in world.pipes() for name in world.sides)
             world.advance(HOP_US if busy else max(HOP_US, soonest_us - world.now_us))
             assert world.now_us < until_us, f"not equal after 40 s: {self._difference()}"
         else:
-            raise AssertionError(f"frames without end, and not equal: {self._difference()}")
+            raise AssertionError(f"not equal after {MAX_ROUNDS} rounds: {self._difference()}")
 
-    def _let_everything_happen(self) -> None:
+    def _complete_all_io(self) -> None:
         for side in self.world.sides.values():
             for address in list(side.dialling):
                 if address in side.dialling:
@@ -505,13 +512,13 @@ class Script:
         self._deliver_all()
 
     def _deliver_all(self) -> None:
-        """Deliver the frames that are on their way now, and not yet the answers to them."""
+        """Deliver the frames that are in flight now, but not the replies to them."""
         for pipe in self.world.pipes():
             for side in self.world.sides.values():
                 for _ in range(len(pipe.inbound[side.name])):
                     self.world.deliver(pipe, side)
 
-    def _is_over(self) -> bool:
+    def _has_converged(self) -> bool:
         a, b = self.world.sides.values()
         if a.genesis.witnesses and not self._is_final():
             return False
@@ -520,8 +527,10 @@ class Script:
         )
 
     def _is_final(self) -> bool:
-        """Whether both have sealed all that is not dated ahead; where one may not sign, nobody can
-        tell."""
+        """Return whether both sides have sealed every entry that is not future-dated.
+
+        If a side may not sign, no seal can be expected, and the check is relaxed.
+        """
         seals = {side.replica.sealed.id for side in self.world.sides.values()}
         if not all(side.protocol.own.permission.is_confirmed for side in self.world.sides.values()):
             return len(seals) == 1 or self.world.genesis is not WITH_LEDGER  # roots depend on it
@@ -541,22 +550,27 @@ class Script:
 
 
 def check_readers(side: Side) -> None:
-    """Check that a reader was told of all events that stand, and of no others."""
+    """Check that each reader holds exactly the events that are currently valid."""
     for update in side.replica.snapshot() if side.readers else ():
         reader = side.readers[update.market]
-        stands = {event.identity: event for event in update.events}
-        told = reader.events
+        valid = {event.identity: event for event in update.events}
+        delivered = reader.events
         if side.replica.checkpoints[-1].number:  # the snapshot lacks what is pruned
-            pruned = {event.identity for event in reader.final} - stands.keys()
-            told = {identity: event for identity, event in told.items() if identity not in pruned}
-            stands = {key: event for key, event in stands.items() if not isinstance(event, Carried)}
-        assert told == stands or not reader.is_whole, f"{update.market} was told wrong"
+            pruned = {event.identity for event in reader.final} - valid.keys()
+            delivered = {
+                identity: event for identity, event in delivered.items() if identity not in pruned
+            }
+            valid = {key: event for key, event in valid.items() if not isinstance(event, Carried)}
+        assert delivered == valid or not reader.is_whole, (
+            f"the {update.market} reader has wrong events"
+        )
 
 
 def check_own_log(side: Side) -> None:
-    """Check that all counts that the side signed and stored, and that its log has no fork."""
+    """Check that the side's log has no fork, and contains every entry that it signed and
+    persisted."""
     own = side.replica.logs.get(side.keypair.peer_id)
-    assert own is None or own.forked_at is None, "a fork by who never forked"
+    assert own is None or own.forked_at is None, "an honest peer's log is marked as forked"
     for seq, entry_id in side.on_disk.items():
         is_here = own is not None and (seq < own.first or own.id_at(seq) == entry_id)
         assert is_here or seq in side.damaged, f"own entry {seq} is lost"

@@ -1,7 +1,7 @@
-"""The inputs that fuzzing starts from: bytes that peers do say.
+"""The seed corpus: valid inputs for each fuzz target.
 
-By target, the examples of ``docs/reference/wire.md``, what authors of the pool sign, and scripts
-that walk the protocol's longer paths. A fuzzer finds the way from there to what nobody says.
+The seeds are the examples of ``docs/reference/wire.md``, the pool's presigned entries, and scripts
+that reach the protocol's longer code paths.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ ORDERS = (
     Replacement(1, 0, 1, 99, 0, 2),
     Replacement(1, 0, 1, 0, 0, 0, 1 << 41),
 )
-"""A command of each form, as far as the logs of the pool have none."""
+"""One command of each form that the pool's logs lack."""
 
 ADDRESSES = (
     b"203.0.113.5:7000",
@@ -94,12 +94,12 @@ REVISIONS = (
 
 @cache
 def seeds(target: str) -> tuple[bytes, ...]:
-    """The first inputs for a target; the same in every process."""
+    """Return a target's seeds, which are the same in every process."""
     return tuple(dict.fromkeys(_SEEDS[target]()))
 
 
 def write_seeds(target: str, folder: Path) -> None:
-    """Put them where libFuzzer looks for its corpus."""
+    """Write a target's seeds into a libFuzzer corpus folder."""
     folder.mkdir(parents=True, exist_ok=True)
     for number, data in enumerate(seeds(target)):
         (folder / f"seed-{number:03}").write_bytes(data)
@@ -159,11 +159,11 @@ def _holdings() -> Iterator[bytes]:
         yield pack_holdings(inherited(traded, FUNDED, old=OWNER, new=new, resting=()))
 
 
-def _words() -> Iterator[bytes]:
+def _last_words() -> Iterator[bytes]:
     keypair = Keypair.from_seed(b"\x01" * 32)
     for number, view in ((0, 0), (1, 0), (7, 1), (812, 3), (1 << 40, 9)):
-        said = LastWord(keypair.peer_id, number, SealId(bytes(32)), view, SealId(bytes(32)))
-        yield str(said.signed_by(keypair, bytes(32))).encode()
+        last_word = LastWord(keypair.peer_id, number, SealId(bytes(32)), view, SealId(bytes(32)))
+        yield str(last_word.signed_by(keypair, bytes(32))).encode()
 
 
 def _payloads() -> Iterator[bytes]:
@@ -230,11 +230,11 @@ def _extensions() -> Iterator[bytes]:
 
 def _checkpoints() -> Iterator[bytes]:
     yield from (checkpoint.encode() for checkpoint in UPGRADED.checkpoints)
-    yield replace(EXTENDED, beside=next(_besides())).encode()
+    yield replace(EXTENDED, beside=next(_local_metadata())).encode()
 
 
 def _missed() -> Iterator[bytes]:
-    """An order of each type, with a cancellation and a replacement."""
+    """Yield missed orders of each type, with a cancellation and a replacement."""
     changes = [b"9 7 0 0 0 0 0 0 0", b"9 8 0 5 1 101 4 0 0"]
     for order_type in range(4):
         orders = [b"0 0 0 100 5 %d 0 7 2 0" % order_type, b"5 1 1 99 3 %d 9 8 0 1" % order_type]
@@ -242,7 +242,7 @@ def _missed() -> Iterator[bytes]:
         yield encode([SEALED.markets[0].fields(), gap, orders, changes[:order_type]])
 
 
-def _besides() -> Iterator[bytes]:
+def _local_metadata() -> Iterator[bytes]:
     assert EXTENDED.extension is not None
     closed = [0, 9, 0, 1, 0, b"100", b"5", b"2", b"requested", 7]
     anchors = [[b"AAA", pack_references(EXTENDED.extension.ledgers[0].roots[:1])]]
@@ -251,10 +251,10 @@ def _besides() -> Iterator[bytes]:
 
 
 def _salvaged() -> Iterator[bytes]:
-    """Rows as SQLite lays them out, with a time of 0, 1 and 2 bytes."""
+    """Yield rows in SQLite's record format, with a time of 0, 1 and 2 bytes."""
     for time_type, time in ((8, b""), (1, b"\7"), (2, b"\1\0")):
         yield bytes([4, 76, time_type, 12 + 2 * 4]) + block_id(b"data") + time + b"data"
-    yield bytes([6, 76, 1, 0x81, 0x80, 0]) + bytes(33)  # it overflows
+    yield bytes([6, 76, 1, 0x81, 0x80, 0]) + bytes(33)  # a row that overflows its page
 
 
 def _handshakes() -> Iterator[bytes]:
@@ -287,7 +287,7 @@ _SEEDS: dict[str, Callable[[], Iterable[bytes]]] = {
     "proof": _proofs,
     "genesis": _geneses,
     "listing": _listings,
-    "word": _words,
+    "word": _last_words,
     "payload": _payloads,
     "row": _rows,
     "tape": _tapes,
@@ -299,7 +299,7 @@ _SEEDS: dict[str, Callable[[], Iterable[bytes]]] = {
     "block": _blocks,
     "extension": _extensions,
     "checkpoint": _checkpoints,
-    "beside": _besides,
+    "beside": _local_metadata,
     "holdings": _holdings,
     "missed": _missed,
     "revisions": lambda: REVISIONS,

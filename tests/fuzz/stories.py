@@ -1,9 +1,8 @@
-"""Scripts to start from: what a fuzzer would take long to find by itself.
+"""Seed scripts for the protocol target, which reach states that a fuzzer is slow to find.
 
-A story is a script written by hand that leads into a part of the protocol that takes several steps
-in the right order: a fork that has to be searched for, a claim that the books differ, an own log
-that was damaged. The fuzzer takes stories apart and puts the pieces elsewhere. Besides there are
-openings with steps of one kind after the other, and scripts at random.
+A scenario is a fixed script for a code path that takes several steps in the right order, such as a
+fork search, a divergence claim or the recovery of a corrupt own log. The fuzzer recombines their
+pieces. The other seeds are openings, which repeat one kind of step, and random scripts.
 """
 
 from __future__ import annotations
@@ -15,27 +14,27 @@ from fuzz.script import LEDGER_SEEDS, STEPS, STRANGERS, Kind, Pace
 from gossipbook.randomness import SeededRandom
 
 MAIN, LATE, AHEAD, EARLY = range(4)
-"""The histories that each author of the pool has."""
+"""The branches of each author's log in the pool."""
 
 RANDOM_SCRIPTS = 150
 
-# Where they stand among the kinds of messages.
+# Indices into the message kinds of `Grammar`.
 _COMPARE, _PING, _EVIDENCE, _GET_SEALS, _GET_HANDOVERS, _CAPABILITIES = 2, 7, 11, 15, 17, 26
 _ONE_ORDER = (0, 0, 0, 3, 4, 0)
-_TRUTH, _LIE, _NOTHING = (0,), (1, 0, 0), (2,)  # about a cut; there are four
+_TRUE_CUT, _FALSE_CUT, _NO_CUT = (0,), (1, 0, 0), (2,)  # one choice for each of four cuts
 _SECOND, _MANY = 7, 7
 _HIGHEST, _ZERO = 4, (0, 0)  # numbers
 
 
 def scripts() -> Iterator[bytes]:
-    """All of them."""
+    """Yield all seed scripts."""
     yield from stories()
     yield from openings()
     yield from random_scripts()
 
 
 def random_scripts() -> Iterator[bytes]:
-    """Those that nobody has written."""
+    """Yield pseudorandom scripts from a fixed seed."""
     random = SeededRandom(1)
     for _ in range(RANDOM_SCRIPTS):
         length = random.between(20, 200)
@@ -43,24 +42,24 @@ def random_scripts() -> Iterator[bytes]:
 
 
 def stories() -> Iterator[bytes]:
-    """Those written by hand."""
+    """Yield the fixed scenarios."""
     yield from offences()
     yield from unequal_histories()
     yield from histories_that_meet()
     yield from claims_of_divergence()
     yield from claims_of_a_checkpoint()
     yield from ledger_stories()
-    yield proofs_about_strangers()
+    yield proofs_about_non_members()
     yield submit_behind_a_fork()
     yield void_by_our_own_entry()
-    yield doubted_behind_a_write()
+    yield recheck_behind_a_write()
 
 
-# -------------------------------------------------------------------- stories
+# -------------------------------------------------------------------- scenarios
 
 
 def offences() -> Iterator[bytes]:
-    """Every stranger links up and breaks a rule."""
+    """Yield scripts in which every attacker connects and violates the protocol."""
     for kind in (Kind.LINKED | Kind.TIGHT, Kind.LINKED | Kind.MEMBERS_ONLY):
         yield opening(kind) + b"".join(
             step("link_stranger", stranger, 2) + step("say_garbage", 0, 0)
@@ -69,7 +68,7 @@ def offences() -> Iterator[bytes]:
 
 
 def unequal_histories() -> Iterator[bytes]:
-    """The two, linked, hear different histories of one author; then one of them starts anew."""
+    """Yield scripts in which the linked sides receive conflicting logs, and then one restarts."""
     linked = Kind.LINKED | Kind.STRANGER
     for more in (Kind(0), Kind.STOLEN_KEY, Kind.MEMBERS_ONLY, Kind.TIGHT, Kind.WATCHED):
         for first, second in ((MAIN, LATE), (LATE, MAIN), (MAIN, AHEAD), (EARLY, MAIN)):
@@ -77,8 +76,8 @@ def unequal_histories() -> Iterator[bytes]:
                 yield opening(linked | more) + b"".join(
                     [
                         step("link_stranger", author, 2, side="B"),
-                        told(author, first),
-                        told(author, second, side="B"),
+                        entries_step(author, first),
+                        entries_step(author, second, side="B"),
                         exchange(),
                         step("submit", 0, 0, 0, 3, 4, 0),
                         step("wait", _SECOND),
@@ -89,14 +88,16 @@ def unequal_histories() -> Iterator[bytes]:
 
 
 def histories_that_meet() -> Iterator[bytes]:
-    """The two hear different histories before they meet, and have to search for the fork."""
+    """Yield scripts in which the sides receive conflicting logs before they connect, and must
+    search for the fork.
+    """
     for more in (Kind(0), Kind.TIGHT, Kind.WATCHED):
         for first, second in ((MAIN, LATE), (LATE, MAIN), (AHEAD, MAIN)):
             yield opening(Kind.STRANGER | more) + b"".join(
                 [
                     step("link_stranger", 1, 2, side="B"),
-                    told(0, first),
-                    told(0, second, side="B"),
+                    entries_step(0, first),
+                    entries_step(0, second, side="B"),
                     step("wait", _SECOND),
                     step("connect"),
                     exchange(),
@@ -106,17 +107,17 @@ def histories_that_meet() -> Iterator[bytes]:
 
 
 def claims_of_divergence() -> Iterator[bytes]:
-    """A stranger says that the books differ at some cuts."""
+    """Yield scripts in which an attacker claims that the books differ at some cuts."""
     of_all, of_the_latest, of_none_but_the_latest = (
-        _LIE * 4,
-        _TRUTH * 2 + _LIE * 2,
-        _NOTHING * 2 + _LIE * 2,
+        _FALSE_CUT * 4,
+        _TRUE_CUT * 2 + _FALSE_CUT * 2,
+        _NO_CUT * 2 + _FALSE_CUT * 2,
     )
     for more in (Kind(0), Kind.WATCHED, Kind.TIGHT):
         for claim in (of_all, of_the_latest, of_none_but_the_latest):
             yield opening(Kind.STRANGER | more) + b"".join(
                 [
-                    told(0, MAIN),
+                    entries_step(0, MAIN),
                     *[step("wait", _SECOND) + step("say", _PING, _HIGHEST, _HIGHEST)] * 3,
                     comparison(begins=_ZERO, cuts=(*claim, 0)),
                     step("wait", 4),
@@ -125,16 +126,16 @@ def claims_of_divergence() -> Iterator[bytes]:
 
 
 def claims_of_a_checkpoint() -> Iterator[bytes]:
-    """A stranger says that it has forgotten what is missing here: fetching waits for a checkpoint,
-    and goes on when none comes.
+    """Yield scripts in which an attacker claims to have pruned the entries that the side lacks.
 
-    Found by the fuzzer: what was to be noticed is not a fetch that is forgotten.
+    Fetching pauses for a checkpoint, and resumes when none arrives. The invariants must not mistake
+    that pause for a lost fetch.
     """
     for more in (Kind(0), Kind.TIGHT, Kind.LINKED):
         yield opening(Kind.STRANGER | Kind.MEMBERS_ONLY | more) + b"".join(
             [
                 comparison(begins=(_HIGHEST,), cuts=(0,)),
-                told(0, MAIN, first=2),
+                entries_step(0, MAIN, first=2),
                 *[step("wait", 5)] * 3,
                 step("wait", _SECOND),
             ]
@@ -142,12 +143,15 @@ def claims_of_a_checkpoint() -> Iterator[bytes]:
 
 
 def ledger_stories() -> Iterator[bytes]:
-    """A stranger, with or without the capability, asks for history and is asked for blocks."""
+    """Yield scripts in which an attacker, with or without the ledger capability, requests history
+    and is asked for blocks.
+    """
     lose, read, flood = (step("use", 4, how) for how in range(3))
     start = opening(Kind.STRANGER, LEDGER_SEEDS | Pace.ALL)
     announce = step("say", _CAPABILITIES, 1, *_ZERO)
     asking = step("say", _GET_SEALS, *_ZERO, 0) + step("say", _GET_HANDOVERS, *_ZERO)
-    for introduction in (step("wait", 0), announce):  # either lets the last blocks land
+    # Either step lets the last block writes complete.
+    for introduction in (step("wait", 0), announce):
         yield start + introduction + asking
         for true_none_or_forged in range(3):
             answer = step("answer", 0, true_none_or_forged)
@@ -156,20 +160,22 @@ def ledger_stories() -> Iterator[bytes]:
     yield opening(Kind.STRANGER, LEDGER_SEEDS) + flood + bytes([0, 0, 0])  # the disk stalls
 
 
-def proofs_about_strangers() -> bytes:
-    """Members hear that others forked their logs: as many as a stranger can make up."""
+def proofs_about_non_members() -> bytes:
+    """Return a script that sends fork proofs about non-members, which an attacker can make without
+    limit.
+    """
     return opening(Kind.STRANGER | Kind.MEMBERS_ONLY) + b"".join(
         step("say", _EVIDENCE, author, 0, 0, 0) for author in range(2 * len(STRANGERS))
     )
 
 
 def submit_behind_a_fork() -> bytes:
-    """A submit waits behind an entry in flight when it is proven that our key signed twice.
+    """Return a script that proves a fork of the own key while a submit is queued behind a write.
 
-    Found by the fuzzer: the submit was never answered.
+    The submit must still get a reply.
     """
-    a_thief = Kind.STRANGER | Kind.ALONE | Kind.STOLEN_KEY
-    return opening(a_thief, Pace.VERIFIES) + b"".join(
+    stolen_key = Kind.STRANGER | Kind.ALONE | Kind.STOLEN_KEY
+    return opening(stolen_key, Pace.VERIFIES) + b"".join(
         [
             step("submit", *_ONE_ORDER),
             step("submit", *_ONE_ORDER),
@@ -181,15 +187,15 @@ def submit_behind_a_fork() -> bytes:
 
 
 def void_by_our_own_entry() -> bytes:
-    """Entries signed with our stolen key count until one of our own lands and shows the fork.
+    """Return a script in which a completed own write forks with entries signed by a key thief.
 
-    Found by the fuzzer: the books were not settled then.
+    The thief's entries are voided, and the books must then be updated.
     """
-    a_thief = Kind.STRANGER | Kind.ALONE | Kind.STOLEN_KEY
-    return opening(a_thief, Pace.VERIFIES) + b"".join(
+    stolen_key = Kind.STRANGER | Kind.ALONE | Kind.STOLEN_KEY
+    return opening(stolen_key, Pace.VERIFIES) + b"".join(
         [
             step("submit", *_ONE_ORDER),
-            told(len(STRANGERS), MAIN),
+            entries_step(len(STRANGERS), MAIN),
             step("wait", 6),
             step("land"),
             step("land"),
@@ -197,10 +203,11 @@ def void_by_our_own_entry() -> bytes:
     )
 
 
-def doubted_behind_a_write() -> bytes:
-    """A submit waits behind an entry in flight when a new address makes the peer look again.
+def recheck_behind_a_write() -> bytes:
+    """Return a script in which a new address triggers the double-sign check while a submit is
+    queued behind a write.
 
-    Found by the fuzzer: once the write had failed, nobody looked after that submit.
+    The submit must still be handled after that write fails.
     """
     return opening(Kind.LINKED, Pace.VERIFIES | Pace.DELIVERS) + b"".join(
         [
@@ -215,7 +222,7 @@ def doubted_behind_a_write() -> bytes:
 
 
 def openings() -> Iterator[bytes]:
-    """Steps of one kind after the other, in several worlds."""
+    """Yield scripts that repeat each kind of step, in several configurations."""
     for kind in (
         Kind.STRANGER | Kind.LINKED,
         Kind.STRANGER | Kind.LINKED | Kind.ALONE,
@@ -228,38 +235,39 @@ def openings() -> Iterator[bytes]:
                 yield opening(kind, pace) + varied(name) * 3
 
 
-# -------------------------------------------------------------------- words
+# -------------------------------------------------------------------- script fragments
 
 
 def opening(kind: Kind, pace: int = Pace.ALL) -> bytes:
-    """The first bytes of a script, with the first stranger where there is one."""
+    """Return a script's header, including the first attacker's link if ``kind`` has one."""
     return bytes([kind, pace]) + (bytes([0, 2]) if Kind.STRANGER in kind else b"")
 
 
 def step(name: str, *how: int, side: str = "A") -> bytes:
-    """One step."""
+    """Encode one step with its parameters."""
     return bytes([STEPS.index(name) + (192 if side == "B" else 0), *how])
 
 
-def told(author: int, history: int, *, first: int = 0, side: str = "A") -> bytes:
-    """The entries of a history, from the one stranger that the side is linked to."""
+def entries_step(author: int, history: int, *, first: int = 0, side: str = "A") -> bytes:
+    """Encode a step in which the side's only attacker sends one branch of an author's log."""
     return step("tell_entries", 0, author, history | 7 << 2, first, 0, side=side)
 
 
 def comparison(*, begins: tuple[int, ...], cuts: tuple[int, ...]) -> bytes:
-    """The one stranger says what it holds: logs that nobody has, and no seals."""
+    """Encode a step in which the only attacker sends a ``Compare`` with unknown logs and no
+    seals."""
     a_root = 3, 0, 0
     return step("say", _COMPARE, *a_root, _HIGHEST, *_ZERO * 3, *begins, *cuts)
 
 
 def exchange() -> bytes:
-    """Time passes, and what is on its way arrives."""
+    """Encode steps that deliver the frames in flight, wait a second, and deliver again."""
     frames = step("deliver", _MANY) + step("deliver", _MANY, side="B")
     return frames * 4 + step("wait", _SECOND) + frames * 4
 
 
 def varied(name: str) -> bytes:
-    """The step in four ways, each with time, frames and answers behind it."""
+    """Encode four variants of a step, each followed by a wait, deliveries and a reply."""
     return b"".join(
         step(name, *[how * 5] * 4)
         + step("wait", 4 + how)

@@ -1,9 +1,9 @@
-"""The fuzz targets: a plain function for each way in which strangers' bytes come in.
+"""The fuzz targets: one function for each entry point of untrusted bytes.
 
-A target takes any bytes and asserts what the code behind promises about them; "it does not crash"
-is the least of it. What is accepted has to be written again in the same bytes, what is refused has
-to be refused with the error that ends a link, and what is kept has to stay in proportion to what
-came. Hypothesis drives the targets in CI (``test_targets``), atheris by the hour (``__main__``).
+A target takes arbitrary bytes, and asserts more than the absence of crashes. Accepted input must
+re-encode to the same bytes, rejected input must raise the expected error type, and memory use must
+be proportional to the input size. Hypothesis drives the targets in CI (``test_targets``), and
+atheris in long runs (``__main__``).
 """
 
 from __future__ import annotations
@@ -73,45 +73,48 @@ AUTHOR = PeerId(NETWORK)  # any 32 bytes
 
 ANOTHER_NETWORK = Genesis("another", GENESIS.markets)
 
-KEPT_PER_BYTE = 80
-"""An empty array is one byte on the wire; in memory it is a list (56) and a place in one (8)."""
+MEMORY_PER_BYTE = 80
+"""An empty array takes 1 byte on the wire, but 56 in memory plus 8 for the reference to it."""
 
-KEPT_AT_LEAST = 4_096
+MEMORY_BASE_BYTES = 4_096
 
 
 def encoding(data: bytes) -> None:
-    """Strict CBOR: one encoding an item, memory in proportion, and no other error."""
+    """Check that CBOR decoding is canonical, uses bounded memory, and raises only EncodingError."""
     try:
         item = decode(data, max_size=MAX_BYTES)
     except EncodingError:
         return
-    assert encode(item) == data, "what is accepted is not what would be written"
+    assert encode(item) == data, "accepted a non-canonical encoding"
     check_size(item, data)
 
 
 def message(data: bytes) -> None:
-    """Frames: whatever the sender breaks ends its link, and nothing else."""
+    """Check that message decoding is canonical, uses bounded memory, and raises only
+    RemoteError."""
     try:
-        said = decode_message(data, max_size=MAX_BYTES)
+        decoded = decode_message(data, max_size=MAX_BYTES)
     except RemoteError:
         return
-    assert encode_message(said) == data, "what is accepted is not what would be written"
-    check_size(said, data)
+    assert encode_message(decoded) == data, "accepted a non-canonical encoding"
+    check_size(decoded, data)
 
 
 def run(data: bytes) -> None:
-    """Runs of entries: consecutive, chained, and the same bytes again."""
+    """Check that a run of entries is canonical, consecutive and hash-chained."""
     decode_run.cache_clear()
     try:
         entries = decode_run(data, NETWORK)
     except (EncodingError, InvalidEntry):
         return
-    assert encode_run(entries) == data, "what is accepted is not what would be written"
+    assert encode_run(entries) == data, "accepted a non-canonical encoding"
     for at, entry in enumerate(entries):
-        assert entry.header.id(NETWORK) == entry.id, "an id is not that of its header"
+        assert entry.header.id(NETWORK) == entry.id, "an entry id does not match its header"
         assert Header.decode(entry.header.encode()) == entry.header
         starts = (entry.seq == 0, entry.prev == NO_ENTRY)
-        assert starts in ((True, True), (False, False)), "it starts a log after another entry"
+        assert starts in ((True, True), (False, False)), (
+            "the entry starts a log after another entry"
+        )
         if at:
             before = entries[at - 1]
             assert (entry.author, entry.seq) == (before.author, before.seq + 1)
@@ -119,28 +122,28 @@ def run(data: bytes) -> None:
 
 
 def proof(data: bytes) -> None:
-    """Fork proofs: evidence whatever the order of the two, and believed only if it is signed."""
+    """Check that a fork proof holds for either order of its headers, and requires signatures."""
     try:
         found = ForkProof.decode(data, NETWORK)
     except (EncodingError, InvalidEntry):
         return
     first, second = found.first.header, found.second.header
-    assert {first.author, second.author} == {found.author}, "a proof about somebody else"
+    assert {first.author, second.author} == {found.author}, "a header has another author"
     assert fork_seq(NETWORK, second, first) == fork_seq(NETWORK, first, second) == found.seq
     assert min(first.seq, second.seq) == found.seq
-    assert ForkProof.decode(found.encode(), NETWORK) == found, "what is kept cannot be read again"
+    assert ForkProof.decode(found.encode(), NETWORK) == found, "the stored form does not round-trip"
     with suppress(BadSignature):
         found.check(NETWORK)
         assert len(found.first.signature) == len(found.second.signature) == 64
 
 
 def genesis(data: bytes) -> None:
-    """Network files: equal bytes, equal network."""
+    """Check that a genesis is canonical, and that its id ignores the order of members."""
     try:
         found = Genesis.decode(data)
     except EncodingError:
         return
-    assert found.encode() == data, "what is accepted is not what would be written"
+    assert found.encode() == data, "accepted a non-canonical encoding"
     members = None if found.members is None else found.members[::-1]
     again = Genesis(
         found.name,
@@ -152,11 +155,11 @@ def genesis(data: bytes) -> None:
         checkpoint_every=found.checkpoint_every,
         continues=found.continues,
     )
-    assert again.network_id == found.network_id, "one network has two names"
+    assert again.network_id == found.network_id, "one network has two ids"
 
 
 def listing(data: bytes) -> None:
-    """Approvals of a market: one market, one approval, and a market that an engine can take."""
+    """Check that a listing approval is canonical, and that an engine can run its market."""
     try:
         market, base, is_legacy = decode_listing(data)
     except EncodingError:
@@ -164,47 +167,47 @@ def listing(data: bytes) -> None:
     fields = (
         [3, market.fields()] if is_legacy else [4, market.fields(), 0 if base is None else base + 1]
     )
-    assert encode(fields) == data, "what is accepted is not what would be written"
+    assert encode(fields) == data, "accepted a non-canonical encoding"
     try:
         begin = revised(ledger_targets.TRADED, ledger_targets.FUNDED, market, sealed_ms=9_000)
     except UsageError:
-        begin = b""  # it does not fit, and is tried as a new symbol
+        begin = b""  # not a valid revision, so try it as a new symbol
     engine = MatchingEngine(market, begin=begin)
     engine.apply((ledger_targets.OWNER, 1, 0), Placement(0, 0, 1, 1, 0), 9_000)
     assert engine.events(engine.position - 1) and engine.carried()
     assert min(engine.available(ledger_targets.OWNER) or [0]) >= 0, "a listing overdraws a member"
 
 
-def word(data: bytes) -> None:
-    """Last words, as people paste them."""
+def last_word(data: bytes) -> None:
+    """Check that a last word round-trips as text, and that a forged one fails verification."""
     try:
         found = LastWord.parse(data.decode(errors="replace"))
     except UsageError:
         return
-    assert LastWord.parse(str(found)) == found, "what is printed cannot be read again"
-    assert not found.is_good(NETWORK), "nobody signed it"
+    assert LastWord.parse(str(found)) == found, "the text form does not round-trip"
+    assert not found.is_good(NETWORK), "a forged signature is accepted"
 
 
 def payload(data: bytes) -> None:
-    """Orders: what is valid for few markets is valid for more, and means the same."""
+    """Check that a payload is canonical, and decodes the same when more markets are listed."""
     try:
         instructions, client_ids = decode_calls(data, 2)
     except EncodingError:
         return
     again = encode_payload(instructions, client_ids or None)
-    assert again == data, "what is accepted is not what would be written"
+    assert again == data, "accepted a non-canonical encoding"
     assert decode_calls(data, 3) == (instructions, client_ids)
-    assert all(order.market < 2 for order in instructions), "an order in no market"
+    assert all(order.market < 2 for order in instructions), "an order in an unknown market"
 
 
 def row(data: bytes) -> None:
-    """Rows of a damaged store: an entry as it would be on the wire, or none."""
+    """Check that a corrupt store row is rejected, or yields an entry that is valid on the wire."""
     draws = Draws(data)
     seq = draws.below(3) if draws.below(4) else draws.bits(64)
     prev = EntryId(draws.bits(256).to_bytes(32, "big")) if draws.below(2) else NO_ENTRY
     named = pack_names([(PeerId(draws.take(32)), draws.below(3))] if draws.below(2) else [])
     hlc, kind, names, payload_, signature = (
-        _wrong_part(draws) if draws.below(8) == 1 else right
+        _invalid_field(draws) if draws.below(8) == 1 else right
         for right in (draws.bits(63), 0, named, draws.take(draws.below(100)), bytes(64))
     )
     try:
@@ -216,12 +219,12 @@ def row(data: bytes) -> None:
     assert (again.hlc, pack_names(again.names), again.payload) == (hlc, names, payload_)
 
 
-def _wrong_part(draws: Draws) -> object:
+def _invalid_field(draws: Draws) -> object:
     return draws.choice([None, "text", 1.5, -1, 1 << 63, 7, b"bytes", bytes(65_537)])
 
 
 def tape(data: bytes) -> None:
-    """Tapes: whole and in order, or a StoreError."""
+    """Check that a tape is complete, ordered and rewritable, or else raises StoreError."""
     try:
         reader = TapeReader(io.BytesIO(data))
         items = list(reader.read())
@@ -234,7 +237,7 @@ def tape(data: bytes) -> None:
         if not covers_all_before:
             part = [item for item in group if isinstance(item, Entry)]
             in_order = sorted(part, key=lambda entry: entry.merge_key or ())
-            assert part == in_order, "what is read is not in merge order"
+            assert part == in_order, "entries are not in merge order"
     seals = [FinalSeal(*item[:2]) for item in items if isinstance(item, TapeSeal)]
     copy, root, begin = io.BytesIO(), reader.end.book_root, reader.checkpoint
     write_tape(copy, reader.genesis, entries, seals=seals, checkpoint=begin, book_root=root)
@@ -247,10 +250,10 @@ def tape(data: bytes) -> None:
 
 
 def seal(data: bytes) -> None:
-    """Seals and votes: one form each."""
+    """Check that seals and votes are encoded canonically."""
     with suppress(EncodingError, ProtocolViolation):
         found = Seal.decode(data, NETWORK)
-        assert found.encode() == data, "what is accepted is not what would be written"
+        assert found.encode() == data, "accepted a non-canonical encoding"
         parts = found.number, found.parent, found.time_ms, found.logs, found.proofs
         made = plain = Seal.make(NETWORK, *parts)
         if isinstance(found, UpgradeSeal):
@@ -259,17 +262,17 @@ def seal(data: bytes) -> None:
         assert made == found, "logs or proofs out of order"
     with suppress(ProtocolViolation):
         votes = unpack_votes(data)
-        assert pack_votes(votes) == data, "what is accepted is not what would be written"
+        assert pack_votes(votes) == data, "accepted a non-canonical encoding"
 
 
 def handshake(data: bytes) -> None:
-    """First frames on a connection: hello, proof or refusal, one of them at most."""
+    """Check that a frame decodes as at most one of hello, proof and refusal."""
     meanings = 0
     with suppress(EncodingError):
         hello = decode_hello(data)
         meanings += 1
-        assert hello.encode() == data, "what is accepted is not what would be written"
-        _judge(hello)
+        assert hello.encode() == data, "accepted a non-canonical encoding"
+        _check_admission(hello)
     with suppress(EncodingError):
         assert encode_proof(decode_proof(data)) == data
         meanings += 1
@@ -282,22 +285,22 @@ def handshake(data: bytes) -> None:
     assert meanings <= 1, "a frame with two meanings"
 
 
-def _judge(hello: Hello) -> None:
-    """Both sides judge a hello alike, and whoever is refused is told why."""
+def _check_admission(hello: Hello) -> None:
+    """Check that a hello produces a refusal frame exactly if ``check_hello`` rejects it."""
     for network in (GENESIS, script.MEMBERS_ONLY):
         is_welcome = network.is_member(hello.peer_id)
         refusal = refusal_of(hello, network, is_welcome=is_welcome)
         try:
             check_hello(hello, network, is_welcome=is_welcome)
         except RemoteError:
-            assert refusal is not None, "refused without being told"
+            assert refusal is not None, "rejected without a refusal frame"
             assert refusal_in(refusal, ANOTHER_NETWORK) is not None
         else:
-            assert refusal is None, "told that it is refused, and is not"
+            assert refusal is None, "a refusal frame for an accepted hello"
 
 
 def framing(data: bytes) -> None:
-    """Streams: cut anywhere they give the same frames, and no more than one too many is held."""
+    """Check that frames do not depend on how a stream is split, and that buffering is bounded."""
     draws = Draws(data)
     limit_bytes = 1 + draws.below(64)
     cuts = [draws.below(70) for _ in range(draws.below(16))]
@@ -310,7 +313,7 @@ def framing(data: bytes) -> None:
         start += cut
     pieces.append(stream[start:])
     cut_frames, cut_refused = _frames_of(pieces, limit_bytes, all_at_once)
-    assert (cut_frames, cut_refused) == (frames, refused), "it matters where a stream is cut"
+    assert (cut_frames, cut_refused) == (frames, refused), "frames depend on the split points"
     assert stream.startswith(framed(frames))
     assert all(len(frame) <= limit_bytes for frame in frames), "a frame that is too long"
     rest = stream[len(framed(frames)) :]
@@ -323,13 +326,13 @@ def framing(data: bytes) -> None:
 def _frames_of(
     pieces: list[bytes], limit_bytes: int, all_at_once: list[bool]
 ) -> tuple[list[bytes], bool]:
-    """The frames of a stream that comes in these pieces; and whether one was refused."""
+    """Return the frames of a stream that arrives in ``pieces``, and whether one was refused."""
     reader = FrameReader(limit_bytes)
     frames: list[bytes] = []
     for piece, take_all in zip(pieces, all_at_once, strict=True):
         reader.feed(piece)
         if take_all:
-            with suppress(RemoteError):  # those before the one that is too long are still there
+            with suppress(RemoteError):  # the frames before an oversized one stay readable
                 frames += reader.all_frames()
         try:
             while (frame := reader.next_frame()) is not None:
@@ -342,7 +345,7 @@ def _frames_of(
 
 
 def address(data: bytes) -> None:
-    """Claimed addresses: what is believed names a host and a port, and is believed again."""
+    """Check that an accepted address claim is dialable, canonical, and accepted again unchanged."""
     seen = ("198.51.100.7", "127.0.0.1", "2001:db8::7", "fe80::1%eth0")[len(data) % 4]
     found = believed(data, seen)
     if found is None:
@@ -350,12 +353,12 @@ def address(data: bytes) -> None:
     named = parse(found.decode())
     assert not named.is_wildcard and 1 <= named.port <= 65_535
     assert str(named).encode() == found, "one address, written in two ways"
-    assert believed(found, seen) == found, "believed once and not again"
-    assert len(found) <= MAX_ADDRESS_BYTES, "an address that no message may hold"
+    assert believed(found, seen) == found, "normalization is not idempotent"
+    assert len(found) <= MAX_ADDRESS_BYTES, "an address is too long for a message"
 
 
 def web_order(data: bytes) -> None:
-    """Orders over HTTP: what is accepted means the same when it is written plainly."""
+    """Check that an accepted HTTP order decodes the same from its normalized JSON."""
     try:
         order = decode_body(data, NewOrder).command()
     except UsageError:
@@ -372,12 +375,12 @@ def web_order(data: bytes) -> None:
 
 
 def protocol(data: bytes) -> None:
-    """The protocol object: the bytes are a script of inputs to two honest peers (``script``)."""
+    """Run the bytes as a script of inputs to two honest peers (see ``script``)."""
     script.play(data)
 
 
 class Target(NamedTuple):
-    """A function to fuzz, the longest input it is given, and its share of all inputs."""
+    """A function to fuzz, its maximum input size, and its share of all inputs."""
 
     run: Callable[[bytes], None]
     max_bytes: int
@@ -392,7 +395,7 @@ TARGETS: dict[str, Target] = {
     "proof": Target(proof, 640, 60),
     "genesis": Target(genesis, 512, 60),
     "listing": Target(listing, 256, 20),
-    "word": Target(word, 320, 20),
+    "word": Target(last_word, 320, 20),
     "payload": Target(payload, 512, 70),
     "row": Target(row, 512, 20),
     "tape": Target(tape, 4_096, 40),
@@ -411,21 +414,21 @@ TARGETS: dict[str, Target] = {
     "salvage": Target(ledger_targets.salvage, 512, 10),
     "protocol": Target(protocol, 512, 50),
 }
-"""By name. The shares add up to a thousand."""
+"""The targets by name. Their shares add up to 1,000."""
 
 
 # -------------------------------------------------------------------- helpers
 
 
 def check_size(value: object, data: bytes) -> None:
-    """What was made of the bytes takes memory in proportion to them."""
-    kept = deep_size(value)
-    limit = KEPT_AT_LEAST + KEPT_PER_BYTE * len(data)
-    assert kept <= limit, f"{len(data)} bytes became {kept}; at most {limit} are allowed"
+    """Check that the memory size of ``value`` is proportional to the length of ``data``."""
+    size = deep_size(value)
+    limit = MEMORY_BASE_BYTES + MEMORY_PER_BYTE * len(data)
+    assert size <= limit, f"{len(data)} bytes became {size}; at most {limit} are allowed"
 
 
 def deep_size(value: object) -> int:
-    """Bytes of memory of a value made of sequences, bytes and integers."""
+    """Return the memory size in bytes of a value made of sequences, bytes and integers."""
     own = sys.getsizeof(value)
     if isinstance(value, list | tuple):
         return own + sum(map(deep_size, value))

@@ -1,4 +1,4 @@
-"""The targets can fail: each rule that is taken away is missed."""
+"""Mutation tests of the fuzz targets: each disabled rule must make its target fail."""
 
 from __future__ import annotations
 
@@ -11,29 +11,29 @@ from fuzz.targets import TARGETS
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("broken", PROTOCOL)
-def test_the_protocol_target_misses_a_rule(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    sabotage, says = PROTOCOL[broken]
+@pytest.mark.parametrize("mutation", PROTOCOL)
+def test_protocol_target_detects_mutation(mutation: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    sabotage, pattern = PROTOCOL[mutation]
     sabotage(monkeypatch)
     shortest_first = sorted(seeds("protocol"), key=len)
     failures = (failure("protocol", script) for script in shortest_first)
-    missed = next((failed for failed in failures if failed is not None), None)
-    assert missed is not None, "nothing was missed"
-    assert re.search(says, str(missed)), missed
+    detected = next((failed for failed in failures if failed is not None), None)
+    assert detected is not None, "the mutation was not detected"
+    assert re.search(pattern, str(detected)), detected
 
 
-@pytest.mark.parametrize("broken", DECODERS)
-def test_a_decoder_target_misses_a_rule(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    target, data, sabotage, says = DECODERS[broken]
-    assert failure(target, data) is None, "the rule as it is refuses this, and nothing is missed"
+@pytest.mark.parametrize("mutation", DECODERS)
+def test_decoder_target_detects_mutation(mutation: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    target, data, sabotage, pattern = DECODERS[mutation]
+    assert failure(target, data) is None, "the input must pass without the mutation"
     sabotage(monkeypatch)
-    missed = failure(target, data)
-    assert missed is not None, "nothing was missed"
-    assert re.search(says, f"{type(missed).__name__} {missed}"), missed
+    detected = failure(target, data)
+    assert detected is not None, "the mutation was not detected"
+    assert re.search(pattern, f"{type(detected).__name__} {detected}"), detected
 
 
 def failure(target: str, data: bytes) -> Exception | None:
-    """The error that the target raises for the bytes, or None."""
+    """Return the error that the target raises for ``data``, or None."""
     try:
         TARGETS[target].run(data)
     except Exception as error:

@@ -1,7 +1,6 @@
-"""The fuzz targets in a few seconds each: seeds, damaged seeds, structured bytes, and old failures.
+"""Short runs of each fuzz target: on seeds, mutated seeds, structured input and past failures.
 
-What atheris does by the hour starts here: every seed has to pass, and so does every input that ever
-failed (``regressions/``).
+Every seed of the atheris corpus must pass, and so must every input in ``regressions/``.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ EXAMPLES = 200
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", TARGETS)
-def test_every_seed_passes_and_may_be_as_long_as_it_is(name: str) -> None:
+def test_seeds_pass_and_fit_size_limit(name: str) -> None:
     found = seeds(name)
     assert len(found) > 2
     assert max(map(len, found)) <= TARGETS[name].max_bytes
@@ -54,19 +53,19 @@ def test_every_opening_passes() -> None:
         TARGETS["protocol"].run(data)
 
 
-def test_the_stories_lead_to_what_they_are_about() -> None:
-    """A script is bytes: where a message gets another field, it may mean nothing any more."""
-    sent, told = Counter[str](), Counter[str]()
+def test_scenarios_reach_their_intended_code_paths() -> None:
+    """Scripts are raw bytes, so adding a field to a message can silently change their meaning."""
+    sent, divergences = Counter[str](), Counter[str]()
     for data in (*claims_of_divergence(), *claims_of_a_checkpoint()):
         for side in play(data).sides.values():
             sent.update(side.protocol.statistics.sent_count)
-            told.update(side.protocol.statistics.divergences)
-    assert told["claimed"] and told["unresolved"], "nobody claimed that the books differ"
-    assert sent["GetHandovers"], "nobody asked for what was claimed"
+            divergences.update(side.protocol.statistics.divergences)
+    assert divergences["claimed"] and divergences["unresolved"], "no divergence was claimed"
+    assert sent["GetHandovers"], "the claimed checkpoint was not requested"
 
 
 @pytest.mark.long
-def test_ledger_stories_serve_fetch_and_refuse_blocks() -> None:
+def test_ledger_scenarios_serve_fetch_and_throttle_blocks() -> None:
     sides = [play(data).sides["A"] for data in ledger_stories()]
     sent = sum((Counter(side.protocol.statistics.sent_count) for side in sides), Counter[str]())
     assert sent["GetBlock"] and sent["Block"]
@@ -75,7 +74,7 @@ def test_ledger_stories_serve_fetch_and_refuse_blocks() -> None:
 
 
 @pytest.mark.parametrize("path", sorted(REGRESSIONS.glob("*/*")), ids=lambda path: path.name)
-def test_what_failed_once_passes(path: Path) -> None:
+def test_regression_input_passes(path: Path) -> None:
     TARGETS[path.parent.name].run(path.read_bytes())
 
 
@@ -83,8 +82,9 @@ def test_what_failed_once_passes(path: Path) -> None:
 
 
 @st.composite
-def damaged(draw: st.DrawFn, name: str) -> bytes:
-    """A seed with a few bytes changed, left out, doubled or put in; or two of them cut together."""
+def mutated(draw: st.DrawFn, name: str) -> bytes:
+    """Draw a seed, or a splice of two, with a few bytes changed, deleted, duplicated or
+    inserted."""
     data = bytearray(draw(st.sampled_from(seeds(name))))
     if draw(st.booleans()):
         other = draw(st.sampled_from(seeds(name)))
@@ -105,9 +105,9 @@ def damaged(draw: st.DrawFn, name: str) -> bytes:
 
 @st.composite
 def altered(draw: st.DrawFn, name: str) -> bytes:
-    """A seed that says something else in the same form: numbers are others, and items of its
-    arrays are left out, doubled or put in. One in three is still accepted, of damaged ones hardly
-    any."""
+    """Draw a seed that is still valid CBOR, with numbers changed, or array items deleted,
+    duplicated or inserted. About a third of these are accepted, but almost no ``mutated`` seeds.
+    """
     item = cbor2.loads(draw(st.sampled_from([data for data in seeds(name) if _is_array(data)])))
     for _ in range(draw(st.integers(1, 2))):
         inside: list[Any] = draw(st.sampled_from([*_arrays_in(item)]))
@@ -158,8 +158,8 @@ STRUCTURED: dict[str, st.SearchStrategy[bytes]] = {
         st.one_of(st.ip_addresses().map(str), st.text(max_size=20), st.just("[::1]")),
         st.one_of(st.integers(-1, 70_000).map(str), st.text(max_size=6)),
     ),
-    "tape": damaged("tape"),
-    "salvage": damaged("salvage"),
+    "tape": mutated("tape"),
+    "salvage": mutated("salvage"),
     "holdings": st.lists(st.binary(min_size=128, max_size=128), max_size=3).map(
         lambda rows: b"".join(sorted(rows))
     ),
@@ -184,11 +184,11 @@ STRUCTURED: dict[str, st.SearchStrategy[bytes]] = {
 
 
 @pytest.mark.parametrize("name", DECODERS)
-def test_bytes_of_any_kind_keep_the_promises_of_a_target(name: str) -> None:
+def test_decoder_invariants_hold_for_arbitrary_input(name: str) -> None:
     structured = STRUCTURED[name] if name in STRUCTURED else altered(name)
 
     @settings(max_examples=EXAMPLES)
-    @given(damaged(name) | structured | st.binary(max_size=60))
+    @given(mutated(name) | structured | st.binary(max_size=60))
     @example(b"")
     def run(data: bytes) -> None:
         TARGETS[name].run(data)
@@ -198,12 +198,12 @@ def test_bytes_of_any_kind_keep_the_promises_of_a_target(name: str) -> None:
 
 @pytest.mark.long
 @settings(max_examples=EXAMPLES // 2)
-@given(st.one_of(damaged("protocol"), st.binary(min_size=2, max_size=120)))
-def test_no_script_of_strangers_breaks_a_promise_of_the_protocol(data: bytes) -> None:
+@given(st.one_of(mutated("protocol"), st.binary(min_size=2, max_size=120)))
+def test_protocol_invariants_hold_for_arbitrary_scripts(data: bytes) -> None:
     TARGETS["protocol"].run(data)
 
 
-def test_a_million_empty_arrays_stay_within_the_limit_of_memory() -> None:
+def test_many_empty_arrays_stay_within_memory_limit() -> None:
     count = 100_000
     data = b"\x9a" + count.to_bytes(4, "big") + b"\x80" * count
     assert decode(data, max_size=MAX_BYTES) == [[]] * count

@@ -1,11 +1,13 @@
-"""Two honest peers, and the strangers that a fuzzer speaks for.
+"""The harness of the protocol fuzz target: two honest peers, and their links to attackers.
 
-``Side`` is one honest peer: a real protocol object, with the driver's duties (``gossip/interface``)
-carried out step by step, in the open, so that a script can be slow, fail a write or restart it. It
-looks at every output: what goes out is well formed, verified and on the disk. The two sides are
-joined by a ``Pipe``, whose frames a script may lose, double and reorder; to the strangers there is
-only one direction, and what the sides tell them is remembered. After each input ``bounds`` are
-checked. Nothing here is drawn at random: ``script`` decides what happens.
+``Side`` is one honest peer: a real protocol state machine, whose driver (``gossip/interface``) is
+operated step by step, so that a script can delay I/O, fail a write or restart the peer. Every
+output is checked: outgoing data must be well formed, verified and persisted. The invariants in
+``bounds`` are checked after each input.
+
+A ``Pipe`` connects the two sides, and a script may drop, duplicate and reorder its frames. Messages
+to attackers are only recorded. The harness makes no random choices: ``script`` decides what
+happens.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from fuzz.bounds import check_state, most_blocks, most_firings
+from fuzz.bounds import check_state, max_blocks_served, max_timer_firings
 from support.readers import Reader
 
 from gossipbook.book.payload import Instruction
@@ -51,18 +53,18 @@ from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.util.limits import drop_oldest
 
 VERIFIER = Verifier()
-REMEMBERED = 8
-"""Messages of a side to a stranger that the stranger can still answer."""
+RECENT_MESSAGES = 8
+"""The number of recent messages that an attacker can reply to."""
 
 CAPABILITY_SHIFT = 44
 """A ping announces the ledger with this bit of its token (docs/reference/wire.md)."""
 
 MAX_PIPE_FRAMES = 64
-"""A full pipe loses what comes next, as a slow link does."""
+"""A full pipe drops further frames, as a slow link does."""
 
 
 class Pipe:
-    """A connection between the two sides, slow until a script delivers something."""
+    """A connection between the two sides, which holds frames until a script delivers them."""
 
     def __init__(self) -> None:
         self.inbound: dict[str, deque[bytes | None]] = {"A": deque(), "B": deque()}
@@ -76,21 +78,21 @@ class Pipe:
 
 @dataclass(slots=True)
 class Far:
-    """The far end of a side's link: the other side, over a pipe, or a stranger."""
+    """The remote end of a side's link: the other side, over a pipe, or an attacker."""
 
     peer_id: PeerId
     pipe: Pipe | None = None
-    heard: deque[Message] = field(default_factory=lambda: deque(maxlen=REMEMBERED))
+    heard: deque[Message] = field(default_factory=lambda: deque(maxlen=RECENT_MESSAGES))
     has_announced_ledger: bool = False
     asked_blocks: list[bytes] = field(default_factory=list)
-    """The ids in its requests that have no answer yet."""
+    """The ids of the blocks that it has requested and not yet received."""
     served_us: list[int] = field(default_factory=list)
-    """When it was sent each block."""
+    """The time at which each block was sent to it."""
 
 
 @dataclass(eq=False)
 class World:
-    """The clock, and the two sides."""
+    """The virtual clock and the two sides."""
 
     genesis: Genesis
     config: GossipConfig
@@ -107,12 +109,12 @@ class World:
         return self.sides["B" if side.name == "A" else "A"]
 
     def connect(self, dialler: Side, target: Side) -> None:
-        """The dialler has reached the target and both have proven who they are."""
+        """Link the two sides, as after a successful handshake."""
         dialler.dialling.pop(target.address, None)
         pipe = Pipe()
         for side in (dialler, target):
             pipe.links[side.name] = side.next_link()
-        # Both know of the connection before either is told: the first words go into it.
+        # Register both ends before either gets LinkUp, so that the first messages enter the pipe.
         for side in (dialler, target):
             side.links[pipe.links[side.name]] = Far(self.other(side).keypair.peer_id, pipe)
         for side, dialled in ((target, False), (dialler, True)):
@@ -121,7 +123,7 @@ class World:
                 side.give(interface.LinkUp(link, other.keypair.peer_id, other.address, dialled))
 
     def deliver(self, pipe: Pipe, side: Side, at: int = 0, *, keep: bool = False) -> None:
-        """Hand a side one of the frames that are on the way to it, not past the end of them."""
+        """Deliver the frame at index ``at`` to a side. A close never overtakes earlier frames."""
         queue = pipe.inbound[side.name]
         link = pipe.links[side.name]
         frame = queue[at]
@@ -138,12 +140,12 @@ class World:
             side.hear(link, frame)
 
     def pipes(self) -> list[Pipe]:
-        """The pipes that still carry something or could."""
-        fars = [far for side in self.sides.values() for far in side.links.values()]
-        return list(dict.fromkeys(far.pipe for far in fars if far.pipe is not None))
+        """Return the pipes that are open at either end."""
+        remotes = [far for side in self.sides.values() for far in side.links.values()]
+        return list(dict.fromkeys(far.pipe for far in remotes if far.pipe is not None))
 
     def advance(self, delta_us: int) -> None:
-        """Let time pass; timers fire when they are due, and not without end."""
+        """Advance the clock, firing due timers, and fail if they fire too often."""
         until_us = self.now_us + delta_us
         for side in self.sides.values():
             side.firings = 0
@@ -153,7 +155,7 @@ class World:
                 break
             self.now_us = max(self.now_us, due.timer_us)
             due.fire()
-            limit = most_firings(delta_us)
+            limit = max_timer_firings(delta_us)
             assert due.firings <= limit, f"{due.firings} timers fired within {delta_us} us"
         self.now_us = until_us
 
@@ -170,11 +172,11 @@ class Side(PeerView):
     watched: bool
     seed: int
     may_fork: bool
-    """Whether somebody else signs with this side's key, be it the side's own past."""
+    """Whether the side's log may fork, because its key is stolen or its store was rolled back."""
     clock_offset_us: int = 0
     store: SimulatedStore = field(default_factory=SimulatedStore)
     transaction: int = 0
-    """How many of the waiting writes share the transaction whose outcome is undecided."""
+    """The number of pending writes in the transaction whose outcome is undecided."""
     links: dict[LinkId, Far] = field(default_factory=dict)
     verifying: list[interface.Verify] = field(default_factory=list)
     ledger_calls: list[interface.ReadBlock | interface.WriteBlocks] = field(default_factory=list)
@@ -184,14 +186,14 @@ class Side(PeerView):
     submits: dict[int, tuple[Instruction, ...]] = field(default_factory=dict)
     firings: int = 0
     checked: set[EntryId] = field(default_factory=set)
-    """Entries whose signature was found good before the protocol was told so."""
+    """The ids of the entries that the side has signed, or whose signature it has verified."""
     on_disk: dict[int, EntryId] = field(default_factory=dict)
-    """By seq: what this side signed itself and its store holds."""
+    """The ids of the own entries that the side has signed and persisted, by seq."""
     unwritten: set[EntryId] = field(default_factory=set)
     own_length: int = 0
-    """How long its own log was when it was last written, whoever brought the entries."""
+    """The persisted length of the own log, including entries recovered from other peers."""
     damaged: set[int] = field(default_factory=set)
-    """Of those, what the disk has lost since."""
+    """The seqs in ``on_disk`` that were since lost to corruption."""
     _links_given: int = 0
     _submits_given: int = 0
 
@@ -199,7 +201,7 @@ class Side(PeerView):
         self.index, self.address = self.name, self.name.encode()
         self.start()
 
-    # ---------------------------------------------------------------- as a peer to be read
+    # ---------------------------------------------------------------- PeerView interface
 
     @property
     def genesis(self) -> Genesis:
@@ -213,10 +215,10 @@ class Side(PeerView):
         self.settle()
         return self.protocol.replica
 
-    # ---------------------------------------------------------------- a life
+    # ---------------------------------------------------------------- lifecycle
 
     def start(self) -> None:
-        """Begin with what the store holds."""
+        """Start a new protocol instance from the store's contents."""
         self.seed += 1
         stored = self.store.copy()
         stored.own_length = self.own_length
@@ -240,7 +242,7 @@ class Side(PeerView):
             self.readers = {update.market: Reader(update) for update in snapshot}
 
     def crash(self) -> None:
-        """End without a word. What was on its way to the disk is lost."""
+        """Stop abruptly, losing all pending writes."""
         self.transaction = 0
         self.store.crash()
         self.unwritten.clear()
@@ -255,32 +257,38 @@ class Side(PeerView):
         self.links.clear()
 
     def put_back(self, *, keep_entries: int) -> None:
-        """Before a start: the store is an old backup, and nothing in it says so."""
-        self._forget(keep_entries)
+        """Roll the stopped side's store back to an old backup, which the side cannot detect."""
+        self._truncate_store(keep_entries)
         own_id = self.keypair.peer_id
-        self.on_disk = {one.seq: one.id for one in self.store.entries if one.author == own_id}
+        self.on_disk = {
+            entry.seq: entry.id for entry in self.store.entries if entry.author == own_id
+        }
         self.own_length = max([seq + 1 for seq in self.on_disk], default=0)
         self.damaged.clear()
         self.may_fork = True
 
     def damage(self, *, keep_entries: int) -> None:
-        """Before a start: entries are lost, and the store knows how many there were."""
-        self._forget(keep_entries)
+        """Remove entries from the stopped side's store, which still records the own log's
+        length."""
+        self._truncate_store(keep_entries)
         own_id = self.keypair.peer_id
-        left = {one.seq for one in self.store.entries if one.author == own_id}
+        left = {entry.seq for entry in self.store.entries if entry.author == own_id}
         self.damaged = self.on_disk.keys() - left
 
-    def _forget(self, keep_entries: int) -> None:
-        """An own entry that a fork made void before it landed never got a place in the order: such
-        entries go first, for no clock ever followed them."""
+    def _truncate_store(self, keep_entries: int) -> None:
+        """Keep only the first ``keep_entries`` entries.
+
+        Own entries that a fork voided before they were persisted are removed first: they have no
+        place in the merge order, and never advanced a clock.
+        """
         connected = [entry for entry in self.store.entries if entry.merge_key is not None]
         self.store.entries[:] = connected
         self.store.forget(keep_entries)
 
     def leave_and_return(self) -> None:
-        """Say goodbye, write down what waits, and come back as a new process."""
+        """Shut down gracefully, complete the pending writes, and restart."""
         self.give(interface.Leave())
-        assert not self.links, "it left, and kept a link"
+        assert not self.links, "a link is open after Leave"
         while self.store.pending:
             self.land()
         self.crash()
@@ -292,8 +300,8 @@ class Side(PeerView):
 
     # ---------------------------------------------------------------- inputs
 
-    def give(self, what: interface.Input) -> None:
-        self._carry_out(self.protocol.handle(what, self.now()))
+    def give(self, event: interface.Input) -> None:
+        self._carry_out(self.protocol.handle(event, self.now()))
         check_state(self.protocol, bootstrap=len(self.contacts))
 
     def settle(self) -> None:
@@ -311,7 +319,7 @@ class Side(PeerView):
     def link_stranger(self, peer_id: PeerId, address: Address | None, *, dialled: bool) -> None:
         link = self.next_link()
         self.links[link] = Far(peer_id)
-        process = bytes([link % 3])  # it has three processes with one key
+        process = bytes([link % 3])  # each attacker key runs in three processes
         self.give(interface.LinkUp(link, peer_id, address, dialled, process=process))
 
     def hear(self, link: LinkId, frame: bytes) -> None:
@@ -325,7 +333,8 @@ class Side(PeerView):
         self.give(interface.Received(link, frame))
 
     def lose(self, link: LinkId, *, offence: bool = False) -> None:
-        """The connection breaks, or the transport has cut it off for what came over it."""
+        """Close a link: the connection broke or, with ``offence``, the transport found a
+        violation."""
         far = self.links.pop(link)
         if far.pipe is not None:
             far.pipe.put(self.world.other(self).name, None)
@@ -337,18 +346,20 @@ class Side(PeerView):
         self.give(interface.Submit(self._submits_given, instructions))
 
     def withdraw(self, token: int) -> None:
-        """As the driver does: only what is still queued can be taken back."""
+        """Withdraw a submit if it is still queued, as the driver does."""
         if self.protocol.own.is_queued(token):
             del self.submits[token]
             self.give(interface.Withdraw(token))
 
     def land(self) -> None:
-        """The first waiting write is on the disk."""
+        """Complete the oldest pending write."""
         write = self.store.pending[0].write
         if write.signed:
             (entry,) = write.entries
-            there = self.on_disk.setdefault(entry.seq, entry.id)
-            assert there == entry.id, f"seq {entry.seq} was signed twice, and both are on the disk"
+            persisted = self.on_disk.setdefault(entry.seq, entry.id)
+            assert persisted == entry.id, (
+                f"seq {entry.seq} was signed twice, and both are on the disk"
+            )
             self.unwritten.discard(entry.id)
         own_id = self.keypair.peer_id
         ends = [entry.seq + 1 for entry in write.entries if entry.author == own_id]
@@ -358,7 +369,7 @@ class Side(PeerView):
         self.give(interface.Persisted(token))
 
     def fail_writes(self, reason: str) -> None:
-        """Nothing of what waits gets onto the disk."""
+        """Fail all pending writes."""
         token = self.store.pending[0].token
         for _, write in self.store.pending:
             if write.signed:
@@ -374,7 +385,7 @@ class Side(PeerView):
         )
 
     def verify(self, at: int) -> None:
-        """Answer one of the questions for signatures."""
+        """Complete the pending signature verification at index ``at``."""
         asked = self.verifying.pop(at)
         found = VERIFIER.check(asked.entries)
         self.checked.update(entry.id for entry in found if entry is not None)
@@ -390,7 +401,7 @@ class Side(PeerView):
             self.give(interface.BlockRead(call.id, None if block is None else block.data))
 
     def load(self, reference: Reference) -> None:
-        """As the driver does: readers of one block share a request."""
+        """Request a block. As in the driver, readers of the same block share one request."""
         if reference.id not in self.loads:
             self.loads.add(reference.id)
             self.give(interface.LoadBlock(reference))
@@ -422,14 +433,16 @@ class Side(PeerView):
                     if isinstance(event, Update):
                         self.readers[event.market].read(event)
                 case interface.Submitted(token):
-                    assert self.submits.pop(token, None), "an answer to no submit"
-                    assert self.on_disk[output.seq] == output.entry_id, "a receipt before the disk"
+                    assert self.submits.pop(token, None), "a reply to an unknown submit"
+                    assert self.on_disk[output.seq] == output.entry_id, (
+                        "receipt for an unpersisted entry"
+                    )
                 case interface.Refused(token, error):
-                    assert self.submits.pop(token, None), "an answer to no submit"
-                    assert str(error), "a refusal that does not say why"
+                    assert self.submits.pop(token, None), "a reply to an unknown submit"
+                    assert str(error), "a refusal without a reason"
                 case interface.Dial(address, expected):
                     assert 0 < len(address) <= MAX_ADDRESS_BYTES and address not in self.dialling
-                    assert expected != self.keypair.peer_id, "it dials itself knowingly"
+                    assert expected != self.keypair.peer_id, "the peer dials its own id"
                     self.dialling[address] = expected
                 case interface.DropLink():
                     self._drop(output)
@@ -439,7 +452,7 @@ class Side(PeerView):
                 case interface.WriteBlocks():
                     self._write_blocks(output)
                 case interface.BlockLoaded(id, data):
-                    assert id in self.loads, "an answer to no reader"
+                    assert id in self.loads, "a block was loaded without a request"
                     assert data is None or block_id(data) == id, "a reader gets a forged block"
                     self.loads.remove(id)
                 case _:
@@ -447,23 +460,23 @@ class Side(PeerView):
 
     def _send(self, send: interface.Send) -> None:
         far = self.links.get(send.link)
-        assert far is not None, f"a frame for link {send.link}, which is gone"
+        assert far is not None, f"a frame for closed link {send.link}"
         limit_bytes = self.world.config.max_frame_bytes
-        said = decode_message(send.data, max_size=limit_bytes)
-        assert encoded(said) == send.data
-        if isinstance(said, News):
-            self._check_own_words(said)
-        elif isinstance(said, Block):
-            self._check_served(said, far)
-        elif self._needs_ledger_capability(said):
-            assert far.has_announced_ledger, f"{said} goes to a link without the capability"
+        message = decode_message(send.data, max_size=limit_bytes)
+        assert encoded(message) == send.data
+        if isinstance(message, News):
+            self._check_news(message)
+        elif isinstance(message, Block):
+            self._check_served(message, far)
+        elif self._needs_ledger_capability(message):
+            assert far.has_announced_ledger, f"{message} goes to a link without the capability"
         if far.pipe is None:
-            far.heard.append(said)
+            far.heard.append(message)
         else:
             far.pipe.put(self.world.other(self).name, send.data)
 
     def _needs_ledger_capability(self, message: Message) -> bool:
-        """Return whether 0.3 would be unable to read the message, or what it offers."""
+        """Return whether release 0.3 could not decode the message, or the checkpoint it offers."""
         seals: Sequence[bytes] = ()
         match message:
             case GetBlock():
@@ -479,12 +492,12 @@ class Side(PeerView):
         return any(isinstance(Seal.decode(seal, network_id), UpgradeSeal) for seal in seals)
 
     def _check_served(self, block: Block, far: Far) -> None:
-        """A block answers a request, which shows that the link understands it."""
+        """Check that a served block was requested, is authentic, and is within the rate limit."""
         assert block.id in far.asked_blocks, "a block that the link has not asked for"
         assert not block.data or block_id(block.data) == block.id, "a forged block is passed on"
         far.asked_blocks.remove(block.id)
         far.served_us.append(self.world.now_us)
-        limit = most_blocks(far.served_us[-1] - far.served_us[0])
+        limit = max_blocks_served(far.served_us[-1] - far.served_us[0])
         assert len(far.served_us) <= limit, f"more than {limit} blocks are served to one link"
 
     def _write_blocks(self, write: interface.WriteBlocks) -> None:
@@ -494,18 +507,18 @@ class Side(PeerView):
             assert block_id(block.data) == block.id, "a forged block is stored"
         self.ledger_calls.append(write)
 
-    def _check_own_words(self, news: News) -> None:
-        """Before others see entries, own ones are on the disk and others' ones are verified."""
+    def _check_news(self, news: News) -> None:
+        """Check that entries are sent only once persisted (own) or verified (those of others)."""
         for run in news.runs:
             for entry in decode_run(run, self.world.genesis.network_id):
-                self._check_word(entry.id)
+                self._check_sendable(entry.id)
         for head in news.heads:
             if head.length:
-                self._check_word(head.head_id)
+                self._check_sendable(head.head_id)
 
-    def _check_word(self, entry_id: EntryId) -> None:
-        assert entry_id not in self.unwritten, "an own entry is out before the disk has it"
-        assert entry_id in self.checked, "an entry is passed on that nobody has verified"
+    def _check_sendable(self, entry_id: EntryId) -> None:
+        assert entry_id not in self.unwritten, "an own entry is sent before it is persisted"
+        assert entry_id in self.checked, "an unverified entry is relayed"
 
     def _write(self, persist: interface.Persist) -> None:
         assert persist.token not in {waiting.token for waiting in self.store.pending}
@@ -524,7 +537,7 @@ class Side(PeerView):
 
     def _drop(self, drop: interface.DropLink) -> None:
         far = self.links.pop(drop.link, None)
-        assert far is not None, f"link {drop.link} is dropped, which is gone"
+        assert far is not None, f"closed link {drop.link} is dropped"
         assert drop.reason, f"link {drop.link} is dropped without a reason"
         if far.pipe is not None:
             blamed = drop.violation or "broke a rule" in drop.reason

@@ -1,9 +1,11 @@
-"""Strangers at a live peer: TLS connections on which anything can be said, and floods of them.
+"""Attackers for tests of a live peer: raw TLS connections, and floods built on them.
 
-``knocking`` leaves the handshake to the caller, step by step; ``intruding`` has gone through it.
-``answering`` and ``relaying`` give addresses that a peer can dial. A flood goes on until it is
-cancelled, as fast as it can. Strangers have their own keys and sockets, the frames that they heard,
-and the library. Tests and ``bench/worlds/attacked.py`` share this file.
+``knocking`` leaves each step of the handshake to the caller, and ``intruding`` completes it.
+``answering`` and ``relaying`` provide addresses for a peer to dial. A flood runs at full speed
+until it is cancelled. Attackers have only their own keys and sockets, the frames that they receive,
+and the library.
+
+``bench/worlds/attacked.py`` also uses this file, and its scenarios refer to the floods by name.
 """
 
 from __future__ import annotations
@@ -49,29 +51,29 @@ from gossipbook.transport.handshake import DIALLER, NONCE_BYTES, Hello, Transcri
 from gossipbook.transport.tls import MAX_FRAME_BYTES
 
 BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, OSError, ssl.SSLError)
-"""The errors of a connection whose other end has hung up."""
+"""The errors that a connection raises after the remote end has closed it."""
 
 RECEIVE_BYTES = 65_536
 RUN_ENTRIES = 64
-"""The entries in one run of a flood."""
+"""The number of entries in each run of a flood."""
 PAUSE_S = 0.05
-"""The time until a stranger comes back after the peer has hung up."""
+"""The delay before an attacker reconnects after the peer has closed the connection."""
 
 
 @dataclass(frozen=True)
 class Target:
-    """A peer, and the key of the stranger that speaks to it."""
+    """The peer under attack, and the attacker's key."""
 
     address: str
     genesis: gb.Genesis
     keypair: gb.Keypair
 
     def under(self, keypair: gb.Keypair) -> Target:
-        """The same peer, for a stranger with another key."""
+        """Return the same target with another attacker key."""
         return Target(self.address, self.genesis, keypair)
 
     async def reach(self, source: str = "127.0.0.1") -> trio.SocketStream:
-        """A TCP connection from this loopback address."""
+        """Open a TCP connection from the loopback address ``source``."""
         host, _, port = self.address.rpartition(":")
         sock = trio.socket.socket()
         try:
@@ -85,62 +87,65 @@ class Target:
 
 
 async def hung_up(stream: trio.abc.ReceiveStream) -> bytes:
-    """All bytes that the other end still sends before it hangs up."""
-    said = bytearray()
+    """Read until the remote end closes the connection, and return the bytes received."""
+    received = bytearray()
     with suppress(*BROKEN):
         while data := await stream.receive_some(RECEIVE_BYTES):
-            said += data
-    return bytes(said)
+            received += data
+    return bytes(received)
 
 
 class Stranger:
-    """A TLS connection to a peer, on which anything can be said."""
+    """A TLS connection to a peer that can send arbitrary frames."""
 
     def __init__(self, stream: trio.SSLStream[trio.SocketStream], target: Target) -> None:
         self.stream = stream
         self.target = target
         self.hello = hello_of(target)
-        """The frame that ``say_hello`` says; tests change it before."""
+        """The hello frame to send. Tests may replace it before the handshake."""
         self.answer = b""
         """The frame of the peer's hello."""
         self._reader = FrameReader(MAX_FRAME_BYTES)
 
-    async def say(self, *words: Message | bytes) -> None:
-        """Send messages, or frames. Raises one of ``BROKEN`` once the peer has hung up."""
-        frames = [word if isinstance(word, bytes) else encode_message(word) for word in words]
+    async def say(self, *messages: Message | bytes) -> None:
+        """Send messages or raw frames. Raises one of ``BROKEN`` if the peer has disconnected."""
+        frames = [
+            message if isinstance(message, bytes) else encode_message(message)
+            for message in messages
+        ]
         await self.stream.send_all(framed(frames))
 
     async def hear(self) -> bytes:
-        """The next frame. Raises ConnectionLost."""
+        """Return the next frame. Raises ConnectionLost if the peer has disconnected."""
         while (frame := self._reader.next_frame()) is None:
             data = b""
             with suppress(*BROKEN):
                 data = await self.stream.receive_some(RECEIVE_BYTES)
             if not data:
-                raise ConnectionLost("it hung up")
+                raise ConnectionLost("the peer closed the connection")
             self._reader.feed(data)
         return frame
 
     async def say_hello(self) -> bytes:
-        """Say hello, hear the answer, and return the frame with the peer's proof."""
+        """Send the hello, receive the peer's hello, and return the peer's proof frame."""
         await self.say(self.hello)
         self.answer = await self.hear()
         return await self.hear()
 
     def proof(self, role: bytes = DIALLER) -> bytes:
-        """The frame with the signature that is due now."""
+        """Return the proof frame for the current handshake transcript."""
         certificate = self.stream.getpeercert(binary_form=True)
         transcript = Transcript(certificate, self.hello, self.answer)
         return encode_proof(transcript.prove(role, self.target.keypair))
 
     async def prove(self) -> None:
-        """Go through the whole handshake, as an honest dialler does."""
+        """Complete the handshake, as an honest dialler does."""
         await self.say_hello()
         await self.say(self.proof())
 
 
 def hello_of(target: Target) -> bytes:
-    """The frame of a correct hello."""
+    """Return a valid hello frame."""
     return Hello(
         target.genesis.network_id, target.keypair.peer_id, token_bytes(NONCE_BYTES)
     ).encode()
@@ -150,7 +155,7 @@ def hello_of(target: Target) -> bytes:
 async def knocking(
     target: Target, *, source: str = "127.0.0.1", context: ssl.SSLContext | None = None
 ) -> AsyncIterator[Stranger]:
-    """A connection on which nothing has been said yet. Raises one of ``BROKEN``."""
+    """Open a TLS connection without sending any frame. Raises one of ``BROKEN``."""
     stream = await target.reach(source)
     try:
         tls = trio.SSLStream(stream, context or dialler_context())
@@ -162,7 +167,7 @@ async def knocking(
 
 @asynccontextmanager
 async def intruding(target: Target, *, source: str = "127.0.0.1") -> AsyncIterator[Stranger]:
-    """A connection on which the stranger has proven its own key."""
+    """Open a connection, and authenticate with the attacker's key."""
     async with knocking(target, source=source) as stranger:
         await stranger.prove()
         yield stranger
@@ -172,8 +177,9 @@ async def intruding(target: Target, *, source: str = "127.0.0.1") -> AsyncIterat
 async def answering(
     serve: Callable[[trio.abc.Stream], Awaitable[object]], *, tls: bool = True
 ) -> AsyncIterator[str]:
-    """An address at which ``serve`` answers each dialler, after the handshake of TLS or, with
-    ``tls=False``, at once."""
+    """Yield a listening address at which ``serve`` handles each connection, after the TLS handshake
+    unless ``tls`` is false.
+    """
     context = listener_context().context
 
     async def answer(stream: trio.SocketStream) -> None:
@@ -192,15 +198,16 @@ async def answering(
 
 @asynccontextmanager
 async def relaying(target: Target) -> AsyncIterator[str]:
-    """An address with a certificate of its own, which passes everything on to the target and
-    back."""
+    """Yield the address of a man in the middle, which terminates TLS with its own certificate and
+    forwards all data to and from the target.
+    """
 
     async def serve(near: trio.abc.Stream) -> None:
         async with knocking(target) as far, trio.open_nursery() as nursery:
-            nursery.start_soon(pass_on, near, far.stream, nursery.cancel_scope)
-            await pass_on(far.stream, near, nursery.cancel_scope)
+            nursery.start_soon(forward, near, far.stream, nursery.cancel_scope)
+            await forward(far.stream, near, nursery.cancel_scope)
 
-    async def pass_on(
+    async def forward(
         source: trio.abc.ReceiveStream, sink: trio.abc.SendStream, scope: trio.CancelScope
     ) -> None:
         with suppress(*BROKEN):
@@ -212,63 +219,63 @@ async def relaying(target: Target) -> AsyncIterator[str]:
         yield address
 
 
-# ==================================================================== floods before the proof
+# ==================================================================== unauthenticated floods
 
 
 async def connect_and_hang_up(target: Target, *, sources: int = 1) -> None:
-    """TCP connections that say nothing and end at once."""
+    """Open TCP connections, and close them immediately."""
 
     async def visit(source: str) -> None:
         await trio.aclose_forcefully(await target.reach(source))
 
-    await _come_back(visit, sources)
+    await _repeat(visit, sources)
 
 
 async def handshake_and_hang_up(target: Target, *, sources: int = 1) -> None:
-    """TLS handshakes that nothing follows."""
+    """Complete TLS handshakes, and then disconnect."""
 
     async def visit(source: str) -> None:
         async with knocking(target, source=source):
             pass
 
-    await _come_back(visit, sources)
+    await _repeat(visit, sources)
 
 
 async def hello_and_hang_up(target: Target, *, sources: int = 1) -> None:
-    """TLS handshakes and a good hello, so that the peer signs; and no proof."""
+    """Send valid hellos, which make the peer sign, and disconnect without a proof."""
 
     async def visit(source: str) -> None:
         async with knocking(target, source=source) as stranger:
             await stranger.say_hello()
 
-    await _come_back(visit, sources)
+    await _repeat(visit, sources)
 
 
 async def prove_and_hang_up(target: Target, *, sources: int = 1) -> None:
-    """Whole handshakes of ever new keys, that become links for a moment."""
+    """Complete the handshake with a new key each time, and then disconnect."""
 
     async def visit(source: str) -> None:
         async with intruding(target.under(gb.Keypair.generate()), source=source):
             pass
 
-    await _come_back(visit, sources)
+    await _repeat(visit, sources)
 
 
 async def stand_idle(target: Target, *, sources: int = 1, count: int = 1_000) -> None:
-    """So many connections that say nothing and come back soon when they are closed."""
+    """Hold ``count`` idle connections open, and reopen each one that the peer closes."""
 
     async def visit(source: str) -> None:
         async with await target.reach(source) as stream:
             await hung_up(stream)
         await trio.sleep(PAUSE_S)
 
-    await _come_back(visit, sources, count // sources)
+    await _repeat(visit, sources, count // sources)
 
 
-async def _come_back(visit: Callable[[str], Awaitable[None]], sources: int, each: int = 4) -> None:
-    """Pay visits without end, so many at a time from each of so many loopback addresses."""
+async def _repeat(visit: Callable[[str], Awaitable[None]], sources: int, each: int = 4) -> None:
+    """Call ``visit`` in a loop, in ``each`` tasks for each of ``sources`` loopback addresses."""
 
-    async def one(source: str) -> None:
+    async def loop(source: str) -> None:
         while True:
             with suppress(*BROKEN, ConnectionLost):
                 await visit(source)
@@ -277,103 +284,104 @@ async def _come_back(visit: Callable[[str], Awaitable[None]], sources: int, each
         for number in range(sources):
             source = f"127.0.{number // 250}.{number % 250 + 1}"
             for _ in range(each):
-                nursery.start_soon(one, source)
+                nursery.start_soon(loop, source)
 
 
-# ==================================================================== floods after the proof
+# ==================================================================== authenticated floods
 
 
 async def forge_as_strangers(target: Target, *, sources: int = 1) -> None:
-    """Entries with forged signatures, by ever new keys, which come back when they are dropped."""
+    """Send entries with forged signatures, reconnecting with a new key after each disconnect."""
 
     async def visit(source: str) -> None:
-        await talk(target, _forged(target, 1_000), new_keys=True, source=source)
+        await flood(target, _forged(target, 1_000), new_keys=True, source=source)
 
-    await _come_back(visit, sources)
+    await _repeat(visit, sources)
 
 
 async def forge_as_member(target: Target) -> None:
-    """The same under one key, in runs so short that the peer checks them on the spot."""
-    await talk(target, _forged(target, 8))
+    """Send forged entries under one key, in runs short enough for the peer to verify inline."""
+    await flood(target, _forged(target, 8))
 
 
 async def write_entries(target: Target, *, commands: int = 1) -> None:
-    """Valid entries of this member, as fast as it can sign."""
+    """Send valid entries as fast as the member can sign them."""
     author, count = Author(target, commands), max(1, RUN_ENTRIES // commands)
-    await talk(target, (News((author.run(count),)) for _ in itertools.count()))
+    await flood(target, (News((author.run(count),)) for _ in itertools.count()))
 
 
 async def say_known_entries(target: Target) -> None:
-    """The same 4,096 valid entries over and over, cut into other runs each time."""
+    """Send the same 4,096 valid entries repeatedly, split into different runs each time."""
     author = Author(target)
     entries = [author.write() for _ in range(4_096)]
 
-    def words() -> Iterator[Message]:
+    def messages() -> Iterator[Message]:
         for first in itertools.cycle(range(1, 64)):
             cuts = [0, *range(first, len(entries), RUN_ENTRIES), len(entries)]
             for start, end in itertools.pairwise(cuts):
                 yield News((encode_run(entries[start:end]),))
 
-    await talk(target, words())
+    await flood(target, messages())
 
 
 async def say_junk(target: Target) -> None:
-    """Frames of 256 KiB that decode and mean nothing, by ever new keys."""
+    """Send 256 KiB frames of an unknown message type, with a new key for each connection."""
     junk = encode([99, *[0] * (MAX_FRAME_BYTES - 16)])
-    await talk(target, itertools.repeat(junk), new_keys=True)
+    await flood(target, itertools.repeat(junk), new_keys=True)
 
 
 async def claim_heads(target: Target) -> None:
-    """Frontiers of 256 KiB with invented logs, in frames that are right."""
+    """Send well-formed 256 KiB frontiers of invented logs."""
 
     def heads() -> Iterator[Head]:
         for _ in range(MAX_HEADS):
             yield Head(gb.PeerId(token_bytes(32)), 1, EntryId(token_bytes(32)))
 
-    await talk(target, (AllHeads(tuple(heads())) for _ in itertools.count()))
+    await flood(target, (AllHeads(tuple(heads())) for _ in itertools.count()))
 
 
 async def claim_heads_as_news(target: Target) -> None:
-    """One head, as often as a frame of news may hold heads; news may come in any number."""
+    """Send ``News`` with the maximum number of heads. The number of ``News`` is not
+    rate-limited."""
     head = Head(target.keypair.peer_id, 1, EntryId(bytes(range(32))))
-    await talk(target, itertools.repeat(encode_message(News((), (head,) * MAX_HEADS))))
+    await flood(target, itertools.repeat(encode_message(News((), (head,) * MAX_HEADS))))
 
 
 async def ping(target: Target) -> None:
-    """The smallest question that is answered, by the ten thousand."""
-    await talk(target, itertools.repeat(encode_message(Ping(1, 1))), at_once=4_096)
+    """Send large batches of pings, the smallest request that gets a reply."""
+    await flood(target, itertools.repeat(encode_message(Ping(1, 1))), at_once=4_096)
 
 
 async def ask_and_never_read(target: Target) -> None:
-    """Questions with large answers, which are never read."""
+    """Send requests with large replies, and never read the replies."""
     author, writer = target.keypair.peer_id, Author(target, MAX_COMMANDS)
-    something = [News((writer.run(16),)) for _ in range(8)]  # that is worth asking for
-    questions = [
+    entries = [News((writer.run(16),)) for _ in range(8)]  # data for the requests to ask for
+    requests = [
         GetEntries(((author, 0, 1_024),) * 64),
         Compare(bytes(32), 0, 0, 0, 0, 0, ()),
         GetHeads(bytes(2_048)),
         GetIds(author, tuple(range(MAX_IDS))),
     ]
-    await talk(target, itertools.chain(something, itertools.cycle(questions)), listens=False)
+    await flood(target, itertools.chain(entries, itertools.cycle(requests)), listens=False)
 
 
 async def tell_false_addresses(target: Target) -> None:
-    """Sixty-four peers that are not there, every few milliseconds."""
+    """Advertise 64 nonexistent peers every few milliseconds."""
     with socket.socket() as closed:
-        closed.bind(("", 0))  # it never listens: the system refuses all who dial this port
+        closed.bind(("", 0))  # never listens, so dials to this port are refused
         port = closed.getsockname()[1]
 
-        def words() -> Iterator[Message]:
+        def messages() -> Iterator[Message]:
             for number in itertools.cycle(range(250)):
                 hosts = [b"127.9.%d.%d:%d" % (number, at, port) for at in range(MAX_PEERS)]
                 yield Peers(tuple((gb.PeerId(token_bytes(32)), host) for host in hosts))
 
-        await talk(target, words(), pause_s=0.003)
+        await flood(target, messages(), pause_s=0.003)
 
 
-async def talk(
+async def flood(
     target: Target,
-    words: Iterable[Message | bytes],
+    messages: Iterable[Message | bytes],
     *,
     new_keys: bool = False,
     listens: bool = True,
@@ -381,9 +389,10 @@ async def talk(
     at_once: int = 1,
     pause_s: float = 0,
 ) -> None:
-    """Say these words; whenever the peer hangs up, come back and go on. ``listens``: whether the
-    answers are read."""
-    words = iter(words)
+    """Send ``messages``, reconnecting whenever the peer disconnects. Replies are read if
+    ``listens``.
+    """
+    messages = iter(messages)
     while True:
         under = target.under(gb.Keypair.generate()) if new_keys else target
         try:
@@ -391,7 +400,7 @@ async def talk(
                 if listens:
                     nursery.start_soon(hung_up, stranger.stream)
                 while True:
-                    await stranger.say(*itertools.islice(words, at_once))
+                    await stranger.say(*itertools.islice(messages, at_once))
                     await trio.sleep(pause_s)
         except* (*BROKEN, ConnectionLost):
             pass
@@ -399,7 +408,7 @@ async def talk(
 
 
 class Author:
-    """Signs valid entries, one after the other, dated now."""
+    """A signer of consecutive valid entries with the current time."""
 
     def __init__(self, target: Target, commands: int = 1) -> None:
         self._target = target
@@ -409,7 +418,7 @@ class Author:
         self._hlc = 0
 
     def write(self) -> Entry:
-        """The next entry: orders that half of the time trade with those before."""
+        """Sign the next entry, with orders that match earlier ones about half of the time."""
         orders = [
             Placement(0, (BUY, SELL)[(self._seq + at) % 2], 1_000 + (at * 7) % 19, 1 + at % 9, GTC)
             for at in range(self._commands)
@@ -427,12 +436,12 @@ class Author:
         return entry
 
     def run(self, count: int) -> bytes:
-        """The next entries, as a message carries them."""
+        """Sign the next ``count`` entries, and return them as an encoded run."""
         return encode_run([self.write() for _ in range(count)])
 
 
 def _forged(target: Target, count: int) -> Iterator[Message]:
-    """Endless news of entries that their author did not sign, each time other ones."""
+    """Yield endless ``News`` with forged signatures, and different entry ids each time."""
     author = Author(target)
     entries = [author.write() for _ in range(count)]
     for number in itertools.count(1):

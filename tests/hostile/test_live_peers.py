@@ -1,8 +1,9 @@
-"""A live peer among strangers: one that breaks a rule is cut off, with a logged reason.
+"""Attacks on a live peer over TLS: a peer that violates the protocol is disconnected, and the
+reason is logged.
 
-In every test two honest peers are linked over TLS, and the one that strangers speak to submits all
-the while. At the end every submit was answered, the link has stood, both hold the same books, and
-nothing was raised: neither into the peers' nursery nor into a log.
+In every test, two honest peers are linked, and the one under attack submits continuously. At the
+end, every submit must have been answered, the honest link must have stayed up, and the books must
+be equal. No exception may have reached the peers' nursery or a log.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from gossipbook.transport.handshake import NOT_A_MEMBER, WRONG_NETWORK, encode_r
 
 pytestmark = [
     real_time,
-    pytest.mark.skipif(sys.platform != "linux", reason="strangers come from all of 127.0.0.0/8"),
+    pytest.mark.skipif(sys.platform != "linux", reason="attackers connect from all of 127.0.0.0/8"),
 ]
 
 OPEN = gb.Genesis("open", [gb.Market("ONE")])
@@ -43,17 +44,17 @@ CLOSED = gb.Genesis(
 MALLORY, NEWCOMER = keypair(9), keypair(3)
 NAME = MALLORY.peer_id.hex()[:8]
 
-PATIENCE_S = 20
+TIMEOUT_S = 20
 SHORT_S = 0.3
-"""The length of a deadline that a test waits for."""
+"""The shortened value of a timeout that a test waits for."""
 
 
 @dataclass
 class Attacked:
-    """The peer that strangers speak to, its honest friend, and what the logs say."""
+    """The peer under attack, its honest neighbour, and the captured log."""
 
     peer: gb.Peer
-    friend: gb.Peer
+    neighbour: gb.Peer
     log: pytest.LogCaptureFixture
     submits: int = 0
 
@@ -63,11 +64,11 @@ class Attacked:
         return Target(self.peer.address, self.peer.genesis, MALLORY)
 
     async def logged(self, pattern: str) -> None:
-        """Wait for a line in the logs; a line says who and why."""
+        """Wait for a log message that matches ``pattern``."""
         await until(
             lambda: any(re.search(pattern, line) for line in self.log.messages),
             f"a line like {pattern!r} in {self.log.messages}",
-            within_s=PATIENCE_S,
+            within_s=TIMEOUT_S,
         )
 
     async def keep_submitting(self) -> None:
@@ -76,14 +77,14 @@ class Attacked:
             self.submits += 1
             await trio.sleep(0.01)
 
-    async def submits_go_on(self) -> None:
-        """A few more submits are answered."""
+    async def wait_for_submits(self) -> None:
+        """Wait until three more submits have been answered."""
         wanted = self.submits + 3
-        await until(lambda: self.submits >= wanted, "submits", within_s=PATIENCE_S)
+        await until(lambda: self.submits >= wanted, "submits", within_s=TIMEOUT_S)
 
-    async def greets(self, key: gb.Keypair, source: str) -> None:
-        """An honest handshake from there gets through."""
-        with trio.fail_after(PATIENCE_S):
+    async def wait_until_accepts(self, key: gb.Keypair, source: str) -> None:
+        """Wait until an honest handshake from ``source`` succeeds."""
+        with trio.fail_after(TIMEOUT_S):
             while key.peer_id not in self.peer.peers():
                 with suppress(*BROKEN, ConnectionLost):
                     async with intruding(self.target.under(key), source=source):
@@ -96,26 +97,28 @@ Attack = Callable[..., AbstractAsyncContextManager[Attacked]]
 
 @pytest.fixture
 def attacked(caplog: pytest.LogCaptureFixture) -> Attack:
-    """Opens the two peers; everything is looked at when the block is left."""
+    """A context manager that opens the two peers, and checks their state and the log on exit."""
     caplog.set_level(logging.INFO, "gossipbook")
-    caplog.set_level(logging.DEBUG, "gossipbook.transport")  # at INFO a flood is summed up
+    caplog.set_level(logging.DEBUG, "gossipbook.transport")  # INFO only summarizes a flood
 
     @asynccontextmanager
     async def open_both(genesis: gb.Genesis = OPEN) -> AsyncIterator[Attacked]:
-        async with _peer(genesis, 1) as peer, _peer(genesis, 2, peer.address) as friend:
-            one = Attacked(peer, friend, caplog)
-            await until(lambda: bool(peer.peers() and friend.peers()), "the two are linked")
+        async with _peer(genesis, 1) as peer, _peer(genesis, 2, peer.address) as neighbour:
+            victim = Attacked(peer, neighbour, caplog)
+            await until(lambda: bool(peer.peers() and neighbour.peers()), "the two are linked")
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(one.keep_submitting)
-                yield one
-                await one.submits_go_on()
+                nursery.start_soon(victim.keep_submitting)
+                yield victim
+                await victim.wait_for_submits()
                 nursery.cancel_scope.cancel()
-            with trio.fail_after(PATIENCE_S):
-                await gb.wait_until_equal([peer, friend])
-            for honest in (peer, friend):
+            with trio.fail_after(TIMEOUT_S):
+                await gb.wait_until_equal([peer, neighbour])
+            for honest in (peer, neighbour):
                 parted = f"{honest.peer_id.hex()[:8]} is no longer linked"
                 assert not any(parted in line for line in caplog.messages)
-        raised = [one for one in caplog.records if one.exc_info or one.levelno > logging.INFO]
+        raised = [
+            record for record in caplog.records if record.exc_info or record.levelno > logging.INFO
+        ]
         assert raised == []
 
     return open_both
@@ -128,150 +131,156 @@ def _peer(genesis: gb.Genesis, number: int, *bootstrap: Any) -> Any:
     )
 
 
-# ==================================================================== before the proof
+# ==================================================================== before authentication
 
 
 @pytest.mark.parametrize(
-    ("genesis", "told", "reason"),
+    ("genesis", "code", "reason"),
     [
         (CLOSED, NOT_A_MEMBER, "is not a member of 'closed'"),
         (ELSEWHERE, WRONG_NETWORK, f"in network {ELSEWHERE.network_id.hex()[:16]}"),
     ],
 )
-async def test_an_outsider_gets_no_signature_and_is_told_why(
-    attacked: Attack, genesis: gb.Genesis, told: int, reason: str
+async def test_outsider_gets_refusal_with_reason_and_no_signature(
+    attacked: Attack, genesis: gb.Genesis, code: int, reason: str
 ) -> None:
-    async with attacked(CLOSED) as one:
-        async with knocking(Target(one.target.address, genesis, MALLORY)) as stranger:
+    async with attacked(CLOSED) as victim:
+        async with knocking(Target(victim.target.address, genesis, MALLORY)) as stranger:
             await stranger.say(stranger.hello)
-            assert await stranger.hear() == encode_refusal(told, CLOSED.network_id)
+            assert await stranger.hear() == encode_refusal(code, CLOSED.network_id)
             assert await hung_up(stranger.stream) == b""
-        await one.logged(f"127.0.0.1: .*{reason}")
+        await victim.logged(f"127.0.0.1: .*{reason}")
 
 
-async def test_neither_side_believes_a_relayed_handshake(attacked: Attack) -> None:
-    async with attacked() as one, relaying(one.target) as address:
+async def test_both_sides_reject_relayed_handshake(attacked: Attack) -> None:
+    async with attacked() as victim, relaying(victim.target) as address:
         async with gb.TlsTransport().open(OPEN, NEWCOMER) as endpoint:
-            with trio.fail_after(PATIENCE_S), pytest.raises(BadSignature, match="in between"):
-                await endpoint.dial(address.encode(), one.peer.peer_id)
-        async with intruding(Target(address, OPEN, NEWCOMER)) as careless:  # it checks no proof
+            with trio.fail_after(TIMEOUT_S), pytest.raises(BadSignature, match="in between"):
+                await endpoint.dial(address.encode(), victim.peer.peer_id)
+        async with intruding(Target(address, OPEN, NEWCOMER)) as careless:  # skips the proof check
             assert await hung_up(careless.stream) == b""
-        await one.logged(f"127.0.0.1: it does not prove that it is {NEWCOMER.peer_id.hex()[:8]}")
+        await victim.logged(f"127.0.0.1: it does not prove that it is {NEWCOMER.peer_id.hex()[:8]}")
 
 
-async def test_the_frames_of_an_earlier_handshake_prove_nothing(attacked: Attack) -> None:
-    """The certificate is the same, and so is the dialler's nonce: the listener's is not."""
-    async with attacked() as one:
-        async with knocking(one.target.under(NEWCOMER)) as honest:
+async def test_replayed_handshake_is_rejected(attacked: Attack) -> None:
+    """The certificate and the dialler's nonce are the same, but the listener's nonce is new."""
+    async with attacked() as victim:
+        async with knocking(victim.target.under(NEWCOMER)) as honest:
             await honest.say_hello()
             hello, proof = honest.hello, honest.proof()
             await honest.say(proof)
-            await until(lambda: NEWCOMER.peer_id in one.peer.peers(), "it was good once")
-        async with knocking(one.target) as stranger:
+            await until(
+                lambda: NEWCOMER.peer_id in victim.peer.peers(), "the original handshake succeeds"
+            )
+        async with knocking(victim.target) as stranger:
             stranger.hello = hello
             await stranger.say_hello()
             await stranger.say(proof)
             assert await hung_up(stranger.stream) == b""
-        await one.logged("127.0.0.1: it does not prove that it is")
+        await victim.logged("127.0.0.1: it does not prove that it is")
 
 
-async def test_a_dialler_without_tls_1_3_is_refused(attacked: Attack) -> None:
+async def test_dialler_without_tls_1_3_is_refused(attacked: Attack) -> None:
     context = dialler_context()
     context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1_2
-    async with attacked() as one:
+    async with attacked() as victim:
         with pytest.raises(trio.BrokenResourceError):
-            async with knocking(one.target, context=context):
+            async with knocking(victim.target, context=context):
                 pass
-        await one.logged("127.0.0.1: it hung up, or spoke no TLS 1.3")
+        await victim.logged("127.0.0.1: it hung up, or spoke no TLS 1.3")
 
 
 @pytest.mark.parametrize("comes_late", [False, True], ids=["for the hello", "for the proof"])
-async def test_a_long_frame_before_the_proof_is_refused(attacked: Attack, comes_late: bool) -> None:
-    async with attacked() as one, knocking(one.target) as stranger:
+async def test_oversized_frame_before_authentication_is_refused(
+    attacked: Attack, comes_late: bool
+) -> None:
+    async with attacked() as victim, knocking(victim.target) as stranger:
         if comes_late:
             await stranger.say_hello()
         await stranger.stream.send_all((1_025).to_bytes(4, "big"))
-        assert await hung_up(stranger.stream) == b"", "it is told nothing"
-        await one.logged("127.0.0.1: a frame of 1,025 bytes where 1,024 are allowed")
+        assert await hung_up(stranger.stream) == b"", "no reply is sent"
+        await victim.logged("127.0.0.1: a frame of 1,025 bytes where 1,024 are allowed")
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("stage", ["silence", "one byte at a time", "a hello"])
-async def test_a_dialler_that_does_not_go_on_to_the_proof_is_turned_away(
+async def test_stalled_handshake_times_out(
     attacked: Attack, stage: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tls, "HANDSHAKE_S", SHORT_S)
-    async with attacked() as one:
-        with trio.fail_after(PATIENCE_S):
+    async with attacked() as victim:
+        with trio.fail_after(TIMEOUT_S):
             if stage == "a hello":
-                async with knocking(one.target) as stranger:
+                async with knocking(victim.target) as stranger:
                     await stranger.say_hello()
                     await hung_up(stranger.stream)
             else:
-                async with await one.target.reach() as stream:
+                async with await victim.target.reach() as stream:
                     if stage == "one byte at a time":
                         await _drip(stream, b"\x16\x03\x01\x02\x00" + bytes(512))
                     await hung_up(stream)
-        await one.logged("127.0.0.1: it did not prove who it is within")
+        await victim.logged("127.0.0.1: it did not prove who it is within")
 
 
 async def _drip(stream: trio.abc.SendStream, data: bytes) -> None:
-    """Send one byte after the other, until the other end has had enough."""
+    """Send ``data`` repeatedly, one byte at a time, until the remote end disconnects."""
     with suppress(*BROKEN):
         for byte in itertools.cycle(data):
             await stream.send_all(bytes([byte]))
             await trio.sleep(0.02)
 
 
-async def test_hundreds_of_idle_connections_keep_no_newcomer_out(attacked: Attack) -> None:
-    """Neither from another address nor, within seconds, from the one where they are."""
-    async with attacked() as one, AsyncExitStack() as idle:
+async def test_hundreds_of_idle_connections_do_not_block_new_peers(attacked: Attack) -> None:
+    """A new peer connects from another address and, within seconds, from a flooding address."""
+    async with attacked() as victim, AsyncExitStack() as idle:
         for number in range(300):
             source = f"127.0.0.{1 + number % 10}"
-            await idle.enter_async_context(await one.target.reach(source))
-        await one.logged("127.0.0.*: there were too many unauthenticated connections")
-        await one.submits_go_on()
-        await one.greets(NEWCOMER, "127.9.9.9")
-        await one.greets(MALLORY, "127.0.0.1")
-        assert len(one.peer._driver.endpoint.admission) <= admission.MAX_UNAUTHENTICATED  # type: ignore[union-attr]
+            await idle.enter_async_context(await victim.target.reach(source))
+        await victim.logged("127.0.0.*: there were too many unauthenticated connections")
+        await victim.wait_for_submits()
+        await victim.wait_until_accepts(NEWCOMER, "127.9.9.9")
+        await victim.wait_until_accepts(MALLORY, "127.0.0.1")
+        assert len(victim.peer._driver.endpoint.admission) <= admission.MAX_UNAUTHENTICATED  # type: ignore[union-attr]
 
 
-# ==================================================================== after the proof
+# ==================================================================== after authentication
 
 
-async def test_a_frame_too_long_ends_the_link_and_keeps_its_sender_away(attacked: Attack) -> None:
-    async with attacked() as one:
+async def test_oversized_frame_closes_link_and_bans_sender(attacked: Attack) -> None:
+    async with attacked() as victim:
         for reason in (
             f"{NAME} is no longer linked: {NAME} broke a rule: a frame of 262,145 bytes",
             f"no link to {NAME}: it broke a rule a short while ago",
         ):
-            async with intruding(one.target) as mallory:
+            async with intruding(victim.target) as mallory:
                 with suppress(*BROKEN):
                     await mallory.stream.send_all((262_145).to_bytes(4, "big"))
                 await hung_up(mallory.stream)
-            await one.logged(reason)
+            await victim.logged(reason)
 
 
-async def test_a_frame_that_trickles_in_ends_the_link(
+async def test_slowly_sent_frame_closes_link(
     attacked: Attack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tls, "FRAME_PATIENCE_S", SHORT_S)
-    async with attacked() as one, intruding(one.target) as mallory:
-        with trio.fail_after(PATIENCE_S):
+    async with attacked() as victim, intruding(victim.target) as mallory:
+        with trio.fail_after(TIMEOUT_S):
             await mallory.stream.send_all((200_000).to_bytes(4, "big"))
             await _drip(mallory.stream, bytes(100))
-        await one.logged(f"{NAME} broke a rule: a frame that came more slowly than 2,048")
+        await victim.logged(f"{NAME} broke a rule: a frame that came more slowly than 2,048")
 
 
 @pytest.mark.parametrize("frame", [b"\xff", bytes(262_145)], ids=["no message", "too long"])
-async def test_broken_rules_cost_their_source_connections(attacked: Attack, frame: bytes) -> None:
-    async with attacked() as one:
-        for _ in range(20):  # as many would be no trouble for an honest source
+async def test_violations_reduce_connection_rate_limit_of_source(
+    attacked: Attack, frame: bytes
+) -> None:
+    async with attacked() as victim:
+        for _ in range(20):  # an honest source may connect this often
             with suppress(*BROKEN, ConnectionLost):
-                async with intruding(one.target.under(gb.Keypair.generate())) as stranger:
+                async with intruding(victim.target.under(gb.Keypair.generate())) as stranger:
                     await stranger.say(frame)
                     await hung_up(stranger.stream)
-        await one.logged("127.0.0.1: it connects too often")
+        await victim.logged("127.0.0.1: it connects too often")
 
 
 # ==================================================================== floods
@@ -286,24 +295,24 @@ async def test_broken_rules_cost_their_source_connections(attacked: Attack, fram
         (strangers.forge_as_member, f"no link to {NAME}: it broke a rule a short while ago"),
     ],
 )
-async def test_a_flood_keeps_neither_submits_nor_newcomers_waiting(
+async def test_flood_blocks_neither_submits_nor_new_peers(
     attacked: Attack, flood: Callable[[Target], Any], reason: str
 ) -> None:
-    async with attacked() as one, trio.open_nursery() as nursery:
-        nursery.start_soon(flood, one.target)
-        await one.logged(reason)
-        await one.submits_go_on()
-        await one.greets(NEWCOMER, "127.9.9.9")
+    async with attacked() as victim, trio.open_nursery() as nursery:
+        nursery.start_soon(flood, victim.target)
+        await victim.logged(reason)
+        await victim.wait_for_submits()
+        await victim.wait_until_accepts(NEWCOMER, "127.9.9.9")
         nursery.cancel_scope.cancel()
 
 
 @pytest.mark.long
-async def test_a_peer_that_writes_as_fast_as_it_can_is_heard_and_delays_no_submit(
+async def test_valid_entries_at_full_speed_are_accepted_and_do_not_block_submits(
     attacked: Attack,
 ) -> None:
-    async with attacked() as one, trio.open_nursery() as nursery:
-        nursery.start_soon(strangers.write_entries, one.target)
-        await until(lambda: one.peer.replica.head(MALLORY.peer_id).length > 500, "its entries")
-        await one.submits_go_on()
-        assert not any("broke a rule" in line for line in one.log.messages)
+    async with attacked() as victim, trio.open_nursery() as nursery:
+        nursery.start_soon(strangers.write_entries, victim.target)
+        await until(lambda: victim.peer.replica.head(MALLORY.peer_id).length > 500, "its entries")
+        await victim.wait_for_submits()
+        assert not any("broke a rule" in line for line in victim.log.messages)
         nursery.cancel_scope.cancel()

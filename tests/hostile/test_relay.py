@@ -44,38 +44,40 @@ async def replay(data, random):
     return data * 2
 
 
-@pytest.mark.parametrize("spoil", [drop, delay, flip, replay])
-async def test_final_trades_agree_and_no_witness_is_blamed(spoil, monkeypatch):
-    random, send, spoiled = Random(1), TlsLeg.send, []
+@pytest.mark.parametrize("tamper", [drop, delay, flip, replay])
+async def test_final_trades_agree_and_no_witness_is_blamed(tamper, monkeypatch):
+    random, send, tampered = Random(1), TlsLeg.send, []
 
     async def hostile_send(leg, pieces):
         data = b"".join(pieces)
-        if not spoiled or random.random() < 0.02:
-            spoiled.append(data)
-            data = await spoil(data, random)
+        if not tampered or random.random() < 0.02:
+            tampered.append(data)
+            data = await tamper(data, random)
         await send(leg, [data])
 
     async with AsyncExitStack() as stack:
         opening = gb.open_peer(GENESIS, RELAY, transport=gb.TlsTransport("127.0.0.1:0"))
         relay = await stack.enter_async_context(opening)
-        homes = []
+        witnesses = []
         for key in WITNESSES:  # they do not listen, so only tunnels can link them
             transport = gb.TlsTransport()
             opening = gb.open_peer(GENESIS, key, transport=transport, bootstrap=[relay.address])
-            homes.append(await stack.enter_async_context(opening))
-        await until(lambda: all(len(home.links()) == 4 for home in homes), "tunnels", within_s=60)
+            witnesses.append(await stack.enter_async_context(opening))
+        await until(
+            lambda: all(len(witness.links()) == 4 for witness in witnesses), "tunnels", within_s=60
+        )
 
         seen = []
         with monkeypatch.context() as patch:
             patch.setattr(TlsLeg, "send", hostile_send)
             for number in range(ORDERS):
-                home = random.choice(homes)
-                await home.submit(limit(("buy", "sell")[number % 2]))
+                witness = random.choice(witnesses)
+                await witness.submit(limit(("buy", "sell")[number % 2]))
                 await trio.sleep(0.05)
-                seen.append([*await home.ledger("ONE")])
-        assert spoiled
+                seen.append([*await witness.ledger("ONE")])
+        assert tampered
 
-        peers = [relay, *homes]
+        peers = [relay, *witnesses]
         await until(
             lambda: all(peer.entry_count == ORDERS and peer.finality.complete for peer in peers),
             "all is final once the relay behaves",
