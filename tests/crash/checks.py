@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from crash.notes import FORGOTTEN, LOST, ROLLED_BACK, STOOD, UNDECIDED, WITHDRAWN, Notes, Voted
+from crash.journal import FORGOTTEN, LOST, ROLLED_BACK, STOOD, UNDECIDED, WITHDRAWN, Notes, Voted
 
 from gossipbook.book.payload import decode_payload, encode_payload
 from gossipbook.identity import short

@@ -34,8 +34,8 @@ from typing import Any
 import trio
 from crash.checks import balance, check_finality, check_own_log
 from crash.faulty_io import NO_SPACE, FaultyDisk
-from crash.notes import Notebook, Notes
-from crash.overhearing import RecordingVerifier, overhear_votes
+from crash.journal import Notebook, Notes
+from crash.recording import RecordingVerifier, overhear_votes
 from crash.tasks import FINISHED, VIOLATED, Result, Task
 from crash.trader import Trader
 from trio.testing import MockClock

@@ -31,7 +31,7 @@ from crash.child import (
     genesis,
     run_process,
 )
-from crash.notes import Notes
+from crash.journal import Notes
 from crash.tasks import Task
 from crash.trader import Trader
 from support.trio_peers import until

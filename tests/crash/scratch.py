@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from crash.lives import Violation
+from crash.trials import Violation
 
 MEMORY = Path("/dev/shm")
 

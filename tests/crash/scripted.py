@@ -31,8 +31,8 @@ from crash import ledger, next_network
 from crash.child import CHECKPOINT_EVERY, WITNESS
 from crash.faulty_io import BROKEN, NO_SPACE, SYNC, WRITE, Fault
 from crash.fork_server import ForkServer
-from crash.lives import Counts, Life
 from crash.power_loss import Record
+from crash.trials import Counts, Life
 from support.store_ledgers import flip_bit
 
 SEED = 1

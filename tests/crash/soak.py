@@ -25,9 +25,9 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 from crash.child import CHECKPOINT_EVERY
 from crash.faulty_io import build, why_impossible
 from crash.fork_server import ForkServer
-from crash.lives import Counts, Violation, live
 from crash.scratch import keeping_evidence, scratch
 from crash.scripted import PREPARE, Stage
+from crash.trials import Counts, Violation, live
 
 KILLS_PER_TRIAL = 20
 CASES_PER_SAVE = 50

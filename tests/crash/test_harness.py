@@ -13,7 +13,7 @@ from random import Random
 import pytest
 from crash.checks import check_finality, check_own_log
 from crash.fork_server import ForkServer
-from crash.notes import WITHDRAWN, Acknowledged, Notebook, Voted
+from crash.journal import WITHDRAWN, Acknowledged, Notebook, Voted
 from crash.sabotage import SABOTAGES, Sabotage
 from crash.scripted import Stage
 from crash.trials import Violation

@@ -13,9 +13,9 @@ import pytest
 from crash.child import CHECKPOINT_EVERY
 from crash.faulty_io import BROKEN, NO_SPACE, READ, SYNC, WRITE, Fault
 from crash.fork_server import ForkServer
-from crash.lives import Counts, Life
 from crash.scratch import keeping_evidence
 from crash.scripted import Stage
+from crash.trials import Counts, Life
 from support.repetition import repeated
 
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from crash.faulty_io import BROKEN, SYNC, Fault
 from crash.fork_server import ForkServer
-from crash.lives import Counts, Life, live
 from crash.scratch import keeping_evidence
 from crash.scripted import Stage
+from crash.trials import Counts, Life, live
 from support.repetition import repeated
 
 MAX_KILL_AFTER_S = 30

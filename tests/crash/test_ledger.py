@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from crash.faulty_io import RENAME, SYNC, UNLINK, WRITE
 from crash.ledger import SCENARIOS
-from crash.lives import Counts
 from crash.scratch import keeping_evidence
 from crash.scripted import Stage
+from crash.trials import Counts
 
 pytestmark = pytest.mark.long
 

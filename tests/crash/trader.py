@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from random import Random
 
 import trio
-from crash.notes import (
+from crash.journal import (
     FORGOTTEN,
     LOST,
     ROLLED_BACK,

@@ -11,8 +11,8 @@ from itertools import starmap
 from typing import Any, TypeVar
 
 from fuzz.draws import Draws
+from fuzz.harness import CAPABILITY_SHIFT, Side
 from fuzz.pool import NOW_MS, Pool
-from fuzz.world import CAPABILITY_SHIFT, Side
 from reference.authors import fresh
 
 from gossipbook.consensus.witness_status import CannotVote

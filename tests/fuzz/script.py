@@ -19,8 +19,8 @@ from enum import IntFlag
 
 from fuzz.draws import Draws
 from fuzz.grammar import ADDRESSES, Grammar
+from fuzz.harness import Far, Pipe, Side, World
 from fuzz.pool import NOW_MS, Pool, pool_of
-from fuzz.world import Far, Pipe, Side, World
 from reference.authors import GENESIS, START_MS
 from support.message_examples import EXAMPLES
 

@@ -14,8 +14,8 @@ from pathlib import Path
 
 from fuzz.ledger_targets import EXTENDED, FUNDED, OWNER, ROWS, TRADED
 from fuzz.pool import pool_of
+from fuzz.scenarios import scripts
 from fuzz.script import MEMBERS_ONLY, STRANGERS
-from fuzz.stories import scripts
 from reference.authors import GENESIS
 from support.message_examples import (
     CERTIFICATE,

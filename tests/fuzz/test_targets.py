@@ -14,9 +14,7 @@ from typing import Any
 
 import cbor2
 import pytest
-from fuzz.script import play
-from fuzz.seeds import seeds
-from fuzz.stories import (
+from fuzz.scenarios import (
     claims_of_a_checkpoint,
     claims_of_divergence,
     ledger_stories,
@@ -24,6 +22,8 @@ from fuzz.stories import (
     random_scripts,
     stories,
 )
+from fuzz.script import play
+from fuzz.seeds import seeds
 from fuzz.targets import MAX_BYTES, TARGETS
 from hypothesis import example, given, settings
 from hypothesis import strategies as st

@@ -20,8 +20,8 @@ from typing import Any
 
 import pytest
 import trio
-from hostile import strangers
-from hostile.strangers import BROKEN, Target, hung_up, intruding, knocking, relaying
+from hostile import attackers
+from hostile.attackers import BROKEN, Target, hung_up, intruding, knocking, relaying
 from support.trio_peers import keypair, until
 from support.virtual_time import real_time
 
@@ -290,9 +290,9 @@ async def test_violations_reduce_connection_rate_limit_of_source(
 @pytest.mark.parametrize(
     ("flood", "reason"),
     [
-        (strangers.connect_and_hang_up, "127.0.0.1: it connects too often"),
-        (strangers.forge_as_strangers, "broke a rule: it sent an entry that its author did not"),
-        (strangers.forge_as_member, f"no link to {NAME}: it broke a rule a short while ago"),
+        (attackers.connect_and_hang_up, "127.0.0.1: it connects too often"),
+        (attackers.forge_as_strangers, "broke a rule: it sent an entry that its author did not"),
+        (attackers.forge_as_member, f"no link to {NAME}: it broke a rule a short while ago"),
     ],
 )
 async def test_flood_blocks_neither_submits_nor_new_peers(
@@ -311,7 +311,7 @@ async def test_valid_entries_at_full_speed_are_accepted_and_do_not_block_submits
     attacked: Attack,
 ) -> None:
     async with attacked() as victim, trio.open_nursery() as nursery:
-        nursery.start_soon(strangers.write_entries, victim.target)
+        nursery.start_soon(attackers.write_entries, victim.target)
         await until(lambda: victim.peer.replica.head(MALLORY.peer_id).length > 500, "its entries")
         await victim.wait_for_submits()
         assert not any("broke a rule" in line for line in victim.log.messages)

@@ -19,7 +19,7 @@ from typing import Any
 from crash.checks import Balance
 from crash.faulty_io import BROKEN, DEATH, KIND_NAMES, NO_SPACE, Fault
 from crash.fork_server import Ending, ForkServer
-from crash.notes import Notebook, Notes
+from crash.journal import Notebook, Notes
 from crash.power_loss import Disk, Record, read_trace
 from crash.tasks import FINISHED, VIOLATED, Result, Task
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from crash.notes import Notebook, Voted
+from crash.journal import Notebook, Voted
 
 import gossipbook as gb
 from gossipbook.consensus.messages import Votes
