@@ -187,7 +187,7 @@ class Recorder:
                 require(
                     peer.finality.seal >= seal or link.since_s <= link_age_s,
                     "caught_up is true only with the real book",
-                    f"the peer is at seal {peer.finality.seal}; a link had seal {seal} when it opened, "
+                    f"at seal {peer.finality.seal}; a link had seal {seal} when it opened, "
                     f"{link.since_s} s ago",
                 )
 

@@ -15,7 +15,16 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from crash.journal import FORGOTTEN, LOST, ROLLED_BACK, STOOD, UNDECIDED, WITHDRAWN, Notes, Voted
+from crash.journal import (
+    LOST,
+    ROLLED_BACK,
+    STORED,
+    TOO_OLD,
+    UNDECIDED,
+    WITHDRAWN,
+    Observations,
+    Voted,
+)
 
 from gossipbook.book.payload import decode_payload, encode_payload
 from gossipbook.identity import short
@@ -25,7 +34,7 @@ from gossipbook.replica.replica import Replica
 
 
 @dataclass(frozen=True)
-class Balance:
+class Tally:
     """The outcomes of all orders that were ever attempted, as counts."""
 
     entries: int
@@ -33,27 +42,27 @@ class Balance:
     """Orders acknowledged on the first call or on a retry."""
     unanswered: int
     """Orders whose call got no result and has not been retried yet."""
-    stood: int
+    stored: int
     """Orders that a retry found in the log: the peer was killed between the write and the reply."""
     lost: int
     """Orders that only the retry placed."""
-    forgotten: int
+    too_old: int
     """Orders whose outcome was unknown at the retry, because their client id had been pruned."""
     rolled_back: int
     withdrawn: int
     """Orders whose call was cancelled, and which were therefore not submitted."""
-    undecided_stood: int
-    undecided_gone: int
+    undecided_stored: int
+    undecided_lost: int
 
 
-def check_own_log(log: Sequence[Entry], notes: Notes) -> list[str]:
+def check_own_log(log: Sequence[Entry], observations: Observations) -> list[str]:
     """Return the violations in the peer's own log."""
     orders = orders_of(log)
     return [
         *_chain_violations(log),
-        *_acknowledgement_violations(log, orders, notes),
-        *_replication_violations(log, notes),
-        *_refusal_violations(orders, notes),
+        *_acknowledgement_violations(log, orders, observations),
+        *_replication_violations(log, observations),
+        *_refusal_violations(orders, observations),
         *[
             f"order {order} appears {count} times in the log"
             for order, count in Counter(order for entry in orders for order in entry).items()
@@ -62,12 +71,12 @@ def check_own_log(log: Sequence[Entry], notes: Notes) -> list[str]:
     ]
 
 
-def check_finality(replica: Replica, notes: Notes) -> list[str]:
+def check_finality(replica: Replica, observations: Observations) -> list[str]:
     """Return the violations by a witness: lost entries, and conflicting seals or votes."""
     network_id = replica.genesis.network_id
     seals = dict[int, Seal]()
     violations = []
-    for number, encoded in dict.fromkeys(notes.sealed):
+    for number, encoded in dict.fromkeys(observations.sealed):
         seal = Seal.decode(bytes.fromhex(encoded), network_id)
         if seals.setdefault(number, seal) != seal:
             violations.append(f"seal {number} has two final values")
@@ -76,10 +85,10 @@ def check_finality(replica: Replica, notes: Notes) -> list[str]:
         for seal, _ in replica.seals
         if seals.get(seal.number, seal) != seal
     ]
-    for number, view, kind, value in dict.fromkeys(notes.voted):
+    for number, view, kind, value in dict.fromkeys(observations.voted):
         if (view, kind) == (0, ACCEPT) and number in seals and seals[number].id.hex() == value:
             violations += _missing_entries(replica, seals[number])
-    return violations + _conflicting_votes(notes.voted)
+    return violations + _conflicting_votes(observations.voted)
 
 
 def _conflicting_votes(voted: Iterable[Voted]) -> list[str]:
@@ -109,25 +118,25 @@ def _missing_entries(replica: Replica, seal: Seal) -> Iterator[str]:
             yield f"the witness accepted seal {seal.number}, but lacks entries of {short(author)}"
 
 
-def balance(log: Sequence[Entry], notes: Notes) -> Balance:
+def tally(log: Sequence[Entry], observations: Observations) -> Tally:
     """Count the orders by outcome."""
     logged = {order for entry in orders_of(log) for order in entry}
-    acknowledged = {ack.order for ack in notes.acknowledged}
-    undecided = {order for order, how in notes.refused.items() if how == UNDECIDED}
-    undecided -= notes.repeated.keys()
-    outcomes = Counter([*notes.refused.values(), *notes.repeated.values()])
-    unanswered = {order for orders in notes.unanswered.values() for order in orders}
-    return Balance(
+    acknowledged = {ack.order for ack in observations.acknowledged}
+    undecided = {order for order, how in observations.refused.items() if how == UNDECIDED}
+    undecided -= observations.repeated.keys()
+    outcomes = Counter([*observations.refused.values(), *observations.repeated.values()])
+    unanswered = {order for orders in observations.unanswered.values() for order in orders}
+    return Tally(
         entries=len(log),
         acknowledged=len(acknowledged),
         unanswered=len(unanswered - undecided),
-        stood=outcomes[STOOD],
+        stored=outcomes[STORED],
         lost=outcomes[LOST],
-        forgotten=outcomes[FORGOTTEN],
+        too_old=outcomes[TOO_OLD],
         rolled_back=outcomes[ROLLED_BACK],
         withdrawn=outcomes[WITHDRAWN],
-        undecided_stood=len(undecided & logged),
-        undecided_gone=len(undecided - logged),
+        undecided_stored=len(undecided & logged),
+        undecided_lost=len(undecided - logged),
     )
 
 
@@ -156,10 +165,10 @@ def _chain_violations(log: Sequence[Entry]) -> list[str]:
 
 
 def _acknowledgement_violations(
-    log: Sequence[Entry], orders: Sequence[Sequence[str]], notes: Notes
+    log: Sequence[Entry], orders: Sequence[Sequence[str]], observations: Observations
 ) -> list[str]:
     violations = []
-    for ack in notes.acknowledged:
+    for ack in observations.acknowledged:
         if ack.seq >= len(log):
             violations.append(f"{ack} is lost: the log has {len(log)} entries")
         elif ack.entry_id not in (log[ack.seq].id.hex(), NO_ENTRY.hex()):  # a checkpoint has no ids
@@ -169,9 +178,9 @@ def _acknowledgement_violations(
     return violations
 
 
-def _replication_violations(log: Sequence[Entry], notes: Notes) -> list[str]:
+def _replication_violations(log: Sequence[Entry], observations: Observations) -> list[str]:
     violations = []
-    for seq, entry_id in dict.fromkeys(notes.seen):
+    for seq, entry_id in dict.fromkeys(observations.seen):
         if seq >= len(log):
             violations.append(f"entry {seq} ({entry_id}) was sent to other peers, but is lost")
         elif log[seq].id.hex() != entry_id:
@@ -181,10 +190,10 @@ def _replication_violations(log: Sequence[Entry], notes: Notes) -> list[str]:
     return violations
 
 
-def _refusal_violations(orders: Sequence[Sequence[str]], notes: Notes) -> list[str]:
+def _refusal_violations(orders: Sequence[Sequence[str]], observations: Observations) -> list[str]:
     return [
-        f"order {order} was {notes.refused[order]}, but is in entry {seq}"
+        f"order {order} was {observations.refused[order]}, but is in entry {seq}"
         for seq, entry in enumerate(orders)
         for order in entry
-        if notes.refused.get(order) in (ROLLED_BACK, WITHDRAWN)
+        if observations.refused.get(order) in (ROLLED_BACK, WITHDRAWN)
     ]

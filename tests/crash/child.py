@@ -32,10 +32,10 @@ from random import Random
 from typing import Any
 
 import trio
-from crash.checks import balance, check_finality, check_own_log
+from crash.checks import check_finality, check_own_log, tally
 from crash.faulty_io import NO_SPACE, FaultyDisk
-from crash.journal import Notebook, Notes
-from crash.recording import RecordingVerifier, overhear_votes
+from crash.journal import Journal, Observations
+from crash.recording import RecordingVerifier, record_votes
 from crash.tasks import FINISHED, VIOLATED, Result, Task
 from crash.trader import Trader
 from trio.testing import MockClock
@@ -60,7 +60,7 @@ PROCESS_S = 1_000.0
 RECOVER_S = 3.0
 """The time within which the store and the peer must recover once the disk is healed."""
 
-AGREE_S = 30.0
+CONVERGE_S = 30.0
 
 SLOW_LINK = gb.Link(latency=(0.01, 0.03))
 """A link slow enough that a witness can be killed between sending a vote and the decision."""
@@ -92,7 +92,7 @@ def run_process(process: Process) -> int:
         trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING = True  # type: ignore[attr-defined]
         trio._core._run._r.seed(task.seed)  # type: ignore[attr-defined]
     trio.run(process.run, clock=clock)
-    return VIOLATED if process.notebook.read().violations else FINISHED
+    return VIOLATED if process.journal.read().violations else FINISHED
 
 
 class Process:
@@ -102,7 +102,7 @@ class Process:
         self.task = task
         self.folder = Path(task.folder)
         self.store_path = self.folder / "disk" / "peer.db"
-        self.notebook = Notebook(self.folder / "notes")
+        self.journal = Journal(self.folder / "journal")
         self.genesis = genesis(task.checkpoint_every)
         self.random = Random(f"{task.seed} {task.number}")
         self.disk = FaultyDisk()
@@ -124,11 +124,11 @@ class Process:
             if self.task.scenario != "check":
                 witness, *_ = await self._open_others(stack)
                 await self._work(submitter, witness)
-            log, damage = own_log(submitter, self.notebook.read()), submitter.damage
+            log, damage = own_log(submitter, self.journal.read()), submitter.damage
             history_begins = submitter.replica.checkpoints[0].number
             chunks = submitter.running.statistics.received_count.get("Chunk", 0)
             self._check(submitter)
-        self._leave(log, damage, history_begins=history_begins, chunks=chunks)
+        self._write_result(log, damage, history_begins=history_begins, chunks=chunks)
 
     def _arm(self) -> None:
         """Set up the faults of this task, and a limit on virtual time."""
@@ -139,7 +139,7 @@ class Process:
         if self.task.scenario != "trade":
             trio.lowlevel.spawn_system_task(_limit_virtual_time)
 
-    def _leave(
+    def _write_result(
         self, log: Sequence[Entry], damage: Sequence[str], *, history_begins: int, chunks: int
     ) -> None:
         """Write ``result.json`` after a clean shutdown."""
@@ -150,7 +150,7 @@ class Process:
             damage,
             history_begins,
             chunks,
-            balance(log, self.notebook.read()),
+            tally(log, self.journal.read()),
         )
         (self.folder / "result.json").write_text(json.dumps(asdict(result)))
 
@@ -180,7 +180,7 @@ class Process:
         if self.task.checkpoint_every:
             others.append(await stack.enter_async_context(self._open_other(THIRD, "third")))
             for peer in others:
-                overhear_votes(peer, SUBMITTER.peer_id, self.notebook)
+                record_votes(peer, SUBMITTER.peer_id, self.journal)
         return others
 
     def _open_other(self, keypair: gb.Keypair, name: str) -> AbstractAsyncContextManager[gb.Peer]:
@@ -188,7 +188,7 @@ class Process:
             keypair,
             name,
             store=gb.MemoryStore() if self.task.file_limit_bytes else self.folder / f"{name}.db",
-            verifier=RecordingVerifier(SUBMITTER.peer_id, self.notebook),
+            verifier=RecordingVerifier(SUBMITTER.peer_id, self.journal),
             bootstrap=["submitter"] if name == "witness" else ["submitter", "witness"],
         )
 
@@ -204,16 +204,16 @@ class Process:
         )
 
     def _check(self, submitter: gb.Peer) -> None:
-        notes = self.notebook.read()
-        violations = check_own_log(own_log(submitter, notes), notes)
-        violations += check_finality(submitter.replica, notes)
+        observations = self.journal.read()
+        violations = check_own_log(own_log(submitter, observations), observations)
+        violations += check_finality(submitter.replica, observations)
         violations += [f"there is a fork proof: {proof}" for proof in submitter.proofs()]
-        if not self.task.damaged:
+        if not self.task.corrupted:
             violations += [
                 f"the store reports damage: {violation}" for violation in submitter.damage
             ]
         for violation in violations:
-            self.notebook.violation(violation)
+            self.journal.violation(violation)
         assert not violations, violations[0]
 
     # ---------------------------------------------------------------- the disk
@@ -228,7 +228,7 @@ class Process:
         self.disk.heal()
         _limit_files(resource.RLIM_INFINITY)
 
-    def _objections(self, error: gb.StoreError) -> Iterator[str]:
+    def _error_problems(self, error: gb.StoreError) -> Iterator[str]:
         """Yield what is wrong with an error that ``submit`` raised."""
         text = str(error)
         if not self.has_failed:
@@ -250,19 +250,19 @@ class Process:
     # ---------------------------------------------------------------- working
 
     async def _work(self, submitter: gb.Peer, witness: gb.Peer) -> None:
-        trader = Trader(submitter, self.notebook, self.random, self._objections)
+        trader = Trader(submitter, self.journal, self.random, self._error_problems)
         if self.task.scenario != "show":
             await trader.repeat()
         if self.task.scenario == "trade":
             await self._trade(trader, witness)
         elif self.task.scenario == "script":
             await self._run_script(trader, witness)
-        with trio.move_on_after(AGREE_S) as scope:
+        with trio.move_on_after(CONVERGE_S) as scope:
             await gb.wait_until_equal([submitter, witness])
         if scope.cancelled_caught:
-            self.notebook.violation(f"submitter and witness do not agree after {AGREE_S} s")
+            self.journal.violation(f"submitter and witness do not agree after {CONVERGE_S} s")
         if witness.proofs():
-            self.notebook.violation(f"the witness holds a fork proof: {witness.proofs()}")
+            self.journal.violation(f"the witness holds a fork proof: {witness.proofs()}")
         if self.task.scenario == "show":
             die()
 
@@ -330,14 +330,14 @@ class Process:
         return gb.LimitOrder("AAA", self.random.choice(["buy", "sell"]), price=price, quantity=3)
 
 
-def own_log(submitter: gb.Peer, notes: Notes) -> list[Entry]:
+def own_log(submitter: gb.Peer, observations: Observations) -> list[Entry]:
     """Return the submitter's complete log, taking pruned entries from the journal."""
     log = submitter.replica.logs.get(SUBMITTER.peer_id)
     if log is None:
         return []
     pruned: list[Entry] = []
     entry_id = log.begin_at(log.first).head_id
-    while (written := notes.written.get(entry_id.hex())) is not None:
+    while (written := observations.written.get(entry_id.hex())) is not None:
         pruned += decode_run(bytes.fromhex(written), submitter.genesis.network_id)
         entry_id = pruned[-1].prev
     assert len(pruned) == log.first, f"{log.first} entries were pruned, {len(pruned)} were seen"

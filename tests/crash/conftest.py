@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from crash.faulty_io import build, why_impossible
+from crash.faulty_io import build, unsupported_reason
 from crash.fork_server import ForkServer
 from crash.scratch import scratch
-from crash.scripted import Stage
+from crash.scripted import ScriptRunner
 
 
 @pytest.fixture(scope="session")
@@ -22,9 +22,9 @@ def folder() -> Iterator[Path]:
 @pytest.fixture(scope="session")
 def library(folder: Path) -> Path:
     """The compiled fault-injection library, for ``LD_PRELOAD``."""
-    impossible = why_impossible()
-    if impossible is not None:
-        pytest.skip(impossible)
+    reason = unsupported_reason()
+    if reason is not None:
+        pytest.skip(reason)
     return build(folder)
 
 
@@ -36,6 +36,6 @@ def server(library: Path) -> Iterator[ForkServer]:
 
 
 @pytest.fixture(scope="session")
-def stage(server: ForkServer, folder: Path) -> Stage:
+def runner(server: ForkServer, folder: Path) -> ScriptRunner:
     """The runner for scripted faults."""
-    return Stage(server, folder)
+    return ScriptRunner(server, folder)

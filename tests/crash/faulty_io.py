@@ -57,7 +57,7 @@ class Fault:
         return f"{errno.errorcode[self.error]} ({self.action}) at call {self.at}{lasts}"
 
 
-def why_impossible() -> str | None:
+def unsupported_reason() -> str | None:
     """Return why the library cannot be built on this machine, or None if it can."""
     if sys.platform != "linux":
         return "disk fault injection requires Linux"
@@ -69,7 +69,7 @@ def why_impossible() -> str | None:
 def build(folder: Path) -> Path:
     """Compile the library into ``folder``, and return its path."""
     compiler = _compiler()
-    assert compiler is not None, why_impossible()
+    assert compiler is not None, unsupported_reason()
     library = folder / "faulty_io.so"
     options = ["-O1", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-pthread"]
     command = [compiler, *options, "-o", str(library), str(SOURCE)]

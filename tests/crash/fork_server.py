@@ -27,7 +27,7 @@ HANG_TIMEOUT_S = 60.0
 
 
 @dataclass(frozen=True)
-class Ending:
+class ExitStatus:
     """The exit status of a process. ``code`` is the exit code, or the negated signal number."""
 
     code: int
@@ -61,7 +61,7 @@ class ForkServer:
         with suppress(BrokenPipeError):
             self._process.communicate()  # the server exits at the end of its input
 
-    def run(self, task: dict[str, Any], *, kill_after_s: float | None = None) -> Ending:
+    def run(self, task: dict[str, Any], *, kill_after_s: float | None = None) -> ExitStatus:
         """Run a task in a new process, and kill it if it still runs after ``kill_after_s``."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
@@ -69,7 +69,7 @@ class ForkServer:
         self._process.stdin.flush()
         answer = self._process.stdout.readline()
         assert answer, f"the fork server ended with {self._process.wait()}"
-        return Ending(**json.loads(answer))
+        return ExitStatus(**json.loads(answer))
 
 
 # -------------------------------------------------------------------- server
@@ -95,8 +95,8 @@ def serve() -> None:
             task = request["task"]
             _run_child(programs.get(task["scenario"], child), task)
         code, hung = _wait(pid, request["kill_after_s"])
-        ending = {"code": code, "hung": hung, "seconds": time.monotonic() - started}
-        print(json.dumps(ending), flush=True)
+        status = {"code": code, "hung": hung, "seconds": time.monotonic() - started}
+        print(json.dumps(status), flush=True)
 
 
 def _run_child(child: Any, task: dict[str, Any]) -> None:

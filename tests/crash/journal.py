@@ -28,9 +28,9 @@ ROLLED_BACK = "rolled-back"
 UNDECIDED = "undecided"
 WITHDRAWN = "withdrawn"
 
-STOOD = "stored"
+STORED = "stored"
 LOST = "lost"
-FORGOTTEN = "too-old"
+TOO_OLD = "too-old"
 
 
 class Acknowledged(NamedTuple):
@@ -52,7 +52,7 @@ class Voted(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Notes:
+class Observations:
     """The parsed contents of the journal."""
 
     tried: dict[int, list[str]]
@@ -79,7 +79,7 @@ class Notes:
         return {call: orders for call, orders in self.tried.items() if orders[0] not in answered}
 
 
-class Notebook:
+class Journal:
     """The writer and reader of the journal's files, which successive processes append to."""
 
     def __init__(self, folder: Path) -> None:
@@ -112,7 +112,7 @@ class Notebook:
     def violation(self, what: str) -> None:
         self._write("violations", [what.replace("\n", " ")])
 
-    def read(self) -> Notes:
+    def read(self) -> Observations:
         tried = [line.split() for line in self._lines("tried")]
         refused = [line.split() for line in self._lines("refused")]
         repeated = [line.split() for line in self._lines("repeated")]
@@ -120,7 +120,7 @@ class Notebook:
         seen = [line.split(" ") for line in self._lines("seen")]
         voted = [line.split() for line in self._lines("voted")]
         sealed = [line.split() for line in self._lines("sealed")]
-        return Notes(
+        return Observations(
             tried={int(client_id): orders for client_id, *orders in tried},
             acknowledged=[
                 Acknowledged(int(seq), int(index), entry_id, order)

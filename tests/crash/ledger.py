@@ -82,7 +82,9 @@ class LedgerProcess(Process):
                 else:
                     await self._make_trades(peer)
             await self._check_ledger(peer)
-        self._leave([], peer.damage, history_begins=peer.replica.checkpoints[0].number, chunks=0)
+        self._write_result(
+            [], peer.damage, history_begins=peer.replica.checkpoints[0].number, chunks=0
+        )
 
     async def _open_witness(self, stack: AsyncExitStack) -> gb.Peer:
         """Open the witness of ``ledger-backfill``, on a disk that works."""
@@ -159,22 +161,22 @@ class LedgerProcess(Process):
         try:
             found = await numbers(peer, first)
             if count < least or found != list(range(first, count)):
-                self.notebook.violation(f"the ledger has {found}, of {max(count, least)} trades")
+                self.journal.violation(f"the ledger has {found}, of {max(count, least)} trades")
         except gb.HistoryForgotten as error:
-            self.notebook.violation(f"trades are lost: {error}")
-        if peer.damage and not self.task.damaged:
-            self.notebook.violation(f"the store reports damage: {peer.damage}")
+            self.journal.violation(f"trades are lost: {error}")
+        if peer.damage and not self.task.corrupted:
+            self.journal.violation(f"the store reports damage: {peer.damage}")
         if peer.replica.unwritten:
             await trio.sleep(RECOVER_S)
         if peer.replica.unwritten:
-            self.notebook.violation("blocks stay unwritten although the disk works")
+            self.journal.violation("blocks stay unwritten although the disk works")
         if first:
             self._check_retention(peer)
 
     def _check_retention(self, peer: gb.Peer) -> None:
         horizon_ms = peer.replica.sealed.time_ms - RETENTION // timedelta(milliseconds=1)
         if blocks_in(ledger_path(self.store_path))[0].time_ms < horizon_ms:
-            self.notebook.violation("blocks outlast the retention period")
+            self.journal.violation("blocks outlast the retention period")
 
     def _acknowledged_batches(self) -> list[tuple[int, int]]:
         """Return the process and the first trade of each batch that a submit has acknowledged."""

@@ -21,8 +21,8 @@ from typing import Any
 
 import trio
 from crash.child import (
-    AGREE_S,
     CHECKPOINT_EVERY,
+    CONVERGE_S,
     SUBMITTER,
     THIRD,
     WITNESS,
@@ -31,7 +31,7 @@ from crash.child import (
     genesis,
     run_process,
 )
-from crash.journal import Notes
+from crash.journal import Observations
 from crash.tasks import Task
 from crash.trader import Trader
 from support.trio_peers import until
@@ -94,24 +94,24 @@ class Operator(Process):
         async with AsyncExitStack() as stack:
             submitter = await self._open_submitter(stack)
             others = await self._open_others(stack)
-            trader = Trader(submitter, self.notebook, self.random, self._objections)
+            trader = Trader(submitter, self.journal, self.random, self._error_problems)
             await trader.repeat()
             if self.task.scenario == "prepare":
                 await self._prepare(trader, submitter, others)
             await self._trade(trader, submitter, others)
             peers = [submitter, *others]
-            with trio.move_on_after(AGREE_S) as scope:
+            with trio.move_on_after(CONVERGE_S) as scope:
                 await gb.wait_until_equal(peers)
                 for peer in peers:  # until its trade totals are complete
                     await peer.wait_until_caught_up()
             violations = ["the peers do not agree"] if scope.cancelled_caught else []
-            violations += self._state_violations(peers, self.notebook.read())
+            violations += self._state_violations(peers, self.journal.read())
             if (ledger := [trade.quantity for trade in await submitter.ledger("AAA")]) != [BOUGHT]:
                 violations.append(f"the ledger has trades of {ledger}, instead of one of {BOUGHT}")
             log, damage = submitter.replica.logs[SUBMITTER.peer_id].entries, submitter.damage
         for violation in [*violations, *self._file_violations()]:
-            self.notebook.violation(violation)
-        self._leave(log, damage, history_begins=0, chunks=0)
+            self.journal.violation(violation)
+        self._write_result(log, damage, history_begins=0, chunks=0)
 
     # ---------------------------------------------------------------- operator commands
 
@@ -126,12 +126,12 @@ class Operator(Process):
                 return gb.Genesis.load(self.folder / "next.network")
             case "last-word" if not self._last_word_marker.exists():
                 self._check_output(gb.last_word(self.store_path, SUBMITTER))
-                self._last_word_marker.write_text(str(len(self.notebook.read().voted)))
+                self._last_word_marker.write_text(str(len(self.journal.read().voted)))
         return OLD
 
     def _check_output(self, output: str) -> None:
         if output != (self.folder / "expected").read_text():
-            self.notebook.violation(f"a kill changed the command's output: {output}")
+            self.journal.violation(f"a kill changed the command's output: {output}")
 
     # ---------------------------------------------------------------- trading
 
@@ -143,14 +143,14 @@ class Operator(Process):
         bought = await submitter.submit(gb.LimitOrder("AAA", "buy", price=50, quantity=BOUGHT))
         await submitter.wait_until_final(bought)
         for _ in range(12):
-            await trader.submit([trader.order_that_rests()])
+            await trader.submit([trader.resting_order()])
         (first, second, *_) = submitter.orders()
         await trader.submit([gb.CancelOrder(first.order_id)])
         await trio.sleep(2)
         self.network.partition(["submitter"])
-        await trader.submit([trader.order_that_rests(), trader.order_that_rests()])
+        await trader.submit([trader.resting_order(), trader.resting_order()])
         await trader.submit([gb.CancelOrder(second.order_id)])
-        await trader.submit([trader.order_that_rests()])
+        await trader.submit([trader.resting_order()])
         die()
 
     async def _trade(self, trader: Trader, submitter: gb.Peer, others: Sequence[gb.Peer]) -> None:
@@ -162,17 +162,19 @@ class Operator(Process):
                 await peer.approve(gb.ListMarket(LISTED))
         last_seal = others[0].replica.sealed.number
         for _ in range(self.task.waves):
-            await trader.submit([trader.order_that_rests()])
+            await trader.submit([trader.resting_order()])
             await trio.sleep(0.1)
         if is_listing:
             await until(lambda: LISTED in submitter.genesis.markets, "the market is listed")
-            await trader.submit([trader.order_that_rests()])
+            await trader.submit([trader.resting_order()])
         await until(lambda: others[0].replica.sealed.number > last_seal, "the next seal")
 
     # ---------------------------------------------------------------- invariants
 
-    def _state_violations(self, peers: Sequence[gb.Peer], notes: Notes) -> Iterator[str]:
-        orders, _ = orders_in(notes)
+    def _state_violations(
+        self, peers: Sequence[gb.Peer], observations: Observations
+    ) -> Iterator[str]:
+        orders, _ = orders_in(observations)
         for peer in peers:
             resting = {
                 (order.order_id.seq, order.order_id.index): int(order.quantity)
@@ -189,15 +191,15 @@ class Operator(Process):
                 yield f"{peer.address} is in another network"
         if self._last_word_marker.exists():  # resent votes and checkpoint votes are allowed
             earlier = int(self._last_word_marker.read_text())
-            later = set(notes.voted[earlier:]) - set(notes.voted[:earlier])
+            later = set(observations.voted[earlier:]) - set(observations.voted[:earlier])
             if later := {vote for vote in later if vote.kind != STATE}:
                 yield f"the witness voted after its last word: {later}"
         networks = [OLD, peers[0].genesis]
-        yield from _signed_twice(notes, [network.network_id for network in networks])
+        yield from _signed_twice(observations, [network.network_id for network in networks])
 
     def _file_violations(self) -> Iterator[str]:
         """Check that a continuation leaves one complete archive, and that no stray files remain."""
-        _, closed = orders_in(self.notebook.read())
+        _, closed = orders_in(self.journal.read())
         files = sorted(self.store_path.parent.iterdir())
         archives = [path for path in files if path.name.removeprefix("peer.db.until-").isdigit()]
         is_continued = self.task.scenario in ("continuing", "following")
@@ -218,13 +220,15 @@ def own_order(seq: int, index: int) -> gb.CommandId:
     return gb.CommandId("AAA", SUBMITTER.peer_id, seq, index)
 
 
-def orders_in(notes: Notes) -> tuple[dict[tuple[int, int], int], list[tuple[int, int]]]:
+def orders_in(
+    observations: Observations,
+) -> tuple[dict[tuple[int, int], int], list[tuple[int, int]]]:
     """Return the orders that must be resting, with their quantities, and the cancelled orders.
 
     Orders are identified by (seq, index).
     """
     resting, cancelled = dict[tuple[int, int], int](), list[tuple[int, int]]()
-    for ack in notes.acknowledged:
+    for ack in observations.acknowledged:
         (instruction,) = decode_payload(bytes.fromhex(ack.order), 2)
         if isinstance(instruction, Cancellation):
             cancelled.append((instruction.target_seq, instruction.target_index))
@@ -233,12 +237,12 @@ def orders_in(notes: Notes) -> tuple[dict[tuple[int, int], int], list[tuple[int,
     return {place: resting[place] for place in resting if place not in cancelled}, cancelled
 
 
-def _signed_twice(notes: Notes, networks: Iterable[bytes]) -> Iterator[str]:
+def _signed_twice(observations: Observations, networks: Iterable[bytes]) -> Iterator[str]:
     """Yield a violation for each seq signed twice in one network. Entry ids depend on the
     network."""
     signed = dict[tuple[bytes, int], str]()
-    for seq, entry_id in dict.fromkeys(notes.seen):
-        written = bytes.fromhex(notes.written[entry_id])
+    for seq, entry_id in dict.fromkeys(observations.seen):
+        written = bytes.fromhex(observations.written[entry_id])
         for network in dict.fromkeys(networks):
             (entry,) = decode_run(written, network)
             if (

@@ -112,7 +112,7 @@ class Disk:
         """For each unlink or rename that is not yet durable, the files previously under its names.
         """
 
-    def follow(self, trace: bytes) -> None:
+    def apply_trace(self, trace: bytes) -> None:
         """Apply a trace, and then reconcile the model with the folder, because a killed process may
         have made one more change than it traced.
         """

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from crash.journal import Notebook, Voted
+from crash.journal import Journal, Voted
 
 import gossipbook as gb
 from gossipbook.consensus.messages import Votes
@@ -24,33 +24,33 @@ from gossipbook.sync.checkpoints import StateVotes
 class RecordingVerifier(Verifier):
     """A verifier that records one author's entries as they are received."""
 
-    __slots__ = ("_author", "_notebook")
+    __slots__ = ("_author", "_journal")
 
-    def __init__(self, author: PeerId, notebook: Notebook) -> None:
+    def __init__(self, author: PeerId, journal: Journal) -> None:
         super().__init__()
         self._author = author
-        self._notebook = notebook
+        self._journal = journal
 
     def check(self, entries: Iterable[Entry]) -> list[Entry | None]:
         checked = super().check(entries)
         for entry in checked:
             if entry is not None and entry.author == self._author:
-                self._notebook.seen(entry.seq, entry.id.hex(), encode_run([entry]).hex())
+                self._journal.seen(entry.seq, entry.id.hex(), encode_run([entry]).hex())
         return checked
 
 
-def overhear_votes(peer: gb.Peer, witness: PeerId, notebook: Notebook) -> None:
+def record_votes(peer: gb.Peer, witness: PeerId, journal: Journal) -> None:
     """Record the votes of ``witness`` that ``peer`` receives, and each seal that it finalizes."""
     protocol = peer.running
     handle = protocol.handle
-    last_recorded = max((number for number, _ in notebook.read().sealed), default=0)
+    last_recorded = max((number for number, _ in journal.read().sealed), default=0)
 
     def handle_and_record(event: Input, now: Instant) -> list[Output]:
         nonlocal last_recorded
         if isinstance(event, Received):
             message = decode_message(event.data, max_size=protocol.config.max_frame_bytes)
             if isinstance(message, Votes | StateVotes):
-                notebook.voted(
+                journal.voted(
                     Voted(*vote[:3], vote.value.hex())
                     for vote in message.votes
                     if vote.witness == witness
@@ -59,7 +59,7 @@ def overhear_votes(peer: gb.Peer, witness: PeerId, notebook: Notebook) -> None:
         if protocol.replica.sealed.number > last_recorded:
             for seal, _ in protocol.replica.seals:
                 if seal.number > last_recorded:
-                    notebook.sealed(seal.number, seal.encode().hex())
+                    journal.sealed(seal.number, seal.encode().hex())
             last_recorded = protocol.replica.sealed.number
         return outputs
 

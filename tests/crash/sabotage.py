@@ -28,7 +28,7 @@ class Sabotage:
     file: str
     old: str
     new: str
-    strikes: Callable[[Case, Record], bool]
+    selects: Callable[[Case, Record], bool]
     """Selects the cases that can expose the bug, given a case and the disk call of its fault."""
     violation: str
     """A substring of the expected violation message."""
@@ -70,8 +70,8 @@ SABOTAGES = (
     Sabotage(
         "acknowledges before the store has answered",
         "peer/driver.py",
-        "                self._writes.append(output)\n",
-        "                self._writes.append(output)\n"
+        "                self.writer.enqueue(output)\n",
+        "                self.writer.enqueue(output)\n"
         "                self.give(gossip.Persisted(output.token))\n",
         killed,
         "is lost: the log has",
@@ -107,12 +107,12 @@ SABOTAGES = (
         "        execute('BEGIN IMMEDIATE')\n",
         killed_after_commit,
         "is lost: the log has",
-        script="forgetting",
+        script="pruning",
     ),
     Sabotage(
         "assumes that a failed commit was rolled back",
         "storage/sqlite/store.py",
-        "if not self._file.roll_back() and self._look(write.entries):",
+        "if not self._file.roll_back() and self._check_written(write.entries):",
         "if not self._file.roll_back() and not write.entries:",
         lambda case, call: killed_after_failed_commit(case, call) and not case.fault.lasting,
         "was rolled-back, but is in entry",
@@ -120,8 +120,8 @@ SABOTAGES = (
     Sabotage(
         "trusts unsynced data at startup",
         "storage/sqlite/store.py",
-        "can be read, too\n            self._file.make_durable()\n",
-        "can be read, too\n            pass\n",
+        "readable data unsynced\n            self._file.make_durable()\n",
+        "readable data unsynced\n            pass\n",
         lambda case, _: case.shown,
         "was sent to other peers, but is lost",
     ),

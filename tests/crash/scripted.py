@@ -32,7 +32,7 @@ from crash.child import CHECKPOINT_EVERY, WITNESS
 from crash.faulty_io import BROKEN, NO_SPACE, SYNC, WRITE, Fault
 from crash.fork_server import ForkServer
 from crash.power_loss import Record
-from crash.trials import Counts, Life
+from crash.trials import Counts, Trial
 from support.store_ledgers import flip_bit
 
 SEED = 1
@@ -75,7 +75,7 @@ class Script:
     name: str
     waves: int
     template: Path | None = None
-    damaged: bool = False
+    corrupted: bool = False
     checkpoint_every: int = 0
     scenario: str = "script"
     """See ``child``, ``next_network`` and ``ledger``."""
@@ -119,7 +119,7 @@ class Script:
                         yield Case(self.name, fault, die_after="recovery", power_loss=True)
 
 
-class Stage:
+class ScriptRunner:
     """Runs the cases of scripts, and caches the initial state of each script in a folder."""
 
     def __init__(self, server: ForkServer, folder: Path) -> None:
@@ -138,45 +138,45 @@ class Stage:
 
     def _prepare(self, name: str) -> Script:
         script = PREPARE[name](self)
-        life = self._life(script)
-        life.start(script.scenario, waves=script.waves, damaged=script.damaged)
-        script.calls = life.calls
-        assert life.result is not None, "a process that exits normally must write a result"
-        assert bool(life.result.damage) == script.damaged, "only a corrupt store reports damage"
+        trial = self._trial(script)
+        trial.start(script.scenario, waves=script.waves, corrupted=script.corrupted)
+        script.calls = trial.calls
+        assert trial.result is not None, "a process that exits normally must write a result"
+        assert bool(trial.result.damage) == script.corrupted, "only a corrupt store reports damage"
         script.places = range(1, len(script.calls) + 1)
         if name == "checkpointing":
             script.places = _checkpoint(script.calls)
         elif name.startswith("ledger-"):
             script.places = _ledger_calls(script.calls)
-        life.remove()
+        trial.remove()
         return script
 
     def play(self, case: Case) -> Counts:
         """Run a case, check the recovered store, and return the counts. Raises Violation."""
         script = self.script(case.script)
-        life = self._life(script)
-        life.start(
+        trial = self._trial(script)
+        trial.start(
             script.scenario,
             case.fault,
             waves=script.waves,
-            damaged=script.damaged,
+            corrupted=script.corrupted,
             die_after=case.die_after,
         )
-        life.counts.events[_outcome(life)] += 1
+        trial.counts.events[_outcome(trial)] += 1
         if case.shown:
-            life.start("show", damaged=script.damaged)
+            trial.start("show", corrupted=script.corrupted)
         if case.power_loss:
-            life.lose_power(kept=0.0 if case.shown else None)
-        life.start(script.scenario, waves=2, damaged=script.damaged)
-        assert life.result is not None, "a process that exits normally must write a result"
-        life.counts.add_balance(life.result.balance)
-        life.remove()
-        return life.counts
+            trial.lose_power(kept=0.0 if case.shown else None)
+        trial.start(script.scenario, waves=2, corrupted=script.corrupted)
+        assert trial.result is not None, "a process that exits normally must write a result"
+        trial.counts.add_tally(trial.result.tally)
+        trial.remove()
+        return trial.counts
 
-    def _life(self, script: Script) -> Life:
+    def _trial(self, script: Script) -> Trial:
         self._played += 1
         folder = self._folder / f"{script.name}-{self._played}"
-        return Life(
+        return Trial(
             self._server,
             folder,
             SEED,
@@ -185,11 +185,11 @@ class Stage:
         )
 
     def _template(
-        self, name: str, make: Callable[[Life], object], *, checkpoint_every: int = 0
+        self, name: str, make: Callable[[Trial], object], *, checkpoint_every: int = 0
     ) -> Path:
-        life = Life(self._server, self._folder / name, SEED, checkpoint_every=checkpoint_every)
-        make(life)
-        return life.keep_as_template()
+        trial = Trial(self._server, self._folder / name, SEED, checkpoint_every=checkpoint_every)
+        make(trial)
+        return trial.keep_as_template()
 
     # ---------------------------------------------------------------- initial states
 
@@ -200,80 +200,80 @@ class Stage:
         return Script("checkpointing", waves=120)
 
     def recovering(self) -> Script:
-        def killed(life: Life) -> None:
-            life.start("script", Fault("kill-before", 200))
+        def killed(trial: Trial) -> None:
+            trial.start("script", Fault("kill-before", 200))
 
         return Script("recovering", waves=2, template=self._template("killed", killed))
 
-    def mending(self) -> Script:
+    def repairing(self) -> Script:
         """Return the script that opens a store whose main file has a corrupt entry of the witness,
         with newer entries in the write-ahead log.
         """
 
-        def damaged(life: Life) -> None:
+        def corrupted(trial: Trial) -> None:
             # The witness's entries must fill more pages than SQLite rewrites in a page split.
-            life.start("script", waves=160)
-            life.start("script", Fault("kill-before", 60))
-            _corrupt_entry(life.folder / "disk" / "peer.db")
+            trial.start("script", waves=160)
+            trial.start("script", Fault("kill-before", 60))
+            _corrupt_entry(trial.folder / "disk" / "peer.db")
 
-        template = self._template("damaged", damaged)
-        return Script("mending", waves=2, template=template, damaged=True)
+        template = self._template("damaged", corrupted)
+        return Script("repairing", waves=2, template=template, corrupted=True)
 
-    def forgetting(self) -> Script:
-        return Script("forgetting", waves=10, checkpoint_every=CHECKPOINT_EVERY)
+    def pruning(self) -> Script:
+        return Script("pruning", waves=10, checkpoint_every=CHECKPOINT_EVERY)
 
     def returning(self) -> Script:
-        def offline(life: Life) -> None:
-            life.start("script", Fault("kill-before", 260))
-            life.start("script", absent=True)
+        def offline(trial: Trial) -> None:
+            trial.start("script", Fault("kill-before", 260))
+            trial.start("script", absent=True)
 
         return self._state_sync("returning", offline)
 
     def joining(self) -> Script:
-        return self._state_sync("joining", lambda life: life.start("script", absent=True))
+        return self._state_sync("joining", lambda trial: trial.start("script", absent=True))
 
-    def _state_sync(self, name: str, before: Callable[[Life], object]) -> Script:
+    def _state_sync(self, name: str, before: Callable[[Trial], object]) -> Script:
         template = self._template(f"{name}-from", before, checkpoint_every=CHECKPOINT_EVERY)
         return Script(name, waves=3, template=template, checkpoint_every=CHECKPOINT_EVERY)
 
     def network_change(self, name: str) -> Script:
-        def prepared(life: Life) -> None:
-            life.start("prepare")
-            next_network.prepare_others(life.folder, name)
+        def prepared(trial: Trial) -> None:
+            trial.start("prepare")
+            next_network.prepare_others(trial.folder, name)
 
         template = self._template(f"{name}-from", prepared, checkpoint_every=CHECKPOINT_EVERY)
         every = CHECKPOINT_EVERY
         return Script(name, waves=3, template=template, checkpoint_every=every, scenario=name)
 
     def ledger(self, name: str) -> Script:
-        def prepared(life: Life) -> None:
+        def prepared(trial: Trial) -> None:
             is_absent = name == "ledger-backfill"
-            life.start("ledger-writing", waves=3 if is_absent else 7, absent=is_absent)
+            trial.start("ledger-writing", waves=3 if is_absent else 7, absent=is_absent)
             if name == "ledger-retention":  # the first trades become too old
-                life.start("ledger-writing", waves=1)
+                trial.start("ledger-writing", waves=1)
             elif name == "ledger-repair":
-                flip_bit(life.folder / "disk" / "peer.db.ledger", 0)
+                flip_bit(trial.folder / "disk" / "peer.db.ledger", 0)
 
         if name == "ledger-writing":
             return Script(name, waves=5, scenario=name)
         template, is_damaged = self._template(f"{name}-from", prepared), name == "ledger-repair"
         waves = 4 if name == "ledger-backlog" else 2
-        return Script(name, waves, template, damaged=is_damaged, scenario=name)
+        return Script(name, waves, template, corrupted=is_damaged, scenario=name)
 
 
-PREPARE: dict[str, Callable[[Stage], Script]] = {
-    "starting": Stage.starting,
-    "recovering": Stage.recovering,
-    "checkpointing": Stage.checkpointing,
-    "mending": Stage.mending,
-    "forgetting": Stage.forgetting,
-    "returning": Stage.returning,
-    "joining": Stage.joining,
-    "continuing": partial(Stage.network_change, name="continuing"),
-    "following": partial(Stage.network_change, name="following"),
-    "listing": partial(Stage.network_change, name="listing"),
-    "last-word": partial(Stage.network_change, name="last-word"),
-    **{name: partial(Stage.ledger, name=name) for name in ledger.SCENARIOS},
+PREPARE: dict[str, Callable[[ScriptRunner], Script]] = {
+    "starting": ScriptRunner.starting,
+    "recovering": ScriptRunner.recovering,
+    "checkpointing": ScriptRunner.checkpointing,
+    "repairing": ScriptRunner.repairing,
+    "pruning": ScriptRunner.pruning,
+    "returning": ScriptRunner.returning,
+    "joining": ScriptRunner.joining,
+    "continuing": partial(ScriptRunner.network_change, name="continuing"),
+    "following": partial(ScriptRunner.network_change, name="following"),
+    "listing": partial(ScriptRunner.network_change, name="listing"),
+    "last-word": partial(ScriptRunner.network_change, name="last-word"),
+    **{name: partial(ScriptRunner.ledger, name=name) for name in ledger.SCENARIOS},
 }
 
 
@@ -321,14 +321,14 @@ def _corrupt_entry(path: Path) -> None:
     path.write_bytes(main[:at] + bytes([main[at] ^ 1]) + main[at + 1 :])
 
 
-def _outcome(life: Life) -> str:
+def _outcome(trial: Trial) -> str:
     """Describe the visible effect of the fault."""
-    result = life.result
+    result = trial.result
     if result is None:
         return "killed"
     if result.refused_opens:
         return "opening was refused"
-    balance = result.balance
-    if balance.rolled_back or balance.undecided_gone or balance.undecided_stood:
+    tally = result.tally
+    if tally.rolled_back or tally.undecided_lost or tally.undecided_stored:
         return "submits were refused"
     return "no visible effect"

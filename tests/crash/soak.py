@@ -23,11 +23,11 @@ from secrets import randbits
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from crash.child import CHECKPOINT_EVERY
-from crash.faulty_io import build, why_impossible
+from crash.faulty_io import build, unsupported_reason
 from crash.fork_server import ForkServer
 from crash.scratch import keeping_evidence, scratch
-from crash.scripted import PREPARE, Stage
-from crash.trials import Counts, Violation, live
+from crash.scripted import PREPARE, ScriptRunner
+from crash.trials import Counts, Violation, run_random_trial
 
 KILLS_PER_TRIAL = 20
 CASES_PER_SAVE = 50
@@ -68,19 +68,21 @@ def run_trials(server: ForkServer, folder: Path, progress: Progress, kills: int)
 def _run_trial(server: ForkServer, folder: Path, seed: int) -> Counts:
     """Run one random trial. With an odd seed, the submitter is a witness."""
     checkpoint_every = CHECKPOINT_EVERY if seed % 2 else 0
-    return live(server, folder, seed, kills=KILLS_PER_TRIAL, checkpoint_every=checkpoint_every)
+    return run_random_trial(
+        server, folder, seed, kills=KILLS_PER_TRIAL, checkpoint_every=checkpoint_every
+    )
 
 
 def run_scripts(server: ForkServer, folder: Path, progress: Progress, only: str) -> None:
     """Run the remaining cases of every script whose name starts with ``only``."""
     for name in [name for name in PREPARE if name.startswith(only)]:
-        stage = Stage(server, folder)
-        script = stage.script(name)
+        runner = ScriptRunner(server, folder)
+        script = runner.script(name)
         for part, cases in (("kills", list(script.kills())), ("failures", list(script.failures()))):
             key = f"{name}, {part}"
             while (done := progress.scripts[key]) < len(cases):
                 for case in cases[done : done + CASES_PER_SAVE]:
-                    progress.counts += stage.play(case)
+                    progress.counts += runner.play(case)
                     done += 1
                 progress.scripts[key] = done
                 progress.save()
@@ -98,9 +100,9 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--package", type=Path, help="import gossipbook from this folder instead")
     options = parser.parse_args(arguments)
 
-    impossible = why_impossible()
-    if impossible is not None:
-        print(f"cannot run: {impossible}")
+    reason = unsupported_reason()
+    if reason is not None:
+        print(f"cannot run: {reason}")
         return 2
     with scratch(options.folder) as folder:
         library = build(folder)

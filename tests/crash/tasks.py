@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from crash.checks import Balance
+from crash.checks import Tally
 from crash.faulty_io import Fault
 
 FINISHED, VIOLATED = 0, 3
@@ -40,7 +40,7 @@ class Task:
     """The checkpoint interval in commands, or 0 for a network without witnesses."""
     absent: bool = False
     """Whether the submitter stays offline while the other peers trade."""
-    damaged: bool = False
+    corrupted: bool = False
     """Whether the store was corrupted on purpose."""
 
     def to_json(self) -> dict[str, Any]:
@@ -64,8 +64,8 @@ class Result:
     """The number of the oldest retained checkpoint. Earlier history was pruned."""
     chunks: int
     """The number of checkpoint chunks received from other peers."""
-    balance: Balance
+    tally: Tally
 
     @classmethod
     def from_json(cls, fields: dict[str, Any]) -> Result:
-        return cls(**{**fields, "tally": Balance(**fields["tally"])})
+        return cls(**{**fields, "tally": Tally(**fields["tally"])})

@@ -13,9 +13,9 @@ from random import Random
 import pytest
 from crash.checks import check_finality, check_own_log
 from crash.fork_server import ForkServer
-from crash.journal import WITHDRAWN, Acknowledged, Notebook, Voted
+from crash.journal import WITHDRAWN, Acknowledged, Journal, Voted
 from crash.sabotage import SABOTAGES, Sabotage
-from crash.scripted import Stage
+from crash.scripted import ScriptRunner
 from crash.trials import Violation
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy
 from support.repetition import repeated
@@ -36,22 +36,24 @@ def test_harness_detects_mutation(
     trials = folder / sabotage.name.replace(" ", "-")
     trials.mkdir()
     with ForkServer(library, package=sabotage.make(tmp_path)) as server:
-        stage = Stage(server, trials)
-        found = any(sabotage.violation in violation for violation in violations_of(stage, sabotage))
+        runner = ScriptRunner(server, trials)
+        found = any(
+            sabotage.violation in violation for violation in violations_of(runner, sabotage)
+        )
     assert found, f"a peer that {sabotage.name} was not detected"
 
 
-def violations_of(stage: Stage, sabotage: Sabotage) -> Iterator[str]:
+def violations_of(runner: ScriptRunner, sabotage: Sabotage) -> Iterator[str]:
     try:
-        script = stage.script(sabotage.script)
+        script = runner.script(sabotage.script)
     except Violation as violation:  # the bug shows even without a fault
         yield violation.what
         return
-    cases = [case for case in script.cases() if sabotage.strikes(case, script.call_of(case))]
+    cases = [case for case in script.cases() if sabotage.selects(case, script.call_of(case))]
     Random(1).shuffle(cases)
     for case in cases[:TRIES]:
         try:
-            stage.play(case)
+            runner.play(case)
         except Violation as violation:
             yield violation.what
 
@@ -62,16 +64,16 @@ NAMES = [encode_payload([buy(5, lots)]).hex() for lots in (1, 2, 3)]
 
 
 def test_log_that_contradicts_journal_is_detected(tmp_path: Path) -> None:
-    notebook = Notebook(tmp_path / "notes")
+    journal = Journal(tmp_path / "journal")
     truth = [Acknowledged(seq, 0, entry.id.hex(), NAMES[seq]) for seq, entry in enumerate(LOG)]
-    notebook.acknowledged(truth)
-    notebook.seen(1, LOG[1].id.hex())
-    assert check_own_log(LOG, notebook.read()) == []
-    notebook.acknowledged([truth[1]._replace(entry_id=LOG[2].id.hex())])
-    notebook.acknowledged([truth[1]._replace(order=NAMES[0])])
-    notebook.seen(1, LOG[0].id.hex())
-    notebook.refused([NAMES[2]], WITHDRAWN)
-    moved, changed, forked, withdrawn = check_own_log(LOG, notebook.read())
+    journal.acknowledged(truth)
+    journal.seen(1, LOG[1].id.hex())
+    assert check_own_log(LOG, journal.read()) == []
+    journal.acknowledged([truth[1]._replace(entry_id=LOG[2].id.hex())])
+    journal.acknowledged([truth[1]._replace(order=NAMES[0])])
+    journal.seen(1, LOG[0].id.hex())
+    journal.refused([NAMES[2]], WITHDRAWN)
+    moved, changed, forked, withdrawn = check_own_log(LOG, journal.read())
     assert "another entry has its seq" in moved
     assert "the entry contains" in changed
     assert forked.startswith("fork at 1")
@@ -79,16 +81,16 @@ def test_log_that_contradicts_journal_is_detected(tmp_path: Path) -> None:
 
 
 def test_conflicting_votes_and_lost_sealed_entries_are_detected(tmp_path: Path) -> None:
-    notebook, replica = Notebook(tmp_path / "notes"), Replica(GENESIS)
+    journal, replica = Journal(tmp_path / "journal"), Replica(GENESIS)
     sealed = SealedLog(LOG[0].author, 2, LOG[1].id)
     seal = Seal.make(GENESIS.network_id, 1, NO_SEAL, START_MS, [sealed])
-    notebook.sealed(1, seal.encode().hex())
-    notebook.voted([Voted(5, 0, ACCEPT, "aa"), Voted(5, 0, FINAL, "aa"), Voted(5, 1, SKIP, "00")])
-    assert check_finality(replica, notebook.read()) == [], "other peers may be ahead"
-    notebook.voted([Voted(1, 0, ACCEPT, seal.id.hex())])
-    notebook.voted([Voted(5, 0, ACCEPT, "bb"), Voted(5, 0, SKIP, "00")])
-    lacking, accepted, ended = check_finality(replica, notebook.read())
+    journal.sealed(1, seal.encode().hex())
+    journal.voted([Voted(5, 0, ACCEPT, "aa"), Voted(5, 0, FINAL, "aa"), Voted(5, 1, SKIP, "00")])
+    assert check_finality(replica, journal.read()) == [], "other peers may be ahead"
+    journal.voted([Voted(1, 0, ACCEPT, seal.id.hex())])
+    journal.voted([Voted(5, 0, ACCEPT, "bb"), Voted(5, 0, SKIP, "00")])
+    lacking, accepted, ended = check_finality(replica, journal.read())
     assert "lacks entries of" in lacking
     assert accepted.startswith("conflicting votes") and ended.startswith("conflicting votes")
     replica.add(LOG[:2], local_ms=START_MS + 9)
-    assert check_finality(replica, notebook.read()) == [accepted, ended]
+    assert check_finality(replica, journal.read()) == [accepted, ended]

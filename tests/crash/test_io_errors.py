@@ -14,8 +14,8 @@ from crash.child import CHECKPOINT_EVERY
 from crash.faulty_io import BROKEN, NO_SPACE, READ, SYNC, WRITE, Fault
 from crash.fork_server import ForkServer
 from crash.scratch import keeping_evidence
-from crash.scripted import Stage
-from crash.trials import Counts, Life
+from crash.scripted import ScriptRunner
+from crash.trials import Counts, Trial
 from support.repetition import repeated
 
 
@@ -27,20 +27,20 @@ from support.repetition import repeated
         ("starting", 67),
         ("recovering", 23),
         ("checkpointing", 83),
-        ("mending", 79),
-        ("forgetting", 131),
+        ("repairing", 79),
+        ("pruning", 131),
         ("returning", 29),
         ("joining", 41),
     ],
 )
 def test_io_error_at_any_call_loses_no_acknowledged_order(
-    stage: Stage, script: str, every: int, share: int, tmp_path: Path
+    runner: ScriptRunner, script: str, every: int, share: int, tmp_path: Path
 ) -> None:
     counts = Counts()
-    cases = list(stage.script(script).failures())[:: every * share]
+    cases = list(runner.script(script).failures())[:: every * share]
     with keeping_evidence(tmp_path):
         for case in cases:
-            counts += stage.play(case)
+            counts += runner.play(case)
     print(*counts.lines(), sep="\n")
     assert counts.events["killed"] + counts.events["submits were refused"] >= len(cases) // 2
     assert counts.orders["rolled_back"] > 0
@@ -53,15 +53,15 @@ def test_peer_recovers_from_full_disk_without_restart(
 ) -> None:
     """The disk fills up at a write during trading, and stays full for three waves."""
     with keeping_evidence(tmp_path):
-        life = Life(server, folder / f"full-{at}", seed=1)
+        trial = Trial(server, folder / f"full-{at}", seed=1)
         fault = Fault("fail-short", 100 + at, NO_SPACE, lasting=True, kinds=WRITE)
-        life.start("script", fault)
-        result = life.result
-        life.remove()
+        trial.start("script", fault)
+        result = trial.result
+        trial.remove()
     assert result is not None
     assert result.failures > 0
-    assert result.balance.rolled_back >= 9, "three waves of three submits"
-    assert result.balance.undecided_gone == result.balance.undecided_stood == 0
+    assert result.tally.rolled_back >= 9, "three waves of three submits"
+    assert result.tally.undecided_lost == result.tally.undecided_stored == 0
 
 
 @pytest.mark.long
@@ -71,12 +71,12 @@ def test_peer_recovers_after_unwritten_history_was_pruned_from_memory(
 ) -> None:
     """The other witnesses advance by several checkpoints while the disk fails."""
     with keeping_evidence(tmp_path):
-        life = Life(server, folder / f"outrun-{kinds}", seed=1, checkpoint_every=10)
+        trial = Trial(server, folder / f"outrun-{kinds}", seed=1, checkpoint_every=10)
         fault = Fault("fail", 60, NO_SPACE if kinds == WRITE else BROKEN, lasting=True, kinds=kinds)
-        life.start("script", fault, waves=40, heal_after=35)
-        result = life.result
-        life.start("check")
-        life.remove()
+        trial.start("script", fault, waves=40, heal_after=35)
+        result = trial.result
+        trial.start("check")
+        trial.remove()
     assert result is not None
     assert result.failures > 0
     assert result.history_begins > 10
@@ -93,32 +93,34 @@ def test_submits_fail_and_reads_work_while_write_outcome_is_undecided(
     counts = Counts()
     with keeping_evidence(tmp_path):
         for at in range(first, first + 12):
-            life = Life(server, folder / f"broken-{kinds}-{at}", seed=1)
-            life.start("script", Fault("fail", at, BROKEN, lasting=True, kinds=kinds))
-            assert life.result is not None
-            counts.add_balance(life.result.balance)
-            life.remove()
-    assert counts.orders["undecided_gone"] > 0
-    assert counts.orders["undecided_stood"] > 0, "a write found after recovery stays in the log"
+            trial = Trial(server, folder / f"broken-{kinds}-{at}", seed=1)
+            trial.start("script", Fault("fail", at, BROKEN, lasting=True, kinds=kinds))
+            assert trial.result is not None
+            counts.add_tally(trial.result.tally)
+            trial.remove()
+    assert counts.orders["undecided_lost"] > 0
+    assert counts.orders["undecided_stored"] > 0, "a write found after recovery stays in the log"
     assert counts.orders["entries"] >= 12 * 12, "trading resumes"
 
 
 @pytest.mark.long
 def test_writes_after_failed_sync_do_not_depend_on_its_data(
-    server: ForkServer, stage: Stage, folder: Path, tmp_path: Path
+    server: ForkServer, runner: ScriptRunner, folder: Path, tmp_path: Path
 ) -> None:
     """A later sync does not persist the data that a failed sync dropped. After recovery, a witness
     must therefore not publish anything whose durability depends on that data.
     """
-    calls = enumerate(stage.script("forgetting").calls, 1)
+    calls = enumerate(runner.script("pruning").calls, 1)
     syncs = [at for at, call in calls if (call.kind, call.name) == (SYNC, "peer.db-wal")]
     with keeping_evidence(tmp_path):
         for at in syncs[10:18]:
-            life = Life(server, folder / f"resting-{at}", seed=1, checkpoint_every=CHECKPOINT_EVERY)
-            life.start("script", Fault("fail", at, BROKEN, lasting=True), die_after="recovery")
-            life.lose_power(kept=0.0)
-            life.start("check")
-            life.remove()
+            trial = Trial(
+                server, folder / f"resting-{at}", seed=1, checkpoint_every=CHECKPOINT_EVERY
+            )
+            trial.start("script", Fault("fail", at, BROKEN, lasting=True), die_after="recovery")
+            trial.lose_power(kept=0.0)
+            trial.start("check")
+            trial.remove()
 
 
 def test_file_size_limit_is_handled_like_full_disk(
@@ -126,12 +128,12 @@ def test_file_size_limit_is_handled_like_full_disk(
 ) -> None:
     """The error comes from the kernel (RLIMIT_FSIZE), not from fault injection."""
     with keeping_evidence(tmp_path):
-        life = Life(server, folder / "limit", seed=1)
-        life.start("script", file_limit_bytes=150_000, trace=False, waves=15)
-        result = life.result
-        life.start("check", trace=False)
-        life.remove()
+        trial = Trial(server, folder / "limit", seed=1)
+        trial.start("script", file_limit_bytes=150_000, trace=False, waves=15)
+        result = trial.result
+        trial.start("check", trace=False)
+        trial.remove()
     assert result is not None
     assert result.failures == 0
-    assert result.balance.rolled_back > 0
-    assert result.balance.acknowledged > 60
+    assert result.tally.rolled_back > 0
+    assert result.tally.acknowledged > 60

@@ -12,8 +12,8 @@ import pytest
 from crash.faulty_io import BROKEN, SYNC, Fault
 from crash.fork_server import ForkServer
 from crash.scratch import keeping_evidence
-from crash.scripted import Stage
-from crash.trials import Counts, Life, live
+from crash.scripted import ScriptRunner
+from crash.trials import Counts, Trial, run_random_trial
 from support.repetition import repeated
 
 MAX_KILL_AFTER_S = 30
@@ -34,7 +34,7 @@ def missing(counts: Counts, kills: int) -> list[str]:
         "kills in a write": any("inside a write of peer.db-wal" in point for point in counts.kills),
         "power losses": events["power losses"] >= 10 and events["sectors lost"] >= 10,
         "acknowledged orders": orders["acknowledged"] >= 300,
-        "repeated calls": orders["lost"] >= 5 and orders["stood"] >= 5,
+        "repeated calls": orders["lost"] >= 5 and orders["stored"] >= 5,
     }
     return [what for what, has_happened in enough.items() if not has_happened]
 
@@ -48,10 +48,10 @@ def test_each_order_is_logged_exactly_once_across_random_kills(
     with keeping_evidence(tmp_path):
         for seed in range(MAX_TRIALS):  # a trial's coverage depends on the machine's load
             if missing(counts, kills):
-                counts += live(server, folder / f"trial-{seed}", seed, kills=kills // 2)
+                counts += run_random_trial(server, folder / f"trial-{seed}", seed, kills=kills // 2)
     print_counts(counts)
     assert missing(counts, kills) == []
-    assert counts.orders["unanswered"] == counts.orders["forgotten"] == 0
+    assert counts.orders["unanswered"] == counts.orders["too_old"] == 0
 
 
 @pytest.mark.parametrize("kills", repeated([10, 40]))
@@ -60,7 +60,7 @@ def test_killed_witness_keeps_its_entries_and_casts_no_conflicting_vote(
 ) -> None:
     """The witness sometimes also stays offline until it needs state sync to catch up."""
     with keeping_evidence(tmp_path):
-        counts = live(server, folder / "witness", 3, kills=kills, checkpoint_every=10)
+        counts = run_random_trial(server, folder / "witness", 3, kills=kills, checkpoint_every=10)
     print_counts(counts)
     assert counts.orders["acknowledged"] >= 50
     assert counts.orders["unanswered"] == 0
@@ -74,8 +74,8 @@ def test_killed_witness_keeps_its_entries_and_casts_no_conflicting_vote(
         ("starting", 47),
         ("recovering", 17),
         ("checkpointing", 41),
-        ("mending", 37),
-        ("forgetting", 67),
+        ("repairing", 37),
+        ("pruning", 67),
         ("returning", 17),
         ("joining", 23),
         ("continuing", 61),
@@ -85,14 +85,14 @@ def test_killed_witness_keeps_its_entries_and_casts_no_conflicting_vote(
     ],
 )
 def test_acknowledged_orders_survive_kill_at_any_call(
-    stage: Stage, script: str, every: int, share: int, tmp_path: Path
+    runner: ScriptRunner, script: str, every: int, share: int, tmp_path: Path
 ) -> None:
     counts = Counts()
-    kills = sorted(stage.script(script).kills(), key=lambda case: case.power_loss)
+    kills = sorted(runner.script(script).kills(), key=lambda case: case.power_loss)
     cases = kills[every :: every * share]
     with keeping_evidence(tmp_path):
         for case in cases:
-            counts += stage.play(case)
+            counts += runner.play(case)
     print_counts(counts)
     assert counts.kill_count >= len(cases) > 0
     assert counts.events["power losses"] >= len(cases) // 4
@@ -106,26 +106,26 @@ def test_unsynced_entries_are_never_sent_to_peers(
     seen_count = 0
     with keeping_evidence(tmp_path):
         for at in range(14, 26):
-            life = Life(server, folder / f"shown-{at}", seed=1)
-            life.start("script", Fault("kill-before", at, kinds=SYNC))
-            life.start("show")
-            seen_count += len(life.notes.seen)
-            life.lose_power(kept=0.0)
-            life.start("check")
-            life.remove()
+            trial = Trial(server, folder / f"shown-{at}", seed=1)
+            trial.start("script", Fault("kill-before", at, kinds=SYNC))
+            trial.start("show")
+            seen_count += len(trial.observations.seen)
+            trial.lose_power(kept=0.0)
+            trial.start("check")
+            trial.remove()
     assert seen_count > 20
 
 
 @pytest.mark.long
-def test_store_creation_is_atomic(stage: Stage, tmp_path: Path) -> None:
+def test_store_creation_is_atomic(runner: ScriptRunner, tmp_path: Path) -> None:
     """After a kill at any call before the store's final rename, the next start recreates it."""
-    script = stage.script("starting")
+    script = runner.script("starting")
     made = next(at for at, call in enumerate(script.calls, 1) if call.name == "peer.db.new-wal")
     counts = Counts()
     with keeping_evidence(tmp_path):
         for case in script.kills():
             if case.fault.at in range(made, made + 6) and case.power_loss:
-                counts += stage.play(case)
+                counts += runner.play(case)
     assert counts.orders["acknowledged"] > 0
     assert counts.events["killed"] >= 12
 
@@ -137,17 +137,17 @@ def test_peer_survives_transient_sync_error_followed_by_kill_and_power_loss(
     """A sync fails once, and the peer keeps trading for a while before it is killed."""
     counts = Counts()
     with keeping_evidence(tmp_path):
-        life = Life(server, folder / "both", seed=5)
+        trial = Trial(server, folder / "both", seed=5)
         kill_after_s = 0.3
         while not counts.orders["rolled_back"] and kill_after_s < MAX_KILL_AFTER_S:
             for at in range(6, 12):
                 fault = Fault("fail", at, BROKEN, kinds=SYNC)
-                life.start("trade", fault, kill_after_s=kill_after_s)
-                life.lose_power()
-            life.start("check")
-            assert life.result is not None
-            counts.add_balance(life.result.balance)
+                trial.start("trade", fault, kill_after_s=kill_after_s)
+                trial.lose_power()
+            trial.start("check")
+            assert trial.result is not None
+            counts.add_tally(trial.result.tally)
             kill_after_s *= 3  # a busy machine gets less far in the same time
-        life.remove()
+        trial.remove()
     assert counts.orders["rolled_back"] > 0
     assert counts.orders["acknowledged"] > 30

@@ -12,7 +12,7 @@ import pytest
 from crash.faulty_io import RENAME, SYNC, UNLINK, WRITE
 from crash.ledger import SCENARIOS
 from crash.scratch import keeping_evidence
-from crash.scripted import Stage
+from crash.scripted import ScriptRunner
 from crash.trials import Counts
 
 pytestmark = pytest.mark.long
@@ -22,9 +22,9 @@ SAMPLES = 6
 
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_no_trade_is_lost_by_a_power_loss_at_any_sync_or_rename(
-    stage: Stage, name: str, tmp_path: Path
+    runner: ScriptRunner, name: str, tmp_path: Path
 ) -> None:
-    script, counts = stage.script(name), Counts()
+    script, counts = runner.script(name), Counts()
     cases = [
         case
         for case in script.kills()
@@ -34,19 +34,19 @@ def test_no_trade_is_lost_by_a_power_loss_at_any_sync_or_rename(
     ]
     with keeping_evidence(tmp_path):
         for case in cases:
-            counts += stage.play(case)
+            counts += runner.play(case)
     assert counts.kill_count == counts.events["power losses"] == len(cases) >= 5
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_no_trade_is_lost_by_a_kill_or_a_failing_call(
-    stage: Stage, name: str, tmp_path: Path
+    runner: ScriptRunner, name: str, tmp_path: Path
 ) -> None:
-    script, counts = stage.script(name), Counts()
+    script, counts = runner.script(name), Counts()
     kills, failures = list(script.kills()), list(script.failures())
     with keeping_evidence(tmp_path):
         for cases in (kills, failures):
             for case in cases[:: len(cases) // SAMPLES | 1]:
-                counts += stage.play(case)
+                counts += runner.play(case)
     assert counts.kill_count >= SAMPLES
     assert {WRITE, SYNC, UNLINK} <= {script.call_of(case).kind for case in kills}

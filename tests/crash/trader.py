@@ -14,14 +14,14 @@ from random import Random
 
 import trio
 from crash.journal import (
-    FORGOTTEN,
     LOST,
     ROLLED_BACK,
-    STOOD,
+    STORED,
+    TOO_OLD,
     UNDECIDED,
     WITHDRAWN,
     Acknowledged,
-    Notebook,
+    Journal,
 )
 
 import gossipbook as gb
@@ -37,16 +37,16 @@ class Trader:
     def __init__(
         self,
         peer: gb.Peer,
-        notebook: Notebook,
+        journal: Journal,
         random: Random,
-        objections: Callable[[gb.StoreError], Iterable[str]],
+        error_problems: Callable[[gb.StoreError], Iterable[str]],
     ) -> None:
         """``error_problems`` yields what is wrong with an error that ``submit`` raised."""
         self._peer = peer
-        self._notebook = notebook
+        self._journal = journal
         self._random = random
-        self._objections = objections
-        tried = notebook.read().tried
+        self._error_problems = error_problems
+        tried = journal.read().tried
         self._client_ids = itertools.count(len(tried) + 1)
         self._serial = itertools.count(sum(map(len, tried.values())) + 1)
         self._orders: list[gb.OrderId] = []
@@ -54,18 +54,18 @@ class Trader:
 
     async def repeat(self) -> None:
         """Retry every call that was interrupted by a kill, or whose outcome was undecided."""
-        for client_id, names in self._notebook.read().unanswered.items():
+        for client_id, names in self._journal.read().unanswered.items():
             length = self._peer.replica.head(self._peer.peer_id).length
             try:
                 receipts = await self._submit([self._command(name) for name in names], client_id)
             except gb.ClientIdTooOld:
-                self._notebook.repeated(names, FORGOTTEN)
+                self._journal.repeated(names, TOO_OLD)
             except gb.StoreError as error:
                 self._refused(error)  # the next process retries the call
             else:
-                stood = receipts[0].command_id.seq < length
+                stored = receipts[0].command_id.seq < length
                 self._acknowledged(names, receipts)
-                self._notebook.repeated(names, STOOD if stood else LOST)
+                self._journal.repeated(names, STORED if stored else LOST)
 
     async def trade(self) -> None:
         """Submit at full speed until cancelled."""
@@ -91,16 +91,16 @@ class Trader:
         instructions = to_instructions(commands, self._peer.genesis, self._peer.peer_id)
         names = [encode_payload((instruction,)).hex() for instruction in instructions]
         client_id = next(self._client_ids)
-        self._notebook.tried(client_id, names)
+        self._journal.tried(client_id, names)
         try:
             receipts = await self._submit(commands, client_id)
         except gb.StoreError as error:
             undecided = isinstance(error, gb.WriteUndecided)
-            self._notebook.refused(names, UNDECIDED if undecided else ROLLED_BACK)
+            self._journal.refused(names, UNDECIDED if undecided else ROLLED_BACK)
             self._refused(error)
             return
         except trio.Cancelled:
-            self._notebook.refused(names, WITHDRAWN)
+            self._journal.refused(names, WITHDRAWN)
             raise
         self._acknowledged(names, receipts)
         self._orders += [
@@ -109,7 +109,7 @@ class Trader:
             if isinstance(command, gb.LimitOrder)
         ]
 
-    def order_that_rests(self) -> gb.LimitOrder:
+    def resting_order(self) -> gb.LimitOrder:
         """Return a new order that never matches, provided that all orders come from this method."""
         return gb.LimitOrder("AAA", "buy", price=1, quantity=next(self._serial))
 
@@ -129,7 +129,7 @@ class Trader:
         return await self._peer.submit(commands, client_id=client_id)
 
     def _acknowledged(self, names: Sequence[str], receipts: Sequence[gb.Receipt]) -> None:
-        self._notebook.acknowledged(
+        self._journal.acknowledged(
             Acknowledged(
                 receipt.command_id.seq, receipt.command_id.index, receipt.entry_id.hex(), name
             )
@@ -152,5 +152,5 @@ class Trader:
 
     def _refused(self, error: gb.StoreError) -> None:
         self.refused_count += 1
-        for what in self._objections(error):
-            self._notebook.violation(f"{what}: {error!r}")
+        for what in self._error_problems(error):
+            self._journal.violation(f"{what}: {error!r}")

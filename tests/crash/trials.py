@@ -16,10 +16,10 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from crash.checks import Balance
+from crash.checks import Tally
 from crash.faulty_io import BROKEN, DEATH, KIND_NAMES, NO_SPACE, Fault
-from crash.fork_server import Ending, ForkServer
-from crash.journal import Notebook, Notes
+from crash.fork_server import ExitStatus, ForkServer
+from crash.journal import Journal, Observations
 from crash.power_loss import Disk, Record, read_trace
 from crash.tasks import FINISHED, VIOLATED, Result, Task
 
@@ -52,8 +52,8 @@ class Counts:
     def kill_count(self) -> int:
         return self.kills.total()
 
-    def add_balance(self, balance: Balance) -> None:
-        self.orders.update(asdict(balance))
+    def add_tally(self, tally: Tally) -> None:
+        self.orders.update(asdict(tally))
 
     def __add__(self, other: Counts) -> Counts:
         return Counts(
@@ -69,7 +69,7 @@ class Counts:
         return lines
 
 
-class Life:
+class Trial:
     """A series of processes that run in one folder, on the same store."""
 
     def __init__(
@@ -108,7 +108,7 @@ class Life:
         *,
         kill_after_s: float | None = None,
         **fields: Any,
-    ) -> Ending:
+    ) -> ExitStatus:
         """Run a process until it exits or is killed. Raises Violation."""
         task = Task(
             folder=str(self.folder),
@@ -122,13 +122,13 @@ class Life:
         self._process_count += 1
         self._back_up_disk()
         (self.folder / "result.json").unlink(missing_ok=True)
-        ending = self._server.run(task.to_json(), kill_after_s=kill_after_s)
+        status = self._server.run(task.to_json(), kill_after_s=kill_after_s)
         fatal_call = self._apply_trace()
         self.counts.events["processes"] += 1
-        self._check_exit(ending, task)
-        if ending.code == KILLED:
+        self._check_exit(status, task)
+        if status.code == KILLED:
             self.counts.kills[_kill_location(task, fatal_call, kill_after_s)] += 1
-        return ending
+        return status
 
     def lose_power(self, *, kept: float | None = None) -> None:
         """Simulate a power loss after a kill: some or all of the unsynced data is lost."""
@@ -145,9 +145,9 @@ class Life:
         return Result.from_json(json.loads(path.read_text()))
 
     @property
-    def notes(self) -> Notes:
+    def observations(self) -> Observations:
         """The contents of the journal."""
-        return Notebook(self.folder / "notes").read()
+        return Journal(self.folder / "journal").read()
 
     def keep_as_template(self) -> Path:
         """Return the folder, prepared as a template for other trials."""
@@ -170,7 +170,7 @@ class Life:
         """
         path = self.folder / "trace"
         trace = path.read_bytes() if path.exists() else b""
-        self._disk.follow(trace)
+        self._disk.apply_trace(trace)
         path.unlink(missing_ok=True)
         self.calls = list(read_trace(trace))
         deaths = [record for record in self.calls if record.kind & DEATH]
@@ -179,15 +179,15 @@ class Life:
         name = deaths[-1].name or "the folder"
         return f"{KIND_NAMES[deaths[-1].kind & ~DEATH]} of {name}"
 
-    def _check_exit(self, ending: Ending, task: Task) -> None:
-        if ending.code in (FINISHED, KILLED) and not ending.hung:
+    def _check_exit(self, status: ExitStatus, task: Task) -> None:
+        if status.code in (FINISHED, KILLED) and not status.hung:
             return
-        if ending.code == VIOLATED:
-            what = "; ".join(self.notes.violations)
-        elif ending.hung:
+        if status.code == VIOLATED:
+            what = "; ".join(self.observations.violations)
+        elif status.hung:
             what = "the process hung"
         else:
-            what = f"the process ended with {ending.code}"
+            what = f"the process ended with {status.code}"
         log = self.folder / "child.log"
         tail = log.read_text()[-2_000:] if log.exists() else ""
         raise Violation(self.folder, f"{what}\n{tail}", task=task)
@@ -204,42 +204,42 @@ def _kill_location(task: Task, fatal_call: str, kill_after_s: float | None) -> s
     return f"after a {task.die_after}"
 
 
-def live(
+def run_random_trial(
     server: ForkServer, folder: Path, seed: int, *, kills: int, checkpoint_every: int = 0
 ) -> Counts:
     """Run a trial with ``kills`` random kills, and then check that the store is intact."""
-    life = Life(server, folder, seed, checkpoint_every=checkpoint_every)
-    while life.counts.kill_count < kills:
-        if checkpoint_every and life.random.random() < 0.2:
-            life.start("trade", absent=True)
-        _run_and_kill(life)
-        if life.random.random() < 0.5:
-            life.lose_power()
-    finish(life)
-    life.remove()
-    return life.counts
+    trial = Trial(server, folder, seed, checkpoint_every=checkpoint_every)
+    while trial.counts.kill_count < kills:
+        if checkpoint_every and trial.random.random() < 0.2:
+            trial.start("trade", absent=True)
+        _run_and_kill(trial)
+        if trial.random.random() < 0.5:
+            trial.lose_power()
+    finish(trial)
+    trial.remove()
+    return trial.counts
 
 
-def finish(life: Life) -> Result:
+def finish(trial: Trial) -> Result:
     """Run two processes without faults: the peers trade and converge, and the store reopens."""
-    life.start("trade", trade_s=0.1)
-    life.start("check")
-    result = life.result
+    trial.start("trade", trade_s=0.1)
+    trial.start("check")
+    result = trial.result
     assert result is not None, "a process that exits normally must write a result"
-    life.counts.add_balance(result.balance)
+    trial.counts.add_tally(result.tally)
     return result
 
 
-def _run_and_kill(life: Life) -> None:
-    random = life.random
+def _run_and_kill(trial: Trial) -> None:
+    random = trial.random
     at = random.randint(1, random.choice([30, 300]))
     how = random.random()
     if how < 0.3:
-        life.start("trade", kill_after_s=random.uniform(0, LONGEST_TRADE_S))
+        trial.start("trade", kill_after_s=random.uniform(0, LONGEST_TRADE_S))
     elif how < 0.5:
         action, error = random.choice([("fail", BROKEN), ("fail-short", NO_SPACE)])
         kill_after_s = random.uniform(0.1, LONGEST_TRADE_S)
-        life.start("trade", Fault(action, at, error), kill_after_s=kill_after_s)
+        trial.start("trade", Fault(action, at, error), kill_after_s=kill_after_s)
     else:
         action = random.choice(["kill-before", "kill-inside", "kill-after"])
-        life.start("trade", Fault(action, at))
+        trial.start("trade", Fault(action, at))

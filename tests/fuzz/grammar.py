@@ -55,7 +55,7 @@ class Grammar:
         self.keypair = keypair
         self.side = side
         self._pool = pool
-        self._everyone = [*[side.peer_id for side in side.world.sides.values()], *pool.authors]
+        self._everyone = [*[side.peer_id for side in side.harness.sides.values()], *pool.authors]
         some, number, root = self._some, self._number, self._root
         about_links = (
             messages.KeyInUse,
@@ -196,7 +196,7 @@ class Grammar:
 
     def block(self) -> Block:
         """Draw a stored or invented block, with correct, empty or wrong data."""
-        sides = self.side.world.sides.values()
+        sides = self.side.harness.sides.values()
         known = self._one_of([block for side in sides for block in side.store.blocks.values()])
         id, _, data = known or (self._bytes(32), 0, self._bytes(9))
         return Block(id, self.random.choice([data, b"", data[1:]]))

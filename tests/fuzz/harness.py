@@ -77,12 +77,12 @@ class Pipe:
 
 
 @dataclass(slots=True)
-class Far:
+class RemoteEnd:
     """The remote end of a side's link: the other side, over a pipe, or an attacker."""
 
     peer_id: PeerId
     pipe: Pipe | None = None
-    heard: deque[Message] = field(default_factory=lambda: deque(maxlen=RECENT_MESSAGES))
+    received: deque[Message] = field(default_factory=lambda: deque(maxlen=RECENT_MESSAGES))
     has_announced_ledger: bool = False
     asked_blocks: list[bytes] = field(default_factory=list)
     """The ids of the blocks that it has requested and not yet received."""
@@ -91,7 +91,7 @@ class Far:
 
 
 @dataclass(eq=False)
-class World:
+class Harness:
     """The virtual clock and the two sides."""
 
     genesis: Genesis
@@ -116,7 +116,7 @@ class World:
             pipe.links[side.name] = side.next_link()
         # Register both ends before either gets LinkUp, so that the first messages enter the pipe.
         for side in (dialler, target):
-            side.links[pipe.links[side.name]] = Far(self.other(side).keypair.peer_id, pipe)
+            side.links[pipe.links[side.name]] = RemoteEnd(self.other(side).keypair.peer_id, pipe)
         for side, dialled in ((target, False), (dialler, True)):
             link, other = pipe.links[side.name], self.other(side)
             if link in side.links:
@@ -137,12 +137,12 @@ class World:
             del side.links[link]
             side.give(interface.LinkDown(link))
         else:
-            side.hear(link, frame)
+            side.receive(link, frame)
 
     def pipes(self) -> list[Pipe]:
         """Return the pipes that are open at either end."""
-        remotes = [far for side in self.sides.values() for far in side.links.values()]
-        return list(dict.fromkeys(far.pipe for far in remotes if far.pipe is not None))
+        remotes = [remote for side in self.sides.values() for remote in side.links.values()]
+        return list(dict.fromkeys(remote.pipe for remote in remotes if remote.pipe is not None))
 
     def advance(self, delta_us: int) -> None:
         """Advance the clock, firing due timers, and fail if they fire too often."""
@@ -164,7 +164,7 @@ class World:
 class Side(PeerView):
     """One honest peer, its store and its user."""
 
-    world: World
+    harness: Harness
     name: str
     keypair: Keypair
     contacts: Sequence[Address]
@@ -177,7 +177,7 @@ class Side(PeerView):
     store: SimulatedStore = field(default_factory=SimulatedStore)
     transaction: int = 0
     """The number of pending writes in the transaction whose outcome is undecided."""
-    links: dict[LinkId, Far] = field(default_factory=dict)
+    links: dict[LinkId, RemoteEnd] = field(default_factory=dict)
     verifying: list[interface.Verify] = field(default_factory=list)
     ledger_calls: list[interface.ReadBlock | interface.WriteBlocks] = field(default_factory=list)
     loads: set[bytes] = field(default_factory=set)
@@ -192,7 +192,7 @@ class Side(PeerView):
     unwritten: set[EntryId] = field(default_factory=set)
     own_length: int = 0
     """The persisted length of the own log, including entries recovered from other peers."""
-    damaged: set[int] = field(default_factory=set)
+    corrupted: set[int] = field(default_factory=set)
     """The seqs in ``on_disk`` that were since lost to corruption."""
     _links_given: int = 0
     _submits_given: int = 0
@@ -205,7 +205,7 @@ class Side(PeerView):
 
     @property
     def genesis(self) -> Genesis:
-        return self.world.genesis
+        return self.harness.genesis
 
     @property
     def running(self) -> GossipProtocol:
@@ -222,15 +222,15 @@ class Side(PeerView):
         self.seed += 1
         stored = self.store.copy()
         stored.own_length = self.own_length
-        drop_oldest(stored.peers, self.world.config.address_book_limit)  # as a store on disk does
+        drop_oldest(stored.peers, self.harness.config.address_book_limit)  # as a store on disk does
         self.protocol = GossipProtocol(
-            self.world.genesis,
+            self.harness.genesis,
             self.keypair,
             random=SeededRandom(self.seed),
             bootstrap=self.contacts,
             stored=stored,
             alone=self.alone,
-            config=self.world.config,
+            config=self.harness.config,
         )
         self.readers: dict[str, Reader] = {}
         self.timer_us = 1 << 62
@@ -251,12 +251,12 @@ class Side(PeerView):
         self.loads.clear()
         self.dialling.clear()
         self.submits.clear()
-        for far in self.links.values():
-            if far.pipe is not None:
-                far.pipe.put(self.world.other(self).name, None)
+        for remote in self.links.values():
+            if remote.pipe is not None:
+                remote.pipe.put(self.harness.other(self).name, None)
         self.links.clear()
 
-    def put_back(self, *, keep_entries: int) -> None:
+    def restore_backup(self, *, keep_entries: int) -> None:
         """Roll the stopped side's store back to an old backup, which the side cannot detect."""
         self._truncate_store(keep_entries)
         own_id = self.keypair.peer_id
@@ -264,16 +264,16 @@ class Side(PeerView):
             entry.seq: entry.id for entry in self.store.entries if entry.author == own_id
         }
         self.own_length = max([seq + 1 for seq in self.on_disk], default=0)
-        self.damaged.clear()
+        self.corrupted.clear()
         self.may_fork = True
 
-    def damage(self, *, keep_entries: int) -> None:
+    def corrupt_store(self, *, keep_entries: int) -> None:
         """Remove entries from the stopped side's store, which still records the own log's
         length."""
         self._truncate_store(keep_entries)
         own_id = self.keypair.peer_id
         left = {entry.seq for entry in self.store.entries if entry.author == own_id}
-        self.damaged = self.on_disk.keys() - left
+        self.corrupted = self.on_disk.keys() - left
 
     def _truncate_store(self, keep_entries: int) -> None:
         """Keep only the first ``keep_entries`` entries.
@@ -290,13 +290,13 @@ class Side(PeerView):
         self.give(interface.Leave())
         assert not self.links, "a link is open after Leave"
         while self.store.pending:
-            self.land()
+            self.complete_write()
         self.crash()
         self.start()
 
     def now(self) -> Instant:
-        now_us = self.world.now_us
-        return Instant(now_us, max(0, self.world.epoch_us + now_us + self.clock_offset_us))
+        now_us = self.harness.now_us
+        return Instant(now_us, max(0, self.harness.epoch_us + now_us + self.clock_offset_us))
 
     # ---------------------------------------------------------------- inputs
 
@@ -316,28 +316,28 @@ class Side(PeerView):
         self._links_given += 1
         return self._links_given
 
-    def link_stranger(self, peer_id: PeerId, address: Address | None, *, dialled: bool) -> None:
+    def link_attacker(self, peer_id: PeerId, address: Address | None, *, dialled: bool) -> None:
         link = self.next_link()
-        self.links[link] = Far(peer_id)
+        self.links[link] = RemoteEnd(peer_id)
         process = bytes([link % 3])  # each attacker key runs in three processes
         self.give(interface.LinkUp(link, peer_id, address, dialled, process=process))
 
-    def hear(self, link: LinkId, frame: bytes) -> None:
-        far = self.links[link]
+    def receive(self, link: LinkId, frame: bytes) -> None:
+        remote = self.links[link]
         with suppress(RemoteError):
             match decode_message(frame, max_size=len(frame)):
                 case Ping(token) if token >> CAPABILITY_SHIFT & 1:
-                    far.has_announced_ledger = True
+                    remote.has_announced_ledger = True
                 case GetBlock(id):
-                    far.asked_blocks.append(id)
+                    remote.asked_blocks.append(id)
         self.give(interface.Received(link, frame))
 
     def lose(self, link: LinkId, *, offence: bool = False) -> None:
         """Close a link: the connection broke or, with ``offence``, the transport found a
         violation."""
-        far = self.links.pop(link)
-        if far.pipe is not None:
-            far.pipe.put(self.world.other(self).name, None)
+        remote = self.links.pop(link)
+        if remote.pipe is not None:
+            remote.pipe.put(self.harness.other(self).name, None)
         self.give(interface.LinkDown(link, violation=offence))
 
     def submit(self, instructions: tuple[Instruction, ...]) -> None:
@@ -351,7 +351,7 @@ class Side(PeerView):
             del self.submits[token]
             self.give(interface.Withdraw(token))
 
-    def land(self) -> None:
+    def complete_write(self) -> None:
         """Complete the oldest pending write."""
         write = self.store.pending[0].write
         if write.signed:
@@ -422,7 +422,7 @@ class Side(PeerView):
                 case interface.Send():
                     self._send(output)
                 case interface.SetTimer(at_us):
-                    assert at_us >= self.world.now_us, f"a timer in the past: {at_us}"
+                    assert at_us >= self.harness.now_us, f"a timer in the past: {at_us}"
                     self.timer_us = at_us
                 case interface.Verify():
                     assert output.entries, "nothing to verify"
@@ -459,21 +459,21 @@ class Side(PeerView):
                     raise AssertionError(f"no such output: {output!r}")
 
     def _send(self, send: interface.Send) -> None:
-        far = self.links.get(send.link)
-        assert far is not None, f"a frame for closed link {send.link}"
-        limit_bytes = self.world.config.max_frame_bytes
+        remote = self.links.get(send.link)
+        assert remote is not None, f"a frame for closed link {send.link}"
+        limit_bytes = self.harness.config.max_frame_bytes
         message = decode_message(send.data, max_size=limit_bytes)
         assert encoded(message) == send.data
         if isinstance(message, News):
             self._check_news(message)
         elif isinstance(message, Block):
-            self._check_served(message, far)
+            self._check_served(message, remote)
         elif self._needs_ledger_capability(message):
-            assert far.has_announced_ledger, f"{message} goes to a link without the capability"
-        if far.pipe is None:
-            far.heard.append(message)
+            assert remote.has_announced_ledger, f"{message} goes to a link without the capability"
+        if remote.pipe is None:
+            remote.received.append(message)
         else:
-            far.pipe.put(self.world.other(self).name, send.data)
+            remote.pipe.put(self.harness.other(self).name, send.data)
 
     def _needs_ledger_capability(self, message: Message) -> bool:
         """Return whether release 0.3 could not decode the message, or the checkpoint it offers."""
@@ -481,24 +481,24 @@ class Side(PeerView):
         match message:
             case GetBlock():
                 return True
-            case Handovers(contents, vouched) if contents:
+            case Handovers(contents, certificates) if contents:
                 kept = {kept.number: kept for kept in self.protocol.replica.checkpoints}
-                return kept[vouched[-1].number].extension is not None
+                return kept[certificates[-1].number].extension is not None
             case Votes():
                 seals = message.seals
             case Seals():
                 seals = [seal for seal, _ in message.seals]
-        network_id = self.world.genesis.network_id
+        network_id = self.harness.genesis.network_id
         return any(isinstance(Seal.decode(seal, network_id), UpgradeSeal) for seal in seals)
 
-    def _check_served(self, block: Block, far: Far) -> None:
+    def _check_served(self, block: Block, remote: RemoteEnd) -> None:
         """Check that a served block was requested, is authentic, and is within the rate limit."""
-        assert block.id in far.asked_blocks, "a block that the link has not asked for"
+        assert block.id in remote.asked_blocks, "a block that the link has not asked for"
         assert not block.data or block_id(block.data) == block.id, "a forged block is passed on"
-        far.asked_blocks.remove(block.id)
-        far.served_us.append(self.world.now_us)
-        limit = max_blocks_served(far.served_us[-1] - far.served_us[0])
-        assert len(far.served_us) <= limit, f"more than {limit} blocks are served to one link"
+        remote.asked_blocks.remove(block.id)
+        remote.served_us.append(self.harness.now_us)
+        limit = max_blocks_served(remote.served_us[-1] - remote.served_us[0])
+        assert len(remote.served_us) <= limit, f"more than {limit} blocks are served to one link"
 
     def _write_blocks(self, write: interface.WriteBlocks) -> None:
         is_writing = any(isinstance(call, interface.WriteBlocks) for call in self.ledger_calls)
@@ -510,7 +510,7 @@ class Side(PeerView):
     def _check_news(self, news: News) -> None:
         """Check that entries are sent only once persisted (own) or verified (those of others)."""
         for run in news.runs:
-            for entry in decode_run(run, self.world.genesis.network_id):
+            for entry in decode_run(run, self.harness.genesis.network_id):
                 self._check_sendable(entry.id)
         for head in news.heads:
             if head.length:
@@ -536,10 +536,10 @@ class Side(PeerView):
             assert not unverified, f"{unverified} are stored and were never verified"
 
     def _drop(self, drop: interface.DropLink) -> None:
-        far = self.links.pop(drop.link, None)
-        assert far is not None, f"closed link {drop.link} is dropped"
+        remote = self.links.pop(drop.link, None)
+        assert remote is not None, f"closed link {drop.link} is dropped"
         assert drop.reason, f"link {drop.link} is dropped without a reason"
-        if far.pipe is not None:
+        if remote.pipe is not None:
             blamed = drop.violation or "broke a rule" in drop.reason
             assert not blamed, f"an honest peer was dropped: {drop.reason}"
-            far.pipe.put(self.world.other(self).name, None)
+            remote.pipe.put(self.harness.other(self).name, None)

@@ -15,7 +15,7 @@ from unittest.mock import ANY
 from fuzz import targets
 from fuzz.ledger_targets import EXTENDED, ROWS
 from fuzz.pool import pool_of
-from fuzz.script import MEMBERS_ONLY, STRANGER_KEYS, STRANGERS
+from fuzz.script import ATTACKER_KEYS, ATTACKERS, MEMBERS_ONLY
 from pytest import MonkeyPatch
 from reference.authors import GENESIS
 
@@ -224,7 +224,7 @@ def _any_order_on_tape(_: Any, self: tape.TapeReader, entry: Entry) -> None:
 
 def _no_evidence() -> bytes:
     """Return a false fork proof, made of two headers from the same unforked log."""
-    entries = pool_of(GENESIS, STRANGERS).entries_of(STRANGER_KEYS[STRANGERS[0]].peer_id, 0)
+    entries = pool_of(GENESIS, ATTACKERS).entries_of(ATTACKER_KEYS[ATTACKERS[0]].peer_id, 0)
     first, second = signed_header(entries[0]), signed_header(entries[5])
     return ForkProof(entries[0].author, 0, first, second).encode()
 
@@ -236,7 +236,7 @@ def _members_in_wrong_order() -> bytes:
 
 
 def _tape_backwards() -> bytes:
-    entries = pool_of(GENESIS, STRANGERS).entries_of(STRANGER_KEYS[STRANGERS[0]].peer_id, 0)
+    entries = pool_of(GENESIS, ATTACKERS).entries_of(ATTACKER_KEYS[ATTACKERS[0]].peer_id, 0)
     file = io.BytesIO()
     file.write(tape.MAGIC)
     runs = [encode_run(entries[seq : seq + 1]) for seq in (5, 0)]

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from fuzz.script import LEDGER_SEEDS, STEPS, STRANGERS, Kind, Pace
+from fuzz.script import ATTACKERS, LEDGER_SEEDS, STEPS, Kind, Pace
 
 from gossipbook.randomness import SeededRandom
 
@@ -28,7 +28,7 @@ _HIGHEST, _ZERO = 4, (0, 0)  # numbers
 
 def scripts() -> Iterator[bytes]:
     """Yield all seed scripts."""
-    yield from stories()
+    yield from scenarios()
     yield from openings()
     yield from random_scripts()
 
@@ -41,14 +41,14 @@ def random_scripts() -> Iterator[bytes]:
         yield random.bits(8 * length).to_bytes(length, "big")
 
 
-def stories() -> Iterator[bytes]:
+def scenarios() -> Iterator[bytes]:
     """Yield the fixed scenarios."""
     yield from offences()
     yield from unequal_histories()
     yield from histories_that_meet()
     yield from claims_of_divergence()
     yield from claims_of_a_checkpoint()
-    yield from ledger_stories()
+    yield from ledger_scenarios()
     yield proofs_about_non_members()
     yield submit_behind_a_fork()
     yield void_by_our_own_entry()
@@ -62,20 +62,20 @@ def offences() -> Iterator[bytes]:
     """Yield scripts in which every attacker connects and violates the protocol."""
     for kind in (Kind.LINKED | Kind.TIGHT, Kind.LINKED | Kind.MEMBERS_ONLY):
         yield opening(kind) + b"".join(
-            step("link_stranger", stranger, 2) + step("say_garbage", 0, 0)
-            for stranger in range(len(STRANGERS))
+            step("link_attacker", attacker, 2) + step("send_garbage", 0, 0)
+            for attacker in range(len(ATTACKERS))
         )
 
 
 def unequal_histories() -> Iterator[bytes]:
     """Yield scripts in which the linked sides receive conflicting logs, and then one restarts."""
-    linked = Kind.LINKED | Kind.STRANGER
+    linked = Kind.LINKED | Kind.ATTACKER
     for more in (Kind(0), Kind.STOLEN_KEY, Kind.MEMBERS_ONLY, Kind.TIGHT, Kind.WATCHED):
         for first, second in ((MAIN, LATE), (LATE, MAIN), (MAIN, AHEAD), (EARLY, MAIN)):
             for author in (0, 1):
                 yield opening(linked | more) + b"".join(
                     [
-                        step("link_stranger", author, 2, side="B"),
+                        step("link_attacker", author, 2, side="B"),
                         entries_step(author, first),
                         entries_step(author, second, side="B"),
                         exchange(),
@@ -93,9 +93,9 @@ def histories_that_meet() -> Iterator[bytes]:
     """
     for more in (Kind(0), Kind.TIGHT, Kind.WATCHED):
         for first, second in ((MAIN, LATE), (LATE, MAIN), (AHEAD, MAIN)):
-            yield opening(Kind.STRANGER | more) + b"".join(
+            yield opening(Kind.ATTACKER | more) + b"".join(
                 [
-                    step("link_stranger", 1, 2, side="B"),
+                    step("link_attacker", 1, 2, side="B"),
                     entries_step(0, first),
                     entries_step(0, second, side="B"),
                     step("wait", _SECOND),
@@ -115,10 +115,10 @@ def claims_of_divergence() -> Iterator[bytes]:
     )
     for more in (Kind(0), Kind.WATCHED, Kind.TIGHT):
         for claim in (of_all, of_the_latest, of_none_but_the_latest):
-            yield opening(Kind.STRANGER | more) + b"".join(
+            yield opening(Kind.ATTACKER | more) + b"".join(
                 [
                     entries_step(0, MAIN),
-                    *[step("wait", _SECOND) + step("say", _PING, _HIGHEST, _HIGHEST)] * 3,
+                    *[step("wait", _SECOND) + step("send_message", _PING, _HIGHEST, _HIGHEST)] * 3,
                     comparison(begins=_ZERO, cuts=(*claim, 0)),
                     step("wait", 4),
                 ]
@@ -132,7 +132,7 @@ def claims_of_a_checkpoint() -> Iterator[bytes]:
     that pause for a lost fetch.
     """
     for more in (Kind(0), Kind.TIGHT, Kind.LINKED):
-        yield opening(Kind.STRANGER | Kind.MEMBERS_ONLY | more) + b"".join(
+        yield opening(Kind.ATTACKER | Kind.MEMBERS_ONLY | more) + b"".join(
             [
                 comparison(begins=(_HIGHEST,), cuts=(0,)),
                 entries_step(0, MAIN, first=2),
@@ -142,14 +142,16 @@ def claims_of_a_checkpoint() -> Iterator[bytes]:
         )
 
 
-def ledger_stories() -> Iterator[bytes]:
+def ledger_scenarios() -> Iterator[bytes]:
     """Yield scripts in which an attacker, with or without the ledger capability, requests history
     and is asked for blocks.
     """
     lose, read, flood = (step("use", 4, how) for how in range(3))
-    start = opening(Kind.STRANGER, LEDGER_SEEDS | Pace.ALL)
-    announce = step("say", _CAPABILITIES, 1, *_ZERO)
-    asking = step("say", _GET_SEALS, *_ZERO, 0) + step("say", _GET_HANDOVERS, *_ZERO)
+    start = opening(Kind.ATTACKER, LEDGER_SEEDS | Pace.ALL)
+    announce = step("send_message", _CAPABILITIES, 1, *_ZERO)
+    asking = step("send_message", _GET_SEALS, *_ZERO, 0) + step(
+        "send_message", _GET_HANDOVERS, *_ZERO
+    )
     # Either step lets the last block writes complete.
     for introduction in (step("wait", 0), announce):
         yield start + introduction + asking
@@ -157,15 +159,15 @@ def ledger_stories() -> Iterator[bytes]:
             answer = step("answer", 0, true_none_or_forged)
             yield start + introduction + lose + read + step("wait", 0) + answer
     yield start + flood + bytes([0, 0, 3])
-    yield opening(Kind.STRANGER, LEDGER_SEEDS) + flood + bytes([0, 0, 0])  # the disk stalls
+    yield opening(Kind.ATTACKER, LEDGER_SEEDS) + flood + bytes([0, 0, 0])  # the disk stalls
 
 
 def proofs_about_non_members() -> bytes:
     """Return a script that sends fork proofs about non-members, which an attacker can make without
     limit.
     """
-    return opening(Kind.STRANGER | Kind.MEMBERS_ONLY) + b"".join(
-        step("say", _EVIDENCE, author, 0, 0, 0) for author in range(2 * len(STRANGERS))
+    return opening(Kind.ATTACKER | Kind.MEMBERS_ONLY) + b"".join(
+        step("send_message", _EVIDENCE, author, 0, 0, 0) for author in range(2 * len(ATTACKERS))
     )
 
 
@@ -174,14 +176,14 @@ def submit_behind_a_fork() -> bytes:
 
     The submit must still get a reply.
     """
-    stolen_key = Kind.STRANGER | Kind.ALONE | Kind.STOLEN_KEY
+    stolen_key = Kind.ATTACKER | Kind.ALONE | Kind.STOLEN_KEY
     return opening(stolen_key, Pace.VERIFIES) + b"".join(
         [
             step("submit", *_ONE_ORDER),
             step("submit", *_ONE_ORDER),
-            step("say", _EVIDENCE, len(STRANGERS), 0, 2, 0),
-            step("land"),
-            step("land"),
+            step("send_message", _EVIDENCE, len(ATTACKERS), 0, 2, 0),
+            step("complete_write"),
+            step("complete_write"),
         ]
     )
 
@@ -191,14 +193,14 @@ def void_by_our_own_entry() -> bytes:
 
     The thief's entries are voided, and the books must then be updated.
     """
-    stolen_key = Kind.STRANGER | Kind.ALONE | Kind.STOLEN_KEY
+    stolen_key = Kind.ATTACKER | Kind.ALONE | Kind.STOLEN_KEY
     return opening(stolen_key, Pace.VERIFIES) + b"".join(
         [
             step("submit", *_ONE_ORDER),
-            entries_step(len(STRANGERS), MAIN),
+            entries_step(len(ATTACKERS), MAIN),
             step("wait", 6),
-            step("land"),
-            step("land"),
+            step("complete_write"),
+            step("complete_write"),
         ]
     )
 
@@ -224,10 +226,10 @@ def recheck_behind_a_write() -> bytes:
 def openings() -> Iterator[bytes]:
     """Yield scripts that repeat each kind of step, in several configurations."""
     for kind in (
-        Kind.STRANGER | Kind.LINKED,
-        Kind.STRANGER | Kind.LINKED | Kind.ALONE,
-        Kind.STRANGER | Kind.LINKED | Kind.WATCHED | Kind.TIGHT | Kind.MEMBERS_ONLY,
-        Kind.STRANGER | Kind.WATCHED | Kind.ALONE | Kind.TIGHT | Kind.STOLEN_KEY,
+        Kind.ATTACKER | Kind.LINKED,
+        Kind.ATTACKER | Kind.LINKED | Kind.ALONE,
+        Kind.ATTACKER | Kind.LINKED | Kind.WATCHED | Kind.TIGHT | Kind.MEMBERS_ONLY,
+        Kind.ATTACKER | Kind.WATCHED | Kind.ALONE | Kind.TIGHT | Kind.STOLEN_KEY,
         Kind.LINKED | Kind.ALONE | Kind.MORE_CONTACTS | Kind.MEMBERS_ONLY,
     ):
         for pace in (Pace.ALL, Pace.VERIFIES, Pace(0)):
@@ -240,7 +242,7 @@ def openings() -> Iterator[bytes]:
 
 def opening(kind: Kind, pace: int = Pace.ALL) -> bytes:
     """Return a script's header, including the first attacker's link if ``kind`` has one."""
-    return bytes([kind, pace]) + (bytes([0, 2]) if Kind.STRANGER in kind else b"")
+    return bytes([kind, pace]) + (bytes([0, 2]) if Kind.ATTACKER in kind else b"")
 
 
 def step(name: str, *how: int, side: str = "A") -> bytes:
@@ -250,14 +252,14 @@ def step(name: str, *how: int, side: str = "A") -> bytes:
 
 def entries_step(author: int, history: int, *, first: int = 0, side: str = "A") -> bytes:
     """Encode a step in which the side's only attacker sends one branch of an author's log."""
-    return step("tell_entries", 0, author, history | 7 << 2, first, 0, side=side)
+    return step("send_entries", 0, author, history | 7 << 2, first, 0, side=side)
 
 
 def comparison(*, begins: tuple[int, ...], cuts: tuple[int, ...]) -> bytes:
     """Encode a step in which the only attacker sends a ``Compare`` with unknown logs and no
     seals."""
     a_root = 3, 0, 0
-    return step("say", _COMPARE, *a_root, _HIGHEST, *_ZERO * 3, *begins, *cuts)
+    return step("send_message", _COMPARE, *a_root, _HIGHEST, *_ZERO * 3, *begins, *cuts)
 
 
 def exchange() -> bytes:

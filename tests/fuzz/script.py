@@ -19,7 +19,7 @@ from enum import IntFlag
 
 from fuzz.draws import Draws
 from fuzz.grammar import ADDRESSES, Grammar
-from fuzz.harness import Far, Pipe, Side, World
+from fuzz.harness import Harness, Pipe, RemoteEnd, Side
 from fuzz.pool import NOW_MS, Pool, pool_of
 from reference.authors import GENESIS, START_MS
 from support.message_examples import EXAMPLES
@@ -37,15 +37,15 @@ from gossipbook.sim.checkers import check_books, check_replay
 from gossipbook.sync.block_exchange import Block, GetBlock
 
 A_KEY, B_KEY = Keypair.from_seed(b"\x01" * 32), Keypair.from_seed(b"\x02" * 32)
-STRANGERS = (11, 12, 13, 14, 15)
-STRANGER_KEYS = {number: Keypair.from_seed(bytes([number]) * 32) for number in STRANGERS}
+ATTACKERS = (11, 12, 13, 14, 15)
+ATTACKER_KEYS = {number: Keypair.from_seed(bytes([number]) * 32) for number in ATTACKERS}
 STOLEN = 1
 """The number of A's key, which the attackers also have under ``Kind.STOLEN_KEY``."""
 
 MEMBERS_ONLY = Genesis(
     "members",
     GENESIS.markets,
-    members=[A_KEY.peer_id, B_KEY.peer_id, *[STRANGER_KEYS[n].peer_id for n in STRANGERS[:3]]],
+    members=[A_KEY.peer_id, B_KEY.peer_id, *[ATTACKER_KEYS[n].peer_id for n in ATTACKERS[:3]]],
     start=START_MS,
     witnesses=[A_KEY.peer_id, B_KEY.peer_id],
 )
@@ -85,7 +85,7 @@ class Kind(IntFlag):
     ALONE = 16  # the peers skip the double-sign check
     WATCHED = 32  # readers consume the updates
     LINKED = 64  # the two peers start out linked
-    STRANGER = 128  # A starts out linked to an attacker
+    ATTACKER = 128  # A starts out linked to an attacker
 
 
 class Pace(IntFlag):
@@ -109,20 +109,20 @@ STEPS = (
     "deliver",
     "deliver",
     "disturb",
-    "say",
-    "say",
-    "say",
-    "tell_entries",
-    "tell_entries",
+    "send_message",
+    "send_message",
+    "send_message",
+    "send_entries",
+    "send_entries",
     "answer",
     "answer",
-    "say_garbage",
+    "send_garbage",
     "submit",
     "submit",
-    "land",
+    "complete_write",
     "fail_write",
     "verify",
-    "link_stranger",
+    "link_attacker",
     "connect",
     "lose_link",
     "answer_dial",
@@ -136,14 +136,14 @@ HOP_US = 1_000
 MAX_ROUNDS = 4_000
 
 
-def play(data: bytes) -> World:
+def play(data: bytes) -> Harness:
     """Run a script to its end. Raises AssertionError if an invariant is violated."""
     decode_run.cache_clear()
     script = Script(Draws(data))
     while script.draws:
         script.step()
     script.finish()
-    return script.world
+    return script.harness
 
 
 class Script:
@@ -156,16 +156,16 @@ class Script:
         genesis = MEMBERS_ONLY if Kind.MEMBERS_ONLY in kind else GENESIS
         if seed >= LEDGER_SEEDS:
             genesis = WITH_LEDGER
-        self.world = World(
+        self.harness = Harness(
             genesis,
             TIGHT if Kind.TIGHT in kind else WIDE,
             epoch_us=(START_MS + NOW_MS) * 1_000,
         )
         key_is_stolen = Kind.STOLEN_KEY in kind
-        self.pool: Pool = pool_of(genesis, (*STRANGERS, *([STOLEN] if key_is_stolen else [])))
+        self.pool: Pool = pool_of(genesis, (*ATTACKERS, *([STOLEN] if key_is_stolen else [])))
         for name, keypair, other in (("A", A_KEY, b"B"), ("B", B_KEY, b"A")):
             side = Side(
-                self.world,
+                self.harness,
                 name,
                 keypair,
                 contacts=[other, b"11"] if Kind.MORE_CONTACTS in kind else [other],
@@ -174,18 +174,18 @@ class Script:
                 seed=seed,
                 may_fork=key_is_stolen and name == "A",
             )
-            self.world.sides[name] = side
-        self.side = self.world.sides["A"]
+            self.harness.sides[name] = side
+        self.side = self.harness.sides["A"]
         if genesis is WITH_LEDGER:
             self._make_ledger(stay_linked=Kind.LINKED in kind)
         elif Kind.LINKED in kind:
-            self.world.connect(self.world.sides["A"], self.world.sides["B"])
-        if Kind.STRANGER in kind:
-            self.link_stranger()
+            self.harness.connect(self.harness.sides["A"], self.harness.sides["B"])
+        if Kind.ATTACKER in kind:
+            self.link_attacker()
 
     def _make_ledger(self, *, stay_linked: bool) -> None:
         """Trade until the first blocks are only in the ledger."""
-        self.world.connect(self.side, self.world.other(self.side))
+        self.harness.connect(self.side, self.harness.other(self.side))
         for _ in range(3):
             self.side.submit((Placement(0, 0, 100, 1, 0), Placement(0, 1, 100, 1, 0)))
             self._converge()
@@ -196,16 +196,16 @@ class Script:
     def step(self) -> None:
         """Take the step that the next bytes choose."""
         choice = self.draws.below(256)
-        self.side = self.world.sides["AAAB"[choice >> 6]]
+        self.side = self.harness.sides["AAAB"[choice >> 6]]
         getattr(self, STEPS[(choice & 63) % len(STEPS)])()
         self._complete_automatic_io()
 
     def _complete_automatic_io(self) -> None:
-        for side in self.world.sides.values():
+        for side in self.harness.sides.values():
             while Pace.VERIFIES in self.pace and side.verifying:
                 side.verify(0)
             while Pace.WRITES in self.pace and side.store.pending and not side.transaction:
-                side.land()
+                side.complete_write()
             while Pace.WRITES in self.pace and side.ledger_calls:
                 side.answer_ledger_call()
         if Pace.DELIVERS in self.pace:
@@ -214,14 +214,14 @@ class Script:
     # ---------------------------------------------------------------- time and frames
 
     def wait(self) -> None:
-        self.world.advance(self.draws.choice(DELAYS_US))
+        self.harness.advance(self.draws.choice(DELAYS_US))
 
     def deliver(self) -> None:
         """Deliver some of the frames in flight to the current side."""
         for _ in range(1 + self.draws.below(8)):
             for pipe in self._pipes():
                 if pipe.inbound[self.side.name]:
-                    self.world.deliver(pipe, self.side)
+                    self.harness.deliver(pipe, self.side)
 
     def disturb(self) -> None:
         """Drop, duplicate or reorder a frame."""
@@ -234,95 +234,97 @@ class Script:
         if what == 0 and queue[at] is not None:
             del queue[at]
         elif queue[at] is not None:
-            self.world.deliver(pipe, self.side, at, keep=what == 1)
+            self.harness.deliver(pipe, self.side, at, keep=what == 1)
 
     def _pipes(self) -> list[Pipe]:
-        return [far.pipe for far in self.side.links.values() if far.pipe is not None]
+        return [remote.pipe for remote in self.side.links.values() if remote.pipe is not None]
 
     # ---------------------------------------------------------------- attackers
 
-    def say(self) -> None:
+    def send_message(self) -> None:
         """Send a well-formed message with arbitrary field values from an attacker."""
-        self._send_from_attacker(lambda far: [self.grammar_of(far).message()])
+        self._send_from_attacker(lambda remote: [self.grammar_of(remote).message()])
 
-    def tell_entries(self) -> None:
+    def send_entries(self) -> None:
         """Send valid or forged entries of any author from an attacker."""
         self._send_from_attacker(self._entries)
 
-    def _entries(self, far: Far) -> list[Message]:
-        runs = tuple([self.grammar_of(far).run() for _ in range(1 + self.draws.below(3))])
+    def _entries(self, remote: RemoteEnd) -> list[Message]:
+        runs = tuple([self.grammar_of(remote).run() for _ in range(1 + self.draws.below(3))])
         return [News(runs, reply=bool(self.draws.below(2)))]
 
     def answer(self) -> None:
         """Reply to one of the recent messages that the side sent to an attacker."""
         self._send_from_attacker(self._answers)
 
-    def _answers(self, far: Far) -> Sequence[Message]:
-        heard = far.heard
-        return self._replies(heard[-1 - self.draws.below(len(heard))]) if heard else ()
+    def _answers(self, remote: RemoteEnd) -> Sequence[Message]:
+        received = remote.received
+        return self._replies(received[-1 - self.draws.below(len(received))]) if received else ()
 
-    def say_garbage(self) -> None:
+    def send_garbage(self) -> None:
         """Send arbitrary bytes or a corrupted message from an attacker."""
         self._send_from_attacker(self._garbage)
 
-    def _garbage(self, far: Far) -> list[Message | bytes]:
+    def _garbage(self, remote: RemoteEnd) -> list[Message | bytes]:
         match self.draws.below(4):
             case 0:
                 return [self.draws.take(self.draws.below(64))]
             case 1:
                 return [self._corrupted(self.draws.choice(EXAMPLES))]
-            case 2 if far.heard:
-                return [far.heard[-1]]  # an echo
-        return [self._corrupted(self.grammar_of(far).message())]
+            case 2 if remote.received:
+                return [remote.received[-1]]  # an echo
+        return [self._corrupted(self.grammar_of(remote).message())]
 
-    def _send_from_attacker(self, generate: Callable[[Far], Iterable[Message | bytes]]) -> None:
+    def _send_from_attacker(
+        self, generate: Callable[[RemoteEnd], Iterable[Message | bytes]]
+    ) -> None:
         """Send the generated messages from a linked attacker, stopping if its link is dropped."""
-        linked = [(link, far) for link, far in self.side.links.items() if far.pipe is None]
+        linked = [(link, remote) for link, remote in self.side.links.items() if remote.pipe is None]
         if linked:
-            link, far = self.draws.choice(linked)
-            for item in generate(far):
+            link, remote = self.draws.choice(linked)
+            for item in generate(remote):
                 if link in self.side.links:
                     frame = item if isinstance(item, bytes) else encode_message(item)
-                    self.side.hear(link, frame)
+                    self.side.receive(link, frame)
 
-    def link_stranger(self) -> None:
+    def link_attacker(self) -> None:
         """Link an attacker, by an inbound connection or at an address that the side has dialled."""
-        number = self.draws.choice(STRANGERS)
+        number = self.draws.choice(ATTACKERS)
         how = self.draws.below(8)
         if how == 7:  # the attacker reflects the side's own hello
-            self.side.link_stranger(self.side.keypair.peer_id, self.side.address, dialled=False)
+            self.side.link_attacker(self.side.keypair.peer_id, self.side.address, dialled=False)
             return
-        peer_id = STRANGER_KEYS[number].peer_id
+        peer_id = ATTACKER_KEYS[number].peer_id
         address = None if how == 0 else str(number).encode()
         dialled = how == 1 and address in self.side.dialling
         if dialled and address is not None:
             del self.side.dialling[address]
-        self.side.link_stranger(peer_id, address, dialled=dialled)
+        self.side.link_attacker(peer_id, address, dialled=dialled)
 
-    def grammar_of(self, far: Far) -> Grammar:
-        keypair = next(key for key in STRANGER_KEYS.values() if key.peer_id == far.peer_id)
+    def grammar_of(self, remote: RemoteEnd) -> Grammar:
+        keypair = next(key for key in ATTACKER_KEYS.values() if key.peer_id == remote.peer_id)
         return Grammar(self.draws, keypair, self.side, self.pool)
 
     def _corrupted(self, message: Message) -> bytes:
-        damaged = bytearray(encode_message(message))
+        corrupted = bytearray(encode_message(message))
         for _ in range(1 + self.draws.below(3)):
-            at = self.draws.below(max(1, len(damaged)))
+            at = self.draws.below(max(1, len(corrupted)))
             match self.draws.below(3):
                 case 0:
-                    damaged[at : at + 1] = self.draws.take(1)
+                    corrupted[at : at + 1] = self.draws.take(1)
                 case 1:
-                    damaged[at:at] = self.draws.take(1 + self.draws.below(3))
+                    corrupted[at:at] = self.draws.take(1 + self.draws.below(3))
                 case _:
-                    del damaged[at : at + 1 + self.draws.below(8)]
-        return bytes(damaged)
+                    del corrupted[at : at + 1 + self.draws.below(8)]
+        return bytes(corrupted)
 
     def _replies(self, request: Message) -> Sequence[Message]:
         """Return an attacker's replies to a request, based on the other side's state or the
         pool."""
-        replica = self.world.other(self.side).protocol.replica
+        replica = self.harness.other(self.side).protocol.replica
         match request:
             case messages.Ping(token):
-                wall_us = self.world.epoch_us + self.world.now_us
+                wall_us = self.harness.epoch_us + self.harness.now_us
                 return [messages.Pong(token, max(0, wall_us + self.draws.choice(OFFSETS_US)))]
             case messages.GetIds(author, seqs):
                 log = self._some_log(author)
@@ -333,7 +335,7 @@ class Script:
             case messages.GetHeads():
                 return [messages.AllHeads(tuple(replica.frontier.heads()))]
             case GetBlock(id):
-                block = self.world.other(self.side).store.blocks.get(id)
+                block = self.harness.other(self.side).store.blocks.get(id)
                 data = b"" if block is None else block.data
                 return [Block(id, self.draws.choice([data, b"", data + b"!"]))]
         return []
@@ -341,7 +343,7 @@ class Script:
     def _some_log(self, author: PeerId) -> list[Entry]:
         if author in self.pool.logs:
             return self.pool.entries_of(author, self.draws.below(4))
-        log = self.world.other(self.side).protocol.replica.logs.get(author)
+        log = self.harness.other(self.side).protocol.replica.logs.get(author)
         return [] if log is None else list(log.entries)
 
     def _some_of(self, ranges: Sequence[tuple[PeerId, int, int]]) -> News:
@@ -371,11 +373,11 @@ class Script:
             return Replacement(*target, 96 + draws.below(8), 1 + draws.below(9), 0)
         return Placement(market, draws.below(2), 0, 1 + draws.below(9), 1)
 
-    def land(self) -> None:
+    def complete_write(self) -> None:
         if self.side.ledger_calls and self.draws.below(2):
             self.side.answer_ledger_call()
         elif self.side.store.pending:
-            self.side.land()
+            self.side.complete_write()
 
     def fail_write(self) -> None:
         if self.side.ledger_calls and self.draws.below(2):
@@ -406,7 +408,7 @@ class Script:
                 self.side.give(Learn(self.draws.choice(ADDRESSES), known_as))
             case 3:
                 self.side.clock_offset_us = self.draws.choice(OFFSETS_US)
-            case 4 if self.world.genesis is WITH_LEDGER:
+            case 4 if self.harness.genesis is WITH_LEDGER:
                 self._use_ledger()
             case _:
                 self.side.book("AAA")
@@ -422,8 +424,8 @@ class Script:
             case _:
                 self._send_from_attacker(self._flood)
 
-    def _flood(self, far: Far) -> Iterator[Message]:
-        request = GetBlock(self.grammar_of(far).block().id)
+    def _flood(self, remote: RemoteEnd) -> Iterator[Message]:
+        request = GetBlock(self.grammar_of(remote).block().id)
         for _ in range(self.draws.choice(FLOODS)):
             yield request
             while Pace.WRITES in self.pace and self.side.ledger_calls:
@@ -433,33 +435,33 @@ class Script:
         """Crash the side and restart it, sometimes from a stale or corrupt store."""
         if self.side.transaction and self.draws.below(2):
             for _ in range(self.side.transaction):  # the undecided transaction did commit
-                self.side.land()
+                self.side.complete_write()
         self.side.crash()
         how, kept = self.draws.below(8), self.draws.below(4)
         if how == 1:
-            self.side.put_back(keep_entries=kept)
+            self.side.restore_backup(keep_entries=kept)
         elif how == 2:
-            self.side.damage(keep_entries=kept)
+            self.side.corrupt_store(keep_entries=kept)
         self.side.start()
 
     # ---------------------------------------------------------------- links
 
     def connect(self) -> None:
-        self.world.connect(self.side, self.world.other(self.side))
+        self.harness.connect(self.side, self.harness.other(self.side))
 
     def lose_link(self) -> None:
         if self.side.links:
             link = self.draws.choice(list(self.side.links))
-            is_stranger = self.side.links[link].pipe is None
-            self.side.lose(link, offence=is_stranger and self.draws.below(4) == 1)
+            is_attacker = self.side.links[link].pipe is None
+            self.side.lose(link, offence=is_attacker and self.draws.below(4) == 1)
 
     def answer_dial(self) -> None:
         if self.side.dialling:
             self._answer_dial(self.side, self.draws.choice(list(self.side.dialling)))
 
     def _answer_dial(self, side: Side, address: bytes) -> None:
-        if address.decode(errors="replace") == self.world.other(side).name:
-            self.world.connect(side, self.world.other(side))
+        if address.decode(errors="replace") == self.harness.other(side).name:
+            self.harness.connect(side, self.harness.other(side))
         else:
             side.refuse_dial(address)
 
@@ -467,59 +469,59 @@ class Script:
 
     def finish(self) -> None:
         """Disconnect the attackers, complete all pending I/O, and check the final state."""
-        world = self.world
-        for side in world.sides.values():
+        harness = self.harness
+        for side in harness.sides.values():
             side.clock_offset_us = 0
-            for link in [link for link, far in side.links.items() if far.pipe is None]:
+            for link in [link for link, remote in side.links.items() if remote.pipe is None]:
                 side.lose(link)
         self._converge()
-        check_replay(world)  # type: ignore[arg-type]
-        check_books(world)  # type: ignore[arg-type]
-        for side in world.sides.values():
+        check_replay(harness)  # type: ignore[arg-type]
+        check_books(harness)  # type: ignore[arg-type]
+        for side in harness.sides.values():
             check_readers(side)
             if not side.may_fork:
                 check_own_log(side)
-        a, b = (side.replica for side in world.sides.values())
+        a, b = (side.replica for side in harness.sides.values())
         if a.held_ids() == b.held_ids():
             assert a.book_root() == b.book_root(), "equal logs, unequal books"
 
     def _converge(self) -> None:
         """Run until the sides are equal and nothing is pending."""
-        world = self.world
-        until_us = world.now_us + EQUAL_WITHIN_US
+        harness = self.harness
+        until_us = harness.now_us + EQUAL_WITHIN_US
         for _ in range(MAX_ROUNDS):
             self._complete_all_io()
             if self._has_converged():
                 break
-            soonest_us = min(side.timer_us for side in world.sides.values())
-            busy = any(pipe.inbound[name] for pipe in world.pipes() for name in world.sides)
-            world.advance(HOP_US if busy else max(HOP_US, soonest_us - world.now_us))
-            assert world.now_us < until_us, f"not equal after 40 s: {self._difference()}"
+            soonest_us = min(side.timer_us for side in harness.sides.values())
+            busy = any(pipe.inbound[name] for pipe in harness.pipes() for name in harness.sides)
+            harness.advance(HOP_US if busy else max(HOP_US, soonest_us - harness.now_us))
+            assert harness.now_us < until_us, f"not equal after 40 s: {self._difference()}"
         else:
             raise AssertionError(f"not equal after {MAX_ROUNDS} rounds: {self._difference()}")
 
     def _complete_all_io(self) -> None:
-        for side in self.world.sides.values():
+        for side in self.harness.sides.values():
             for address in list(side.dialling):
                 if address in side.dialling:
                     self._answer_dial(side, address)
             while side.verifying:
                 side.verify(0)
             while side.store.pending:
-                side.land()
+                side.complete_write()
             while side.ledger_calls:
                 side.answer_ledger_call()
         self._deliver_all()
 
     def _deliver_all(self) -> None:
         """Deliver the frames that are in flight now, but not the replies to them."""
-        for pipe in self.world.pipes():
-            for side in self.world.sides.values():
+        for pipe in self.harness.pipes():
+            for side in self.harness.sides.values():
                 for _ in range(len(pipe.inbound[side.name])):
-                    self.world.deliver(pipe, side)
+                    self.harness.deliver(pipe, side)
 
     def _has_converged(self) -> bool:
-        a, b = self.world.sides.values()
+        a, b = self.harness.sides.values()
         if a.genesis.witnesses and not self._is_final():
             return False
         return a.protocol.replica.frontier.root() == b.protocol.replica.frontier.root() and not any(
@@ -531,12 +533,14 @@ class Script:
 
         If a side may not sign, no seal can be expected, and the check is relaxed.
         """
-        seals = {side.replica.sealed.id for side in self.world.sides.values()}
-        if not all(side.protocol.own.permission.is_confirmed for side in self.world.sides.values()):
-            return len(seals) == 1 or self.world.genesis is not WITH_LEDGER  # roots depend on it
+        seals = {side.replica.sealed.id for side in self.harness.sides.values()}
+        if not all(
+            side.protocol.own.permission.is_confirmed for side in self.harness.sides.values()
+        ):
+            return len(seals) == 1 or self.harness.genesis is not WITH_LEDGER  # roots depend on it
         oldest_ms = [
             (side.replica.oldest_unsealed_ms(), side.protocol.local_ms)
-            for side in self.world.sides.values()
+            for side in self.harness.sides.values()
         ]
         return len(seals) == 1 and all(old is None or old > now for old, now in oldest_ms)
 
@@ -545,7 +549,7 @@ class Script:
             f"{side.name}: {side.replica.frontier.heads()} {len(side.submits)} submits, "
             f"seal {side.replica.sealed.number}, {len(side.loads)} loads, "
             f"{len(side.links)} links"
-            for side in self.world.sides.values()
+            for side in self.harness.sides.values()
         )
 
 
@@ -573,4 +577,4 @@ def check_own_log(side: Side) -> None:
     assert own is None or own.forked_at is None, "an honest peer's log is marked as forked"
     for seq, entry_id in side.on_disk.items():
         is_here = own is not None and (seq < own.first or own.id_at(seq) == entry_id)
-        assert is_here or seq in side.damaged, f"own entry {seq} is lost"
+        assert is_here or seq in side.corrupted, f"own entry {seq} is lost"

@@ -15,7 +15,7 @@ from pathlib import Path
 from fuzz.ledger_targets import EXTENDED, FUNDED, OWNER, ROWS, TRADED
 from fuzz.pool import pool_of
 from fuzz.scenarios import scripts
-from fuzz.script import MEMBERS_ONLY, STRANGERS
+from fuzz.script import ATTACKERS, MEMBERS_ONLY
 from reference.authors import GENESIS
 from support.message_examples import (
     CERTIFICATE,
@@ -114,7 +114,7 @@ def _messages() -> Iterator[bytes]:
 
 def _runs() -> Iterator[bytes]:
     yield RUN
-    pool = pool_of(GENESIS, STRANGERS)
+    pool = pool_of(GENESIS, ATTACKERS)
     for author in pool.authors:
         for branch in range(4):
             entries = pool.entries_of(author, branch)
@@ -124,7 +124,7 @@ def _runs() -> Iterator[bytes]:
 def _proofs() -> Iterator[bytes]:
     assert PROOF is not None
     yield PROOF.encode()
-    pool = pool_of(GENESIS, STRANGERS)
+    pool = pool_of(GENESIS, ATTACKERS)
     for author in pool.authors:
         yield from pool.proofs[author]
 
@@ -169,7 +169,7 @@ def _last_words() -> Iterator[bytes]:
 def _payloads() -> Iterator[bytes]:
     yield encode_payload(ORDERS)
     yield encode_payload(ORDERS, client_ids=[7, 7, 0, 1 << 62, 8])
-    pool = pool_of(GENESIS, STRANGERS)
+    pool = pool_of(GENESIS, ATTACKERS)
     for author in pool.authors:
         for branch in range(4):
             yield from (entry.payload for entry in pool.entries_of(author, branch))
@@ -181,7 +181,7 @@ def _seals() -> Iterator[bytes]:
     yield pack_votes(CERTIFICATE)
     yield pack_votes([PROPOSAL])
     yield pack_votes(STATE_VOTES)
-    pool = pool_of(GENESIS, STRANGERS)
+    pool = pool_of(GENESIS, ATTACKERS)
     proofs = [pool.proofs[author][0] for author in pool.authors[:2]]
     yield Seal.make(GENESIS.network_id, 2, SEAL.id, 0, SEAL.logs[:1], proofs[:1]).encode()
     yield Seal.make(GENESIS.network_id, 2, SEAL.id, 0, ()).encode()

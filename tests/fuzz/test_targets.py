@@ -17,10 +17,10 @@ import pytest
 from fuzz.scenarios import (
     claims_of_a_checkpoint,
     claims_of_divergence,
-    ledger_stories,
+    ledger_scenarios,
     openings,
     random_scripts,
-    stories,
+    scenarios,
 )
 from fuzz.script import play
 from fuzz.seeds import seeds
@@ -43,7 +43,7 @@ def test_seeds_pass_and_fit_size_limit(name: str) -> None:
     found = seeds(name)
     assert len(found) > 2
     assert max(map(len, found)) <= TARGETS[name].max_bytes
-    for data in [*stories(), *random_scripts()] if name == "protocol" else found:
+    for data in [*scenarios(), *random_scripts()] if name == "protocol" else found:
         TARGETS[name].run(data)
 
 
@@ -66,7 +66,7 @@ def test_scenarios_reach_their_intended_code_paths() -> None:
 
 @pytest.mark.long
 def test_ledger_scenarios_serve_fetch_and_throttle_blocks() -> None:
-    sides = [play(data).sides["A"] for data in ledger_stories()]
+    sides = [play(data).sides["A"] for data in ledger_scenarios()]
     sent = sum((Counter(side.protocol.statistics.sent_count) for side in sides), Counter[str]())
     assert sent["GetBlock"] and sent["Block"]
     assert any(side.protocol.statistics.throttled_requests for side in sides)

@@ -95,7 +95,7 @@ async def hung_up(stream: trio.abc.ReceiveStream) -> bytes:
     return bytes(received)
 
 
-class Stranger:
+class Attacker:
     """A TLS connection to a peer that can send arbitrary frames."""
 
     def __init__(self, stream: trio.SSLStream[trio.SocketStream], target: Target) -> None:
@@ -154,23 +154,23 @@ def hello_of(target: Target) -> bytes:
 @asynccontextmanager
 async def knocking(
     target: Target, *, source: str = "127.0.0.1", context: ssl.SSLContext | None = None
-) -> AsyncIterator[Stranger]:
+) -> AsyncIterator[Attacker]:
     """Open a TLS connection without sending any frame. Raises one of ``BROKEN``."""
     stream = await target.reach(source)
     try:
         tls = trio.SSLStream(stream, context or dialler_context())
         await tls.do_handshake()
-        yield Stranger(tls, target)
+        yield Attacker(tls, target)
     finally:
         await trio.aclose_forcefully(stream)
 
 
 @asynccontextmanager
-async def intruding(target: Target, *, source: str = "127.0.0.1") -> AsyncIterator[Stranger]:
+async def intruding(target: Target, *, source: str = "127.0.0.1") -> AsyncIterator[Attacker]:
     """Open a connection, and authenticate with the attacker's key."""
-    async with knocking(target, source=source) as stranger:
-        await stranger.prove()
-        yield stranger
+    async with knocking(target, source=source) as attacker:
+        await attacker.prove()
+        yield attacker
 
 
 @asynccontextmanager
@@ -245,8 +245,8 @@ async def hello_and_hang_up(target: Target, *, sources: int = 1) -> None:
     """Send valid hellos, which make the peer sign, and disconnect without a proof."""
 
     async def visit(source: str) -> None:
-        async with knocking(target, source=source) as stranger:
-            await stranger.say_hello()
+        async with knocking(target, source=source) as attacker:
+            await attacker.say_hello()
 
     await _repeat(visit, sources)
 
@@ -368,7 +368,7 @@ async def ask_and_never_read(target: Target) -> None:
 async def tell_false_addresses(target: Target) -> None:
     """Advertise 64 nonexistent peers every few milliseconds."""
     with socket.socket() as closed:
-        closed.bind(("", 0))  # never listens, so dials to this port are refused
+        closed.bind(("127.0.0.1", 0))  # never listens, so dials to this port are refused
         port = closed.getsockname()[1]
 
         def messages() -> Iterator[Message]:
@@ -396,11 +396,11 @@ async def flood(
     while True:
         under = target.under(gb.Keypair.generate()) if new_keys else target
         try:
-            async with intruding(under, source=source) as stranger, trio.open_nursery() as nursery:
+            async with intruding(under, source=source) as attacker, trio.open_nursery() as nursery:
                 if listens:
-                    nursery.start_soon(hung_up, stranger.stream)
+                    nursery.start_soon(hung_up, attacker.stream)
                 while True:
-                    await stranger.say(*itertools.islice(messages, at_once))
+                    await attacker.say(*itertools.islice(messages, at_once))
                     await trio.sleep(pause_s)
         except* (*BROKEN, ConnectionLost):
             pass

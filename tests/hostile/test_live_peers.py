@@ -145,21 +145,23 @@ async def test_outsider_gets_refusal_with_reason_and_no_signature(
     attacked: Attack, genesis: gb.Genesis, code: int, reason: str
 ) -> None:
     async with attacked(CLOSED) as victim:
-        async with knocking(Target(victim.target.address, genesis, MALLORY)) as stranger:
-            await stranger.say(stranger.hello)
-            assert await stranger.hear() == encode_refusal(code, CLOSED.network_id)
-            assert await hung_up(stranger.stream) == b""
+        async with knocking(Target(victim.target.address, genesis, MALLORY)) as attacker:
+            await attacker.say(attacker.hello)
+            assert await attacker.hear() == encode_refusal(code, CLOSED.network_id)
+            assert await hung_up(attacker.stream) == b""
         await victim.logged(f"127.0.0.1: .*{reason}")
 
 
 async def test_both_sides_reject_relayed_handshake(attacked: Attack) -> None:
     async with attacked() as victim, relaying(victim.target) as address:
         async with gb.TlsTransport().open(OPEN, NEWCOMER) as endpoint:
-            with trio.fail_after(TIMEOUT_S), pytest.raises(BadSignature, match="in between"):
+            with trio.fail_after(TIMEOUT_S), pytest.raises(BadSignature, match="man in the middle"):
                 await endpoint.dial(address.encode(), victim.peer.peer_id)
         async with intruding(Target(address, OPEN, NEWCOMER)) as careless:  # skips the proof check
             assert await hung_up(careless.stream) == b""
-        await victim.logged(f"127.0.0.1: it does not prove that it is {NEWCOMER.peer_id.hex()[:8]}")
+        await victim.logged(
+            f"127.0.0.1: invalid handshake signature for {NEWCOMER.peer_id.hex()[:8]}"
+        )
 
 
 async def test_replayed_handshake_is_rejected(attacked: Attack) -> None:
@@ -172,12 +174,12 @@ async def test_replayed_handshake_is_rejected(attacked: Attack) -> None:
             await until(
                 lambda: NEWCOMER.peer_id in victim.peer.peers(), "the original handshake succeeds"
             )
-        async with knocking(victim.target) as stranger:
-            stranger.hello = hello
-            await stranger.say_hello()
-            await stranger.say(proof)
-            assert await hung_up(stranger.stream) == b""
-        await victim.logged("127.0.0.1: it does not prove that it is")
+        async with knocking(victim.target) as attacker:
+            attacker.hello = hello
+            await attacker.say_hello()
+            await attacker.say(proof)
+            assert await hung_up(attacker.stream) == b""
+        await victim.logged("127.0.0.1: invalid handshake signature for")
 
 
 async def test_dialler_without_tls_1_3_is_refused(attacked: Attack) -> None:
@@ -187,18 +189,18 @@ async def test_dialler_without_tls_1_3_is_refused(attacked: Attack) -> None:
         with pytest.raises(trio.BrokenResourceError):
             async with knocking(victim.target, context=context):
                 pass
-        await victim.logged("127.0.0.1: it hung up, or spoke no TLS 1.3")
+        await victim.logged("127.0.0.1: the client disconnected before authenticating")
 
 
 @pytest.mark.parametrize("comes_late", [False, True], ids=["for the hello", "for the proof"])
 async def test_oversized_frame_before_authentication_is_refused(
     attacked: Attack, comes_late: bool
 ) -> None:
-    async with attacked() as victim, knocking(victim.target) as stranger:
+    async with attacked() as victim, knocking(victim.target) as attacker:
         if comes_late:
-            await stranger.say_hello()
-        await stranger.stream.send_all((1_025).to_bytes(4, "big"))
-        assert await hung_up(stranger.stream) == b"", "no reply is sent"
+            await attacker.say_hello()
+        await attacker.stream.send_all((1_025).to_bytes(4, "big"))
+        assert await hung_up(attacker.stream) == b"", "no reply is sent"
         await victim.logged("127.0.0.1: a frame of 1,025 bytes where 1,024 are allowed")
 
 
@@ -211,15 +213,15 @@ async def test_stalled_handshake_times_out(
     async with attacked() as victim:
         with trio.fail_after(TIMEOUT_S):
             if stage == "a hello":
-                async with knocking(victim.target) as stranger:
-                    await stranger.say_hello()
-                    await hung_up(stranger.stream)
+                async with knocking(victim.target) as attacker:
+                    await attacker.say_hello()
+                    await hung_up(attacker.stream)
             else:
                 async with await victim.target.reach() as stream:
                     if stage == "one byte at a time":
                         await _drip(stream, b"\x16\x03\x01\x02\x00" + bytes(512))
                     await hung_up(stream)
-        await victim.logged("127.0.0.1: it did not prove who it is within")
+        await victim.logged("127.0.0.1: the handshake timed out after")
 
 
 async def _drip(stream: trio.abc.SendStream, data: bytes) -> None:
@@ -236,7 +238,9 @@ async def test_hundreds_of_idle_connections_do_not_block_new_peers(attacked: Att
         for number in range(300):
             source = f"127.0.0.{1 + number % 10}"
             await idle.enter_async_context(await victim.target.reach(source))
-        await victim.logged("127.0.0.*: there were too many unauthenticated connections")
+        await victim.logged(
+            "127.0.0.*: evicted as the oldest of too many unauthenticated connections"
+        )
         await victim.wait_for_submits()
         await victim.wait_until_accepts(NEWCOMER, "127.9.9.9")
         await victim.wait_until_accepts(MALLORY, "127.0.0.1")
@@ -277,10 +281,10 @@ async def test_violations_reduce_connection_rate_limit_of_source(
     async with attacked() as victim:
         for _ in range(20):  # an honest source may connect this often
             with suppress(*BROKEN, ConnectionLost):
-                async with intruding(victim.target.under(gb.Keypair.generate())) as stranger:
-                    await stranger.say(frame)
-                    await hung_up(stranger.stream)
-        await victim.logged("127.0.0.1: it connects too often")
+                async with intruding(victim.target.under(gb.Keypair.generate())) as attacker:
+                    await attacker.say(frame)
+                    await hung_up(attacker.stream)
+        await victim.logged("127.0.0.1: connection rate limit exceeded")
 
 
 # ==================================================================== floods
@@ -290,7 +294,7 @@ async def test_violations_reduce_connection_rate_limit_of_source(
 @pytest.mark.parametrize(
     ("flood", "reason"),
     [
-        (attackers.connect_and_hang_up, "127.0.0.1: it connects too often"),
+        (attackers.connect_and_hang_up, "127.0.0.1: connection rate limit exceeded"),
         (attackers.forge_as_strangers, "broke a rule: it sent an entry that its author did not"),
         (attackers.forge_as_member, f"no link to {NAME}: it broke a rule a short while ago"),
     ],
