@@ -329,7 +329,7 @@ DECODERS: dict[str, tuple[str, bytes, Mutation, str]] = {
     "a tape in any order": (
         "tape",
         _tape_backwards(),
-        wrapped(tape.TapeReader, "_connect", _any_order_on_tape),
+        wrapped(tape.TapeReader, "_link_entry", _any_order_on_tape),
         "not in merge order",
     ),
     "children with a gap between them": (
