@@ -1,4 +1,4 @@
-"""The same dice for every run: what fails here fails again. The soaks draw new ones."""
+"""Test configuration: fixes all random seeds, so that failures reproduce. Soak tests vary them."""
 
 import signal
 from random import Random
@@ -11,22 +11,22 @@ from hypothesis import HealthCheck, settings
 import gossipbook.peer.peer
 
 settings.register_profile(
-    "same every time",
+    "deterministic",
     derandomize=True,
     database=None,
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],
 )
-settings.load_profile("same every time")
+settings.load_profile("deterministic")
 
 
-# Started in the background by a shell, we would ignore interrupts, and so would all that we start.
+# A shell starts background jobs with SIGINT ignored, and our subprocesses would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.fixture(autouse=True)
-def same_dice(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Trio's scheduler shuffles tasks, and peers without a seed take one."""
+def fixed_seeds(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Seed trio's task scheduler, and the source from which unseeded peers draw their seed."""
     trio._core._run._r.seed(0)
-    dice = SimpleNamespace(token_bytes=Random(0).randbytes)
-    monkeypatch.setattr(gossipbook.peer.peer, "secrets", dice)
+    seeded_secrets = SimpleNamespace(token_bytes=Random(0).randbytes)
+    monkeypatch.setattr(gossipbook.peer.peer, "secrets", seeded_secrets)

@@ -1,4 +1,4 @@
-"""Networks with one or two public peers stay safe under faults, and finalize without more ports."""
+"""Networks with only one or two publicly reachable peers stay safe under faults, and finalize."""
 
 from collections import Counter
 
@@ -16,13 +16,13 @@ from gossipbook.sim.strategies import ScheduleRun, fault_schedules
 
 GENESIS = USUAL.changed(checkpoint_every=64)
 PUBLIC = st.sampled_from([(0,), (4,), (0, 4), (2, 3)])
-"""Of five peers, the first four of which are witnesses."""
+"""The dialable peers, out of five of which the first four are witnesses."""
 KEEPING_VOTES = [kind for kind in testing.FAULT_KINDS if kind not in ("lost_store", "membership")]
-"""Four witnesses tolerate a liar or a lost store, not both."""
+"""Four witnesses tolerate a Byzantine witness or a lost store, but not both."""
 
 
 def play_drawn(play, schedules, *, count, draws=0):
-    """Have schedules with public peers played, and return counts of their faults and tunnels."""
+    """Run schedules with public peers, and return counts of their faults and tunnels."""
     counts = Counter()
 
     @seed(draws)
@@ -42,13 +42,13 @@ def play_drawn(play, schedules, *, count, draws=0):
     return counts
 
 
-def play_until_final(schedule, cluster_seed, *, has_liar=False):
+def play_until_final(schedule, cluster_seed, *, has_byzantine_witness=False):
     run = ScheduleRun(schedule, GENESIS, cluster_seed)
     cluster = run.cluster
     cluster.on_step(OwnWordsFirst())
     cluster.on_step(SealsAgree())
     cluster.run_for(2)
-    if has_liar:
+    if has_byzantine_witness:
         LyingWitness(cluster, cluster_seed % 4, interval_s=0.25).begin()
     run.play()
     cluster.run_for(5)  # a peer that has just restarted signs nothing yet
@@ -73,8 +73,8 @@ def play_rough(schedule, cluster_seed):
     return play_and_check(schedule, GENESIS, cluster_seed, witnesses=4).cluster
 
 
-def play_with_liar(schedule, cluster_seed):
-    return play_until_final(schedule, cluster_seed, has_liar=True)
+def play_with_byzantine_witness(schedule, cluster_seed):
+    return play_until_final(schedule, cluster_seed, has_byzantine_witness=True)
 
 
 @pytest.mark.long
@@ -85,12 +85,12 @@ def test_orders_become_final_after_faults_behind_nat(faults):
 
 
 @pytest.mark.long
-def test_lying_witness_behind_nat_or_as_relay_breaks_nothing():
-    counts = play_drawn(play_with_liar, schedules_of(KEEPING_VOTES), count=6)
+def test_byzantine_witness_behind_nat_or_as_relay_preserves_safety_and_liveness():
+    counts = play_drawn(play_with_byzantine_witness, schedules_of(KEEPING_VOTES), count=6)
     assert counts["relayed"] >= 3, counts
 
 
 @pytest.mark.long
-def test_cheats_and_damage_behind_nat_break_nothing():
+def test_adversaries_and_corruption_behind_nat_preserve_invariants():
     counts = play_drawn(play_rough, rough_schedules, count=16)
     assert counts["relayed"] >= 5 and counts["Adversary"] + counts["Equivocate"], counts

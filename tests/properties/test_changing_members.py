@@ -1,5 +1,6 @@
-"""Members and witnesses come and go, and nobody loses the thread: not those who stay, nor those who
-come back or come late, whoever lies to them about the past."""
+"""Membership and witness set changes in the simulator: remaining, returning and new peers all reach
+the same state, even if Byzantine peers serve a forged history.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +24,7 @@ from gossipbook.sim.checkers import SealsAgree, check_all
 from gossipbook.sync.checkpoints import StateVotes
 from gossipbook.sync.state_sync import Chunk
 
-STORIES = 5
+SCENARIOS = 5
 KEYS = [gb.Keypair.from_seed(bytes([index]) * 32) for index in range(12)]
 FIRST = [KEYS[index].peer_id for index in range(4)]
 MARKETS = [gb.Market("ONE"), gb.Market("TWO")]
@@ -32,29 +33,31 @@ OPEN = gb.Genesis("open", MARKETS, witnesses=FIRST, checkpoint_every=60)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", repeated(range(0, 40, STORIES)))
-def test_all_hold_the_same_state_whoever_came_or_left_or_lied(first: int) -> None:
-    bites: Counter[str] = Counter()
-    for number in range(first, first + STORIES):
-        bites += play_changing_story(number)
-    for what in ("checkpoints", "joined", "crashes", "partitions"):
-        assert bites[what] > 0, f"no {what} in {bites}"
-    assert bites["Admit"] + bites["Remove"] + bites["Replace"] > 0, f"nobody changed in {bites}"
+@pytest.mark.parametrize("first", repeated(range(0, 40, SCENARIOS)))
+def test_peers_converge_under_membership_changes_and_byzantine_witnesses(first: int) -> None:
+    tally: Counter[str] = Counter()
+    for number in range(first, first + SCENARIOS):
+        tally += play_changing_story(number)
+    for kind in ("checkpoints", "joined", "crashes", "partitions"):
+        assert tally[kind] > 0, f"no {kind} in {tally}"
+    assert tally["Admit"] + tally["Remove"] + tally["Replace"] > 0, (
+        f"no membership change in {tally}"
+    )
 
 
-def test_the_last_newcomer_of_a_story_knows_a_member() -> None:
-    # Only strangers were left among those it knew, and it waited for them for ever.
+def test_last_joiner_of_a_scenario_gets_the_address_of_a_member() -> None:
+    # Regression: with this seed, all addresses known to the joiner were of departed non-members.
     assert play_changing_story(5_708_833_984_773)["joined"]
 
 
 @pytest.mark.long
-def test_a_network_outlives_all_its_first_members() -> None:
+def test_network_survives_replacement_of_all_founding_members() -> None:
     cluster = new_cluster(CLUB, seed=2)
     members = replace_all(cluster, [0, 1, 2, 3], loss=0.1)
     assert members == [4, 5, 6, 7]
     cluster.run_until_converged(20)
     check_all(cluster)
-    newcomer = cluster.peers[cluster.join()]  # of all members it knows only those who left
+    newcomer = cluster.peers[cluster.join()]  # its genesis lists only members that have left
     for index in members:
         cluster.approve(index, gb.Admit(newcomer.peer_id))
     cluster.run_for(3)
@@ -66,7 +69,7 @@ def test_a_network_outlives_all_its_first_members() -> None:
 
 
 @pytest.mark.long
-def test_keys_of_former_witnesses_do_not_fool_who_was_told_a_checkpoint() -> None:
+def test_trusted_checkpoint_defeats_long_range_attack_by_former_witnesses() -> None:
     cluster, forged = new_cluster(OPEN), new_cluster(OPEN, seed=2)
     former = [1, 2, 3]
     replace_all(cluster, former)
@@ -77,25 +80,28 @@ def test_keys_of_former_witnesses_do_not_fool_who_was_told_a_checkpoint() -> Non
         cluster.peers[index].store = forged.peers[index].store
         cluster.peers[index].correct = False
         cluster.restart(index)
-    untold, told = [cluster.peers[cluster.join()] for _ in range(2)]
-    untold.correct = False
+    unprotected, protected = [cluster.peers[cluster.join()] for _ in range(2)]
+    unprotected.correct = False
     known = cluster.peers[0].checkpoint
     assert known is not None
-    told.running._joining.trusted = parse_checkpoint(known)
-    cluster.partition({*former, untold.index, told.index})  # they meet the liars first
+    protected.running._joining.trusted = parse_checkpoint(known)
+    cluster.partition(
+        {*former, unprotected.index, protected.index}
+    )  # they connect to the attackers first
     cluster.run_for(3)
-    assert untold.replica.seals[0].seal.id == forged.peers[1].replica.seals[0].seal.id
-    assert told.replica.sealed.number == 0
+    assert unprotected.replica.seals[0].seal.id == forged.peers[1].replica.seals[0].seal.id
+    assert protected.replica.sealed.number == 0
     cluster.heal()
     cluster.run_until_converged(20)
-    assert told.membership == cluster.peers[0].membership
+    assert protected.membership == cluster.peers[0].membership
     check_all(cluster)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("first", repeated(range(0, 60, 12)))
-def test_a_witness_that_lost_its_votes_does_not_contradict_them(first: int) -> None:
-    # Among three witnesses it may vote at once, for all have to. It went on so among four.
+def test_witness_that_lost_its_votes_does_not_equivocate_after_the_set_grows(first: int) -> None:
+    # Regression: with three witnesses it may vote at once, since every vote is needed. It kept
+    # doing so after a fourth was admitted.
     for seed in range(first, first + 12):
         random = SeededRandom(seed)
         genesis = gb.Genesis("three", MARKETS, witnesses=FIRST[:3])
@@ -109,12 +115,12 @@ def test_a_witness_that_lost_its_votes_does_not_contradict_them(first: int) -> N
         assert len(cluster.peers[1].membership.witnesses) == 4
         cluster.on_step(VotesAgree())
         trade(cluster, 20 + random.below(20), at=[0, 1, 2])
-        friend = random.choice([0, 2, 3])
-        others = {0, 2, 3, 4} - {friend}
-        cluster.partition({friend, 1}, others)
+        partner = random.choice([0, 2, 3])
+        others = {0, 2, 3, 4} - {partner}
+        cluster.partition({partner, 1}, others)
         trade(cluster, 5 + random.below(80), at=[0, 1, 2])
         cluster.crash(1)
-        cluster.partition({friend}, others | {1})
+        cluster.partition({partner}, others | {1})
         cluster.restart(1, "lost")
         trade(cluster, 60, at=[0, 2])
         cluster.run_for(2)
@@ -123,10 +129,10 @@ def test_a_witness_that_lost_its_votes_does_not_contradict_them(first: int) -> N
         cluster.run_for(3)
 
 
-def test_a_removed_witness_is_heard_until_the_checkpoint_is_signed_though_all_restart() -> None:
-    # The others knew only until they restarted whose signature was missing.
+def test_removed_witness_can_sign_pending_checkpoint_after_others_restart() -> None:
+    # Regression: after a restart, the others no longer tracked whose signature was missing.
     cluster = new_cluster(CLUB)
-    cluster.peers[3].outgoing = is_no_signature  # so all the others have to sign
+    cluster.peers[3].outgoing = is_not_checkpoint_vote  # so all the others have to sign
     for index in (0, 1, 3):
         cluster.approve(index, gb.Remove(KEYS[2].peer_id), force=True)
     while len(cluster.peers[0].membership.witnesses) == 4:
@@ -144,10 +150,10 @@ def test_a_removed_witness_is_heard_until_the_checkpoint_is_signed_though_all_re
         assert cluster.peers[index].running.checkpoints.unsigned_count == 0
 
 
-def test_a_witness_that_was_away_when_it_was_removed_still_signs_that_checkpoint() -> None:
-    # It got no entries any more, and so never learned what it had to sign.
+def test_witness_removed_while_offline_still_signs_the_removal_checkpoint() -> None:
+    # Regression: it received no more entries, and so never computed the checkpoint.
     cluster = new_cluster(CLUB)
-    cluster.peers[3].outgoing = is_no_signature
+    cluster.peers[3].outgoing = is_not_checkpoint_vote
     cluster.crash(2)
     trade(cluster, 10, at=[0, 1])
     for index in (0, 1, 3):
@@ -158,8 +164,8 @@ def test_a_witness_that_was_away_when_it_was_removed_still_signs_that_checkpoint
     assert cluster.peers[0].running.checkpoints.unsigned_count == 0
 
 
-def test_a_witness_without_its_votes_does_not_take_its_old_admission_for_a_new_one() -> None:
-    # It caught up with a peer that did not know of the admission yet, and then voted twice.
+def test_witness_that_lost_its_votes_does_not_treat_its_old_admission_as_new() -> None:
+    # Regression: it synced from a peer that had not seen the admission yet, and then voted twice.
     cluster = Cluster(OPEN, peers=6, seed=1, keypairs=KEYS)
     cluster.run_for(0.5)
     admitted = cluster.peers[4]
@@ -181,26 +187,27 @@ def test_a_witness_without_its_votes_does_not_take_its_old_admission_for_a_new_o
     assert sealing.number < sealing.votes_from
 
 
-def test_false_signatures_do_not_crowd_out_the_true_one() -> None:
+def test_votes_for_false_checkpoint_roots_do_not_evict_the_valid_vote() -> None:
     cluster = new_cluster(CLUB)
-    cluster.crash(2)  # so the liar is needed
-    liar, first = cluster.peers[3], cluster.peers[0]
-    liar.outgoing = is_no_signature
+    cluster.crash(2)  # so the quorum needs the Byzantine witness
+    byzantine, first = cluster.peers[3], cluster.peers[0]
+    byzantine.outgoing = is_not_checkpoint_vote
     trade(cluster, 60, at=[0, 1])
     cluster.run_for(1)
     true_root = first.replica.checkpoints[-1].vouched.root(CLUB.network_id)
-    liar.outgoing = lambda data: true_root not in data
+    byzantine.outgoing = lambda data: true_root not in data
     for _ in range(40):
         FalseStates(cluster, 3, offers=0).act()
         cluster.run_for(0.01)
     assert first.running.checkpoints.unsigned_count == 1
-    liar.outgoing = None
+    byzantine.outgoing = None
     cluster.run_for(5)
     assert first.running.checkpoints.unsigned_count == 0
 
 
-def test_a_checkpoint_that_is_needed_no_more_keeps_nobody_from_fetching() -> None:
-    # Nobody had it any more. Entries were not asked for while it was, for a minute and longer.
+def test_obsolete_checkpoint_download_does_not_block_fetching_entries() -> None:
+    # Regression: no entries were requested for over a minute, while the peer kept asking for a
+    # checkpoint that nobody had any more.
     cluster = new_cluster(OPEN)
     late = cluster.peers[0]
     cluster.partition({0})
@@ -211,10 +218,10 @@ def test_a_checkpoint_that_is_needed_no_more_keeps_nobody_from_fetching() -> Non
     for peer in cluster.peers[1:]:
         peer.outgoing = lambda data: type(decode_message(data, max_size=len(data))) not in withheld
     cluster.heal()
-    false = Compare(bytes(32), 0, number, 0, number, number, ())  # "I have dropped what you need"
+    false_claim = Compare(bytes(32), 0, number, 0, number, number, ())  # claims to have pruned
     for _ in range(20):
         cluster.run_for(0.5)
-        FalseStates(cluster, 3)._tell(false)
+        FalseStates(cluster, 3)._tell(false_claim)
     assert late.running._joining._goal is not None
     withheld.remove(Seals)
     cluster.run_for(5)
@@ -226,7 +233,7 @@ def test_a_checkpoint_that_is_needed_no_more_keeps_nobody_from_fetching() -> Non
     cluster.run_until_converged(5)
 
 
-def is_no_signature(data: bytes) -> bool:
+def is_not_checkpoint_vote(data: bytes) -> bool:
     return not isinstance(decode_message(data, max_size=len(data)), StateVotes)
 
 
@@ -238,8 +245,9 @@ def new_cluster(genesis: gb.Genesis, seed: int = 1) -> Cluster:
 
 
 def replace_all(cluster: Cluster, leaving: list[int], *, loss: float = 0) -> list[int]:
-    """Put a new peer in the place of each of these, one after the other, while all trade and others
-    crash; who is there in the end."""
+    """Replace each leaving peer with a new one in turn, while all trade and others crash. Return
+    the final members.
+    """
     present = [0, 1, 2, 3]
     for old in leaving:
         cluster.set_link(gb.sim.Link(loss=loss))

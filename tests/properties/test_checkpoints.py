@@ -1,7 +1,7 @@
-"""Whoever forgot the past, never knew it, or knows all of it: everybody comes to the same.
+"""Peers reach the same state whether they pruned their history, synced a checkpoint, or kept all.
 
-Checkpoints come every few commands here. The slow twin reads all that was ever written, from
-the first entry on; peers prune, restart, lose their stores and join late.
+Checkpoints are taken every few commands. Peers prune, restart, lose their stores and join late; the
+reference model replays every entry from the beginning.
 """
 
 from __future__ import annotations
@@ -27,36 +27,36 @@ SCHEDULES_PER_SHARD = 8
 
 
 @pytest.mark.parametrize("shard", repeated(range(SHARDS)))
-def test_all_come_to_the_same_state_whatever_they_forgot(shard: int) -> None:
-    bites: Counter[str] = Counter()
+def test_peers_converge_under_faults_regardless_of_pruning(shard: int) -> None:
+    effects: Counter[str] = Counter()
 
     def play(schedule: Schedule, cluster_seed: int) -> None:
         run = play_and_check(with_pauses(schedule), GENESIS, cluster_seed, witnesses=4)
-        bites.update(what_bit(run))
+        effects.update(what_bit(run))
         peers = run.cluster.correct_peers
-        bites["checkpoints"] += len(peers[0].running.checkpoints.vouched) - 1
-        bites["pruned"] += any(peer.replica.checkpoints[0].number > 0 for peer in peers)
+        effects["checkpoints"] += len(peers[0].running.checkpoints.vouched) - 1
+        effects["pruned"] += any(peer.replica.checkpoints[0].number > 0 for peer in peers)
 
     play_drawn(play, draws=2_000 + shard, count=SCHEDULES_PER_SHARD, min_peers=4)
-    assert bites["checkpoints"] and bites["pruned"], bites
+    assert effects["checkpoints"] and effects["pruned"], effects
 
 
 def with_pauses(schedule: Schedule) -> Schedule:
-    """There is time for a seal after every few steps."""
+    """Insert a pause long enough for a seal after every four steps."""
     steps = list(schedule.steps)
     for place in range(len(steps), 0, -4):
         steps.insert(place, RunFor(300))
     return replace(schedule, steps=tuple(steps))
 
 
-def cluster_of(peers: int = 4, **given: object) -> Cluster:
-    cluster = Cluster(CLUB, peers=peers, witnesses=4, seed=1, **given)  # type: ignore[arg-type]
+def cluster_of(peers: int = 4, **options: object) -> Cluster:
+    cluster = Cluster(CLUB, peers=peers, witnesses=4, seed=1, **options)  # type: ignore[arg-type]
     cluster.on_step(SealsAgree())
     cluster.run_for(0.5)
     return cluster
 
 
-def test_a_newcomer_takes_over_a_state_and_needs_nothing_older() -> None:
+def test_new_peer_installs_a_checkpoint_without_fetching_older_entries() -> None:
     cluster = cluster_of()
     trade(cluster, 400, at=[0, 1, 2, 3])
     cluster.run_for(3)

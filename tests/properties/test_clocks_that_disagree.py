@@ -1,4 +1,6 @@
-"""Any clocks, as long as most are right: nobody with a right clock is held up or led astray."""
+"""Clock skew: while most clocks are accurate, peers with accurate clocks can sign, and their
+timestamps stay close to the true time.
+"""
 
 from dataclasses import dataclass
 
@@ -9,12 +11,13 @@ from support.scenario import cluster_of, limit
 
 import gossipbook as gb
 
-RIGHT_MS = 50
-"""How far clocks that are right may be off."""
+ACCURATE_MS = 50
+"""The maximum offset of an accurate clock."""
 
-MOVED_MS = 1_100 + 2 * RIGHT_MS
-"""How far other clocks can move one that is right: pings do not tell smaller steps from delays.
-Many steps do not add up to more."""
+MAX_SHIFT_MS = 1_100 + 2 * ACCURATE_MS
+"""How far other clocks can shift an accurate one: pings cannot distinguish smaller steps from
+network delay. Repeated steps do not accumulate beyond this.
+"""
 
 HOURS = 3_600.0
 WRONG_S = st.sampled_from((0.6, 1.0, 3.0, 20.0, 61.0, 110.0, 2 * HOURS, 30_000 * HOURS))
@@ -23,8 +26,9 @@ SIGNS = st.sampled_from((1, -1))
 
 @dataclass(frozen=True)
 class Clocks:
-    """``right``: seconds by which the right clocks are off; ``wrong``: the same of the others, who
-    are fewer. ``steps``: (kind, peer, seconds) of what happens to clocks and links."""
+    """A clock scenario. ``right`` and ``wrong`` are the offsets in seconds of the accurate majority
+    and the skewed minority. ``steps`` are clock and peer faults, as (kind, peer, seconds).
+    """
 
     right: tuple[float, ...]
     wrong: tuple[float, ...]
@@ -35,7 +39,7 @@ class Clocks:
 def clocks(draw: st.DrawFn) -> Clocks:
     right_count = draw(st.integers(2, 4))
     wrong_count = draw(st.integers(1, right_count - 1))
-    offsets = st.integers(-RIGHT_MS, RIGHT_MS).map(lambda ms: ms / 1_000)
+    offsets = st.integers(-ACCURATE_MS, ACCURATE_MS).map(lambda ms: ms / 1_000)
     steps = []
     for _ in range(draw(st.integers(2, 6))):
         kind = draw(st.sampled_from(("jump", "drift", "crash", "restart", "glitch", "sleep")))
@@ -48,13 +52,13 @@ def clocks(draw: st.DrawFn) -> Clocks:
     )
 
 
-class World:
-    """The first peers have right clocks, the others wrong ones."""
+class ClockScenario:
+    """A cluster whose first peers have accurate clocks, and the others skewed ones."""
 
     def __init__(self, given_clocks: Clocks, seed: int) -> None:
         self.right, self.wrong = given_clocks.right, list(given_clocks.wrong)
         self.cluster = cluster_of(len(self.right) + len(self.wrong), seed=seed)
-        self.slept_s = 0.0  # the time that went by while all monotonic clocks stood still
+        self.slept_s = 0.0  # time suspended, during which monotonic clocks stand still
         for index, seconds in enumerate([*self.right, *self.wrong]):
             self.cluster.set_clock_offset(index, seconds)
         self.cluster.run_for(3)
@@ -85,10 +89,10 @@ class World:
             self.slept_s += 8 * HOURS
             for peer, off_s in enumerate([*self.right, *self.wrong]):
                 self.set_clock(peer, off_s)
-            cluster.run_for(4)  # the links are asked whether it is so
+            cluster.run_for(4)  # the peers confirm the jump by pinging their links
 
     def set_clock(self, index: int, seconds: float) -> None:
-        """The machine's clock jumps, and the peer notices."""
+        """Step a peer's system clock."""
         self.cluster.peers[index].clock_offset_us = round((self.slept_s + seconds) * 1e6)
 
     @property
@@ -96,15 +100,15 @@ class World:
         return (self.cluster.epoch_us + self.cluster.now_us) / 1_000 + self.slept_s * 1_000
 
     def check(self) -> None:
-        """Everybody with a right clock trades, at the right time."""
+        """Assert that each peer with an accurate clock can submit, with an accurate timestamp."""
         for index in range(len(self.right)):
             peer = self.cluster.peers[index]
-            assert abs(peer.running.local_ms - self.true_ms) <= MOVED_MS
+            assert abs(peer.running.local_ms - self.true_ms) <= MAX_SHIFT_MS
             pending = self.cluster.submit_nowait(index, limit())
             self.cluster.run_for(0.6)
             assert pending.receipts, pending.error
             entry = peer.replica.logs[peer.peer_id].entries[-1]
-            assert entry.time_ms <= self.true_ms + MOVED_MS
+            assert entry.time_ms <= self.true_ms + MAX_SHIFT_MS
 
 
 STEPS = (
@@ -115,38 +119,40 @@ STEPS = (
 
 @pytest.mark.long
 @given(clocks(), st.integers(0, 999))
-@example(Clocks((0.0, 0.0), (0.6,), STEPS), 883)  # it moves a right clock by 1.18 s
-def test_right_clocks_outvote_wrong_ones_that_jump_drift_and_come_and_go(
+@example(Clocks((0.0, 0.0), (0.6,), STEPS), 883)  # shifts an accurate clock by 1.18 s
+def test_accurate_clocks_outvote_clocks_that_jump_drift_and_restart(
     drawn: Clocks, seed: int
 ) -> None:
-    world = World(drawn, seed)
-    world.check()
+    scenario = ClockScenario(drawn, seed)
+    scenario.check()
     for kind, at, seconds in drawn.steps:
         event(kind)
-        world.play(kind, at, seconds)
-        world.check()
+        scenario.play(kind, at, seconds)
+        scenario.check()
 
 
 @pytest.mark.long
 @given(st.integers(-8_000, 8_000), st.integers(0, 999))
-def test_two_peers_meet_in_the_middle_if_they_are_a_second_apart(apart_ms: int, seed: int) -> None:
+def test_two_peers_each_correct_half_their_clock_offset_up_to_500_ms(
+    apart_ms: int, seed: int
+) -> None:
     cluster = cluster_of(2, seed=seed, link=gb.sim.Link(latency=(0.005, 0.005)))
     cluster.set_clock_offset(1, apart_ms / 1_000)
     cluster.run_for(12)  # the latest eight pings count
-    one, other = cluster.peers
-    for peer in (one, other):
+    first, second = cluster.peers
+    for peer in (first, second):
         cluster.settle(peer.index)
     true_ms = (cluster.epoch_us + cluster.now_us) // 1_000
     moved_ms = max(-500, min(500, apart_ms / 2))
-    assert one.running.local_ms - true_ms == pytest.approx(moved_ms, abs=2)
-    assert other.running.local_ms - true_ms == pytest.approx(apart_ms - moved_ms, abs=2)
+    assert first.running.local_ms - true_ms == pytest.approx(moved_ms, abs=2)
+    assert second.running.local_ms - true_ms == pytest.approx(apart_ms - moved_ms, abs=2)
     for _ in range(2):
-        for peer in (one, other):
+        for peer in (first, second):
             cluster.submit(peer.index, limit())
         cluster.run_for(0.2)
 
 
-def test_a_lost_link_loses_its_vote() -> None:
+def test_clock_sample_of_a_lost_link_is_discarded() -> None:
     cluster = cluster_of(3)
     cluster.set_clock_offset(0, 20)
     cluster.run_for(3)
@@ -160,7 +166,7 @@ def test_a_lost_link_loses_its_vote() -> None:
     assert clock.correction_us == 0
 
 
-def test_links_that_died_while_the_machine_slept_do_not_hold_it_in_the_past() -> None:
+def test_links_lost_during_suspend_do_not_hold_back_the_clock() -> None:
     cluster = cluster_of(4)
     cluster.run_for(3)
     cluster.partition([0])

@@ -1,4 +1,4 @@
-"""A network that has ended goes on as another, with all that anybody was told is final."""
+"""Continuing a network from a new genesis preserves everything that any peer reported as final."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ from collections import Counter
 
 import pytest
 from support.last_words import play_with_last_words
-from support.listing_stories import play_listing_story
+from support.listing_stories import play_listing_scenario
 from support.repetition import repeated
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("first", repeated(range(0, 30, 3)))
-def test_any_witnesses_that_are_in_each_quorum_can_continue_the_network(first: int) -> None:
+def test_any_witness_group_intersecting_every_quorum_can_continue_the_network(first: int) -> None:
     assert sum(play_with_last_words(seed) for seed in range(first, first + 3)) > 50
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("first", range(0, 24, 6))
-def test_listings_and_a_continuation_keep_orders_ledger_markets_and_approvals(first: int) -> None:
+def test_listings_and_continuation_preserve_orders_ledger_markets_and_approvals(first: int) -> None:
     tally: Counter[str] = Counter()
     for seed in range(first, first + 6):
-        tally += play_listing_story(seed)
+        tally += play_listing_scenario(seed)
     assert tally["listed"] > 12 and tally["late orders seen"] and tally["late orders unseen"], tally

@@ -1,6 +1,6 @@
-"""Whoever reads only final trades sees one past, at any peer, at any time, whatever goes wrong.
+"""Reads of final trades form one consistent history, across peers, time and faults.
 
-The judge knows nothing but what was read (``support/final_histories.py``).
+The checker sees only the recorded reads (``support/final_histories.py``).
 """
 
 import json
@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Any
 
 import pytest
-from support.final_histories import FinalReads, judge
+from support.final_histories import FinalReads, find_anomalies
 from support.repetition import repeated
 from support.scenario import cluster_of, trade
 from support.schedules import play_drawn
@@ -22,7 +22,7 @@ GENESIS = make_genesis(2)
 
 @pytest.mark.long
 @pytest.mark.parametrize("shard", repeated(range(SHARDS)))
-def test_final_trades_have_one_past_under_any_fault_schedule(shard: int) -> None:
+def test_final_trades_form_one_history_under_any_fault_schedule(shard: int) -> None:
     counts: list[int] = []
 
     def play(schedule: Schedule, cluster_seed: int) -> None:
@@ -31,15 +31,15 @@ def test_final_trades_have_one_past_under_any_fault_schedule(shard: int) -> None
         run.play_steps()
         run.end_faults()
         run.cluster.run_for(5)
-        assert judge(reads.lines) == []
+        assert find_anomalies(reads.lines) == []
         counts.append(reads.trade_count)
 
     play_drawn(play, draws=shard, count=SCHEDULES_PER_SHARD, min_peers=4)
     assert sum(counts), "nothing was final"
 
 
-def test_the_judge_sees_that_trades_which_may_be_undone_have_many_pasts() -> None:
-    """The same reads without ``final=True``."""
+def test_checker_detects_divergent_histories_of_tentative_trades() -> None:
+    """As a negative control, record the same reads without ``final=True``."""
     cluster = cluster_of(4, witnesses=4, seed=1)
     reads = FinalReads(0, every_s=0.02, final=False)
     cluster.on_step(reads)
@@ -47,11 +47,11 @@ def test_the_judge_sees_that_trades_which_may_be_undone_have_many_pasts() -> Non
     trade(cluster, 40, at=[0, 1, 2, 3])
     cluster.heal()
     cluster.run_for(5)
-    assert any("has two pasts" in complaint for complaint in judge(reads.lines))
+    assert any("has divergent histories" in anomaly for anomaly in find_anomalies(reads.lines))
 
 
 def history(*operations: tuple[int, Sequence[Any]]) -> list[str]:
-    """Each (process, value) is invoked and ends well."""
+    """Return a history in which each (process, value) is invoked and completes with ``ok``."""
     return [
         json.dumps({"index": index, "type": kind, "f": "txn", "process": process, "value": value})
         for index, (process, value) in enumerate(operations)
@@ -59,7 +59,7 @@ def history(*operations: tuple[int, Sequence[Any]]) -> list[str]:
     ]
 
 
-MADE = [(0, [["append", "A", 1]]), (0, [["append", "A", 2]]), (0, [["append", "B", 3]])]
+APPENDS = [(0, [["append", "A", 1]]), (0, [["append", "A", 2]]), (0, [["append", "B", 3]])]
 
 
 def read(process: int, a: list[int], b: list[int]) -> tuple[int, Sequence[Any]]:
@@ -67,15 +67,17 @@ def read(process: int, a: list[int], b: list[int]) -> tuple[int, Sequence[Any]]:
 
 
 @pytest.mark.parametrize(
-    ("reads", "complaints"),
+    ("reads", "anomalies"),
     [
         ([read(1, [], []), read(2, [1, 2], [3]), read(1, [1], [3])], []),
-        ([read(1, [1, 2], []), read(2, [2], [])], ["4 and 3: A has two pasts"]),
-        ([read(1, [1], []), read(2, [], [3])], ["3 and 4: A has two pasts"]),
+        ([read(1, [1, 2], []), read(2, [2], [])], ["4 and 3: A has divergent histories"]),
+        ([read(1, [1], []), read(2, [], [3])], ["3 and 4: A has divergent histories"]),
         ([read(1, [1], []), read(1, [], [])], ["3 and 4: process 1 reads less than before"]),
         ([read(1, [1, 1], [])], ["3: A has an element twice"]),
         ([read(1, [3], [])], ["3: A has an element that nobody appended"]),
     ],
 )
-def test_the_judge(reads: list[tuple[int, Sequence[Any]]], complaints: list[str]) -> None:
-    assert judge(history(*MADE, *reads)) == complaints
+def test_checker_reports_each_kind_of_anomaly(
+    reads: list[tuple[int, Sequence[Any]]], anomalies: list[str]
+) -> None:
+    assert find_anomalies(history(*APPENDS, *reads)) == anomalies

@@ -1,6 +1,6 @@
-"""What is final stays, whoever lies, fails or forgets; and soon everything is final.
+"""Safety and liveness of finality under Byzantine witnesses, crashes and lost stores.
 
-Fault schedules with witnesses run in ``test_fault_schedules``, too, by the thousand.
+``test_fault_schedules`` runs many more fault schedules with witnesses.
 """
 
 from __future__ import annotations
@@ -11,45 +11,45 @@ import pytest
 from support.repetition import repeated
 from support.scenario import cluster_of, trade
 from support.schedules import play_and_check, play_drawn, what_bit
-from support.witness_stories import play_forgetful_story, play_story
+from support.witness_stories import play_store_loss_scenario, play_story
 
 from gossipbook.sim.checkers import check_all
 from gossipbook.sim.strategies import Schedule, make_genesis
 
 GENESIS = make_genesis(2)
-STORIES = 5
+SCENARIOS = 5
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", repeated(range(0, 40, STORIES)))
-def test_seals_agree_and_all_is_final_soon_with_liars_among_the_witnesses(first: int) -> None:
-    bites: Counter[str] = Counter()
-    for number in range(first, first + STORIES):
-        bites += play_story(number)
-    assert bites["seals"] > 2 * STORIES
-    for what in ("crashes", "partitions"):
-        assert bites[what] > 0, f"no {what} in {bites}"
-    assert bites["LyingWitness"] + bites["Equivocator"] > 0, f"nobody lied in {bites}"
+@pytest.mark.parametrize("first", repeated(range(0, 40, SCENARIOS)))
+def test_seals_agree_and_entries_finalize_with_byzantine_witnesses(first: int) -> None:
+    tally: Counter[str] = Counter()
+    for number in range(first, first + SCENARIOS):
+        tally += play_story(number)
+    assert tally["seals"] > 2 * SCENARIOS
+    for kind in ("crashes", "partitions"):
+        assert tally[kind] > 0, f"no {kind} in {tally}"
+    assert tally["LyingWitness"] + tally["Equivocator"] > 0, f"no Byzantine witness in {tally}"
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("first", repeated(range(8, 104, 12)))
-def test_a_witness_that_forgets_again_and_again_never_contradicts_itself(first: int) -> None:
-    assert sum(play_forgetful_story(number) for number in range(first, first + 12)) > 30
+def test_witness_that_repeatedly_loses_its_store_never_equivocates(first: int) -> None:
+    assert sum(play_store_loss_scenario(number) for number in range(first, first + 12)) > 30
 
 
-def test_seals_agree_and_all_is_final_soon_after_any_faults() -> None:
-    bites: Counter[str] = Counter()
+def test_seals_agree_and_entries_finalize_after_any_faults() -> None:
+    tally: Counter[str] = Counter()
 
     def play(schedule: Schedule, cluster_seed: int) -> None:
-        bites.update(what_bit(play_and_check(schedule, GENESIS, cluster_seed, witnesses=4)))
+        tally.update(what_bit(play_and_check(schedule, GENESIS, cluster_seed, witnesses=4)))
 
     play_drawn(play, draws=13, count=16)
-    assert bites["seals"] > 12 and bites["forks proven"] and bites["crashes"], bites
+    assert tally["seals"] > 12 and tally["forks proven"] and tally["crashes"], tally
 
 
-def test_a_witness_that_forgot_votes_again_where_all_must_sign_since_a_log_was_closed() -> None:
-    # It waited for as many answers as make a quorum, and there were not so many others.
+def test_witness_with_lost_store_votes_again_when_the_quorum_needs_every_witness() -> None:
+    # Regression: it waited for a quorum of replies, but a fork had left too few other witnesses.
     cluster = cluster_of(5, seed=1, witnesses=4)
     trade(cluster, 20, at=[0, 1, 2, 3])
     cluster.run_for(1)

@@ -1,6 +1,6 @@
 """Under faults and market changes, every peer's ledger and positions equal an independent replay.
 
-``support/ledger_stories.py`` has the schedules, and the command that plays thousands.
+``support/ledger_stories.py`` has the schedules, and a command that runs thousands of them.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from unittest.mock import ANY
 
 import pytest
 from support.late_activation import RollingUpgrade
-from support.ledger_stories import play_ledger_story
+from support.ledger_stories import play_ledger_scenario
 from support.scenario import limit
 
 import gossipbook as gb
@@ -30,20 +30,20 @@ from gossipbook.sync.checkpoints import Checkpoints
 
 @pytest.mark.parametrize("seed", [1, 2, pytest.param(1039, marks=pytest.mark.long)])
 def test_ledger_and_positions_equal_the_replay(seed: int) -> None:
-    assert play_ledger_story(seed)["trades"] > 0
+    assert play_ledger_scenario(seed)["trades"] > 0
 
 
 @pytest.mark.long
 def test_ledger_and_positions_equal_the_replay_under_every_kind_of_fault() -> None:
     tally: Counter[str] = Counter()
     for seed in range(24):
-        tally += play_ledger_story(seed)
+        tally += play_ledger_scenario(seed)
     expected = (
         "new symbols", "revisions", "commands in older units", "late activations", "state syncs",
-        "blocks served", "Remove", "Replace", "lost stores", "damaged memories",
+        "blocks served", "Remove", "Replace", "lost stores", "memory corruptions",
         "acts of FalseUpgrades", "acts of FalseBlocks", "acts of RevisionGuesser",
     )  # fmt: skip
-    assert [what for what in expected if not tally[what]] == []
+    assert [kind for kind in expected if not tally[kind]] == []
 
 
 def test_history_is_not_pruned_while_the_ledger_cannot_be_written() -> None:
@@ -75,7 +75,7 @@ def test_one_seal_lists_a_market_and_removes_an_author_with_an_unsealed_order_in
     check_all(cluster)
 
 
-# ==================================================================== broken rules
+# ==================================================================== mutation tests
 
 MIGHT_PROPOSE, PRUNE, RESOLVE = Witnessing.might_propose, Checkpoints.prune, MarketTable._resolve
 
@@ -87,7 +87,9 @@ def accept_second_upgrade(witnessing: Witnessing, seal: Seal) -> bool:
 
 
 def skip_unknown_revisions(table: MarketTable, decoded: Any) -> Any:
-    return RESOLVE(table, tuple(of for of in decoded if of[0] < len(table.genesis.revisions)))
+    return RESOLVE(
+        table, tuple(command for command in decoded if command[0] < len(table.genesis.revisions))
+    )
 
 
 def only_add_markets(sums: TradeSums, old: Any, new: Any) -> TradeSums:
@@ -131,18 +133,19 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
     "there is no backfill": ("sync.backfill.Backfill.look", do_nothing, 2),
     "missed orders get no fills": ("replica.missed_orders.MissedOrders._add_fill", do_nothing, 8),
 }
-"""What is replaced, by what, and a seed that shows it. Should the protocol change so that this seed
-passes, the following ones are tried."""
+"""For each mutation: the patch target, its replacement, and a seed that detects it. If a protocol
+change makes that seed pass, the following seeds are tried.
+"""
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("rule", SABOTAGE)
-def test_schedules_notice_a_broken_rule(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_schedules_detect_each_injected_bug(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
     target, replacement, first = SABOTAGE[rule]
     monkeypatch.setattr(f"gossipbook.{target}", replacement)
     with pytest.raises((AssertionError, gb.NotConverged)):
         for seed in range(first, first + 100):
-            play_ledger_story(seed)
+            play_ledger_scenario(seed)
 
 
 def test_pruning_before_the_ledger_is_written_loses_trades(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""Too few witnesses are there for minutes. Once they are back, all is final within seconds."""
+"""After consensus has lacked a quorum for minutes, it finalizes within seconds of recovery."""
 
 import os
 
@@ -10,27 +10,27 @@ from gossipbook.randomness import SeededRandom
 
 RECOVERY_S = 5.0
 LATENCIES = [(0.001, 0.002), (0.01, 0.05), (0.08, 0.12)]
-AWAY = ["crash", "leave", "cut off together", "cut off alone"]
-PRESENT = ["wrong clock", "full disk"]
+OFFLINE_FAULTS = ["crash", "leave", "cut off together", "cut off alone"]
+ONLINE_FAULTS = ["wrong clock", "full disk"]
 
 
 def seconds_until_final(seed: int, kind: str, *, minutes: int) -> float:
-    """How long it takes after one witness too many could not vote for so long."""
+    """Disable f + 1 witnesses for ``minutes``, and return the seconds from recovery to finality."""
     random = SeededRandom(seed)
     witnesses = random.choice([4, 5, 7])
     link = gb.sim.Link(latency=random.choice(LATENCIES), loss=random.choice([0.0, 0.02]))
     cluster = gb.sim.Cluster(GENESIS, peers=witnesses, witnesses=witnesses, seed=seed, link=link)
     cluster.run_for(2)
-    away = random.sample(list(range(witnesses)), (witnesses - 1) // 3 + 1)
-    here = [index for index in range(witnesses) if index not in away]
+    faulty = random.sample(list(range(witnesses)), (witnesses - 1) // 3 + 1)
+    healthy = [index for index in range(witnesses) if index not in faulty]
 
     def order() -> None:
         side = random.choice(["buy", "sell"])
-        cluster.submit(random.choice(here), limit(side, random.between(97, 103)))
+        cluster.submit(random.choice(healthy), limit(side, random.between(97, 103)))
 
     order()
     clock_s = random.choice([-7200, -5, 5, 7200])
-    for index in away:
+    for index in faulty:
         if kind in ("crash", "leave"):
             getattr(cluster, kind)(index)
         elif kind == "wrong clock":
@@ -38,13 +38,13 @@ def seconds_until_final(seed: int, kind: str, *, minutes: int) -> float:
         elif kind == "full disk":
             cluster.set_store_failing(index, True)
     if kind == "cut off together":
-        cluster.partition(away)
+        cluster.partition(faulty)
     elif kind == "cut off alone":
-        cluster.partition(*({index} for index in away))
+        cluster.partition(*({index} for index in faulty))
     for _ in range(6):
         cluster.run_for(minutes * 10 + random.between(0, 1_000) / 1_000)
         order()
-    for index in away:
+    for index in faulty:
         if kind in ("crash", "leave"):
             cluster.restart(index)
         cluster.set_clock_offset(index, 0)
@@ -60,16 +60,15 @@ def seconds_until_final(seed: int, kind: str, *, minutes: int) -> float:
 @pytest.mark.parametrize(
     ("seed", "kind"), [(54, "cut off together"), (18, "cut off together"), (73, "cut off alone")]
 )
-def test_all_is_final_soon_after_a_stall_of_minutes(seed: int, kind: str) -> None:
-    """These took 20 s while peers that could not be reached were dialled ever more
-    rarely."""
+def test_finality_resumes_quickly_after_a_two_minute_partition(seed: int, kind: str) -> None:
+    """Regression: these seeds took 20 s, because the redial backoff kept growing."""
     assert seconds_until_final(seed, kind, minutes=2) <= RECOVERY_S
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("kind", AWAY + PRESENT)
-def test_all_is_final_soon_after_long_stalls(kind: str) -> None:
-    """``STALLS=100`` tries so many of each kind, and prints the median and the worst."""
+@pytest.mark.parametrize("kind", OFFLINE_FAULTS + ONLINE_FAULTS)
+def test_finality_resumes_quickly_after_long_stalls(kind: str) -> None:
+    """``STALLS=100`` runs 100 stalls of each kind. The median and worst times are printed."""
     took_s = sorted(
         seconds_until_final(seed, kind, minutes=1 + seed * 7 % 25)
         for seed in range(int(os.environ.get("STALLS", "3")))

@@ -1,4 +1,4 @@
-"""A table of orders gives the trades and books of the reference matcher, however it is written."""
+"""An order table gives the reference matcher's trades and books, in any CSV dialect."""
 
 import csv
 from decimal import Decimal

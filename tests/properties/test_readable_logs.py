@@ -1,6 +1,7 @@
-"""Whatever payload the network takes, everybody can read what it says and what came of it.
+"""Every payload that the network accepts can be read back, with its outcomes, through every API.
 
-One value that a peer accepts and cannot show again would end ``commands`` at every peer, for good.
+A single value that a peer accepts but cannot represent would permanently break ``commands`` at
+every peer.
 """
 
 import copy
@@ -44,14 +45,14 @@ MARKETS = [
 ]
 GENESIS = gb.Genesis("readable", MARKETS)
 TIMES = st.sampled_from([40_000 << 16, at(0), at(500)])
-"""A board without a battery boots in 1970, and its clock is set later."""
+"""Entry timestamps. A device without a clock battery boots in 1970, and is set later."""
 
 RESTING = [
     Placement(market, side, price, 3, GTC)
     for market in range(len(MARKETS))
     for side, price in ((BUY, 1), (SELL, 2))
 ]
-"""What both authors begin with, so that the commands after it find something."""
+"""Both authors' initial orders, so that later commands have something to match or amend."""
 
 entries = st.tuples(
     st.integers(1, 2), TIMES, st.lists(instructions(len(MARKETS)), min_size=1, max_size=8)
@@ -61,7 +62,7 @@ entries = st.tuples(
 @pytest.mark.long
 @settings(max_examples=40)
 @given(st.lists(entries, min_size=1, max_size=8))
-def test_what_any_payload_says_can_be_read_everywhere(
+def test_any_valid_payload_is_readable_through_queries_and_cli(
     drawn: list[tuple[int, int, list[Instruction]]],
 ) -> None:
     authors = {number: TestAuthor(number, GENESIS) for number in (1, 2)}
@@ -81,13 +82,20 @@ def test_what_any_payload_says_can_be_read_everywhere(
 
 
 def read_market(peer: PeerView, market: str) -> None:
-    """Ask for everything that a peer tells of a market, show it, and hand it on."""
+    """Run every query on a market, and check that the results print, pickle and aggregate."""
     book, history, commands = peer.book(market), peer.history(market), peer.commands(market)
-    told = [book, history, commands, peer.trades(market), peer.fills(market), peer.orders(market)]
-    told += [peer.depth(market)]
+    results = [
+        book,
+        history,
+        commands,
+        peer.trades(market),
+        peer.fills(market),
+        peer.orders(market),
+    ]
+    results += [peer.depth(market)]
     for record in commands:
-        told += [peer.order(record.command_id), peer.outcome(record.command_id)]
-    for value in told:
+        results += [peer.order(record.command_id), peer.outcome(record.command_id)]
+    for value in results:
         assert str(value)
         assert pickle.loads(pickle.dumps(value)) == copy.deepcopy(value) == value
     for table in (commands, history.events, peer.trades(market), book, book.bids, book.asks):
@@ -103,17 +111,19 @@ def read_market(peer: PeerView, market: str) -> None:
 
 def read_files(store: Path, root: bytes) -> None:
     """Audit the store, and read its tape."""
-    for words in (["audit", store], ["record", store], ["replay", f"{store}.tape"]):
-        options = [] if words[0] == "record" else ["--json"]
-        if words[0] == "replay":
+    for arguments in (["audit", store], ["record", store], ["replay", f"{store}.tape"]):
+        options = [] if arguments[0] == "record" else ["--json"]
+        if arguments[0] == "replay":
             options += ["--trades", f"{store}.csv"]
-        done = CliRunner().invoke(gossipbook, [*map(str, words), *options])
-        assert done.exit_code == 0, f"{words[0]}: {done.output}"
+        done = CliRunner().invoke(gossipbook, [*map(str, arguments), *options])
+        assert done.exit_code == 0, f"{arguments[0]}: {done.output}"
         assert not options or json.loads(done.stdout)["book_root"] == root.hex()
 
 
 @given(st.lists(instructions(1), min_size=1, max_size=20))
-def test_what_a_checkpoint_carries_can_be_read(commands: list[Instruction]) -> None:
+def test_events_carried_by_a_checkpoint_print_pickle_and_aggregate(
+    commands: list[Instruction],
+) -> None:
     author, market = TestAuthor(1).author, MARKETS[0]
     engine = MatchingEngine(market)
     for index, command in enumerate(commands):

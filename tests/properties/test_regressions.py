@@ -1,4 +1,4 @@
-"""Schedules that failed once, cut down by hand to what made them fail."""
+"""Regression tests: minimized fault schedules that once failed. Comments describe the failure."""
 
 import pytest
 from support.scenario import cluster_of, limit
@@ -35,15 +35,15 @@ LINK = gb.sim.Link(latency=(0.001, 0.002))
 def played(
     *steps: Step, peers: int = 3, link: gb.sim.Link = LINK, seed: int = 0, witnesses: int = 0
 ) -> ScheduleRun:
-    """A schedule on quick disks, played to its end."""
+    """Run a schedule with fast disks to its end, and return the run."""
     schedule = Schedule(peers, link, (0.0005, 0.002), (0.0, 0.0), steps)
     run = ScheduleRun(schedule, GENESIS, seed, witnesses=witnesses)
     run.play()
     return run
 
 
-def test_a_peer_that_stored_the_proof_of_its_own_fork_does_not_sign_after_a_restart() -> None:
-    # It signed an entry at a void seq, and fell over its own assertion when that was on disk.
+def test_peer_with_a_stored_proof_of_its_own_fork_does_not_sign_after_restart() -> None:
+    # It signed an entry at a void seq, and failed an assertion once that was persisted.
     cluster = gb.sim.Cluster(GENESIS, peers=3, seed=1)
     cluster.run_for(1.0)
     cluster.submit(0, TEA)
@@ -51,13 +51,13 @@ def test_a_peer_that_stored_the_proof_of_its_own_fork_does_not_sign_after_a_rest
     cluster.run_for(3.0)
     for index in range(3):
         cluster.crash(index)
-    cluster.restart(0)  # nobody to ask: it may sign at once
+    cluster.restart(0)  # with no peer to ask, the double-sign check passes at once
     with pytest.raises(gb.IdentityForked):
         cluster.submit(0, TEA)
 
 
-def test_memory_that_rots_after_the_clock_went_back_is_noticed() -> None:
-    # Cuts ahead of the clock kept the peer from comparing until the clock had caught up.
+def test_memory_corruption_is_detected_after_the_clock_steps_back() -> None:
+    # Cuts dated ahead of the clock blocked root comparisons until the clock had caught up.
     cluster = gb.sim.Cluster(GENESIS, peers=3, seed=1)
     cluster.set_clock_offset(0, 150)
     cluster.run_for(2.0)
@@ -67,12 +67,14 @@ def test_memory_that_rots_after_the_clock_went_back_is_noticed() -> None:
     cluster.run_for(5.0)
     assert cluster.corrupt(0, "MARKET-0", "book")
     cluster.run_for(15.0)
-    told = [event.status for event in cluster.peers[0].events if isinstance(event, gb.Divergence)]
-    assert told == ["claimed", "healed"]
+    statuses = [
+        event.status for event in cluster.peers[0].events if isinstance(event, gb.Divergence)
+    ]
+    assert statuses == ["claimed", "healed"]
 
 
-def test_the_only_correct_peer_is_healed_by_what_the_cheats_hold() -> None:
-    # The schedule was judged before anybody had compared: there was no other correct peer.
+def test_only_correct_peer_heals_by_comparing_with_equivocators() -> None:
+    # With no second correct peer, the final checks ran before any roots were compared.
     steps = (
         *(Submit(0, (TEA,)) for _ in range(10)),
         Begin(Equivocate(1, 2)),
@@ -85,12 +87,12 @@ def test_the_only_correct_peer_is_healed_by_what_the_cheats_hold() -> None:
     )
     for seed in range(5):
         run = played(*steps, seed=seed)
-        check_replay(run.cluster)  # ``check_run`` excuses rot that nobody could find
+        check_replay(run.cluster)  # ``check_run`` tolerates undetectable corruption
         check_run(run)
 
 
-def test_entries_that_came_before_their_ancestors_are_not_asked_for_again_and_again() -> None:
-    # While the request for the ancestors was lost, the rest was fetched at the speed of the link.
+def test_entries_received_before_their_ancestors_are_not_refetched_in_a_loop() -> None:
+    # While the request for the ancestors was lost, the rest was refetched at link speed.
     cluster = gb.sim.Cluster(GENESIS, peers=2, seed=1, link=LINK)
     cluster.run_for(2.0)
     cluster.submit(0, TEA)
@@ -100,23 +102,23 @@ def test_entries_that_came_before_their_ancestors_are_not_asked_for_again_and_ag
         cluster.submit(0, TEA)
         cluster.run_for(0.05)
     cluster.heal()
-    wants: list[int] = []
+    requests: list[int] = []
 
-    def lose_the_first_want(data: bytes) -> bool:
+    def drop_first_request(data: bytes) -> bool:
         if isinstance(decode_message(data, max_size=len(data)), GetEntries):
-            wants.append(cluster.now_us)
-            return len(wants) > 1
+            requests.append(cluster.now_us)
+            return len(requests) > 1
         return True
 
-    cluster.peers[1].outgoing = lose_the_first_want
+    cluster.peers[1].outgoing = drop_first_request
     for _ in range(3):
         cluster.submit(0, TEA)
         cluster.run_for(0.05)
     cluster.run_until_converged(10.0)
-    assert 1 <= len(wants) <= 4
+    assert 1 <= len(requests) <= 4
 
 
-def test_a_stale_store_does_not_take_a_far_future_entry_for_the_time() -> None:
+def test_peer_with_stale_store_does_not_adopt_the_time_of_a_far_future_entry() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=3, seed=1)
     cluster.run_for(1.0)
     adversaries.FarFuture(cluster, 0).begin()
@@ -131,8 +133,8 @@ def test_a_stale_store_does_not_take_a_far_future_entry_for_the_time() -> None:
     cluster.submit(2, TEA)
 
 
-def test_rot_that_was_cancelled_before_anybody_compared_leaves_books_and_trades_right() -> None:
-    # The cancel of a rotten order names a quantity that nobody had: no digest covers that.
+def test_corrupt_order_cancelled_before_detection_leaves_books_and_trades_correct() -> None:
+    # Cancelling a corrupt order reports a wrong quantity, which no digest covers.
     run = played(
         RunFor(1_000),
         Submit(0, (TEA,)),
@@ -146,9 +148,9 @@ def test_rot_that_was_cancelled_before_anybody_compared_leaves_books_and_trades_
     check_run(run)
 
 
-def test_what_comes_late_from_a_cheat_is_applied_once_its_clock_is_forgotten() -> None:
-    # The only correct peer joins late, and the cheat it links to pulls its clock 15 s back: what
-    # the others wrote meanwhile is held back until newer pings have set the clock right.
+def test_held_entries_are_applied_once_a_byzantine_clock_sample_ages_out() -> None:
+    # The only correct peer joins late, and an adversary pulls its clock back by 15 s. The others'
+    # new entries are held back until later pings have corrected the clock.
     run = played(
         *[Submit(0, (TEA,)) for _ in range(4)],
         RunFor(100),
@@ -174,8 +176,8 @@ def test_what_comes_late_from_a_cheat_is_applied_once_its_clock_is_forgotten() -
     assert correct.replica.held_count == 0 and correct.commands("MARKET-0")
 
 
-def test_an_entry_that_was_held_back_becomes_final_when_nothing_else_comes() -> None:
-    # Witnesses looked for something to seal when entries came, not when the time of one had come.
+def test_held_entry_becomes_final_on_an_idle_network() -> None:
+    # Witnesses checked for sealable entries only on arrival, not when a held entry became due.
     cluster = gb.sim.Cluster(GENESIS, peers=5, witnesses=4, seed=1)
     cluster.run_for(1.0)
     cluster.set_clock_offset(4, 1.0)
@@ -186,8 +188,8 @@ def test_an_entry_that_was_held_back_becomes_final_when_nothing_else_comes() -> 
     assert [peer.replica.oldest_unsealed_ms() for peer in cluster.peers] == [None] * 5
 
 
-def test_rot_where_only_cheats_are_left_to_compare_with_is_nobodys_fault() -> None:
-    # The judge demanded right books of the last correct peer, whose memory had rotted.
+def test_checker_tolerates_corruption_of_the_last_correct_peer() -> None:
+    # The checker required correct books of a corrupted peer with only adversaries to compare with.
     bid = gb.LimitOrder("MARKET-1", "buy", price=97, quantity=1)
     offer = gb.LimitOrder("MARKET-1", "sell", price=97, quantity=1)
     run = played(
@@ -202,20 +204,20 @@ def test_rot_where_only_cheats_are_left_to_compare_with_is_nobodys_fault() -> No
     check_run(run)
 
 
-def test_where_all_witnesses_lose_their_stores_at_once_other_seals_take_the_numbers() -> None:
-    # The judge demanded a seal that was on no disk and in no memory any more.
+def test_seal_numbers_are_reused_if_all_witnesses_lose_their_stores_at_once() -> None:
+    # The checker required a seal that no longer existed on any disk or in any memory.
     cluster = cluster_of(3, seed=1, witnesses=3)
-    first = _sealed_once(cluster)
+    first = _trade_until_sealed(cluster)
     for index in range(3):
         cluster.crash(index)
     for index in range(3):
         cluster.restart(index, "lost")
-    assert _sealed_once(cluster) != first
+    assert _trade_until_sealed(cluster) != first
 
 
-def test_a_second_seal_of_a_number_is_noticed_where_one_witness_remembers_the_first() -> None:
+def test_checker_detects_a_conflicting_seal_if_one_witness_kept_its_votes() -> None:
     cluster = cluster_of(3, seed=1, witnesses=3)
-    _sealed_once(cluster)
+    _trade_until_sealed(cluster)
     votes = list(cluster.peers[0].store.votes)
     for index in range(3):
         cluster.crash(index)
@@ -223,11 +225,11 @@ def test_a_second_seal_of_a_number_is_noticed_where_one_witness_remembers_the_fi
         cluster.restart(index, "lost")
     cluster.peers[0].store.votes += votes
     with pytest.raises(AssertionError, match="has another seal 1"):
-        _sealed_once(cluster)
+        _trade_until_sealed(cluster)
 
 
-def test_an_answer_waits_if_all_who_heard_the_question_lost_their_stores() -> None:
-    # The judge demanded the outcome of an order that answers one which nobody holds any more.
+def test_entry_is_held_back_if_all_copies_of_its_causal_dependency_are_lost() -> None:
+    # The checker required the outcome of an order whose dependency no peer had any more.
     run = played(
         RunFor(1000),
         Begin(Partition((0, 2))),
@@ -245,14 +247,14 @@ def test_an_answer_waits_if_all_who_heard_the_question_lost_their_stores() -> No
     check_run(run)
     cluster = run.cluster
     assert [peer.replica.held_count for peer in cluster.peers] == [1] * 4
-    cluster.run_for(5.0)  # until the links that it had before the crash are known to be dead
-    cluster.submit(0, TEA)  # the lost log is as long again
+    cluster.run_for(5.0)  # until its links from before the crash have timed out
+    cluster.submit(0, TEA)  # the lost log regains its length
     cluster.run_for(1.0)
     assert [peer.replica.held_count for peer in cluster.peers] == [0] * 4
 
 
-def _sealed_once(cluster: gb.sim.Cluster) -> bytes:
-    """Trade until something is sealed; the first seal."""
+def _trade_until_sealed(cluster: gb.sim.Cluster) -> bytes:
+    """Submit an order, wait for it to be sealed, and return the id of the first seal."""
     cluster.run_for(1)
     cluster.submit(0, limit())
     cluster.run_for(2)

@@ -1,4 +1,4 @@
-"""Programs that repeat every call they have no answer for place each order exactly once."""
+"""Idempotent submits: clients that retry every unanswered call place each order exactly once."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ PROGRAMS = 3
 
 @dataclass(eq=False)
 class Call:
-    """A call as a program has written it down: repeated until there is an answer."""
+    """A call in a client's journal, which is retried until it is answered."""
 
     client_id: int
     commands: list[gb.Command]
     pending: PendingSubmit | None = None
     receipts: list[gb.Receipt] | None = None
-    forgotten: bool = False
-    """Nobody could tell any more whether it was placed: the program looks at its orders."""
+    too_old: bool = False
+    """Whether the outcome is unknown because the id was pruned; a client would check its orders."""
 
     @property
     def is_open(self) -> bool:
-        return self.receipts is None and not self.forgotten
+        return self.receipts is None and not self.too_old
 
 
 @dataclass(eq=False)
@@ -42,8 +42,8 @@ class Program:
     calls: list[Call] = field(default_factory=list)
 
 
-class Story:
-    """A cluster, and on each peer a program that outlives its peer."""
+class Scenario:
+    """A cluster with one client program per peer. The programs survive their peers' crashes."""
 
     def __init__(self, seed: int, *, sealed: bool) -> None:
         self.random = SeededRandom(seed)
@@ -61,7 +61,7 @@ class Story:
         for _ in range(steps):
             getattr(self, self.random.choice(STEPS))(self.random.choice(self.programs))
             self.cluster.run_for(self.random.choice((0.0, 0.001, 0.02, 0.3)))
-        self._calm()
+        self._end_faults()
         for program in self.programs:
             for _ in range(100):
                 open_calls = [call for call in program.calls if call.is_open]
@@ -72,14 +72,14 @@ class Story:
                 self.cluster.run_for(0.5)
         self.cluster.run_until_converged(600)
 
-    # ---------------------------------------------------------------- what may happen
+    # ---------------------------------------------------------------- steps
 
     def place(self, program: Program) -> None:
-        """Another call."""
+        """Send a new call."""
         self._send(program, self._new_call(program))
 
     def _new_call(self, program: Program) -> Call:
-        """One order, or a few, or taking back what the latest answer told of."""
+        """Create a call that places orders, or cancels the latest acknowledged order."""
         random = self.random
         client_id = 1 + 3 * len(program.calls)
         known = [receipt for call in program.calls for receipt in call.receipts or ()]
@@ -99,12 +99,12 @@ class Story:
         return program.calls[-1]
 
     def repeat(self, program: Program) -> None:
-        """Out of impatience: the first try may still be under way, or answered long ago."""
+        """Retry a recent call, whose first attempt may be in flight or long since answered."""
         if program.calls:
             self._send(program, self.random.choice(program.calls[-8:]))
 
-    def hurry(self, program: Program) -> None:
-        """Twice the same call while something else is being written."""
+    def duplicate(self, program: Program) -> None:
+        """Submit the same call twice while another is being written."""
         self.place(program)
         if self.cluster.peers[program.index].alive:
             calls = program.calls[-1:] + [self._new_call(program)] * 2
@@ -131,9 +131,10 @@ class Story:
         self.cluster.set_store_failing(program.index, self.random.chance(32_768))
 
     def lose_store(self, program: Program) -> None:
-        """What left the peer has reached the others; what did not is gone, answered or not. So the
-        program repeats everything."""
-        self._calm()
+        """Lose or roll back the peer's store. Entries that were never sent are lost, even if
+        acknowledged, so the program retries every call.
+        """
+        self._end_faults()
         self.cluster.crash(program.index)
         self.cluster.run_for(5)
         self.cluster.restart(program.index, self.random.choice(("lost", "stale")))
@@ -141,32 +142,32 @@ class Story:
         for call in program.calls:
             call.receipts = None
 
-    # ---------------------------------------------------------------- what programs do
+    # ---------------------------------------------------------------- client behaviour
 
     def _send(self, program: Program, call: Call) -> None:
-        """Look for the answer of the latest try, and else try again."""
+        """Collect the result of the latest attempt, and retry the call."""
         before = call.pending
         if before is not None and before.receipts is not None:
-            self._take(call, before.receipts)
+            self._record_receipts(call, before.receipts)
         if not self.cluster.peers[program.index].alive:
             return
         call.pending = self.cluster.submit_nowait(program.index, call.commands, call.client_id)
         self.cluster.run_for(0.01)
         after = call.pending
         if after.receipts is not None:
-            self._take(call, after.receipts)
+            self._record_receipts(call, after.receipts)
         elif isinstance(after.error, gb.ClientIdTooOld):
-            call.forgotten = call.receipts is None
-            self.tally["forgotten"] += 1
+            call.too_old = call.receipts is None
+            self.tally["too old"] += 1
 
-    def _take(self, call: Call, receipts: list[gb.Receipt]) -> None:
+    def _record_receipts(self, call: Call, receipts: list[gb.Receipt]) -> None:
         if call.receipts is not None:
             self.tally["answered again"] += 1
             ids = [receipt.command_id for receipt in receipts]
             assert ids == [receipt.command_id for receipt in call.receipts]
         call.receipts = receipts
 
-    def _calm(self) -> None:
+    def _end_faults(self) -> None:
         cluster = self.cluster
         cluster.heal()
         for program in self.programs:
@@ -174,37 +175,37 @@ class Story:
             self.restart(program)
         cluster.run_until_converged(600)
 
-    # ---------------------------------------------------------------- what must be so
+    # ---------------------------------------------------------------- invariants
 
     def check(self) -> None:
         for program in self.programs:
             placed = Counter[int]()
-            meant = {call.client_id: call.commands for call in program.calls}
+            intended = {call.client_id: call.commands for call in program.calls}
             author = self.cluster.peers[program.index].peer_id
             for entry in self._log_of(author):
                 commands, client_ids = decode_calls(entry.payload, 1)
                 for client_id in dict.fromkeys(client_ids):
                     placed[client_id] += 1
-                    stands = tuple(
+                    logged = tuple(
                         command
-                        for command, one in zip(commands, client_ids, strict=True)
-                        if one == client_id
+                        for command, command_client_id in zip(commands, client_ids, strict=True)
+                        if command_client_id == client_id
                     )
-                    wanted = to_instructions(meant[client_id], self.cluster.genesis, author)
-                    assert stands == dated(wanted, entry.hlc >> 16)
+                    wanted = to_instructions(intended[client_id], self.cluster.genesis, author)
+                    assert logged == dated(wanted, entry.hlc >> 16)
             for call in program.calls:
-                assert call.forgotten or placed[call.client_id] == 1, f"{call}: {placed}"
+                assert call.too_old or placed[call.client_id] == 1, f"{call}: {placed}"
                 assert placed[call.client_id] <= 1, f"{call} was placed twice"
 
     def _note_written(self, cluster: Cluster) -> None:
-        """Peers drop what is old; here it is kept."""
+        """Record each peer's latest own entry, since peers prune old ones."""
         for peer in cluster.peers:
             log = peer.replica.logs.get(peer.peer_id) if peer.alive else None
             if log is not None and log.entries:
                 self.written[log.entries[-1].id] = log.entries[-1]
 
     def _log_of(self, author: gb.PeerId) -> Iterator[Entry]:
-        """The whole log, newest first."""
+        """Yield an author's complete log, newest first."""
         head = self.cluster.peers[0].replica.head(author).head_id
         while head != NO_ENTRY:
             yield self.written[head]
@@ -214,7 +215,7 @@ class Story:
 STEPS = (
     ("place",) * 8
     + ("repeat",) * 5
-    + ("hurry",) * 2
+    + ("duplicate",) * 2
     + ("crash", "restart", "restart", "cut_off", "heal")
 )
 STEPS += ("heal", "fill_disk", "lose_store")
@@ -224,16 +225,16 @@ STEPS += ("heal", "fill_disk", "lose_store")
 @pytest.mark.parametrize("seed", repeated(range(100), first=8))
 @pytest.mark.parametrize("sealed", [True, False], ids=["sealed", "open"])
 def test_each_order_is_placed_exactly_once(seed: int, sealed: bool) -> None:
-    story = Story(seed, sealed=sealed)
-    story.run(steps=100)
-    story.check()
+    scenario = Scenario(seed, sealed=sealed)
+    scenario.run(steps=100)
+    scenario.check()
 
 
 @pytest.mark.long
-def test_the_stories_repeat_and_lose_much() -> None:
+def test_scenarios_exercise_many_retries_and_lost_stores() -> None:
     tally = Counter[str]()
     for seed in range(6):
-        story = Story(seed, sealed=True)
-        story.run(steps=100)
-        tally += story.tally
+        scenario = Scenario(seed, sealed=True)
+        scenario.run(steps=100)
+        tally += scenario.tally
     assert tally["answered again"] > 50 and tally["stores lost"] > 5

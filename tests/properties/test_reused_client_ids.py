@@ -1,4 +1,4 @@
-"""Client ids over pruning: every retry is accepted, and a provably different call is refused."""
+"""Client ids across pruning: every retry is accepted, and a provably different call is refused."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Simulated stores that fail for a while: what is on them is a whole log of each author, always."""
+"""Despite write failures, a simulated store always holds a gapless log of each author."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ GENESIS = make_genesis(1)
 
 @pytest.mark.long
 def test_no_store_ever_has_a_gap_in_any_fault_schedule() -> None:
-    """A failed write takes the later ones with it: nothing is written after what is missing."""
-    bites: Counter[str] = Counter()
+    """A failed write also fails the writes queued after it, so nothing is stored beyond a gap."""
+    effects: Counter[str] = Counter()
 
     @seed(20260101)
     @settings(max_examples=40)
@@ -30,22 +30,22 @@ def test_no_store_ever_has_a_gap_in_any_fault_schedule() -> None:
         schedule=fault_schedules(min_peers=3, markets=1, min_orders=30, min_faults=3),
         cluster_seed=st.integers(0, 65_535),
     )
-    def one_schedule(schedule: Schedule, cluster_seed: int) -> None:
+    def play_schedule(schedule: Schedule, cluster_seed: int) -> None:
         run = ScheduleRun(schedule, GENESIS, cluster_seed)
         run.cluster.on_step(StoresWithoutGaps())
         run.play()
         check_run(run)
-        bites["failed"] += run.cluster.counters.writes_failed > 0
-        bites["lost"] += run.cluster.counters.unpersisted_entries_lost > 0
+        effects["failed"] += run.cluster.counters.writes_failed > 0
+        effects["lost"] += run.cluster.counters.unpersisted_entries_lost > 0
 
-    one_schedule()
-    assert bites["failed"] >= 3 and bites["lost"] >= 5, bites
+    play_schedule()
+    assert effects["failed"] >= 3 and effects["lost"] >= 5, effects
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("number", repeated(range(20), first=4))
-def test_no_store_has_a_gap_where_disks_fail_all_the_time(number: int) -> None:
-    """Disks that are slow and full now and then, power that fails now and then."""
+def test_no_store_has_a_gap_under_frequent_disk_failures(number: int) -> None:
+    """Disks are slow and intermittently full, and peers crash at random."""
     random = SeededRandom(number)
     cluster = cluster_of(4, seed=number, store_delay=(0.001, 0.08))
     cluster.on_step(StoresWithoutGaps())
@@ -69,7 +69,7 @@ def test_no_store_has_a_gap_where_disks_fail_all_the_time(number: int) -> None:
     cluster.run_until_converged(30)
     assert cluster.counters.writes_failed > 5 and cluster.counters.crashes > 0
     check_all(cluster)
-    for peer in cluster.peers:  # all at once: now there is only what the stores hold
+    for peer in cluster.peers:  # crash all at once, so that only stored state survives
         cluster.crash(peer.index)
     for peer in cluster.peers:
         cluster.restart(peer.index)

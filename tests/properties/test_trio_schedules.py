@@ -1,8 +1,8 @@
-"""Schedules that ran in the simulator run again on trio peers, and lead to the same.
+"""Differential tests: schedules from the simulator give the same results on trio peers.
 
-Where links are even (a fixed latency, so that no clock is corrected) every entry is signed at the
-same time in both worlds, and the two must agree to the last byte of the roots. Where anything goes,
-the trio peers must agree with each other and with the slow twin that reads the merged log once.
+With a fixed latency no clock is corrected, so each entry is signed at the same time in both, and
+the roots must be identical. Under arbitrary schedules, the trio peers must agree with each other
+and with the reference model, which replays the merged log once.
 """
 
 import sys
@@ -17,8 +17,8 @@ from hypothesis import Phase, given, seed, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import run_state_machine_as_test
 from reference.replay import replay_of
-from support.schedules import log_ends, standing_receipts
-from support.trio_world import TrioWorld, play_on_trio
+from support.schedules import forked_log_lengths, valid_receipts
+from support.trio_world import TrioHarness, play_on_trio
 
 import gossipbook as gb
 from gossipbook.sim.strategies import (
@@ -41,45 +41,45 @@ from gossipbook.sim.strategies import (
 from gossipbook.storage.memory import OpenMemoryStore
 
 GENESIS = make_genesis(2)
-quietly = settings(
+single_failure = settings(
     report_multiple_bugs=False,
     phases=[Phase.generate, Phase.shrink],
 )
 
 
-class TwoWorldsMachine(ClusterMachine):
-    """What happened in the simulator happens again on trio peers."""
+class DifferentialMachine(ClusterMachine):
+    """A state machine that replays each simulator run on trio peers, and compares the results."""
 
     link = gb.Link(latency=(0.02, 0.02), loss=0.1, duplication=0.1)
     tally: ClassVar[Counter[str]] = Counter()
 
     def __init__(self) -> None:
         super().__init__()
-        self.cluster.run_for(0.0005)  # the middle of a millisecond: no clock is on the border
+        self.cluster.run_for(0.0005)  # mid-millisecond, so that no clock is on a rounding boundary
 
     def teardown(self) -> None:
         super().teardown()
         if sys.exc_info()[0] is None:
-            play_on_trio(self.cluster, self.link, self.judge)
+            play_on_trio(self.cluster, self.link, self.compare_with_simulator)
 
-    def judge(self, world: TrioWorld) -> None:
+    def compare_with_simulator(self, harness: TrioHarness) -> None:
         cluster, tally = self.cluster, self.tally
-        simulated, peers = cluster.correct_peers[0], world.running
-        assert len(peers) == len(cluster.peers) and world.refused == 0
+        simulated, peers = cluster.correct_peers[0], harness.running
+        assert len(peers) == len(cluster.peers) and harness.refused == 0
         tally["runs"] += 1
         tally["crashes"] += cluster.counters.crashes
         tally["partitions"] += cluster.transcript().count("cluster.partition(")
         tally["trades"] += simulated.replica.trade_count()
-        if world.delayed:  # signed later, perhaps together: other timestamps and command ids
+        if harness.delayed:  # signed later, perhaps together: other timestamps and command ids
             tally["delayed"] += 1
             for market in self.genesis.markets:
-                said = Counter(
+                on_trio = Counter(
                     record.command_id.author for record in peers[0].commands(market.symbol)
                 )
-                told = Counter(
+                in_simulator = Counter(
                     record.command_id.author for record in simulated.commands(market.symbol)
                 )
-                assert said == told, f"{market.symbol}: everybody said as much in both worlds"
+                assert on_trio == in_simulator, f"{market.symbol}: command counts per author differ"
             return
         for peer in peers:
             assert peer.frontier_root == simulated.frontier_root
@@ -90,20 +90,20 @@ class TwoWorldsMachine(ClusterMachine):
 
 
 @pytest.mark.long
-def test_the_cluster_machine_gives_the_same_roots_on_trio_peers() -> None:
-    TwoWorldsMachine.tally.clear()
+def test_cluster_machine_gives_the_same_roots_on_trio_peers() -> None:
+    DifferentialMachine.tally.clear()
     run_state_machine_as_test(
-        TwoWorldsMachine,
-        settings=settings(quietly, max_examples=40, stateful_step_count=30),
+        DifferentialMachine,
+        settings=settings(single_failure, max_examples=40, stateful_step_count=30),
     )
-    tally = TwoWorldsMachine.tally
+    tally = DifferentialMachine.tally
     assert tally["runs"] >= 25 and tally["trades"] > 60, tally
     assert tally["crashes"] > 5 and tally["partitions"] > 5, tally
     assert tally["delayed"] * 4 < tally["runs"], f"too few were comparable: {tally}"
 
 
-def tamed(schedule: Schedule) -> Schedule:
-    """Without cheats and rot (trio has no hook for them), and with clocks seconds off, no more."""
+def adapted_for_trio(schedule: Schedule) -> Schedule:
+    """Remove faults that need simulator hooks, and limit clock offsets to a few seconds."""
     steps, numbers, begun = [], {}, 0
     for step in schedule.steps:
         if isinstance(step, Begin):
@@ -125,33 +125,33 @@ def tamed(schedule: Schedule) -> Schedule:
     return replace(schedule, steps=tuple(steps))
 
 
-def check_against_twin(world: TrioWorld) -> None:
-    first, *others = world.running
+def check_against_reference(harness: TrioHarness) -> None:
+    first, *others = harness.running
     entries = [entry for log in first.replica.logs.values() for entry in log.entries]
-    twins = replay_of(first, until_ms=1 << 46)
+    references = replay_of(first, until_ms=1 << 46)
     assert first.replica.held_count == 0, "everything has been applied"
     for peer in (first, *others):
-        for symbol, naive in twins.items():
+        for symbol, naive in references.items():
             assert [record.command_id for record in peer.commands(symbol)] == [
                 events[0].command_id for events in naive.events
             ]
             assert peer.book(symbol).root == naive.root()
             assert peer.trades(symbol) == first.trades(symbol)
-    disk_lost = {one.keypair.peer_id for one in world.peers if one.disk_lost}
-    convicts = {proof.author for proof in first.proofs()}
-    assert convicts <= disk_lost, "nobody else can have signed a seq twice"
+    disk_lost = {peer.keypair.peer_id for peer in harness.peers if peer.disk_lost}
+    equivocators = {proof.author for proof in first.proofs()}
+    assert equivocators <= disk_lost, "nobody else can have signed a seq twice"
     held = {entry.id for entry in entries}
-    for receipt in standing_receipts(
-        world.receipts,
-        ends=log_ends(first),
+    for receipt in valid_receipts(
+        harness.receipts,
+        ends=forked_log_lengths(first),
         disk_lost=disk_lost,
-        disks=[one.on_disk for one in world.peers],
+        disks=[peer.on_disk for peer in harness.peers],
     ):
         assert receipt.entry_id in held, f"an order with a receipt is gone: {receipt}"
 
 
-def play_power_failure(store: str, judge: Callable[[TrioWorld], None]) -> None:
-    """It comes after eight orders, which are on their author's disk by then, and nowhere else."""
+def play_power_failure(store: str, check: Callable[[TrioHarness], None]) -> None:
+    """Crash a peer after eight orders, which by then are only on its own disk."""
     tea = gb.LimitOrder("MARKET-0", "buy", price=97, quantity=1)
     schedule = Schedule(
         peers=3,
@@ -168,56 +168,58 @@ def play_power_failure(store: str, judge: Callable[[TrioWorld], None]) -> None:
     )
     run = ScheduleRun(schedule, GENESIS, seed=0)
     run.play_steps()
-    play_on_trio(run.cluster, schedule.link, judge)
+    play_on_trio(run.cluster, schedule.link, check)
 
 
-def test_orders_are_gone_with_the_only_disk_that_held_them() -> None:
-    def judge(world: TrioWorld) -> None:
-        check_against_twin(world)
-        assert len(world.receipts) == 9 and world.running[0].entry_count == 1
+def test_unreplicated_orders_are_lost_with_their_authors_disk() -> None:
+    def check(harness: TrioHarness) -> None:
+        check_against_reference(harness)
+        assert len(harness.receipts) == 9 and harness.running[0].entry_count == 1
 
-    play_power_failure("lost", judge)
+    play_power_failure("lost", check)
 
 
-def test_orders_that_a_disk_should_still_hold_are_missed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The judge is judged: a store that keeps nothing of what it is given does not pass."""
-    play_power_failure("kept", check_against_twin)
+def test_checker_detects_orders_missing_from_an_intact_disk(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """As a negative control, a store that discards all writes must fail the check."""
+    play_power_failure("kept", check_against_reference)
 
-    async def forget(*_: object) -> None:
+    async def discard(*_: object) -> None:
         await trio.lowlevel.checkpoint()
 
-    def judge(world: TrioWorld) -> None:
+    def check(harness: TrioHarness) -> None:
         with pytest.raises(AssertionError, match="an order with a receipt is gone"):
-            check_against_twin(world)
+            check_against_reference(harness)
 
-    monkeypatch.setattr(OpenMemoryStore, "write", forget)
-    play_power_failure("kept", judge)
+    monkeypatch.setattr(OpenMemoryStore, "write", discard)
+    play_power_failure("kept", check)
 
 
 @pytest.mark.long
-def test_fault_schedules_end_equal_and_right_on_trio_peers() -> None:
+def test_fault_schedules_converge_to_the_reference_on_trio_peers() -> None:
     tally: Counter[str] = Counter()
 
     @seed(2)
-    @settings(quietly, max_examples=25)
+    @settings(single_failure, max_examples=25)
     @given(
         schedule=fault_schedules(min_peers=3, markets=2, min_orders=30, min_faults=3),
         cluster_seed=st.integers(0, 65_535),
     )
-    def one_schedule(schedule: Schedule, cluster_seed: int) -> None:
-        run = ScheduleRun(tamed(schedule), GENESIS, cluster_seed)
+    def play_schedule(schedule: Schedule, cluster_seed: int) -> None:
+        run = ScheduleRun(adapted_for_trio(schedule), GENESIS, cluster_seed)
         run.play_steps()
 
-        def judge(world: TrioWorld) -> None:
-            check_against_twin(world)
-            counters = world.network.counters
-            tally["receipts"] += len(world.receipts)
-            tally["refused"] += world.refused
+        def check(harness: TrioHarness) -> None:
+            check_against_reference(harness)
+            counters = harness.network.counters
+            tally["receipts"] += len(harness.receipts)
+            tally["refused"] += harness.refused
             tally["lost"] += counters.messages_lost
             tally["cut"] += counters.messages_cut
-            tally["undone"] += sum(p.replica.undone_count for p in world.running)
+            tally["undone"] += sum(p.replica.undone_count for p in harness.running)
 
-        play_on_trio(run.cluster, schedule.link, judge, seed=cluster_seed)
+        play_on_trio(run.cluster, schedule.link, check, seed=cluster_seed)
 
-    one_schedule()
-    assert all(tally[what] for what in ("receipts", "refused", "lost", "cut", "undone")), tally
+    play_schedule()
+    assert all(tally[kind] for kind in ("receipts", "refused", "lost", "cut", "undone")), tally

@@ -1,6 +1,6 @@
-"""Authors who sign valid chains, and what a set of their entries means by the letter of the rules.
+"""Test authors that sign valid hash chains, and a reference model of logs and forks.
 
-The naive functions look at all entries at once and keep nothing, so arrival order cannot matter.
+The naive functions are stateless and see all entries at once, so arrival order cannot matter.
 """
 
 from collections.abc import Iterable, Sequence
@@ -15,7 +15,7 @@ GENESIS = Genesis("test", [Market("AAA"), Market("BBB")], start=START_MS)
 
 
 def at(milliseconds: int, counter: int = 0) -> int:
-    """A timestamp so many milliseconds after the network's start."""
+    """Return the hybrid logical timestamp this many milliseconds after the network's start."""
     return START_MS + milliseconds << 16 | counter
 
 
@@ -28,7 +28,7 @@ def sell(price: int, lots: int = 1, market: int = 0) -> Placement:
 
 
 class TestAuthor:
-    """Signs one entry after another; ``branch`` gives a second history with the same key."""
+    """An author that signs a chain of entries. ``branch`` forks the chain under the same key."""
 
     __test__ = False
 
@@ -61,7 +61,7 @@ class TestAuthor:
         return entry
 
     def branch(self, length: int) -> "TestAuthor":
-        """The same author, going on differently after so many entries."""
+        """Return a copy of this author with only its first ``length`` entries."""
         other = TestAuthor.__new__(TestAuthor)
         other.genesis, other.keypair, other.author = self.genesis, self.keypair, self.author
         other.network_id = self.network_id
@@ -70,36 +70,38 @@ class TestAuthor:
 
 
 def fresh(entry: Entry) -> Entry:
-    """The entry as another process would hold it: nothing worked out yet."""
+    """Return a copy of the entry without cached fields, as another process would receive it."""
     return entry.changed()
 
 
 def naive_k(entries: Iterable[Entry]) -> int | None:
-    """The least seq at which two entries of one author show a fork."""
+    """Return the lowest seq at which two entries of one author prove a fork, or None."""
     everything = list(entries)
-    forks = [one.seq for one in everything for two in everything if is_evidence(one, two)]
+    forks = [
+        first.seq for first in everything for second in everything if is_evidence(first, second)
+    ]
     return min(forks, default=None)
 
 
-def is_evidence(one: Entry, two: Entry) -> bool:
-    """Whether the two show a fork at ``one.seq``."""
-    if one.seq == two.seq:
-        return one.id != two.id
-    return two.seq == one.seq + 1 and two.prev != one.id
+def is_evidence(first: Entry, second: Entry) -> bool:
+    """Return whether the two entries prove a fork at ``first.seq``."""
+    if first.seq == second.seq:
+        return first.id != second.id
+    return second.seq == first.seq + 1 and second.prev != first.id
 
 
 def naive_log(entries: Sequence[Entry]) -> list[EntryId]:
-    """The ids of the entries of one author that count."""
+    """Return the ids of an author's valid log: the gapless prefix before any fork."""
     k = naive_k(entries)
     by_seq = {entry.seq: entry.id for entry in entries if k is None or entry.seq < k}
-    counting: list[EntryId] = []
-    while len(counting) in by_seq:
-        counting.append(by_seq[len(counting)])
-    return counting
+    valid: list[EntryId] = []
+    while len(valid) in by_seq:
+        valid.append(by_seq[len(valid)])
+    return valid
 
 
 def naive_effective(entries: Sequence[Entry]) -> list[int]:
-    """The effective timestamps of a chain."""
+    """Return the effective timestamps of a chain, which increase strictly."""
     effective: list[int] = []
     for entry in entries:
         effective.append(max(entry.hlc, effective[-1] + 1) if effective else entry.hlc)

@@ -1,8 +1,8 @@
-"""Ed25519 by the book (RFC 8032, section 5.1), slowly: points of any order, and signatures that no
-honest signer makes.
+"""A slow reference implementation of Ed25519 (RFC 8032, section 5.1), for constructing points of
+any order and signatures that no honest signer produces.
 
-The curve has 8 times as many points as its group of prime order: each point is one of that group
-plus one of the eight in ``TORSION``. Verifiers disagree about signatures with such a part.
+The curve has cofactor 8: each point is the sum of a point in the prime-order subgroup and one of
+the eight in ``TORSION``. Verifiers disagree about signatures with a torsion component.
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ class Point(NamedTuple):
         return total
 
     def encode(self, *, above: bool = False) -> bytes:
-        """Its 32 bytes; ``above``: with a ``y`` that is not reduced, if that has room."""
+        """Return the 32-byte encoding. With ``above``, encode ``y + PRIME``, which must fit."""
         y = self.y + above * PRIME
         assert y < 2**255
         return (y | (self.x & 1) << 255).to_bytes(32, "little")
 
 
 def point_at(y: int, *, odd: bool = False) -> Point | None:
-    """The point with this ``y`` and an odd or even ``x``; None if the curve has none."""
+    """Return the point with this ``y`` and this parity of ``x``, or None if there is none."""
     square = (y * y - 1) * pow(D * y * y + 1, -1, PRIME) % PRIME
     x = pow(square, (PRIME + 3) // 8, PRIME)
     if x * x % PRIME != square:
@@ -66,28 +66,28 @@ def _point_of_order_8() -> Point:
         point = point_at(y)
         if point is not None and point.times(ORDER).times(4) != IDENTITY:
             return point.times(ORDER)
-    raise AssertionError("one in two points has such a part")
+    raise AssertionError("no point with a torsion component of order 8 was found")
 
 
 TORSION = [_point_of_order_8().times(number) for number in range(8)]
 
 
 def digest(commitment: bytes, key: bytes, message: bytes) -> int:
-    """The number that binds a signature to its key and message."""
+    """Return the challenge scalar, which binds a signature to its key and message."""
     return int.from_bytes(sha512(commitment + key + message).digest(), "little") % ORDER
 
 
 def decode(data: bytes) -> Point:
-    """The point of these bytes, in whichever spelling. Raises ValueError if there is none."""
+    """Decode a point, even from a non-canonical encoding. Raise ValueError if there is none."""
     number = int.from_bytes(data, "little")
     point = point_at(number % 2**255 % PRIME, odd=bool(number >> 255))
     if point is None:
-        raise ValueError("no point of the curve")
+        raise ValueError("not a point on the curve")
     return point
 
 
 def holds(key: bytes, message: bytes, signature: bytes, *, cofactor: int) -> bool:
-    """Whether the equation of the RFC holds times 1, or times 8, which not all libraries do."""
+    """Return whether the verification equation holds with ``cofactor`` 1 or 8; libraries differ."""
     first, scalar = signature[:32], int.from_bytes(signature[32:], "little")
     right = decode(first).plus(decode(key).times(digest(first, key, message)))
     return BASE.times(scalar).times(cofactor) == right.times(cofactor)

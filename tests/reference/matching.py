@@ -1,11 +1,11 @@
-"""A market by the letter of the rules: plain lists, searched from end to end, and no way back.
+"""Reference model of the matching engine: plain lists, linear searches, and no undo.
 
-It shares with the engine only the values that go in and come out (commands, events, order status)
-and the definition of the Merkle root by its own twin. `random_commands` makes streams that trade,
-cancel, replace and break every rule often.
+It shares only the input and output types (commands, events, order status) with the engine, and
+computes Merkle roots with ``reference.merkle``. `random_commands` generates streams that often
+trade, cancel, replace and violate every rule.
 
-Funds are never updated: whenever they are needed, they are summed anew from the trades and the
-book, in exact fractions that do not depend on the market's units.
+Balances are never stored. They are recomputed from the trades and the book on demand, in exact
+fractions that do not depend on the market's units.
 """
 
 from dataclasses import dataclass, replace
@@ -49,7 +49,7 @@ class NaiveOrder:
 
 
 class Amounts(NamedTuple):
-    """Equal to the ``Funds`` with the same values."""
+    """A quantity and an amount of cash. Compares equal to ``Funds`` with the same values."""
 
     quantity: Fraction = Fraction(0)
     cash: Fraction = Fraction(0)
@@ -62,7 +62,7 @@ class Amounts(NamedTuple):
 
 
 class Transfer(NamedTuple):
-    """What a trade, or the replacement of a key, moved from one author to another."""
+    """The amounts that a trade or a key replacement moved from one author to another."""
 
     giver: bytes
     receiver: bytes
@@ -82,15 +82,15 @@ class NaiveMarket:
         self.notional = 0
         self.cancelled = 0
         self.tickets = 0
-        self.counted_from = 0  # the first command of which the root tells the outcome
+        self.counted_from = 0  # the first command whose outcome the root covers
         self.transfers: list[Transfer] = []  # since the market has had funds
         self.retired: set[bytes] = set()  # keys that were replaced
-        self.draws_on: dict[bytes, bytes] = {}  # whose endowment a replacement key has
+        self.draws_on: dict[bytes, bytes] = {}  # by replacement key: whose endowment it has
 
     def forget(self) -> None:
-        """There is a checkpoint: nobody knows any more how orders ended."""
+        """Drop the statuses of closed orders, as a checkpoint does."""
         resting = {order.key for order in self.resting}
-        self.statuses = {key: of for key, of in self.statuses.items() if key in resting}
+        self.statuses = {key: status for key, status in self.statuses.items() if key in resting}
         self.counted_from = len(self.events)
 
     def apply(
@@ -99,8 +99,8 @@ class NaiveMarket:
         self.key, self.now, self.time = key, [], EPOCH + timedelta(milliseconds=time_ms)
         self.now_ms = max(time_ms, not_before_ms)
         self.commands += 1
-        over = [order for order in self.resting if self._is_over(order.expires_ms)]
-        for order in sorted(over, key=lambda order: (order.expires_ms, order.key)):
+        due = [order for order in self.resting if self._has_expired(order.expires_ms)]
+        for order in sorted(due, key=lambda order: (order.expires_ms, order.key)):
             self.resting.remove(order)
             self._cancelled(order, "expired")
         expired, self.now = self.now, []
@@ -116,7 +116,7 @@ class NaiveMarket:
         self.events.append(self.now)
         return self.now
 
-    def _is_over(self, expires_ms: int) -> bool:
+    def _has_expired(self, expires_ms: int) -> bool:
         return 0 < expires_ms <= self.now_ms
 
     # Hours.
@@ -134,18 +134,18 @@ class NaiveMarket:
     # Funds.
 
     def available(self, author: bytes, at_ms: int = 0) -> Amounts | None:
-        """What is left beside the open orders that have not expired by ``at_ms``."""
-        return None if self.market.funds is None else self._left(author, self.market, at_ms)
+        """Return the funds not reserved by orders that are still open at ``at_ms``."""
+        return None if self.market.funds is None else self._unreserved(author, self.market, at_ms)
 
-    def _left(self, author: bytes, terms: Market, at_ms: int) -> Amounts:
+    def _unreserved(self, author: bytes, terms: Market, at_ms: int) -> Amounts:
         left = self._endowment(author, terms).plus(*self.gained(author))
         for order in self.resting:
             if order.key[0] == author and not 0 < order.expires_ms <= at_ms:
-                left = left.minus(*self._held_by(order))
+                left = left.minus(*self._reserved_by(order))
         return left
 
     def balance(self, author: bytes) -> Amounts:
-        """What the author owns, whether or not open orders hold it."""
+        """Return the author's total funds, including those reserved by open orders."""
         return self._endowment(author, self.market).plus(*self.gained(author))
 
     def _endowment(self, author: bytes, terms: Market) -> Amounts:
@@ -164,12 +164,12 @@ class NaiveMarket:
                 gained = gained.minus(*amounts)
         return gained
 
-    def _held_by(self, order: NaiveOrder) -> Amounts:
+    def _reserved_by(self, order: NaiveOrder) -> Amounts:
         if order.side == "sell":
             return Amounts(quantity=Fraction(self.size(order.remaining)))
         if order.price > 0:
             return Amounts(cash=self._value(order.price, order.remaining))
-        offers = [of for of in self._makers(order) if of.key[0] != order.key[0]]
+        offers = [maker for maker in self._makers(order) if maker.key[0] != order.key[0]]
         wanted, cash = order.remaining, Fraction(0)
         for offer in sorted(offers, key=self._priority):
             lots = min(wanted, offer.remaining)
@@ -182,24 +182,26 @@ class NaiveMarket:
     def _is_covered(self, order: NaiveOrder, instead_of: NaiveOrder | None = None) -> bool:
         if self.market.funds is None:
             return True
-        needed = self._held_by(order)
+        needed = self._reserved_by(order)
         if instead_of is not None:
-            needed = needed.minus(*self._held_by(instead_of))
+            needed = needed.minus(*self._reserved_by(instead_of))
         pairs = zip(needed, self.available(order.key[0]), strict=True)
         return all(need <= 0 or need <= left for need, left in pairs)
 
     # Changes between commands, each at a checkpoint.
 
     def would_overdraw(self, market: Market, at_ms: int = 0) -> bool:
-        """Return whether anybody would have less than nothing with this market's funds."""
+        """Return whether any author would be overdrawn under this market's funds."""
         if market.funds is None:
             return False
         authors = {order.key[0] for order in self.resting}
         authors |= {author for transfer in self.transfers for author in transfer[:2]}
-        return any(min(self._left(author, market, at_ms)) < 0 for author in authors - {ISSUER})
+        return any(
+            min(self._unreserved(author, market, at_ms)) < 0 for author in authors - {ISSUER}
+        )
 
     def change_terms(self, market: Market, seal_ms: int = 0) -> None:
-        """Take over the funds and hours of a market in the units of the resting orders."""
+        """Adopt the funds and hours of ``market``, which must be in the resting orders' units."""
         moves_close = market.closes != self.market.closes
         self.market = market
         if market.funds is None:
@@ -209,7 +211,7 @@ class NaiveMarket:
             self._open(order)
 
     def inherit(self, old: bytes, new: bytes) -> None:
-        """``new`` replaces the key ``old``, whose orders have been cancelled."""
+        """Transfer the funds of key ``old``, whose orders are cancelled, to its replacement."""
         if self.market.funds is None:
             return
         is_fresh = not (
@@ -247,7 +249,7 @@ class NaiveMarket:
         )  # fmt: skip
         if not self._is_covered(order):
             self._reject("insufficient-funds")
-        elif self._is_over(expires_ms):
+        elif self._has_expired(expires_ms):
             self._reject("expired")
         elif time_in_force == 2 and not self._could_fill(order):
             self._reject("fok-unfillable")
@@ -256,7 +258,7 @@ class NaiveMarket:
         else:
             accepted = Accepted(
                 self.id(key), self.id(key), side, self.price(price), self.size(quantity),
-                self.end(expires_ms),
+                self.expiry(expires_ms),
             )  # fmt: skip
             self.now.append(accepted)
             self._trade(order)
@@ -292,7 +294,7 @@ class NaiveMarket:
         if not self._is_covered(moved, instead_of=order):
             self._reject("insufficient-funds")
             return
-        if self._is_over(replacement.expires_ms):
+        if self._has_expired(replacement.expires_ms):
             self.resting.remove(order)
             self._cancelled(order, "expired")
             return
@@ -316,8 +318,8 @@ class NaiveMarket:
             keeps_place,
             order.side,
             self.price(order.price),
-            self.end(moved.expires_ms),
-            self.end(order.expires_ms),
+            self.expiry(moved.expires_ms),
+            self.expiry(order.expires_ms),
         )
         self.now.append(replaced)
         if keeps_place:
@@ -352,7 +354,7 @@ class NaiveMarket:
         return min(self._makers(taker), key=self._priority, default=None)
 
     def _makers(self, taker: NaiveOrder) -> list[NaiveOrder]:
-        """Every order on the other side whose price the taker accepts."""
+        """Return all resting orders on the other side that the taker's price crosses."""
         return [
             order
             for order in self.resting
@@ -396,8 +398,8 @@ class NaiveMarket:
             trade = Trade(
                 self.id(self.key), self.id(taker.key), self.id(maker.key),
                 self.price(maker.price), self.size(lots), taker.side, self.market.symbol,
-                self.price(taker.price), self.time, self.end(taker.expires_ms),
-                self.end(maker.expires_ms),
+                self.price(taker.price), self.time, self.expiry(taker.expires_ms),
+                self.expiry(maker.expires_ms),
             )  # fmt: skip
             self.now.append(trade)
             if self.market.funds is not None:
@@ -420,7 +422,7 @@ class NaiveMarket:
             if maker.remaining == 0:
                 self.resting.remove(maker)
 
-    # What comes of it.
+    # Outcomes.
 
     def _rest(self, order: NaiveOrder) -> None:
         order.ticket = self.tickets
@@ -432,7 +434,8 @@ class NaiveMarket:
         self.statuses[order.key] = replace(
             self.statuses[order.key], price=self.price(order.price),
             quantity=self.size(order.quantity), remaining=self.size(order.remaining),
-            filled=self.size(order.quantity - order.remaining), expires=self.end(order.expires_ms),
+            filled=self.size(order.quantity - order.remaining),
+            expires=self.expiry(order.expires_ms),
         )  # fmt: skip
 
     def _cancelled(self, order: NaiveOrder, reason: str) -> None:
@@ -441,7 +444,7 @@ class NaiveMarket:
         side, price = order.side, self.price(order.price)
         cancelled = Cancelled(
             self.id(self.key), self.id(order.key), quantity, reason, side, price,
-            self.end(order.expires_ms),
+            self.expiry(order.expires_ms),
         )  # fmt: skip
         self.now.append(cancelled)
         self._open(order)
@@ -455,7 +458,7 @@ class NaiveMarket:
         self.rejections += 1
         self.now.append(Rejected(self.id(self.key), reason))
 
-    # What it looks like.
+    # Conversions and queries.
 
     def id(self, key: Key) -> CommandId:
         return CommandId(self.market.symbol, *key)
@@ -463,7 +466,7 @@ class NaiveMarket:
     def price(self, ticks: int) -> Decimal | None:
         return ticks * self.market.tick_size if ticks else None
 
-    def end(self, expires_ms: int) -> datetime | None:
+    def expiry(self, expires_ms: int) -> datetime | None:
         return EPOCH + timedelta(milliseconds=expires_ms) if expires_ms else None
 
     def size(self, lots: int) -> Decimal:
@@ -474,7 +477,7 @@ class NaiveMarket:
         return (*counts, self.lots, self.notional, self.cancelled)
 
     def orders(self) -> list[tuple[CommandId, str, Decimal, Decimal]]:
-        """Bids then asks, best price first, first come first."""
+        """Return the bids and then the asks, each in price-time priority."""
         return [
             (self.id(order.key), order.side, self.price(order.price), self.size(order.remaining))
             for side in ("buy", "sell")
@@ -511,7 +514,7 @@ def _time(ms: int) -> datetime:
 
 
 def _outcome_code(event: Event) -> int:
-    """As docs/reference/wire.md lists them."""
+    """Return the event's outcome code, as listed in docs/reference/wire.md."""
     match event:
         case Rejected():
             return 16 + REJECTIONS.index(event.reason)
@@ -548,9 +551,11 @@ def random_commands(
     resting: bool = False,
     ending_from_ms: int | None = None,
 ) -> list[tuple[Key, Instruction]]:
-    """A stream in which each author's (seq, index) rises. `resting`: most orders find nobody.
-    `ending_from_ms`: half of them end some commands later, if the first comes at this time and each
-    a millisecond after the one before."""
+    """Return a command stream in which each author's (seq, index) increases.
+
+    With `resting`, most orders do not cross. With `ending_from_ms`, half of the orders expire a few
+    commands later, assuming that commands start at that time and are a millisecond apart.
+    """
     keys = [bytes([65 + author]) * 32 for author in range(authors)]
     own: dict[bytes, list[tuple[int, int]]] = {key: [] for key in keys}
     place: dict[bytes, tuple[int, int]] = dict.fromkeys(keys, (0, -1))
@@ -572,10 +577,10 @@ def random_commands(
                 instruction = Cancellation(0, *target)
             else:
                 instruction = _random_replacement(random, target, prices, largest)
-        may_end = isinstance(instruction, Replacement) or (
+        may_expire = isinstance(instruction, Replacement) or (
             isinstance(instruction, Placement) and instruction.price > 0
         )
-        if ending_from_ms is not None and may_end and random.chance(32_768):
+        if ending_from_ms is not None and may_expire and random.chance(32_768):
             expires_ms = ending_from_ms + number + random.between(-1, 12)
             instruction = instruction._replace(expires_ms=max(1, expires_ms))
         stream.append(((author, seq, index), instruction))

@@ -1,8 +1,8 @@
-"""What a set of entries amounts to, worked out by hand: sort, apply once, never undo.
+"""Reference model of the replica: sorts a set of entries and applies each once, without rollback.
 
-Takes the entries of one peer as an unordered pile, and where there are witnesses the seals, which
-say what comes first. Effective timestamps, order and commands are computed here from what authors
-and witnesses signed; the markets are the slow twins.
+It takes one peer's entries in any order and, if the network has witnesses, the seals, which
+determine what is applied first. Effective timestamps, ordering and commands are computed here from
+the signed data alone. The markets are the reference matching engines.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -25,7 +25,7 @@ Dated = tuple[int, Entry]  # (effective hlc, entry)
 
 
 def naive_logs(entries: Iterable[Entry]) -> dict[bytes, list[Dated]]:
-    """The log of each author, in the order of seq."""
+    """Return each author's log in seq order, with effective timestamps."""
     logs: dict[bytes, list[Entry]] = {}
     for entry in entries:
         logs.setdefault(entry.author, []).append(entry)
@@ -48,8 +48,7 @@ class Replay(dict[str, RevisedMarket]):
 
 
 def replay_of(peer: PeerView, *, until_ms: int, others: Iterable[SimulatedPeer] = ()) -> Replay:
-    """The markets that a peer's logs and seals lead to. What it has dropped of them is looked up on
-    the disks of all ``others``."""
+    """Replay a peer's logs and seals, reading its pruned history from the stores of ``others``."""
     entries = [entry for log in peer.replica.logs.values() for entry in log.entries]
     seals = [seal for seal, _ in peer.final_seals]
     stores = [other.store for other in others]
@@ -79,11 +78,12 @@ def naive_replay(
         [Mapping[bytes, int], list[RevisedMarket], Mapping[bytes, bytes]], None
     ] = lambda *_: None,
 ) -> Replay:
-    """The markets after all that is sealed, and after what else is dated up to ``until_ms`` and
-    answers nothing that is missing; what an author said beyond its fork is not missed.
+    """Return the markets after all sealed entries, and then all unsealed entries that are dated up
+    to ``until_ms`` and lack no causal dependency. Dependencies beyond a fork count as satisfied.
 
-    ``after_seal`` is called with the sealed length of each log, the markets, and the key that
-    has replaced each old one."""
+    ``after_seal`` is called with the sealed length of each log, the markets, and the replacement of
+    each replaced key.
+    """
     listings = NaiveListings(genesis.origin.markets)
     logs = naive_logs(entries)
     read = dict.fromkeys(logs, 0)
@@ -93,20 +93,24 @@ def naive_replay(
     for seal in seals:
         covered = []
         for author, length, head_id in seal.logs:
-            assert author not in ended, f"seal {seal.number} goes on with a log that had ended"
-            assert logs[author][length - 1][1].id == head_id, f"seal {seal.number} was left"
+            assert author not in ended, f"seal {seal.number} extends a closed log"
+            assert logs[author][length - 1][1].id == head_id, (
+                f"seal {seal.number} covers another branch of a log"
+            )
             covered += logs[author][read[author] : length]
             read[author] = length
-        cheats = {ForkProof.decode(proof, genesis.network_id).author for proof in seal.proofs}
+        equivocators = {ForkProof.decode(proof, genesis.network_id).author for proof in seal.proofs}
         for _, entry in covered:
             for author, length in entry.names:
-                assert read.get(author, 0) >= length or author in ended | cheats, (
-                    f"seal {seal.number} has {entry}, and not all that it answers"
+                assert read.get(author, 0) >= length or author in ended | equivocators, (
+                    f"seal {seal.number} covers {entry}, but not all its causal dependencies"
                 )
         _apply(listings, covered, not_before_ms=seal.time_ms - 2_000)
         steps_left -= 1 + sum(max(1, len(_commands(entry, listings))) for _, entry in covered)
         witnesses, heir_count = members.witnesses, len(members.heirs)
-        closed = (cheats | members.after_seal(covered, ended | cheats, listings.estates())) - ended
+        closed = (
+            equivocators | members.after_seal(covered, ended | equivocators, listings.estates())
+        ) - ended
         ended |= closed
         for author in sorted(closed):
             _cancel_all(listings, author, seal.time_ms)
@@ -153,7 +157,7 @@ def _unsealed(
     until_ms: int,
     forks: Mapping[bytes, int],
 ) -> list[Dated]:
-    """What is due behind the last seal, found by trying again until nothing more is."""
+    """Return the applicable entries after the last seal, by iterating to a fixed point."""
     found: list[Dated] = []
     before = -1
     while before < len(found):
@@ -173,7 +177,7 @@ def _unsealed(
 
 
 class NaiveMembers:
-    """Who decides, as approvals and forks change it: a change is made once a quorum wants it."""
+    """Reference model of the witness set. A change takes effect once a quorum has approved it."""
 
     def __init__(self, genesis: Genesis) -> None:
         self.witnesses = set(genesis.witnesses)
@@ -190,37 +194,39 @@ class NaiveMembers:
     def after_seal(
         self, covered: list[Dated], closed: set[bytes], estates: Collection[bytes] = ()
     ) -> set[bytes]:
-        """What a seal changes that covers these entries; the keys that it removes. ``estates``
-        have funds by name, and so can be replaced in an open network after they have ended."""
-        decide, removed = set(self.witnesses), set()
-        count, quorum = len(decide), self.quorum
+        """Apply the approvals among a seal's entries, and return the removed keys. ``estates`` are
+        keys with individual funds, which an open network can replace even after their logs have
+        closed.
+        """
+        deciders, removed = set(self.witnesses), set()
+        count, quorum = len(deciders), self.quorum
         for _, entry in _in_order(covered):
-            if entry.kind == 1 and entry.author in decide and cbor2.loads(entry.payload)[0] < 3:
+            if entry.kind == 1 and entry.author in deciders and cbor2.loads(entry.payload)[0] < 3:
                 self.approvals.setdefault(entry.payload, set()).add(entry.author)
         self.witnesses = self.witnesses - closed or self.witnesses
         for data, approved in list(self.approvals.items()):
-            what, key, *more = cbor2.loads(data)
-            needed = max(1, min(quorum, count - 1)) if what == 2 and key in decide else quorum
-            if len(approved & decide) < needed:
+            kind, key, *more = cbor2.loads(data)
+            needed = max(1, min(quorum, count - 1)) if kind == 2 and key in deciders else quorum
+            if len(approved & deciders) < needed:
                 continue
             del self.approvals[data]
-            new = key if what == 0 else more[0] if what == 2 else None
-            if new in closed | removed or (what == 1 and decide == {key}):
+            new = key if kind == 0 else more[0] if kind == 2 else None
+            if new in closed | removed or (kind == 1 and deciders == {key}):
                 continue
-            if what == 0 and more[0]:
+            if kind == 0 and more[0]:
                 self.witnesses |= {key}
-            elif what == 1:
+            elif kind == 1:
                 self.witnesses = self.witnesses - {key} or self.witnesses
-            elif what == 2 and key in self.witnesses:
+            elif kind == 2 and key in self.witnesses:
                 self.witnesses = self.witnesses - {key} | {new}
-            if what == 2 and (key not in closed or key in estates or not self.is_open):
+            if kind == 2 and (key not in closed or key in estates or not self.is_open):
                 self.heirs.setdefault(key, new)
-            removed |= {key} if what else set()
+            removed |= {key} if kind else set()
         return removed
 
 
 def _commands(entry: Entry, listings: NaiveListings) -> tuple[Instruction, ...]:
-    """Return the entry's commands; none at all if one names a revision that does not exist."""
+    """Return the entry's commands, or none at all if one refers to a nonexistent revision."""
     try:
         return decode_payload(entry.payload, len(listings.revisions)) if entry.kind == 0 else ()
     except EncodingError:
@@ -228,12 +234,12 @@ def _commands(entry: Entry, listings: NaiveListings) -> tuple[Instruction, ...]:
 
 
 def _in_order(dated: list[Dated]) -> list[Dated]:
-    """By time, then author, then seq."""
-    return sorted(dated, key=lambda one: (one[0], one[1].author, one[1].seq))
+    """Sort entries by effective timestamp, then author, then seq."""
+    return sorted(dated, key=lambda item: (item[0], item[1].author, item[1].seq))
 
 
 def _apply(listings: NaiveListings, dated: list[Dated], *, not_before_ms: int = 0) -> None:
-    """Apply entries by their time, then author, then seq; no order ends earlier than that."""
+    """Apply entries in merge order. Expiry is evaluated as of ``not_before_ms`` at the earliest."""
     for effective, entry in _in_order(dated):
         for index, command in enumerate(_commands(entry, listings)):
             signed_for = listings.revisions[command.market]
@@ -242,9 +248,10 @@ def _apply(listings: NaiveListings, dated: list[Dated], *, not_before_ms: int = 
 
 
 def _cancel_all(listings: NaiveListings, author: bytes, time_ms: int) -> None:
-    """Take the resting orders of an author whose log has ended out of the books, oldest first.
+    """Cancel the resting orders of an author whose log has closed, oldest first.
 
-    These cancels bear numbers that no entry has: from the last seq down, 256 commands each.
+    These cancels get ids that no entry has: seqs counting down from the last, with 256 commands
+    each.
     """
     for index, market in enumerate(listings.markets.values()):
         keys = sorted(order.key for order in market.resting if order.key[0] == author)

@@ -31,7 +31,7 @@ def factors(old: Market, new: Market) -> tuple[int, int] | None:
 
 
 class RevisedMarket(NaiveMarket):
-    """A market whose units may become finer, and which remembers every order's outcome."""
+    """A market whose units may become finer, and which retains every order's outcome."""
 
     def __init__(self, market: Market) -> None:
         super().__init__(market)
@@ -56,7 +56,9 @@ class RevisedMarket(NaiveMarket):
     def fits(self, market: Market) -> bool:
         """Return whether every resting order can be expressed in these units."""
         ticks, lots = factors(self.market, market)
-        return all(max(of.price * ticks, of.remaining * lots) <= LARGEST for of in self.resting)
+        return all(
+            max(order.price * ticks, order.remaining * lots) <= LARGEST for order in self.resting
+        )
 
     def revise(self, market: Market, seal_ms: int = 0) -> None:
         ticks, lots = factors(self.market, market)
@@ -70,7 +72,7 @@ class RevisedMarket(NaiveMarket):
         self.change_terms(market, seal_ms)
 
     def converted(self, command: Instruction, signed_for: Market) -> Instruction:
-        """Return a command in the present units."""
+        """Return a command converted to the current units."""
         if signed_for == self.market or isinstance(command, Cancellation):
             return command
         self.older_unit_count += 1
@@ -94,7 +96,7 @@ class RevisedMarket(NaiveMarket):
 
 
 def _read_market(symbol, tick, lot, policy, opens_ms=0, closes_ms=0, rows=b"") -> Market:
-    """As docs/reference/wire.md describes a market."""
+    """Decode a market's fields, as specified in docs/reference/wire.md."""
     tick, lot = Decimal(tick.decode()), Decimal(lot.decode())
     funds = {
         key if any(key) else None: Funds(lots * lot, cash * tick * lot)
@@ -115,7 +117,7 @@ def _read_market(symbol, tick, lot, policy, opens_ms=0, closes_ms=0, rows=b"") -
 
 
 def _changeable(market: Market) -> dict[object, object]:
-    """Return what an approval may have merely kept from its base, with a row of funds by key."""
+    """Return the terms that an approval may have inherited from its base, with funds by key."""
     return {
         "policy": market.self_trade,
         "opens": market.opens,
@@ -141,7 +143,7 @@ class NaiveListings:
 
     def count(self, entries: Iterable[Entry], witnesses: Collection[bytes]) -> bool:
         """Count the approvals in a seal, and return whether it has any."""
-        self.approvals = [of for of in self.approvals if of.witness in witnesses]
+        self.approvals = [approval for approval in self.approvals if approval.witness in witnesses]
         found = False
         for entry in entries:
             if entry.kind == 1 and entry.author in witnesses:
@@ -152,7 +154,7 @@ class NaiveListings:
         return found
 
     def _count(self, witness: bytes, market: Market, known: int) -> None:
-        """``known``: the number of revisions up to the one that it replaces; 0 for none."""
+        """Record an approval. ``known`` is the 1-based index of the revision it replaces, or 0."""
         base = self.revisions[known - 1] if 0 < known <= len(self.revisions) else None
         if known and (base is None or base.symbol != market.symbol):
             return
@@ -179,7 +181,7 @@ class NaiveListings:
         return market != present and factors(present, market) is not None and not undoes
 
     def estates(self) -> set[bytes]:
-        """Return the keys with funds by name, given or inherited, that have not been passed on."""
+        """Return the keys with individual funds, given or inherited, that were not replaced."""
         return {
             key
             for naive in self.markets.values()
@@ -190,7 +192,11 @@ class NaiveListings:
         """Make the changes that have a quorum, oldest first. Return whether there were any."""
         count = len(self.revisions)
         for market in self.pending() if self.is_upgraded else ():
-            valid = [of for of in self.approvals if of.market == market and self._is_valid(of)]
+            valid = [
+                approval
+                for approval in self.approvals
+                if approval.market == market and self._is_valid(approval)
+            ]
             listed = self.markets.get(market.symbol)
             if len(valid) < quorum or (listed and (only_new or not listed.fits(market))):
                 continue
@@ -201,7 +207,7 @@ class NaiveListings:
             else:
                 self.markets[market.symbol] = RevisedMarket(market)
             self.revisions.append(market)
-            self.approvals = [of for of in self.approvals if of.market != market]
+            self.approvals = [approval for approval in self.approvals if approval.market != market]
         return len(self.revisions) > count
 
     def on_checkpoint(self) -> None:
@@ -214,7 +220,7 @@ class NaiveListings:
             self.approvals.clear()
 
     def pending(self) -> dict[Market, tuple[bytes, ...]]:
-        """Return the witnesses that have approved each market which is not listed like that."""
+        """Return the approving witnesses of each pending listing."""
         approved: dict[Market, tuple[bytes, ...]] = {}
         for witness, market, _ in self.approvals:
             approved[market] = (*approved.get(market, ()), witness)

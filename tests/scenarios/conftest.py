@@ -13,7 +13,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.fixture(autouse=True)
 def witnesses(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int:
-    """How many peers of a cluster agree on what is final, where it has so many."""
+    """The default witness count of this test's clusters, capped at their number of peers."""
     count: int = getattr(request, "param", 0)
     monkeypatch.setattr(scenario, "WITNESSES", count)
     return count

@@ -1,4 +1,6 @@
-"""Caught up means that what the others held is here, whatever is lost, late or made up."""
+"""A peer reports that it is caught up only once it has the others' entries, despite message loss,
+delay and false claims.
+"""
 
 import pytest
 from support.repetition import repeated
@@ -15,10 +17,10 @@ def changes(cluster: gb.sim.Cluster, index: int) -> list[str]:
 
 
 def trade_until_caught_up(cluster: gb.sim.Cluster, newcomer: int, within_s: float) -> float:
-    """The others trade on meanwhile, 100 orders a second; how long it took."""
+    """Submit 100 orders a second until the new peer has caught up, and return the seconds taken."""
     started_s = cluster.now
     while not cluster.peers[newcomer].caught_up:
-        assert cluster.now - started_s < within_s, "it does not catch up"
+        assert cluster.now - started_s < within_s, "the new peer did not catch up"
         cluster.submit(int(cluster.now * 100) % 3, limit())
         cluster.run_for(0.01)
     return cluster.now - started_s
@@ -29,9 +31,7 @@ def trade_until_caught_up(cluster: gb.sim.Cluster, newcomer: int, within_s: floa
     ("seed", "loss"),
     repeated([(seed, loss) for seed in range(4) for loss in (0, 0.1, 0.3)], first=3),
 )
-def test_who_has_caught_up_holds_what_the_others_held_when_it_joined(
-    seed: int, loss: float
-) -> None:
+def test_caught_up_peer_has_all_entries_that_existed_when_it_joined(seed: int, loss: float) -> None:
     cluster = cluster_of(3, seed=seed, link=gb.sim.Link(latency=(0.005, 0.05), loss=loss))
     for _ in range(10):
         cluster.submit(0, [limit()] * 50)
@@ -48,10 +48,10 @@ def test_who_has_caught_up_holds_what_the_others_held_when_it_joined(
         for _ in range(500):
             cluster.submit(0, limit())
             cluster.run_for(0.01)
-        assert changes(cluster, newcomer) == ["CaughtUp"], "trading does not end it"
+        assert changes(cluster, newcomer) == ["CaughtUp"], "it stays caught up under load"
 
 
-def test_who_knows_nobody_has_caught_up_at_once_and_who_is_cut_off_has_not() -> None:
+def test_lone_peer_is_caught_up_at_once_and_partitioned_peer_falls_behind() -> None:
     assert cluster_of(1).peers[0].caught_up
     cluster = cluster_of(3, settled_s=2)
     assert [peer.caught_up for peer in cluster.peers] == [True] * 3
@@ -66,7 +66,7 @@ def test_who_knows_nobody_has_caught_up_at_once_and_who_is_cut_off_has_not() -> 
 
 
 @pytest.mark.long
-def test_a_long_partition_that_heals_is_noticed_where_it_takes_long_to_fetch() -> None:
+def test_peer_reports_falling_behind_while_fetching_a_backlog_after_a_partition() -> None:
     """The link carries 20 kB a second, and the other side has written 200 kB."""
     slow = gb.sim.Link(latency=(0.01, 0.02), bandwidth=20_000)
     cluster = cluster_of(4, settled_s=3, link=slow)
@@ -75,7 +75,7 @@ def test_a_long_partition_that_heals_is_noticed_where_it_takes_long_to_fetch() -
     for _ in range(400):
         cluster.submit(2, [limit()] * 60)
         cluster.run_for(0.05)
-    assert cluster.peers[0].caught_up, "it cannot know"
+    assert cluster.peers[0].caught_up, "the backlog is not visible across the partition"
     cluster.heal()
     for _ in range(600):
         cluster.run_for(0.1)
@@ -89,16 +89,16 @@ def test_a_long_partition_that_heals_is_noticed_where_it_takes_long_to_fetch() -
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("liar", [Claimer, Withholder, FarFuture])
-def test_no_liar_keeps_anybody_from_catching_up(liar: type) -> None:
+@pytest.mark.parametrize("adversary", [Claimer, Withholder, FarFuture])
+def test_byzantine_peer_cannot_prevent_catching_up(adversary: type) -> None:
     cluster = cluster_of(4, seed=2)
     trade(cluster, 60, at=[0, 1, 2])
-    liar(cluster, 3).begin()
+    adversary(cluster, 3).begin()
     cluster.run_for(5)
     newcomer = cluster.join()
     assert trade_until_caught_up(cluster, newcomer, within_s=10) < 7
     assert cluster.peers[newcomer].entry_count >= 60
     cluster.run_for(60)
-    told = changes(cluster, newcomer)
-    assert told.count("FellBehind") <= 1, "at most one lie of each link counts"
+    transitions = changes(cluster, newcomer)
+    assert transitions.count("FellBehind") <= 1, "at most one false claim per link is accepted"
     assert cluster.peers[newcomer].caught_up

@@ -1,4 +1,4 @@
-"""A market that has closed for good costs nothing while another one trades."""
+"""A permanently closed market causes no work while another market trades."""
 
 import pytest
 

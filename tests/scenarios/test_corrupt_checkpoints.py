@@ -15,7 +15,7 @@ FAR_FUTURE = datetime(2100, 1, 1, tzinfo=UTC)
 
 
 def cluster_with_asks(peers: int) -> gb.sim.Cluster:
-    """71 orders rest, and the best queue is too long for scrubbing to reach its end."""
+    """Return a cluster with 71 asks, whose best queue is too long to be scrubbed to its end."""
     cluster = gb.sim.Cluster(GENESIS, peers=peers, witnesses=peers, seed=1)
     cluster.run_for(0.5)
     asks = [
@@ -52,19 +52,19 @@ def assert_stores_only_certified(cluster: gb.sim.Cluster, witness: int) -> None:
     cluster.submit(0, [limit("buy", 99)] * 120)
     cluster.run_for(4)
     assert max(checkpoint.number for checkpoint in stored.values()) >= first
-    vouched = cluster.peers[witness].running.checkpoints.vouched
+    certificates = cluster.peers[witness].running.checkpoints.vouched
     for checkpoint in stored.values():
-        assert checkpoint.vouched.contents_hash == vouched[checkpoint.number].contents_hash
+        assert checkpoint.vouched.contents_hash == certificates[checkpoint.number].contents_hash
 
 
 @pytest.mark.parametrize("name", [*DETECTED, *REPLACED])
 def test_lone_witness_heals_a_corrupt_structure_at_the_checkpoint(name: str) -> None:
-    """Nobody could outvote it, so its checkpoint has to be right at once."""
-    sound = corrupted_cluster(1, lambda engine: None).peers[0].replica
+    """A lone witness cannot be outvoted, so its checkpoint must be correct at once."""
+    intact = corrupted_cluster(1, lambda engine: None).peers[0].replica
     replica = corrupted_cluster(1, (DETECTED | REPLACED)[name]).peers[0].replica
-    assert replica.checkpoints[-1] == sound.checkpoints[-1]
+    assert replica.checkpoints[-1] == intact.checkpoints[-1]
     assert replica.rebuilt_count == (name in DETECTED)
-    assert replica.book_root() == sound.book_root()
+    assert replica.book_root() == intact.book_root()
     replica.market("ONE").engine.check()
 
 

@@ -1,7 +1,7 @@
-"""The same seed gives the same bytes, in every process: in the simulator, and on trio.
+"""The same seed gives identical output in every process, in the simulator and on trio.
 
 Trio's scheduler shuffles tasks. Hypothesis and pytest-trio make it repeatable through two private
-names; this canary notices when a new trio no longer listens to them.
+names; this test fails if a new version of trio ignores them.
 """
 
 import pytest
@@ -76,7 +76,7 @@ trio.run(main, clock=MockClock(autojump_threshold=0))
 
 @pytest.mark.long
 @pytest.mark.parametrize("program", [SIMULATED, ON_TRIO], ids=["simulated", "on trio"])
-def test_fresh_processes_with_any_hash_seed_do_the_same(program: str) -> None:
+def test_output_is_identical_across_processes_and_hash_seeds(program: str) -> None:
     first, *others = [
         run_python("-c", program, PYTHONHASHSEED=seed).stdout for seed in ("0", "1", "4242")
     ]

@@ -1,4 +1,6 @@
-"""A peer whose memory rots finds out, says where, and heals; a liar buys one audit."""
+"""Divergence detection: a peer detects, locates and heals its corrupt memory. A false claim of
+divergence costs one audit.
+"""
 
 import pytest
 from support.repetition import repeated
@@ -12,7 +14,7 @@ MARKETS = ("ONE", "TWO")
 
 
 def rest_far_away(cluster: gb.sim.Cluster) -> None:
-    """Orders that the flow around 100 ticks does not reach: what rots in them stays there."""
+    """Place orders far from the traded price of 100, so that corruption in them persists."""
     for step in range(12):
         for market in MARKETS:
             cluster.submit(
@@ -25,7 +27,7 @@ def rest_far_away(cluster: gb.sim.Cluster) -> None:
 
 
 def flow(cluster: gb.sim.Cluster, seconds: int) -> None:
-    """100 orders a second, in pairs that trade with each other at once and leave nothing."""
+    """Submit 100 orders a second, in pairs that fill each other completely."""
     for number in range(seconds * 50):
         market = MARKETS[number % 2]
         for side in ("sell", "buy"):
@@ -40,7 +42,7 @@ def second_of(cluster: gb.sim.Cluster) -> int:
 
 
 def second_of_cut(cluster: gb.sim.Cluster, number: int) -> int:
-    """A cut is a second, or where there are witnesses a seal, which has a time."""
+    """Return the time of a cut in seconds. With witnesses, a cut's number is that of a seal."""
     if not cluster.genesis.witnesses:
         return number
     seal, _ = cluster.peers[0].final_seals[number - 1]
@@ -49,19 +51,23 @@ def second_of_cut(cluster: gb.sim.Cluster, number: int) -> int:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(3)))
-def test_a_rotten_book_is_noticed_located_healed_and_reported_under_load(seed: int) -> None:
+def test_corrupt_book_is_detected_located_healed_and_reported_under_load(seed: int) -> None:
     cluster = cluster_of(4, seed=seed, settled_s=1.2)
     rest_far_away(cluster)
     flow(cluster, 2)
     second = second_of(cluster)
-    damage = cluster.corrupt(2, "TWO")
-    price = int(damage.split(" at ")[1].split()[0])
+    description = cluster.corrupt(2, "TWO")
+    price = int(description.split(" at ")[1].split()[0])
     flow(cluster, 8)
-    told = events_of(cluster, 2, gb.Divergence)
-    assert [event.status for event in told] == ["claimed", "healed"]
+    divergences = events_of(cluster, 2, gb.Divergence)
+    assert [event.status for event in divergences] == ["claimed", "healed"]
     side = "buy" if price < 100 else "sell"
-    assert (told[1].market, told[1].side, told[1].price_ticks) == ("TWO", side, price)
-    for event in told:
+    assert (divergences[1].market, divergences[1].side, divergences[1].price_ticks) == (
+        "TWO",
+        side,
+        price,
+    )
+    for event in divergences:
         assert second < second_of_cut(cluster, event.cut) <= second + 3
         assert event.ours != event.theirs
     assert cluster.peers[2].replica.rebuilt_count == 1
@@ -77,24 +83,28 @@ def test_a_rotten_book_is_noticed_located_healed_and_reported_under_load(seed: i
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(3)))
-def test_a_rotten_trade_history_is_noticed_and_healed_under_load(seed: int) -> None:
+def test_corrupt_trade_history_is_detected_and_healed_under_load(seed: int) -> None:
     cluster = cluster_of(4, seed=seed, settled_s=1.2)
     rest_far_away(cluster)
     flow(cluster, 2)
     second = second_of(cluster)
     assert cluster.corrupt(1, "ONE", "trades")
     flow(cluster, 8)
-    told = events_of(cluster, 1, gb.Divergence)
-    assert [event.status for event in told] == ["claimed", "healed"]
-    assert (told[1].market, told[1].side, told[1].price_ticks) == ("ONE", None, None)
-    for event in told:
+    divergences = events_of(cluster, 1, gb.Divergence)
+    assert [event.status for event in divergences] == ["claimed", "healed"]
+    assert (divergences[1].market, divergences[1].side, divergences[1].price_ticks) == (
+        "ONE",
+        None,
+        None,
+    )
+    for event in divergences:
         assert second < second_of_cut(cluster, event.cut) <= second + 2
     cluster.run_until_converged(10)
     check_all(cluster)
 
 
 @pytest.mark.long
-def test_nobody_reports_a_divergence_while_all_is_well() -> None:
+def test_healthy_cluster_on_a_lossy_network_reports_no_divergence() -> None:
     cluster = cluster_of(4, link=gb.sim.Link(loss=0.2, reordering=0.2))
     trade(cluster, 500, at=[0, 1, 2, 3])
     cluster.run_for(5)
@@ -104,18 +114,18 @@ def test_nobody_reports_a_divergence_while_all_is_well() -> None:
 
 
 @pytest.mark.long
-def test_a_liars_claim_costs_one_audit_and_is_reported_as_its_claim() -> None:
+def test_false_root_costs_one_audit_and_is_attributed_to_its_sender() -> None:
     cluster = cluster_of(4)
     trade(cluster, 100, at=[0, 1, 2, 3])
-    liar = Claimer(cluster, 3, frontiers=False)
-    liar.begin()
+    adversary = Claimer(cluster, 3, frontiers=False)
+    adversary.begin()
     trade(cluster, 1_500, at=[0, 1, 2], per_s=50)
-    assert liar.lies > 0
-    liar.stop()
+    assert adversary.lies > 0
+    adversary.stop()
     for index in (0, 1, 2):
-        told = events_of(cluster, index, gb.Divergence)
-        assert [event.status for event in told] == ["claimed", "unresolved"]
-        assert {event.peer_id for event in told} == {liar.peer.peer_id}
+        divergences = events_of(cluster, index, gb.Divergence)
+        assert [event.status for event in divergences] == ["claimed", "unresolved"]
+        assert {event.peer_id for event in divergences} == {adversary.peer.peer_id}
         assert cluster.peers[index].statistics().gossip.audits == 1
         assert cluster.peers[index].replica.rebuilt_count == 0
     cluster.run_until_converged(10)
@@ -123,7 +133,7 @@ def test_a_liars_claim_costs_one_audit_and_is_reported_as_its_claim() -> None:
 
 
 @pytest.mark.long
-def test_a_liar_does_not_keep_a_real_divergence_from_being_healed() -> None:
+def test_false_roots_do_not_prevent_healing_a_real_divergence() -> None:
     cluster = cluster_of(5, settled_s=1.2)
     rest_far_away(cluster)
     Claimer(cluster, 4).begin()

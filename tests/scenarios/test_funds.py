@@ -39,7 +39,7 @@ def relist(cluster, *sizes, clear=(), **terms):
 
 
 def available(cluster, index):
-    """Return what all peers agree that this one has left."""
+    """Return a member's available funds, on which all correct peers must agree."""
     (funds,) = {peer.available("X", IDS[index]) for peer in cluster.correct_peers}
     return funds
 
@@ -81,7 +81,7 @@ def test_final_funds_leave_out_tentative_orders():
     assert cluster.peers[BUYER].available("X", final=True) == (7, 300)
 
 
-def test_funds_for_all_are_for_those_who_are_or_were_members():
+def test_default_funds_apply_only_to_current_and_former_members():
     cluster, _ = traded()
     assert available(cluster, HEIR) == (0, 0)
     approve(cluster, gb.Admit(IDS[HEIR]))
@@ -97,7 +97,7 @@ def test_market_without_funds_has_none_available():
 # ---------------------------------------------------------------- changes of terms
 
 
-def test_amounts_are_totals_and_unnamed_members_keep_theirs():
+def test_listed_funds_are_totals_and_omitted_members_keep_theirs():
     cluster, _ = traded()
     relist(cluster, funds={IDS[BUYER]: gb.Funds(5, 900)})
     assert (available(cluster, SELLER), available(cluster, BUYER)) == ((2, 700), (7, 700))
@@ -153,7 +153,7 @@ def test_change_stays_pending_if_an_order_comes_between_approval_and_seal():
     finish(cluster)
 
 
-def test_funds_that_come_later_count_trades_from_then_on_and_must_cover_open_orders():
+def test_funds_added_later_ignore_earlier_trades_and_must_cover_open_orders():
     cluster = network(gb.Market("X"))
     place(cluster, SELLER, "sell", 80)
     place(cluster, BUYER, "buy", 50)
@@ -165,7 +165,7 @@ def test_funds_that_come_later_count_trades_from_then_on_and_must_cover_open_ord
     finish(cluster)
 
 
-def test_cleared_funds_limit_nothing():
+def test_clearing_funds_removes_the_limits():
     cluster, _ = traded()
     relist(cluster, clear="funds")
     assert available(cluster, SELLER) is None
@@ -173,7 +173,7 @@ def test_cleared_funds_limit_nothing():
     finish(cluster)
 
 
-def test_halt_ends_orders_and_reopening_does_not_revive_them():
+def test_halt_expires_orders_and_reopening_does_not_revive_them():
     cluster, offer = traded()
     relist(cluster, closes=gb.HALTED)
     assert cluster.peers[BUYER].order(offer).reason == "expired"
@@ -185,7 +185,7 @@ def test_halt_ends_orders_and_reopening_does_not_revive_them():
     finish(cluster)
 
 
-def test_close_ends_orders_for_good_and_then_nothing_is_sealed():
+def test_close_finalizes_order_expiry_and_then_sealing_stops():
     cluster, offer = traded()
     closes = after(cluster, 3)
     relist(cluster, closes=closes)
@@ -200,7 +200,7 @@ def test_close_ends_orders_for_good_and_then_nothing_is_sealed():
     finish(cluster)
 
 
-def test_open_network_cannot_list_funds_for_all():
+def test_open_network_cannot_list_default_funds():
     cluster = network(BY_KEY, members=None)
     for symbol in ("X", "NEW"):
         with pytest.raises(gb.UsageError, match="open network"):

@@ -1,4 +1,4 @@
-"""Funds and hours where they meet other features: readers, tapes, witnesses, stalls, healing."""
+"""Funds and trading hours combined with readers, tapes, witnesses, stalls and healing."""
 
 from datetime import timedelta
 
@@ -159,7 +159,7 @@ def test_late_approval_of_a_halt_does_not_count_after_the_reopening():
     assert not cluster.peers[0].listings
 
 
-def test_stall_across_the_close_takes_tentative_trades_back_and_frees_the_funds():
+def test_stall_across_the_close_rolls_back_tentative_trades_and_frees_the_funds():
     cluster = network(4, 4)
     cluster.run_for(1)
     relist(cluster, closes=after(cluster, 3))

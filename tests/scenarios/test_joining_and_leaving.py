@@ -1,4 +1,4 @@
-"""Peers come and go, and nobody waits for them."""
+"""Peers join, leave and are partitioned without blocking the others."""
 
 import pytest
 from support.scenario import cluster_of, events_of, limit, trade
@@ -10,7 +10,7 @@ OLD = (0, 1, 2, 3)
 
 
 def latencies_ms(joins: int, seed: int) -> list[float]:
-    """How long each order took to reach all old peers while so many newcomers caught up."""
+    """Return the sorted delays for orders to reach all old peers while ``joins`` new peers sync."""
     cluster = cluster_of(4, seed=seed)
     for _ in range(40):
         cluster.submit(0, [limit()] * 100)
@@ -38,14 +38,14 @@ def latencies_ms(joins: int, seed: int) -> list[float]:
 
 
 @pytest.mark.long
-def test_a_joiner_stops_nobody_and_slows_nobody() -> None:
+def test_joining_peers_neither_block_nor_slow_order_propagation() -> None:
     alone = latencies_ms(0, seed=5)
     joined = latencies_ms(2, seed=5)
     assert joined[30] < 1.2 * alone[30] + 1
     assert joined[-1] < 1.5 * alone[-1] + 5
 
 
-def test_a_joiner_may_submit_at_once() -> None:
+def test_joining_peer_can_submit_at_once() -> None:
     cluster = cluster_of(3)
     trade(cluster, 30, at=[0, 1, 2])
     newcomer = cluster.join()
@@ -55,7 +55,7 @@ def test_a_joiner_may_submit_at_once() -> None:
     check_all(cluster)
 
 
-def test_who_leaves_is_not_waited_for_and_may_come_back() -> None:
+def test_departed_peer_blocks_nobody_and_can_rejoin() -> None:
     cluster = cluster_of(4)
     trade(cluster, 20, at=[0, 1, 2, 3])
     cluster.run_for(1)
@@ -91,19 +91,19 @@ def test_churn_under_load_loses_nothing() -> None:
     check_all(cluster)
 
 
-def test_a_one_way_partition_heals() -> None:
+def test_peers_converge_after_a_one_way_partition() -> None:
     cluster = cluster_of(5)
     trade(cluster, 10, at=[0, 1, 2, 3, 4])
     cluster.partition({0, 1}, one_way=True)
     receipts = trade(cluster, 100, at=[0, 2], per_s=20)
-    assert len(receipts) == 100, "both sides go on"
+    assert len(receipts) == 100, "both sides keep trading"
     cluster.run_for(10)
     cluster.heal()
     cluster.run_until_converged(60)
     check_all(cluster)
 
 
-def test_both_sides_of_a_partition_trade_on_and_agree_afterwards() -> None:
+def test_both_sides_of_a_partition_keep_trading_and_converge_afterwards() -> None:
     cluster = cluster_of(5, watched=True)
     trade(cluster, 20, at=[0, 1, 2, 3, 4])
     cluster.run_for(1)

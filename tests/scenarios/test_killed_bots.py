@@ -1,9 +1,9 @@
-"""Programs that are killed at any moment, for hours, know in the end what they really hold.
+"""Client programs that are killed at random for hours end up with correct positions.
 
 A market maker, a recorder and an arbitrage bot (``support/bots.py``) each have a peer and a
-database. They die in the middle of whatever they do, stay away for no time or for many checkpoints,
-and come back, sometimes without the peer's store. In the end the naive twins replay the archive of
-a witness, and everybody's answers and tables are compared with that.
+database. They are killed at arbitrary points, stay down for up to many checkpoints, and restart,
+sometimes without the peer's store. Finally, the reference model replays a witness's archive, and
+all query results and tables are compared with it.
 """
 
 from __future__ import annotations
@@ -50,29 +50,29 @@ TEA = gb.Genesis(
 )
 LENGTH_MS = WINDOW // timedelta(milliseconds=1)
 QUIET = gb.GossipConfig(ping_us=10_000_000, compare_us=5_000_000)
-"""Hours pass sooner if peers say less while nothing happens."""
+"""Less idle gossip, so that hours of virtual time pass faster."""
 
 Program: TypeAlias = Callable[[gb.Peer, sqlite3.Connection, trio.Event], Awaitable[None]]
 
 
-class MortalStore(gb.SqliteStore):
-    """A store whose writes take a moment. What is not committed when the process dies is lost."""
+class KillableStore(gb.SqliteStore):
+    """A store with slow writes, which loses uncommitted ones when the process is killed."""
 
-    def __init__(self, path: Path, chance: Random) -> None:
+    def __init__(self, path: Path, random: Random) -> None:
         super().__init__(path)
         self.is_dead = False
-        self._chance = chance
+        self._random = random
 
     @asynccontextmanager
     async def open(self, genesis: gb.Genesis, peer_id: gb.PeerId) -> AsyncIterator[OpenSqliteStore]:
         async with super().open(genesis, peer_id) as opened:
             write = opened.write
 
-            async def write_while_alive(what: Write) -> None:
-                await trio.sleep(self._chance.uniform(0, 0.02))
+            async def write_while_alive(batch: Write) -> None:
+                await trio.sleep(self._random.uniform(0, 0.02))
                 if self.is_dead:
                     raise gb.WriteRolledBack("the process is dead")
-                await write(what)
+                await write(batch)
 
             opened.write = write_while_alive  # type: ignore[method-assign]
             yield opened
@@ -80,37 +80,37 @@ class MortalStore(gb.SqliteStore):
 
 @dataclass(eq=False)
 class Bot:
-    """A program that is started again whenever it has died."""
+    """A program that is restarted whenever it is killed."""
 
     name: str
     program: Program
     folder: Path
     network: gb.MemoryNetwork
-    chance: Random
+    random: Random
     longest_absence_s: float
     peer: gb.Peer | None = None
     is_safe: bool = False
-    """Whether nothing kills it any more."""
+    """Whether the bot is no longer killed."""
     closing: trio.Event = field(default_factory=trio.Event)
     done: trio.Event = field(default_factory=trio.Event)
     absences: list[tuple[int, int]] = field(default_factory=list)
-    """From when to when it was away, in milliseconds since 1970."""
+    """The start and end of each downtime, in Unix milliseconds."""
 
     def database(self) -> sqlite3.Connection:
         return sqlite3.connect(self.folder / f"{self.name}.sqlite")
 
     async def run(self) -> None:
         while True:
-            store = MortalStore(self.folder / f"{self.name}.peer", self.chance)
-            with trio.CancelScope() as life, closing(self.database()) as database:
+            store = KillableStore(self.folder / f"{self.name}.peer", self.random)
+            with trio.CancelScope() as scope, closing(self.database()) as database:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._kill, life, store)
+                    nursery.start_soon(self._kill, scope, store)
                     async with self._open(store) as self.peer:
                         await self.program(self.peer, database, self.closing)
                         self.done.set()
                         await trio.sleep_forever()
             died_ms = now_ms()
-            await self._stay_away()
+            await self._stay_down()
             self.absences.append((died_ms, now_ms()))
 
     def _open(self, store: gb.SqliteStore) -> AbstractAsyncContextManager[gb.Peer]:
@@ -121,37 +121,38 @@ class Bot:
             bootstrap=["0", "1"],
             store=store,
             config=QUIET,
-            seed=self.chance.getrandbits(32),
+            seed=self.random.getrandbits(32),
         )
 
-    async def _kill(self, life: trio.CancelScope, store: MortalStore) -> None:
-        await trio.sleep(self.chance.choice([0.5, 5, 60, 300]) * self.chance.random())
+    async def _kill(self, scope: trio.CancelScope, store: KillableStore) -> None:
+        await trio.sleep(self.random.choice([0.5, 5, 60, 300]) * self.random.random())
         if not self.is_safe:
-            store.is_dead = self.chance.random() < 0.5
-            life.cancel()
+            store.is_dead = self.random.random() < 0.5
+            scope.cancel()
 
-    async def _stay_away(self) -> None:
-        longest_s = self.chance.choice([0, 1, 30, self.longest_absence_s])
-        with trio.move_on_after(longest_s * self.chance.random()):
+    async def _stay_down(self) -> None:
+        longest_s = self.random.choice([0, 1, 30, self.longest_absence_s])
+        with trio.move_on_after(longest_s * self.random.random()):
             while not self.is_safe:
                 await trio.sleep(1)
-        if self.chance.random() < 0.15:
+        if self.random.random() < 0.15:
             delete(self.folder / f"{self.name}.peer")
 
 
-async def live(
-    folder: Path, chance: Random, *, minutes: int, pause_s: float
+async def run_market(
+    folder: Path, random: Random, *, minutes: int, pause_s: float
 ) -> tuple[list[gb.Peer], dict[str, Bot]]:
-    """Let everybody trade for so long, every ``pause_s`` or so, and come to an end in good order.
-    Returns all peers, which are closed and can be read."""
-    network = gb.MemoryNetwork(seed=chance.getrandbits(32), link=gb.Link(latency=(0.005, 0.03)))
+    """Trade for ``minutes``, about every ``pause_s``, and shut down gracefully. Return the peers,
+    which are closed but readable, and the bots.
+    """
+    network = gb.MemoryNetwork(seed=random.getrandbits(32), link=gb.Link(latency=(0.005, 0.03)))
     programs: dict[str, Program] = {
         "maker": partial(make_markets, pause_s=pause_s),
         "recorder": record,
         "arbitrage": arbitrage,
     }
     bots = {
-        name: Bot(name, program, folder, network, chance, longest_absence_s=20 * pause_s)
+        name: Bot(name, program, folder, network, random, longest_absence_s=20 * pause_s)
         for name, program in programs.items()
     }
     peers: list[gb.Peer] = []
@@ -165,7 +166,7 @@ async def live(
                 store=None if index else gb.SqliteStore(folder / "archive", keep="all"),
                 alone=True,
                 config=QUIET,
-                seed=chance.getrandbits(32),
+                seed=random.getrandbits(32),
             )
             peers.append(await stack.enter_async_context(opening))
         async with trio.open_nursery() as nursery:
@@ -174,7 +175,7 @@ async def live(
             with trio.move_on_after(minutes * 60):
                 async with trio.open_nursery() as customers:
                     for peer in peers:
-                        customers.start_soon(buy_and_sell, peer, chance, pause_s)
+                        customers.start_soon(buy_and_sell, peer, random, pause_s)
             for bot in bots.values():
                 bot.is_safe = True
             for name in ("arbitrage", "maker", "recorder"):
@@ -189,22 +190,22 @@ async def live(
     return peers, bots
 
 
-async def buy_and_sell(customer: gb.Peer, chance: Random, pause_s: float) -> None:
+async def buy_and_sell(customer: gb.Peer, random: Random, pause_s: float) -> None:
     while True:
-        market, side = chance.choice(MARKETS).symbol, chance.choice(SIDES)
-        await customer.submit(gb.MarketOrder(market, side, quantity=chance.randint(1, 6)))
-        await trio.sleep(chance.expovariate(1 / pause_s))
+        market, side = random.choice(MARKETS).symbol, random.choice(SIDES)
+        await customer.submit(gb.MarketOrder(market, side, quantity=random.randint(1, 6)))
+        await trio.sleep(random.expovariate(1 / pause_s))
 
 
 def now_ms() -> int:
     return round((VIRTUAL_EPOCH_S + trio.current_time()) * 1000)
 
 
-# ---------------------------------------------------------------- what they should know
+# ---------------------------------------------------------------- expected results
 
 
 class Replay:
-    """What the archive of a witness comes to, by the naive twins."""
+    """The reference model's replay of a witness's archive."""
 
     def __init__(self, archive: Path) -> None:
         stored = read_store(archive)
@@ -298,12 +299,12 @@ def check_recorder(replay: Replay, recorder: Bot) -> None:
             times_ms = [round(trade.time.timestamp() * 1000) for trade in replay.trades[market]]
             newest = max((ms for ms in times_ms if ms < died_ms - 1_000), default=0)
             missing -= {ms for ms in missing if newest - LENGTH_MS < ms <= back_ms + 10_000}
-        assert not missing, "candles are missing although the recorder was there"
+        assert not missing, "candles are missing although the recorder was running"
 
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Iterator[Path]:
-    """In memory, if possible: a busy disk takes 25 ms for each of thousands of transactions."""
+    """A folder in memory, if possible: a busy disk takes 25 ms for each of thousands of commits."""
     memory = Path("/dev/shm")
     with TemporaryDirectory(dir=memory if memory.is_dir() else tmp_path) as folder:
         yield Path(folder)
@@ -315,10 +316,10 @@ def folder(tmp_path: Path) -> Iterator[Path]:
     repeated([(1, 10, 12), (2, 120, 40), (4, 120, 80)]),
 )
 @virtual_hours
-async def test_killed_programs_know_what_they_hold(
+async def test_killed_programs_recover_correct_positions_and_tables(
     seed: int, minutes: int, pause_s: float, folder: Path
 ) -> None:
-    peers, bots = await live(folder, Random(seed), minutes=minutes, pause_s=pause_s)
+    peers, bots = await run_market(folder, Random(seed), minutes=minutes, pause_s=pause_s)
     replay = Replay(folder / "archive")
     check_positions(replay, peers)
     check_maker(replay, bots["maker"])

@@ -1,4 +1,4 @@
-"""One lost message is never a permanent gap."""
+"""Message loss never leaves a permanent gap in a log."""
 
 import pytest
 from support.repetition import repeated
@@ -9,7 +9,7 @@ from gossipbook.sim.checkers import check_all
 
 
 class DropNth:
-    """Loses exactly the n-th frame that a peer sends, and no other."""
+    """An outgoing filter that drops only the n-th frame that a peer sends."""
 
     def __init__(self, n: int) -> None:
         self.left = n
@@ -21,7 +21,7 @@ class DropNth:
 
 @pytest.mark.long
 @pytest.mark.parametrize("loser", repeated([0, 1]))
-def test_any_one_message_may_be_lost(loser: int) -> None:
+def test_peers_converge_after_losing_any_single_message(loser: int) -> None:
     for n in range(1, 61):
         cluster = cluster_of(3, seed=n, settled_s=0)
         drop = cluster.peers[loser].outgoing = DropNth(n)
@@ -31,12 +31,12 @@ def test_any_one_message_may_be_lost(loser: int) -> None:
         check_all(cluster)
 
 
-def test_the_last_order_before_silence_arrives_although_its_push_is_lost() -> None:
+def test_last_order_before_idle_period_arrives_although_its_push_is_lost() -> None:
     for seed in range(10):
         cluster = cluster_of(2, seed=seed, settled_s=1)
         trade(cluster, 6, at=[0, 1])
         cluster.run_for(1)
-        cluster.peers[0].outgoing = lambda data: data[1] != 0  # kind 0: all of its news are lost
+        cluster.peers[0].outgoing = lambda data: data[1] != 0  # drop kind 0, News
         cluster.submit(0, limit())
         cluster.run_for(0.1)
         assert cluster.peers[1].entry_count == 6
@@ -45,7 +45,7 @@ def test_the_last_order_before_silence_arrives_although_its_push_is_lost() -> No
         assert cluster.peers[1].entry_count == 7
 
 
-def test_half_of_all_messages_may_be_lost_doubled_and_reordered() -> None:
+def test_peers_converge_with_half_of_messages_lost_plus_duplication_and_reordering() -> None:
     link = gb.sim.Link(loss=0.5, duplication=0.2, reordering=0.5)
     cluster = cluster_of(5, seed=1, link=link)
     trade(cluster, 100, at=[0, 1, 2, 3, 4])
@@ -55,7 +55,7 @@ def test_half_of_all_messages_may_be_lost_doubled_and_reordered() -> None:
 
 
 @pytest.mark.long
-def test_a_narrow_link_drops_pushes_and_still_catches_up() -> None:
+def test_peers_converge_over_a_link_too_slow_for_pushes() -> None:
     cluster = cluster_of(3, seed=1, link=gb.sim.Link(bandwidth=20_000))
     for _ in range(60):
         cluster.submit(0, [limit()] * 50)
@@ -65,7 +65,7 @@ def test_a_narrow_link_drops_pushes_and_still_catches_up() -> None:
 
 
 @pytest.mark.long
-def test_a_peer_that_was_alone_for_a_quarter_of_an_hour_catches_up() -> None:
+def test_peer_catches_up_after_a_fifteen_minute_partition() -> None:
     cluster = cluster_of(3)
     trade(cluster, 20, at=[0, 1, 2])
     cluster.partition({2})

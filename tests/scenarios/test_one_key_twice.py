@@ -1,4 +1,4 @@
-"""Two processes run with one key: a new version is started before the old one has ended, say.
+"""Two processes run with one key, for example when a new version starts before the old one exits.
 
 "alice 2" is started with Alice's key and an empty store. Bob and Carol are linked to both, and only
 one of the two may sign at any time.
@@ -30,43 +30,43 @@ def tmp_path() -> Iterator[Path]:
         yield folder
 
 
-async def both_run(peers: StoredPeers) -> gb.Peer:
-    """Alice trades, and the second process has caught up. Returns the latter."""
+async def start_second_process(peers: StoredPeers) -> gb.Peer:
+    """Start a second process with Alice's key while she trades, and return it once caught up."""
     await peers.trade("alice", "bob", rounds=3)
     second = await peers.open("alice 2")
     await trio.sleep(3)
     await peers.trade("alice", "bob")
-    await peers.equal()
+    await peers.converge()
     return second
 
 
-async def test_the_second_process_signs_nothing_and_says_why(
+async def test_second_process_refuses_to_sign_and_logs_the_reason(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO")
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
-        second = await both_run(peers)
+        second = await start_second_process(peers)
         with pytest.raises(
             gb.OwnHeadUnconfirmed, match="another process uses this key; stop one of the two"
         ):
             await second.submit(limit())
-        assert second.entry_count == 8, "it sees what happens"
-        told = [record.message for record in caplog.records if "another process" in record.message]
-        (line,) = told
+        assert second.entry_count == 8, "it still replicates"
+        lines = [record.message for record in caplog.records if "another process" in record.message]
+        (line,) = lines
         assert line.startswith("not caught up")
         assert line.endswith(": another process uses this key; stop one of the two")
         assert len(peers.running["bob"].peers()) == 2, "a key counts once"
         await peers.trade("alice")
-        await peers.equal()
+        await peers.converge()
         assert peers.proofs() == []
 
 
 @pytest.mark.parametrize(("end", "at_most_s"), [("close", 1.5), ("crash", 4), ("cut off", 5)])
-async def test_the_second_process_goes_on_once_the_first_has_ended(
+async def test_second_process_can_sign_once_the_first_has_stopped(
     tmp_path: Path, end: str, at_most_s: float
 ) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
-        second = await both_run(peers)
+        second = await start_second_process(peers)
         if end == "cut off":
             peers.network.partition(["alice"])
         else:
@@ -78,14 +78,14 @@ async def test_the_second_process_goes_on_once_the_first_has_ended(
 
 
 @pytest.mark.parametrize("silently", [False, True], ids=["killed", "power loss"])
-async def test_a_process_that_is_started_again_is_no_second_one(
+async def test_restarted_process_is_not_mistaken_for_a_duplicate(
     tmp_path: Path, silently: bool
 ) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
         await peers.trade("alice", "bob", rounds=3)
         await trio.sleep(1)
         if silently:
-            peers.network.partition(["alice"])  # the links stand, and nobody answers
+            peers.network.partition(["alice"])  # the links stay open, but unresponsive
         await peers.crash("alice")
         peers.network.heal()
         started_s = trio.current_time()
@@ -94,7 +94,7 @@ async def test_a_process_that_is_started_again_is_no_second_one(
         assert trio.current_time() - started_s < (4.5 if silently else 0.5)
 
 
-async def test_a_link_that_is_made_anew_is_no_second_process(tmp_path: Path) -> None:
+async def test_reconnecting_process_is_not_mistaken_for_a_duplicate(tmp_path: Path) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
         await peers.trade("alice")
         for _ in range(3):
@@ -103,35 +103,35 @@ async def test_a_link_that_is_made_anew_is_no_second_process(tmp_path: Path) -> 
             peers.network.heal()
             await until(lambda: len(peers.running["alice"].peers()) == 2, "linked", within_s=60)
             await peers.trade("alice", "bob")
-        await peers.equal()
+        await peers.converge()
         assert peers.proofs() == []
 
 
-async def test_a_process_that_loses_its_links_for_a_moment_keeps_the_key(tmp_path: Path) -> None:
+async def test_process_that_briefly_loses_its_links_keeps_the_right_to_sign(tmp_path: Path) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
-        second = await both_run(peers)
+        second = await start_second_process(peers)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(is_refused, second)
+            nursery.start_soon(assert_submit_refused, second)
             for _ in range(3):
                 await trio.sleep(1.5)
                 for connection in list(peers.network._endpoints[b"alice"]._connections):
                     connection.close()
         await peers.trade("alice", "bob")
-        await peers.equal()
+        await peers.converge()
         assert peers.proofs() == []
 
 
-async def is_refused(peer: gb.Peer) -> None:
+async def assert_submit_refused(peer: gb.Peer) -> None:
     with pytest.raises(gb.OwnHeadUnconfirmed):
         await peer.submit(limit())
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
-async def test_no_key_is_burnt_whenever_processes_with_it_come_and_go(
+async def test_key_never_forks_while_processes_sharing_it_start_and_stop(
     tmp_path: Path, seed: int
 ) -> None:
-    """Up to three at once, each with a store of its own, and each trades whenever it may."""
+    """Up to three processes run at once, each with its own store, and submit whenever they can."""
     random, signed = SeededRandom(seed), list[int]()
 
     async def trade(name: str) -> None:
@@ -155,7 +155,7 @@ async def test_no_key_is_burnt_whenever_processes_with_it_come_and_go(
             for name in names:
                 if name in peers.running:
                     await peers.close(name)
-        await peers.equal()
+        await peers.converge()
         assert peers.proofs() == []
     assert len(signed) > 20
-    assert sorted(signed) == list(range(len(signed))), "each number once, whoever signed it"
+    assert sorted(signed) == list(range(len(signed))), "each seq is signed exactly once"

@@ -1,5 +1,6 @@
-"""The first machine of a market has nobody to join. Its disk is replaced, and the same program runs
-again: its key has a past, and its store cannot know it."""
+"""A network's first peer, which has no bootstrap address, restarts with an empty disk. Its key has
+signed entries, but its store has no record of them.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +35,7 @@ def store() -> Iterator[Path]:
 def first_machine(
     network: gb.MemoryNetwork, store: Path, **options: Any
 ) -> AbstractAsyncContextManager[gb.Peer]:
-    """Alice, who is started without an address to join."""
+    """Open Alice's peer, without a bootstrap address."""
     return gb.open_peer(
         CLUB, keypair(1), transport=network.transport("alice"), store=store, seed=1, **options
     )
@@ -47,8 +48,8 @@ def member(number: int, network: gb.MemoryNetwork) -> AbstractAsyncContextManage
     )
 
 
-async def test_a_first_machine_whose_disk_was_replaced_goes_on_where_it_was(store: Path) -> None:
-    """It is the only witness, too: it votes again once it has the past back."""
+async def test_first_peer_with_a_replaced_disk_resumes_its_log(store: Path) -> None:
+    """It is also the only witness, and votes again once it has recovered its history."""
     network = gb.MemoryNetwork(link=gb.Link(latency=(0.005, 0.02)))
     async with member(2, network) as bob, member(3, network):
         async with first_machine(network, store) as alice:
@@ -59,7 +60,7 @@ async def test_a_first_machine_whose_disk_was_replaced_goes_on_where_it_was(stor
         delete(store)
         async with first_machine(network, store) as alice:
             with pytest.raises(gb.OwnHeadUnconfirmed, match=r"--join.*very first start.*--alone"):
-                await alice.submit(limit())  # the others have not noticed yet that it is back
+                await alice.submit(limit())  # the others have not reconnected yet
             assert alice.entry_count == 0
             await until(lambda: alice.can_submit, "somebody has confirmed its log", within_s=60)
             assert (await alice.submit(limit())).command_id.seq == receipt.command_id.seq + 1
@@ -68,7 +69,7 @@ async def test_a_first_machine_whose_disk_was_replaced_goes_on_where_it_was(stor
         assert bob.proofs() == []
 
 
-async def test_a_file_that_holds_our_log_goes_on_without_others(store: Path) -> None:
+async def test_first_peer_with_an_intact_store_signs_without_other_peers(store: Path) -> None:
     async with first_machine(gb.MemoryNetwork(), store, alone=True) as alice:
         await alice.submit(limit())
     async with first_machine(gb.MemoryNetwork(), store) as alice:
@@ -80,7 +81,7 @@ async def test_a_file_that_holds_our_log_goes_on_without_others(store: Path) -> 
     [([ALICE], True), (None, True), ([ALICE, BOB], False)],
     ids=["the only member", "no list of members", "a store in memory"],
 )
-async def test_where_no_past_is_to_be_expected_the_first_order_is_signed_at_once(
+async def test_first_order_is_signed_at_once_if_no_earlier_log_is_expected(
     members: list[gb.PeerId] | None, in_file: bool, store: Path
 ) -> None:
     genesis = gb.Genesis("club", MARKETS, members, witnesses=[ALICE])

@@ -1,4 +1,4 @@
-"""State sync and bulk fetching on slow and on long lines, in virtual time."""
+"""State sync and bulk fetching over low-bandwidth and high-latency links, in virtual time."""
 
 import logging
 
@@ -45,7 +45,7 @@ def with_book(orders, *, peers=1, witnesses=1, every=512):
 
 
 def join(cluster, line):
-    """Add a peer whose links all have this line."""
+    """Add a peer whose links all use the link model ``line``."""
     index = len(cluster.peers)
     cluster.set_link(lambda sender, receiver: line if index in (sender, receiver) else FAST)
     return cluster.peers[cluster.join()]
@@ -77,7 +77,7 @@ def withhold(cluster, index, is_withheld):
 
 
 def longest_delay(cluster, sender, kinds):
-    """Return a function that gives the longest time that such a message has taken since."""
+    """Return a function that reports the longest delivery delay of these messages from now on."""
     delays = [0.0]
 
     def note(sent):
@@ -141,8 +141,8 @@ def test_lost_and_reordered_chunks_are_requested_again():
 
 
 @pytest.mark.long
-def test_trickling_servers_do_not_set_the_pace():
-    """Two of three send each chunk after 3.5 s, just in time; at that pace it would take 25 s."""
+def test_slow_servers_do_not_limit_download_speed():
+    """Two of three servers delay each chunk by 3.5 s, just below the timeout: 25 s at that pace."""
     cluster = with_book(2_048, peers=3)
     delayed = []
 
@@ -261,8 +261,8 @@ def test_needed_witness_with_a_slow_uplink_votes_while_it_serves():
 
 
 @pytest.mark.long
-def test_burst_of_orders_does_not_bury_pings():
-    """The 240 kB would take the line 15 s, if all were pushed."""
+def test_burst_of_orders_does_not_starve_pings():
+    """Pushing all 240 kB would occupy the link for 15 s."""
     cluster = with_history(1, [limit()], witnesses=2)
     cluster.set_link(gb.Link(latency=(0.15, 0.15), bandwidth=16_000))
     pong_delay = longest_delay(cluster, 0, {"Pong"})

@@ -1,8 +1,8 @@
-"""Stores that are damaged, put back to an old state, deleted or doubled, between two lives.
+"""Restarts from stores that were corrupted, rolled back, deleted or duplicated.
 
-The peers are real, with their stores on disk, on a memory network in virtual time. Two promises
-are tried: what is lost of others' logs comes back from peers and is written again; and a peer whose
-own log may be longer than its store says signs nothing before somebody has told it.
+Real peers with on-disk stores run on a memory network in virtual time. Two guarantees are tested:
+lost entries of other authors are refetched and persisted again; and a peer whose own log may be
+longer than its stored copy signs nothing until another peer has confirmed its head.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import pytest
 import trio
 from support.scenario import limit
 from support.store_files import PAGE_BYTES, folder_in_memory, overwrite, root_page, tamper
-from support.stored_peers import StoredPeers, back_up, delete, put_back, stored_peers
+from support.stored_peers import StoredPeers, back_up, delete, restore_backup, stored_peers
 from support.trio_peers import until
 from support.virtual_time import virtual_time
 
@@ -33,12 +33,12 @@ def tmp_path() -> Iterator[Path]:
         yield folder
 
 
-Damage = Callable[[Path, gb.PeerId], None]
+Corruption = Callable[[Path, gb.PeerId], None]
 
 OF_AUTHOR = "author = (SELECT number FROM authors WHERE author = ?)"
 
 
-# ------------------------------------------------------------------ what can happen to a file
+# ------------------------------------------------------------------ corruptions
 
 
 def lose_the_tail(store: Path, author: gb.PeerId) -> None:
@@ -65,37 +65,37 @@ def zero_the_authors(store: Path, _: gb.PeerId) -> None:
     overwrite(store, root_page(store, "authors"), bytes(PAGE_BYTES))
 
 
-def zero_who_we_are(store: Path, author: gb.PeerId) -> None:
+def zero_the_metadata(store: Path, author: gb.PeerId) -> None:
     lose_the_tail(store, author)
     overwrite(store, root_page(store, "meta"), bytes(PAGE_BYTES))
 
 
-def forget_who_we_are(store: Path, _: gb.PeerId) -> None:
-    """Our own log is whole, but nothing says so any more."""
+def delete_the_metadata(store: Path, _: gb.PeerId) -> None:
+    """Leave our own log intact, but delete the record of its length."""
     tamper(store, "DELETE FROM meta")
 
 
-def forget_all_of_ourselves(store: Path, author: gb.PeerId) -> None:
-    """Our own log is gone, and nothing says how long it was."""
+def delete_metadata_and_own_log(store: Path, author: gb.PeerId) -> None:
+    """Delete both our own log and the record of its length."""
     tamper(store, "DELETE FROM meta")
     tamper(store, f"DELETE FROM entries WHERE {OF_AUTHOR}", author)
     tamper(store, "DELETE FROM authors WHERE author = ?", author)
 
 
-DAMAGE: tuple[Damage, ...] = (
+CORRUPTIONS: tuple[Corruption, ...] = (
     lose_the_tail,
     lose_the_middle,
     alter_an_entry,
     lose_the_author,
     zero_the_entries,
     zero_the_authors,
-    zero_who_we_are,
+    zero_the_metadata,
 )
-OWN_DAMAGE = (*DAMAGE, forget_who_we_are, forget_all_of_ourselves)
+OWN_CORRUPTIONS = (*CORRUPTIONS, delete_the_metadata, delete_metadata_and_own_log)
 
 
 def rows(store: Path, table: str) -> int:
-    """How many rows a closed store has."""
+    """Return the number of rows in a table of a closed store."""
     with closing(sqlite3.connect(store)) as connection:
         ((count,),) = connection.execute(f"SELECT count(*) FROM {table}").fetchall()
     return int(count)
@@ -105,22 +105,22 @@ def rows(store: Path, table: str) -> int:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("damage", DAMAGE)
-async def test_what_is_damaged_of_others_comes_back_and_is_written_again(
-    tmp_path: Path, damage: Damage
+@pytest.mark.parametrize("damage", CORRUPTIONS)
+async def test_corrupt_logs_of_others_are_refetched_and_persisted(
+    tmp_path: Path, damage: Corruption
 ) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
         await peers.trade("alice", "bob", "carol", rounds=5)
-        await peers.equal()
+        await peers.converge()
         store = await peers.close("alice")
         damage(store, peers.id("bob"))
         alice = await peers.open("alice")
         assert alice.damage and str(store) in alice.damage[-1]
         assert peers.length("bob", at="alice") < 5
-        await peers.equal()
+        await peers.converge()
         assert peers.length("bob", at="alice") == 5
         assert (await alice.submit(limit())).command_id.seq == 5
-        await peers.equal()
+        await peers.converge()
         assert peers.proofs() == []
         await peers.close("alice")
         assert rows(store, "entries") == 16
@@ -128,7 +128,7 @@ async def test_what_is_damaged_of_others_comes_back_and_is_written_again(
         assert alice.damage == () and alice.entry_count == 16
 
 
-async def test_a_damaged_fork_proof_comes_back(tmp_path: Path) -> None:
+async def test_corrupt_fork_proof_is_refetched(tmp_path: Path) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
         await fork(peers, "carol")
         await peers.crash("carol 2")
@@ -136,28 +136,31 @@ async def test_a_damaged_fork_proof_comes_back(tmp_path: Path) -> None:
         tamper(store, "UPDATE proofs SET proof = zeroblob(length(proof))")
         peers.network.partition(["alice"])
         alice = await peers.open("alice")
-        assert any("fork proof" in what for what in alice.damage) and alice.proofs() == []
+        assert (
+            any("fork proof" in description for description in alice.damage)
+            and alice.proofs() == []
+        )
         peers.network.heal()
         await until(lambda: len(alice.proofs()) == 1, "the proof is back")
-        await peers.equal()
+        await peers.converge()
         await peers.close("alice")
         assert rows(store, "proofs") == 1
         assert (await peers.open("alice")).damage == ()
 
 
-async def test_a_damaged_address_is_learned_again(tmp_path: Path) -> None:
+async def test_corrupt_peer_address_is_relearned(tmp_path: Path) -> None:
     async with stored_peers(tmp_path, "alice", "bob") as peers:
         await peers.trade("alice", "bob")
-        await peers.equal()
+        await peers.converge()
         store = await peers.close("alice")
         tamper(store, "UPDATE peers SET address = x'00'")
         alice = await peers.open("alice", contacts=["bob"])
-        assert any("address" in what for what in alice.damage)
-        await peers.equal()
+        assert any("address" in description for description in alice.damage)
+        await peers.converge()
         await peers.close("alice")
         alice = await peers.open("alice", contacts=[])
         assert alice.damage == ()
-        await peers.equal()
+        await peers.converge()
         assert alice.peers() == [peers.id("bob")]
 
 
@@ -165,19 +168,19 @@ async def test_a_damaged_address_is_learned_again(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("damage", OWN_DAMAGE)
+@pytest.mark.parametrize("damage", OWN_CORRUPTIONS)
 @pytest.mark.parametrize("alone", [False, True], ids=["", "alone"])
-async def test_a_damaged_own_log_is_given_back_before_it_goes_on(
-    tmp_path: Path, damage: Damage, alone: bool
+async def test_corrupt_own_log_is_recovered_from_peers_before_signing(
+    tmp_path: Path, damage: Corruption, alone: bool
 ) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
         await peers.trade("alice", "bob", rounds=5)
-        await peers.equal()
+        await peers.converge()
         damage(await peers.close("alice"), peers.id("alice"))
         alice = await peers.open("alice", alone=alone)
         receipt = await alice.submit(limit())
         assert receipt.command_id.seq == 5
-        await peers.equal()
+        await peers.converge()
         assert peers.proofs() == []
         store = await peers.close("alice")
         assert rows(store, "entries") == 11
@@ -186,14 +189,14 @@ async def test_a_damaged_own_log_is_given_back_before_it_goes_on(
         assert (await alice.submit(limit())).command_id.seq == 6
 
 
-@pytest.mark.parametrize("damage", OWN_DAMAGE)
-async def test_a_damaged_own_log_signs_nothing_without_peers(
-    tmp_path: Path, damage: Damage
+@pytest.mark.parametrize("damage", OWN_CORRUPTIONS)
+async def test_peer_with_corrupt_own_log_signs_nothing_without_peers(
+    tmp_path: Path, damage: Corruption
 ) -> None:
-    """Not even where ``alone`` says that nobody else has seen it, and not after another start."""
+    """This holds even with ``alone``, and after another restart."""
     async with stored_peers(tmp_path, "alice", "bob") as peers:
         await peers.trade("alice", "bob", rounds=5)
-        await peers.equal()
+        await peers.converge()
         await peers.close("bob")
         damage(await peers.close("alice"), peers.id("alice"))
         for _ in range(2):
@@ -202,16 +205,16 @@ async def test_a_damaged_own_log_signs_nothing_without_peers(
             with pytest.raises(gb.OwnHeadUnconfirmed, match="our own log in the store is damaged"):
                 await alice.submit(limit())
             assert trio.current_time() - before_s == pytest.approx(5, abs=0.01)
-            assert alice.book("ONE").orders is not None  # reading goes on
+            assert alice.book("ONE").orders is not None  # reads still work
             assert alice.entry_count == len(alice.commands("ONE"))
             await peers.close("alice")
 
 
-async def test_a_part_of_our_own_log_is_not_enough(tmp_path: Path) -> None:
-    """Bob was cut off and gives back what he has; that is known to be less than there was."""
+async def test_partially_recovered_own_log_does_not_allow_signing(tmp_path: Path) -> None:
+    """Bob was partitioned, and returns only a prefix that is shorter than the recorded length."""
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
         await peers.trade("alice", rounds=2)
-        await peers.equal()
+        await peers.converge()
         peers.network.partition(["bob"])
         await peers.trade("alice", rounds=3)
         await until(lambda: peers.length("alice", at="carol") == 5, "carol has seen all")
@@ -220,11 +223,11 @@ async def test_a_part_of_our_own_log_is_not_enough(tmp_path: Path) -> None:
         peers.network.heal()
         tamper(store, f"DELETE FROM entries WHERE {OF_AUTHOR}", peers.id("alice"))
         alice = await peers.open("alice", contacts=["bob"], alone=True)
-        await until(lambda: peers.length("alice", at="alice") == 2, "bob has given back his part")
+        await until(lambda: peers.length("alice", at="alice") == 2, "bob has returned his prefix")
         for _ in range(2):
             with pytest.raises(gb.OwnHeadUnconfirmed, match="damaged"):
                 await alice.submit(limit())
-        # Nor after another start, when a part of it is written again.
+        # The same holds after another restart, when the prefix has been persisted again.
         await peers.close("alice")
         alice = await peers.open("alice", contacts=["bob"], alone=True)
         assert alice.damage == () and peers.length("alice", at="alice") == 2
@@ -232,12 +235,12 @@ async def test_a_part_of_our_own_log_is_not_enough(tmp_path: Path) -> None:
             await alice.submit(limit())
         await peers.open("carol")
         assert (await alice.submit(limit())).command_id.seq == 5
-        await peers.equal()
+        await peers.converge()
         assert peers.proofs() == []
 
 
-async def test_a_harmless_damage_keeps_nobody_from_signing_alone(tmp_path: Path) -> None:
-    """The row that says how long our own log is, is sound, and so is our log."""
+async def test_unrelated_corruption_does_not_prevent_signing_alone(tmp_path: Path) -> None:
+    """Our own log and the record of its length are both intact."""
     async with stored_peers(tmp_path, "alice") as peers:
         await peers.trade("alice", rounds=3)
         store = await peers.close("alice")
@@ -251,71 +254,75 @@ async def test_a_harmless_damage_keeps_nobody_from_signing_alone(tmp_path: Path)
 
 
 @pytest.mark.parametrize("while_running", [False, True], ids=["closed", "running"])
-async def test_an_old_backup_looks_before_it_signs(tmp_path: Path, while_running: bool) -> None:
+async def test_peer_restored_from_old_backup_recovers_its_log_before_signing(
+    tmp_path: Path, while_running: bool
+) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
         await peers.trade("alice", "bob", rounds=3)
-        await peers.equal()
+        await peers.converge()
         if while_running:
             backup = back_up(peers.store("alice"))
         else:
             backup = back_up(await peers.close("alice"))
             await peers.open("alice")
         await peers.trade("alice", "bob", rounds=5)
-        await peers.equal()
-        put_back(backup, await peers.crash("alice"))
+        await peers.converge()
+        restore_backup(backup, await peers.crash("alice"))
         alice = await peers.open("alice")
         assert alice.damage == () and peers.length("alice", at="alice") == 3, "it looks intact"
         assert (await alice.submit(limit())).command_id.seq == 8
-        await peers.equal()
+        await peers.converge()
         assert peers.proofs() == []
 
 
-async def test_a_backup_that_knew_others_waits_for_them_without_contacts(tmp_path: Path) -> None:
+async def test_peer_restored_from_backup_waits_for_stored_peers_without_bootstrap(
+    tmp_path: Path,
+) -> None:
     async with stored_peers(tmp_path, "alice", "bob") as peers:
         await peers.trade("alice", "bob", rounds=2)
-        await peers.equal()
+        await peers.converge()
         backup = back_up(peers.store("alice"))
         await peers.trade("alice", rounds=2)
-        await peers.equal()
+        await peers.converge()
         await peers.close("bob")
-        put_back(backup, await peers.close("alice"))
+        restore_backup(backup, await peers.close("alice"))
         alice = await peers.open("alice", contacts=[])
         before_s = trio.current_time()
         with pytest.raises(gb.OwnHeadUnconfirmed, match="nobody listens at 'bob'"):
             await alice.submit(limit())
         assert trio.current_time() - before_s == pytest.approx(5, abs=0.01)
-        assert alice.entry_count == 4, "reading goes on"
-        await peers.open("bob", contacts=[])  # alice remembers where bob was
+        assert alice.entry_count == 4, "reads still work"
+        await peers.open("bob", contacts=[])  # alice has stored bob's address
         await until(lambda: alice.peers() != [], "alice has found bob")
         assert (await alice.submit(limit())).command_id.seq == 4
-        await peers.equal()
+        await peers.converge()
         assert peers.proofs() == []
 
 
 @pytest.mark.parametrize("names", [("alice", "bob"), ("alice", "bob", "carol")])
-async def test_a_deleted_store_gets_its_own_past_back_first(
+async def test_peer_with_deleted_store_recovers_its_log_before_signing(
     tmp_path: Path, names: tuple[str, ...]
 ) -> None:
     async with stored_peers(tmp_path, *names) as peers:
         await peers.trade(*names, rounds=40)
-        await peers.equal()
+        await peers.converge()
         delete(await peers.close("alice"))
         alice = await peers.open("alice")
         assert (alice.damage, alice.entry_count) == ((), 0)
         assert (await alice.submit(limit())).command_id.seq == 40
-        await peers.equal()
+        await peers.converge()
         assert alice.entry_count == 40 * len(names) + 1
         assert peers.proofs() == []
 
 
 @pytest.mark.parametrize("asked", ["before it found anybody", "after"])
-async def test_a_deleted_store_that_finds_its_peers_later_gets_its_past_back_first(
+async def test_peer_with_deleted_store_and_late_discovery_recovers_its_log_before_signing(
     tmp_path: Path, asked: str
 ) -> None:
-    """As on a LAN: nobody is known at the start, and yet the key has a past."""
+    """As with LAN discovery, no peer is known at startup, although the key has signed before."""
     async with stored_peers(tmp_path, "alice", "bob") as peers:
         await peers.trade("alice", "bob", rounds=4)
-        await peers.equal()
+        await peers.converge()
         peers.network.set_dialable(peers.running["alice"], False)  # or bob would redial her
         delete(await peers.close("alice"))
         alice = await peers.open("alice", contacts=[], alone=False)
@@ -333,30 +340,30 @@ async def test_a_deleted_store_that_finds_its_peers_later_gets_its_past_back_fir
             if asked == "after":
                 nursery.start_soon(submit)
         assert receipts[0].command_id.seq == 4
-        await peers.equal()
+        await peers.converge()
         assert peers.proofs() == []
 
 
-async def test_joining_somebody_makes_a_peer_look_before_it_signs(tmp_path: Path) -> None:
-    """Also one that thought that it was the first of its network."""
+async def test_join_makes_a_peer_confirm_its_head_before_signing(tmp_path: Path) -> None:
+    """This includes a peer that started as the first of its network."""
     async with stored_peers(tmp_path, "alice", "bob") as peers:
         await peers.trade("alice", "bob", rounds=4)
-        await peers.equal()
+        await peers.converge()
         delete(await peers.close("alice"))
         alice = await peers.open("alice", contacts=[])
         alice.join(str(peers.running["bob"].address))
         assert (await alice.submit(limit())).command_id.seq == 4
-        await peers.equal()
+        await peers.converge()
         assert peers.proofs() == []
 
 
-async def test_what_was_put_back_is_complete_on_disk_afterwards(tmp_path: Path) -> None:
+async def test_recovered_own_log_is_fully_persisted(tmp_path: Path) -> None:
     async with stored_peers(tmp_path, "alice", "bob") as peers:
         await peers.trade("alice", "bob", rounds=10)
-        await peers.equal()
+        await peers.converge()
         delete(await peers.close("alice"))
         await peers.open("alice")
-        await peers.equal()
+        await peers.converge()
         await peers.close("alice")
         await peers.close("bob")
         alice = await peers.open("alice", contacts=[], alone=True)
@@ -364,18 +371,18 @@ async def test_what_was_put_back_is_complete_on_disk_afterwards(tmp_path: Path) 
         assert (await alice.submit(limit())).command_id.seq == 10
 
 
-# ------------------------------------------------------------------ two of the same
+# ------------------------------------------------------------------ duplicated stores
 
 
 async def fork(peers: StoredPeers, name: str) -> None:
-    """A copy of a peer's store is used elsewhere, and both sign the same seqs."""
-    twin = f"{name} 2"
+    """Run a second peer on a copy of the store, so that both sign the same seqs."""
+    clone = f"{name} 2"
     await peers.trade(name, rounds=2)
-    await peers.equal()
-    put_back(back_up(peers.store(name)), peers.store(twin))
-    peers.network.partition([twin])
-    await peers.open(twin, contacts=[], alone=True)
-    await peers.trade(name, twin, rounds=2)
+    await peers.converge()
+    restore_backup(back_up(peers.store(name)), peers.store(clone))
+    peers.network.partition([clone])
+    await peers.open(clone, contacts=[], alone=True)
+    await peers.trade(name, clone, rounds=2)
     peers.network.heal()
     await until(
         lambda: all(len(peer.proofs()) == 1 for peer in peers.running.values()),
@@ -384,7 +391,7 @@ async def fork(peers: StoredPeers, name: str) -> None:
     )
 
 
-async def test_two_copies_of_one_store_are_found_out(tmp_path: Path) -> None:
+async def test_running_two_copies_of_one_store_yields_a_fork_proof(tmp_path: Path) -> None:
     async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
         await fork(peers, "carol")
         for proof in peers.proofs():
@@ -392,28 +399,28 @@ async def test_two_copies_of_one_store_are_found_out(tmp_path: Path) -> None:
         for name in ("carol", "carol 2"):
             with pytest.raises(gb.IdentityForked, match="another process uses it"):
                 await peers.running[name].submit(limit())
-        await peers.trade("alice", "bob")  # nobody else is kept from anything
+        await peers.trade("alice", "bob")  # other peers are unaffected
         await peers.crash("carol 2")
-        await peers.equal()
+        await peers.converge()
         await peers.close("carol")
         carol = await peers.open("carol", contacts=[], alone=True)
         with pytest.raises(gb.IdentityForked):  # the proof is in the store
             await carol.submit(limit())
 
 
-async def test_an_old_backup_that_goes_ahead_alone_is_told_that_it_forked(tmp_path: Path) -> None:
-    """What it signed is still on its way to a slow disk when its own past comes back."""
+async def test_signing_alone_from_an_old_backup_raises_identity_forked(tmp_path: Path) -> None:
+    """Its new entry is still being written to a slow disk when its earlier entries arrive."""
     async with stored_peers(tmp_path, "alice", "bob") as peers:
         await peers.trade("alice", "bob", rounds=3)
-        await peers.equal()
+        await peers.converge()
         backup = back_up(peers.store("alice"))
         await peers.trade("alice", rounds=3)
-        await peers.equal()
-        put_back(backup, await peers.close("alice"))
+        await peers.converge()
+        restore_backup(backup, await peers.close("alice"))
         alice = await peers.open("alice", alone=True, write_s=1.0)
         with pytest.raises(gb.IdentityForked):
             await alice.submit(limit())
-        await until(lambda: len(peers.proofs()) == 2, "both know")
+        await until(lambda: len(peers.proofs()) == 2, "both peers have the proof")
         await trio.sleep(3)
         await peers.close("alice")
         alice = await peers.open("alice", contacts=[], alone=True)
@@ -421,53 +428,53 @@ async def test_an_old_backup_that_goes_ahead_alone_is_told_that_it_forked(tmp_pa
             await alice.submit(limit())
 
 
-# ------------------------------------------------------------------ whatever happens
+# ------------------------------------------------------------------ random store faults
 
 
-def happen_to(store: Path, author: gb.PeerId, random: SeededRandom) -> str:
-    """Something, or nothing, to a closed store."""
-    what = random.choice(["damage", "damage", "flips", "backup", "deletion", "nothing"])
-    if what == "damage":
-        random.choice(OWN_DAMAGE)(store, author)
-    elif what == "flips":
+def inject_store_fault(store: Path, author: gb.PeerId, random: SeededRandom) -> str:
+    """Apply a random fault, or none, to a closed store, and return its name."""
+    description = random.choice(["damage", "damage", "flips", "backup", "deletion", "nothing"])
+    if description == "damage":
+        random.choice(OWN_CORRUPTIONS)(store, author)
+    elif description == "flips":
         content = bytearray(store.read_bytes())
         for _ in range(4):
             content[random.between(100, len(content) - 1)] ^= 1 << random.below(8)
         store.write_bytes(content)
-    elif what == "backup":
-        put_back(store.with_suffix(".backup"), store)
-    elif what == "deletion":
+    elif description == "backup":
+        restore_backup(store.with_suffix(".backup"), store)
+    elif description == "deletion":
         delete(store)
-    return what
+    return description
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("number", range(10))
-async def test_whatever_happens_to_stores_no_log_forks_and_nothing_is_lost(
+async def test_random_store_faults_cause_no_fork_and_lose_no_entry(
     tmp_path: Path, number: int
 ) -> None:
-    """One after another is closed, something happens to its store, and it goes on at once."""
+    """Repeatedly stop a peer, inject a fault into its store, and restart it at once."""
     random = SeededRandom(number)
     names = ["alice", "bob", "carol"]
-    happened: Counter[str] = Counter()
+    tally: Counter[str] = Counter()
     async with stored_peers(tmp_path, *names, seed=number) as peers:
         receipts = await peers.trade(*names, rounds=3)
-        await peers.equal()
+        await peers.converge()
         for name in names:
             back_up(peers.store(name))
         for _ in range(8):
             name = random.choice(names)
             store = await (peers.close if random.below(2) else peers.crash)(name)
-            happened[happen_to(store, peers.id(random.choice(names)), random)] += 1
+            tally[inject_store_fault(store, peers.id(random.choice(names)), random)] += 1
             try:
                 await peers.open(name, alone=None)
             except gb.StoreError as error:
                 assert str(store) in str(error)
-                happened["refused"] += 1
-                delete(store)  # as the message says
+                tally["refused"] += 1
+                delete(store)  # the remedy that the error suggests
                 await peers.open(name, alone=None)
             receipts += await peers.trade(name, *names)
-            await peers.equal()
+            await peers.converge()
             if random.below(2):
                 back_up(store)
         assert peers.proofs() == []
@@ -480,4 +487,4 @@ async def test_whatever_happens_to_stores_no_log_forks_and_nothing_is_lost(
             logs = peer.running.replica.logs
             for (author, seq), entry_id in entries.items():
                 assert logs[author].id_at(seq) == entry_id
-    assert sum(happened.values()) - happened["nothing"] >= 3
+    assert sum(tally.values()) - tally["nothing"] >= 3

@@ -1,4 +1,4 @@
-"""Power loss, old backups, full disks and clocks that are wrong."""
+"""Simulated power loss, old backups, full disks and clock skew."""
 
 import pytest
 from support.repetition import repeated
@@ -14,7 +14,7 @@ from gossipbook.sim.checkers import check_all, check_no_false_forks
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_after_power_loss_the_same_log_goes_on(seed: int) -> None:
+def test_log_resumes_without_gap_or_fork_after_power_loss(seed: int) -> None:
     cluster = cluster_of(4, seed=seed, store_delay=(0.001, 0.02))
     trade(cluster, 12, at=[0, 1, 2, 3])
     lost = 0
@@ -36,7 +36,7 @@ def test_after_power_loss_the_same_log_goes_on(seed: int) -> None:
 
 
 @pytest.mark.parametrize("store", ["stale", "lost"])
-def test_an_old_store_looks_before_it_signs(store: str) -> None:
+def test_peer_with_stale_or_lost_store_confirms_its_head_before_signing(store: str) -> None:
     cluster = cluster_of(4)
     trade(cluster, 40, at=[0, 1, 2, 3])
     cluster.run_until_converged(5)
@@ -47,7 +47,7 @@ def test_an_old_store_looks_before_it_signs(store: str) -> None:
     with pytest.raises(gb.OwnHeadUnconfirmed, match="no answer yet from"):
         cluster.submit(3, limit())
     cluster.run_for(3)
-    assert cluster.peers[3].replica.head(own).length == 10, "its own past came back"
+    assert cluster.peers[3].replica.head(own).length == 10, "its own log was recovered"
     receipt = cluster.submit(3, limit())
     assert receipt.command_id.seq == 10
     cluster.run_until_converged(10)
@@ -63,19 +63,19 @@ LOSSY = gb.sim.Link(latency=(0.05, 0.15), loss=0.3)
 @pytest.mark.long
 @pytest.mark.parametrize(("peers", "link"), [(2, LOSSY), (3, LOSSY), (2, WAN)])
 @pytest.mark.parametrize("seed", repeated(range(4)))
-def test_a_lost_store_never_forks_the_log(peers: int, link: gb.sim.Link, seed: int) -> None:
+def test_lost_store_never_forks_the_log(peers: int, link: gb.sim.Link, seed: int) -> None:
     cluster = cluster_of(peers, seed=seed, link=link, settled_s=1)
     own = cluster.peers[0].peer_id
     while cluster.peers[0].replica.head(own).length < 300:
         for _ in range(20):
             cluster.submit_nowait(0, limit())
         cluster.run_for(0.05)
-    cluster.run_until_converged(60)  # what nobody else holds cannot come back
+    cluster.run_until_converged(60)  # unreplicated entries could not be recovered
     length = cluster.peers[0].replica.head(own).length
     cluster.crash(0)
     cluster.run_for(0.3)
     cluster.restart(0, "lost")
-    for _ in range(10):  # as soon as it may
+    for _ in range(10):  # submit as early as possible
         pending = cluster.submit_nowait(0, limit())
         while not pending.done:
             cluster.run_for(0.05)
@@ -87,7 +87,7 @@ def test_a_lost_store_never_forks_the_log(peers: int, link: gb.sim.Link, seed: i
     assert cluster.peers[0].replica.head(own).length == length + 1
 
 
-def test_a_restart_while_cut_off_signs_nothing_until_somebody_answers() -> None:
+def test_peer_restarted_in_a_partition_signs_nothing_until_a_peer_replies() -> None:
     cluster = cluster_of(3)
     trade(cluster, 12, at=[0, 1, 2])
     cluster.crash(2)
@@ -104,24 +104,24 @@ def test_a_restart_while_cut_off_signs_nothing_until_somebody_answers() -> None:
     check_all(cluster)
 
 
-def test_a_liar_cannot_keep_a_restarted_peer_from_signing() -> None:
+def test_false_head_claim_cannot_keep_a_restarted_peer_from_signing() -> None:
     cluster = cluster_of(4)
     trade(cluster, 16, at=[0, 1, 2, 3])
     gb.sim.adversaries.HeadLiar(cluster, 3).begin()
     cluster.crash(0)
     cluster.restart(0)
-    cluster.run_for(6)  # the others have to notice that the process before it is dead
+    cluster.run_for(6)  # the others must detect that the previous process is dead
     assert cluster.submit(0, limit()).command_id.seq == 4
     cluster.run_until_converged(10)
     check_all(cluster)
 
 
-def test_a_key_used_elsewhere_is_noticed() -> None:
+def test_fork_is_detected_after_an_empty_peer_confirms_a_lost_store() -> None:
     cluster = cluster_of(4)
     trade(cluster, 16, at=[0, 1, 2, 3])
     cluster.run_until_converged(5)
     cluster.crash(3)
-    # A newcomer that knows nothing confirms the empty store, and what it signs forks the log.
+    # A new peer without any entries confirms the empty store, so the next entry forks the log.
     newcomer = cluster.join()
     cluster.partition({3, newcomer})
     cluster.crash(newcomer)
@@ -139,7 +139,7 @@ def test_a_key_used_elsewhere_is_noticed() -> None:
     check_all(cluster)
 
 
-def test_a_full_disk_refuses_and_leaves_the_number_free() -> None:
+def test_full_disk_refuses_submits_without_consuming_a_seq() -> None:
     cluster = cluster_of(3)
     first = cluster.submit(1, limit())
     cluster.set_store_failing(1, True)
@@ -157,7 +157,7 @@ def test_a_full_disk_refuses_and_leaves_the_number_free() -> None:
     check_all(cluster)
 
 
-def test_what_a_full_disk_could_not_keep_comes_back_after_a_restart() -> None:
+def test_entries_not_persisted_on_a_full_disk_are_refetched_after_restart() -> None:
     cluster = cluster_of(3)
     cluster.set_store_failing(1, True)
     trade(cluster, 20, at=[0, 2])
@@ -174,7 +174,7 @@ def test_what_a_full_disk_could_not_keep_comes_back_after_a_restart() -> None:
 # ------------------------------------------------------------------ clocks
 
 
-def test_a_clock_within_the_bound_is_corrected() -> None:
+def test_clock_offset_within_the_bound_is_corrected() -> None:
     cluster = cluster_of(5)
     cluster.set_clock_offset(1, 20)
     cluster.set_clock_offset(2, -20)
@@ -190,7 +190,7 @@ def test_a_clock_within_the_bound_is_corrected() -> None:
     check_all(cluster)
 
 
-def test_a_clock_minutes_ahead_is_told_and_signs_nothing() -> None:
+def test_peer_with_clock_minutes_ahead_reports_skew_and_signs_nothing() -> None:
     cluster = cluster_of(4)
     cluster.set_clock_offset(1, 300)
     cluster.run_for(15)
@@ -209,13 +209,13 @@ def test_a_clock_minutes_ahead_is_told_and_signs_nothing() -> None:
     check_all(cluster)
 
 
-def test_a_clock_minutes_behind_holds_back_until_it_is_set() -> None:
+def test_peer_with_clock_minutes_behind_holds_back_entries_until_it_is_set() -> None:
     cluster = cluster_of(4)
     cluster.set_clock_offset(1, -300)
     cluster.run_for(15)
     trade(cluster, 20, at=[0, 2, 3])
     cluster.run_for(5)
-    is_sealed = len(cluster.genesis.witnesses) > 0  # then it counts, whatever our clock says
+    is_sealed = len(cluster.genesis.witnesses) > 0  # sealed entries apply regardless of our clock
     assert cluster.peers[1].replica.held_count == (0 if is_sealed else 20)
     assert bool(cluster.peers[1].commands("ONE")) == is_sealed
     with pytest.raises(gb.ClockError, match=r"300\.0 s behind most peers"):
@@ -231,10 +231,10 @@ def test_a_clock_minutes_behind_holds_back_until_it_is_set() -> None:
 @pytest.mark.parametrize(
     ("peers", "offset_s", "is_refused"), [(3, -61, True), (3, -59, False), (2, -61, False)]
 )
-def test_slow_clock_signs_nothing_once_most_clocks_put_it_beyond_the_correction(
+def test_peer_signs_nothing_once_its_clock_lags_the_majority_beyond_the_bound(
     peers: int, offset_s: int, is_refused: bool
 ) -> None:
-    """Of two clocks, neither is a majority."""
+    """With only two clocks, neither is a majority."""
     cluster = cluster_of(peers)
     cluster.set_clock_offset(1, offset_s)
     cluster.run_for(15)
@@ -247,7 +247,7 @@ def test_slow_clock_signs_nothing_once_most_clocks_put_it_beyond_the_correction(
 def test_entries_dated_ahead_are_held_back_until_their_time() -> None:
     cluster = cluster_of(3)
     cluster.partition({2})
-    cluster.run_for(10)  # the links are given up, and with them what they knew of the time
+    cluster.run_for(10)  # the links time out, and their clock samples are discarded
     cluster.set_clock_offset(2, 58)
     dated_s = cluster.now + 58
     receipt = cluster.submit(2, limit())
@@ -255,9 +255,9 @@ def test_entries_dated_ahead_are_held_back_until_their_time() -> None:
     cluster.heal()
     cluster.run_for(40)
     for peer in cluster.peers[:2]:
-        assert peer.entry_count == 1, "the log admits"
+        assert peer.entry_count == 1, "the entry is in the log"
         assert peer.replica.held_count == 1
-        assert peer.commands("ONE") == [], "the merge waits"
+        assert peer.commands("ONE") == [], "the entry is not applied yet"
     cluster.run_for(dated_s - cluster.now - 0.4)  # 0.25 s is the tolerance
     assert cluster.peers[0].commands("ONE") == []
     cluster.run_for(0.3)
@@ -266,7 +266,7 @@ def test_entries_dated_ahead_are_held_back_until_their_time() -> None:
     check_all(cluster)
 
 
-def test_clocks_that_jump_to_and_fro_fork_nobody() -> None:
+def test_clocks_jumping_back_and_forth_cause_no_fork() -> None:
     cluster = cluster_of(4, seed=2)
     for round_ in range(6):
         cluster.set_clock_offset(round_ % 4, (-1) ** round_ * 45)
@@ -288,7 +288,7 @@ def test_clocks_that_jump_to_and_fro_fork_nobody() -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_a_lone_witness_that_lost_its_store_does_not_contradict_its_seals(seed: int) -> None:
+def test_lone_witness_that_lost_its_store_does_not_contradict_its_seals(seed: int) -> None:
     link = gb.sim.Link(latency=(0.01, 0.2))
     cluster = cluster_of(3, seed=seed, witnesses=1, link=link)
     trade(cluster, 4, at=[0, 1, 2])
@@ -304,21 +304,23 @@ def test_a_lone_witness_that_lost_its_store_does_not_contradict_its_seals(seed: 
     assert final and cluster.peers[0].commands("ONE", final=True)[: len(final)] == final
 
 
-def test_a_seal_that_does_not_follow_ours_changes_nothing() -> None:
+def test_seal_with_a_wrong_parent_is_ignored() -> None:
     cluster = cluster_of(3, witnesses=1)
     trade(cluster, 4, at=[0, 1, 2])
     cluster.run_for(0.5)
-    liar, victim = cluster.peers[0], cluster.peers[1]
+    byzantine, victim = cluster.peers[0], cluster.peers[1]
     network_id, sealed = cluster.genesis.network_id, victim.replica.sealed
-    log = victim.replica.logs[liar.peer_id]
+    log = victim.replica.logs[byzantine.peer_id]
     seal = Seal.make(
         network_id,
         sealed.number + 1,
         NO_SEAL,
         sealed.time_ms,
-        [SealedLog(liar.peer_id, log.sealed_length, log.entries[log.sealed_length - 1].id)],
+        [SealedLog(byzantine.peer_id, log.sealed_length, log.entries[log.sealed_length - 1].id)],
     )
-    vote = Vote(seal.number, 0, FINAL, seal.id, liar.peer_id).signed_by(liar.keypair, network_id)
+    vote = Vote(seal.number, 0, FINAL, seal.id, byzantine.peer_id).signed_by(
+        byzantine.keypair, network_id
+    )
     link = next(link for link, other in cluster.links_of(0) if other == 1)
     before = sealed.id
     message = Seals(((seal.encode(), pack_votes([vote])),))

@@ -1,8 +1,8 @@
-"""Whatever a peer's user is doing when cancelled, nothing is half done.
+"""Cancellation safety: a cancelled peer operation takes effect either completely or not at all.
 
-Each operation is cancelled in every situation that it can be in: after 0, 1, 2, ... steps of the
-whole program (``support.cancellation``), until it gets through. After each run the world is looked
-at: at the peer itself, at another peer, in the store, and in the next life of the same peer.
+Each operation is cancelled after 0, 1, 2, ... scheduler steps (``support.cancellation``), until it
+completes. After each run, the test checks the peer itself, another peer, the store, and the same
+peer after a restart.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ pytestmark = virtual_time
 
 MARKETS = ("ONE", "TWO")
 OURS, OTHERS = 60, 50
-"""The prices of the order whose submit is cancelled, and of all others."""
+"""The price of the order whose submit is cancelled, and the price of all other orders."""
 
 
 @dataclass
-class World:
-    """Alice, whose user is about to be cancelled, and Bob, who watches."""
+class Harness:
+    """Alice, whose operations are cancelled, and Bob, who observes the effects."""
 
     network: gb.MemoryNetwork
     store: gb.MemoryStore
@@ -47,9 +47,10 @@ class World:
 
 
 @asynccontextmanager
-async def new_world(*, linked: bool = True) -> AsyncIterator[World]:
-    """Two peers and an order; or, with ``linked=False``, Alice has not reached Bob yet, who is to
-    confirm her head."""
+async def new_harness(*, linked: bool = True) -> AsyncIterator[Harness]:
+    """Yield two peers with one order. With ``linked=False`` there is no order, and Bob has not yet
+    confirmed Alice's head.
+    """
     network = gb.MemoryNetwork(link=gb.Link(latency=(0.002, 0.002)))
     store = gb.MemoryStore(write_s=0.1)
     async with (
@@ -62,17 +63,17 @@ async def new_world(*, linked: bool = True) -> AsyncIterator[World]:
         if linked:
             await until(lambda: all_linked([alice, bob]), "linked")
             await alice.submit(limit(price=OTHERS))
-        yield World(network, store, alice, bob, nursery)
+        yield Harness(network, store, alice, bob, nursery)
 
 
 def prices_at(peer: gb.Peer) -> list[int]:
-    """The prices of all orders in a peer's book, past ones included."""
+    """Return the prices of all limit orders that a peer has applied, open or closed."""
     orders = [record.command for record in peer.commands("ONE")]
     return sorted(int(order.price) for order in orders if isinstance(order, gb.LimitOrder))
 
 
 def prices_in(store: gb.MemoryStore) -> list[int]:
-    """The prices of all orders on disk."""
+    """Return the prices of all persisted orders."""
     orders = [
         order for entry in store._kept.entries for _, pairs in entry.decoded for _, order in pairs
     ]
@@ -83,7 +84,7 @@ def prices_in(store: gb.MemoryStore) -> list[int]:
 
 
 def situation_of(peer: gb.Peer) -> str:
-    """Where the latest submit is: not there yet, waiting for its entry, in it, or answered."""
+    """Return the stage of the latest submit: not started, waiting, being written, or answered."""
     own, pending = peer.running.own, list(peer._driver._submits)
     if not pending:
         return "answered" if OURS in prices_at(peer) else "outside"
@@ -92,12 +93,12 @@ def situation_of(peer: gb.Peer) -> str:
     return "in flight"
 
 
-async def check_submit(world: World, attempt: Attempt[gb.Receipt], others: int) -> None:
-    """Cancelled and in no log, or not cancelled and in every one; and nothing is left over."""
-    alice, bob = world.alice, world.bob
-    await until(lambda: alice.statistics().queued_submits == 0, "the other submits are through")
-    if not world.store.failing:
-        receipt = await alice.submit(limit(price=OTHERS))  # whatever still waits goes with it
+async def check_submit(harness: Harness, attempt: Attempt[gb.Receipt], others: int) -> None:
+    """Assert that the order is in all logs if it has a receipt, else in none, without leaks."""
+    alice, bob = harness.alice, harness.bob
+    await until(lambda: alice.statistics().queued_submits == 0, "the other submits have completed")
+    if not harness.store.failing:
+        receipt = await alice.submit(limit(price=OTHERS))  # flushes anything still queued
         assert receipt.command_id.seq == alice.entry_count - 1
         others += 1
     with trio.fail_after(10):
@@ -105,27 +106,28 @@ async def check_submit(world: World, attempt: Attempt[gb.Receipt], others: int) 
     assert alice._driver._submits == {}
     assert alice.running.own.in_flight is None
     expected = [OTHERS] * others + [OURS] * (attempt.result is not None)
-    assert prices_at(alice) == prices_at(bob) == prices_in(world.store) == expected
+    assert prices_at(alice) == prices_at(bob) == prices_in(harness.store) == expected
     if attempt.result is not None:
         status = bob.order(attempt.result.order_id)
         assert status is not None and status.price == OURS
 
 
-async def submit_everywhere(
-    prepare: Callable[[World], Awaitable[None]], *, others: int, linked: bool = True
+async def cancel_submit_at_every_step(
+    prepare: Callable[[Harness], Awaitable[None]], *, others: int, linked: bool = True
 ) -> dict[object, set[str]]:
-    """Cancel a submit in every situation; which situations led to which outcomes. (Where it waits
-    in the queue when cancelled, another task may still take it before it hears of that.)"""
+    """Cancel a submit at every step, and return the outcomes by stage. A queued submit may still be
+    picked up by another task before the cancellation is delivered.
+    """
     outcomes: dict[object, set[str]] = {}
     for step_count in itertools.count():
-        async with new_world(linked=linked) as world:
-            await prepare(world)
+        async with new_harness(linked=linked) as harness:
+            await prepare(harness)
             attempt = await cancelled_after(
                 step_count,
-                partial(world.alice.submit, limit(price=OURS)),
-                where=partial(situation_of, world.alice),
+                partial(harness.alice.submit, limit(price=OURS)),
+                where=partial(situation_of, harness.alice),
             )
-            await check_submit(world, attempt, others)
+            await check_submit(harness, attempt, others)
         if not attempt.struck:
             assert not attempt.cancelled
             break
@@ -139,57 +141,59 @@ def outcome_of(attempt: Attempt[gb.Receipt]) -> str:
     return "submitted" if attempt.error is None else type(attempt.error).__name__
 
 
-async def nothing(_: World) -> None:
+async def nothing(_: Harness) -> None:
     pass
 
 
-async def test_a_cancelled_submit_is_in_no_log_and_any_other_in_every_one() -> None:
-    outcomes = await submit_everywhere(nothing, others=1)
+async def test_cancelled_submit_is_in_no_log_and_completed_submit_in_every_log() -> None:
+    outcomes = await cancel_submit_at_every_step(nothing, others=1)
     assert outcomes["outside"] == {"cancelled"}
     assert outcomes["in flight"] == {"submitted"}
 
 
-async def test_a_submit_that_waits_for_another_one_can_still_be_taken_back() -> None:
-    async def begin_another(world: World) -> None:
-        world.nursery.start_soon(world.alice.submit, limit(price=OTHERS))
+async def test_submit_queued_behind_another_can_be_cancelled() -> None:
+    async def begin_another(harness: Harness) -> None:
+        harness.nursery.start_soon(harness.alice.submit, limit(price=OTHERS))
         await trio.testing.wait_all_tasks_blocked()
-        assert situation_of(world.alice) == "in flight"
+        assert situation_of(harness.alice) == "in flight"
 
-    outcomes = await submit_everywhere(begin_another, others=2)
+    outcomes = await cancel_submit_at_every_step(begin_another, others=2)
     assert "cancelled" in outcomes["queued"]
-    assert outcomes["in flight"] == {"cancelled", "submitted"}, "before ours has begun; and ours"
+    assert outcomes["in flight"] == {"cancelled", "submitted"}, (
+        "the other submit is in flight, or ours is"
+    )
 
 
-async def test_a_submit_that_waits_for_a_confirmation_can_be_taken_back() -> None:
-    outcomes = await submit_everywhere(nothing, others=0, linked=False)
+async def test_submit_waiting_for_head_confirmation_can_be_cancelled() -> None:
+    outcomes = await cancel_submit_at_every_step(nothing, others=0, linked=False)
     assert outcomes["outside"] == {"cancelled"}
     assert "cancelled" in outcomes["unconfirmed"]
     assert outcomes["in flight"] == {"submitted"}
 
 
-async def test_a_submit_whose_write_fails_is_never_half_there() -> None:
-    """Cancelled, or told that it failed: either way nothing of it exists."""
+async def test_submit_whose_write_fails_leaves_no_trace() -> None:
+    """Whether the submit is cancelled or raises, its order exists nowhere."""
 
-    async def break_the_disk(world: World) -> None:
-        world.store.failing = True
+    async def break_the_disk(harness: Harness) -> None:
+        harness.store.failing = True
 
-    outcomes = await submit_everywhere(break_the_disk, others=1)
+    outcomes = await cancel_submit_at_every_step(break_the_disk, others=1)
     assert outcomes["in flight"] == {"cancelled"}
-    assert outcomes["outside"] <= {"cancelled", "WriteRolledBack"}, "before it, and after it"
+    assert outcomes["outside"] <= {"cancelled", "WriteRolledBack"}, "before the write, and after it"
     assert len(outcomes) == 2
 
 
 async def cancel_one_of_many(step_count: int) -> Attempt[list[gb.Receipt]]:
-    """Four submits wait for a fifth; a list joins them, and is cancelled."""
+    """Queue four submits behind a fifth, then queue a batch and cancel it."""
     answered: list[gb.Receipt] = []
-    async with new_world() as world:
-        alice, bob = world.alice, world.bob
+    async with new_harness() as harness:
+        alice, bob = harness.alice, harness.bob
 
         async def submit() -> None:
             answered.append(await alice.submit(limit(price=OTHERS)))
 
         for _ in range(5):
-            world.nursery.start_soon(submit)
+            harness.nursery.start_soon(submit)
         await trio.testing.wait_all_tasks_blocked()
         assert alice.running.own.queued_count == 4
         attempt = await cancelled_after(
@@ -201,19 +205,19 @@ async def cancel_one_of_many(step_count: int) -> Attempt[list[gb.Receipt]]:
         with trio.fail_after(10):
             await gb.wait_until_equal([alice, bob])
         expected = [OTHERS] * 6 + [OURS] * (0 if attempt.cancelled else 3)
-        assert prices_at(bob) == prices_in(world.store) == expected
+        assert prices_at(bob) == prices_in(harness.store) == expected
         receipts = answered + (attempt.result or [])
         orders = {record.command_id: record.command for record in bob.commands("ONE")}
         for receipt in receipts:
             order = orders.pop(receipt.command_id)
             assert isinstance(order, gb.LimitOrder)
             assert order.price == (OTHERS if receipt in answered else OURS)
-        assert len(orders) == 1, "the one from before"
+        assert len(orders) == 1, "only the harness's initial order remains"
     return attempt
 
 
-async def test_one_of_many_submits_is_cancelled_and_the_others_are_not() -> None:
-    """They would share an entry; it goes without the one that was taken back."""
+async def test_cancelling_one_queued_submit_does_not_affect_the_others() -> None:
+    """The submits would share an entry, which is written without the cancelled one."""
     situations = set()
     for step_count in itertools.count():
         attempt = await cancel_one_of_many(step_count)
@@ -223,16 +227,16 @@ async def test_one_of_many_submits_is_cancelled_and_the_others_are_not() -> None
     assert situations >= {"queued", "in flight"}
 
 
-class Unsure(gb.MemoryStore):
-    """A disk that keeps what it is given, and says a second later that it cannot tell."""
+class UndecidedStore(gb.MemoryStore):
+    """A store that persists each write, but raises ``WriteUndecided`` a second later."""
 
     @asynccontextmanager
     async def open(self, genesis: gb.Genesis, peer_id: gb.PeerId) -> AsyncIterator[Any]:
         async with super().open(genesis, peer_id) as opened:
-            keep = opened.write
+            persist = opened.write
 
-            async def write(*what: Any) -> None:
-                await keep(*what)
+            async def write(*args: Any) -> None:
+                await persist(*args)
                 await trio.sleep(1)
                 raise gb.WriteUndecided("the disk does not answer")
 
@@ -240,9 +244,9 @@ class Unsure(gb.MemoryStore):
             yield opened
 
 
-async def test_a_submit_that_may_stand_is_not_told_to_be_cancelled() -> None:
-    """Nobody can promise that it was not submitted, and here it was."""
-    async with gb.open_peer(GENESIS, keypair(1), store=Unsure()) as peer:
+async def test_cancelled_submit_raises_write_undecided() -> None:
+    """``Cancelled`` would promise that nothing was submitted, but here the order was persisted."""
+    async with gb.open_peer(GENESIS, keypair(1), store=UndecidedStore()) as peer:
         with trio.move_on_after(0.5) as scope, pytest.raises(gb.WriteUndecided):
             await peer.submit(limit(price=OURS))
         assert scope.cancel_called and not scope.cancelled_caught
@@ -251,19 +255,19 @@ async def test_a_submit_that_may_stand_is_not_told_to_be_cancelled() -> None:
 
 
 @pytest.mark.parametrize("timeout_s", [0.0, 0.5, 0.999, 1.0, 1.001, 1.5, 1.999, 2.0, 2.5])
-async def test_a_timeout_on_a_slow_disk_tells_the_truth(timeout_s: float) -> None:
+async def test_submit_timeout_on_a_slow_disk_matches_the_outcome(timeout_s: float) -> None:
     """Each write takes a second; ours is the second one."""
-    async with new_world() as world:
-        world.store.write_s = 1
-        world.nursery.start_soon(world.alice.submit, limit(price=OTHERS))
+    async with new_harness() as harness:
+        harness.store.write_s = 1
+        harness.nursery.start_soon(harness.alice.submit, limit(price=OTHERS))
         await trio.testing.wait_all_tasks_blocked()
         receipt: gb.Receipt | None = None
         with trio.move_on_after(timeout_s) as scope:
-            receipt = await world.alice.submit(limit(price=OURS))
+            receipt = await harness.alice.submit(limit(price=OURS))
         assert scope.cancelled_caught == (receipt is None)
         await trio.sleep(5)
-        assert prices_at(world.bob).count(OURS) == (receipt is not None)
-        assert prices_at(world.alice) == prices_at(world.bob)
+        assert prices_at(harness.bob).count(OURS) == (receipt is not None)
+        assert prices_at(harness.alice) == prices_at(harness.bob)
 
 
 # ------------------------------------------------------------------ subscribe and events
@@ -298,52 +302,52 @@ async def submit_two(peer: gb.Peer) -> None:
 
 
 async def cancel_a_reader(
-    step_count: int, read: Callable[[gb.Peer], Awaitable[None]], *, watched_besides: bool
+    step_count: int, read: Callable[[gb.Peer], Awaitable[None]], *, has_other_reader: bool
 ) -> Attempt[None]:
-    """Cancel one reader; then look at what a second and a third one hold."""
+    """Cancel one reader, and check that a concurrent and a later reader are unaffected."""
     second, third = Ledger(), Ledger()
-    async with new_world() as world:
-        alice = world.alice
-        if watched_besides:
-            await world.nursery.start(follow, alice, second)
-        world.nursery.start_soon(submit_two, alice)
+    async with new_harness() as harness:
+        alice = harness.alice
+        if has_other_reader:
+            await harness.nursery.start(follow, alice, second)
+        harness.nursery.start_soon(submit_two, alice)
         attempt = await cancelled_after(step_count, partial(read, alice))
         assert attempt.error is None
         audiences = alice._driver.updates, alice._driver.events
-        assert tuple(map(len, audiences)) == (watched_besides, 0)
-        assert alice.replica.watched is watched_besides
+        assert tuple(map(len, audiences)) == (has_other_reader, 0)
+        assert alice.replica.watched is has_other_reader
         await until(lambda: alice.entry_count == 3, "both orders are submitted")
         with trio.move_on_after(0.1):
             await follow(alice, third)
         third.check(alice, MARKETS)
-        assert alice.replica.watched is watched_besides
-        world.nursery.cancel_scope.cancel()
-    if watched_besides:
+        assert alice.replica.watched is has_other_reader
+        harness.nursery.cancel_scope.cancel()
+    if has_other_reader:
         second.check(alice, MARKETS)
     return attempt
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("watched_besides", [False, True])
+@pytest.mark.parametrize("has_other_reader", [False, True])
 @pytest.mark.parametrize("read", [read_updates, read_events])
-async def test_a_cancelled_reader_leaves_nothing_behind(
-    read: Callable[[gb.Peer], Awaitable[None]], watched_besides: bool
+async def test_cancelled_reader_leaks_no_subscription(
+    read: Callable[[gb.Peer], Awaitable[None]], has_other_reader: bool
 ) -> None:
     situations = set()
     for step_count in itertools.count():
-        attempt = await cancel_a_reader(step_count, read, watched_besides=watched_besides)
+        attempt = await cancel_a_reader(step_count, read, has_other_reader=has_other_reader)
         if not attempt.struck:
             break
         situations.add(attempt.situation)
     assert len(situations) >= 4, "cancelled at several of its own checkpoints"
 
 
-# ------------------------------------------------------------------ a peer's whole life
+# ------------------------------------------------------------------ peer lifecycle
 
 
 @dataclass
-class Life:
-    """One life of a peer, and what its user was told."""
+class PeerRun:
+    """One run of a peer from opening to closing, and the receipt that its caller got."""
 
     peer: gb.Peer | None = None
     receipt: gb.Receipt | None = None
@@ -357,25 +361,25 @@ class Life:
         return "open" if self.receipt is None else "submitted"
 
 
-async def live(life: Life, transport: gb.MemoryTransport, store: Store) -> None:
-    """Open, submit, stay a moment, close."""
+async def run_peer(run: PeerRun, transport: gb.MemoryTransport, store: Store) -> None:
+    """Open a peer, submit an order, wait briefly, and close it."""
     async with gb.open_peer(
         GENESIS, keypair(1), transport=transport, bootstrap=["b"], store=store
-    ) as life.peer:
-        life.receipt = await life.peer.submit(limit(price=OURS))
+    ) as run.peer:
+        run.receipt = await run.peer.submit(limit(price=OURS))
         await trio.sleep(0.004)
-        life.over = True
+        run.over = True
 
 
-async def check_next_life(
-    bob: gb.Peer, life: Life, transport: gb.MemoryTransport, store: Store
+async def check_restart(
+    bob: gb.Peer, run: PeerRun, transport: gb.MemoryTransport, store: Store
 ) -> None:
-    """It begins at once, with the same store and the same address, where the last one ended."""
-    submitted = life.receipt is not None
-    if life.peer is not None:
-        assert life.peer._driver.closed and life.peer._driver._submits == {}
+    """Assert that the peer restarts at once on the same store and address, and resumes its log."""
+    submitted = run.receipt is not None
+    if run.peer is not None:
+        assert run.peer._driver.closed and run.peer._driver._submits == {}
         with pytest.raises(gb.PeerClosed):
-            await life.peer.submit(limit(price=OURS))
+            await run.peer.submit(limit(price=OURS))
     async with gb.open_peer(
         GENESIS, keypair(1), transport=transport, bootstrap=["b"], store=store
     ) as again:
@@ -388,35 +392,35 @@ async def check_next_life(
         assert bob.proofs() == []
 
 
-async def cancel_a_life(step_count: int, store: Store) -> Attempt[None]:
+async def cancel_peer_run(step_count: int, store: Store) -> Attempt[None]:
     network = gb.MemoryNetwork(link=gb.Link(latency=(0.002, 0.002)))
-    transport, life = network.transport("a"), Life()
+    transport, run = network.transport("a"), PeerRun()
     async with gb.open_peer(
         GENESIS, keypair(2), transport=network.transport("b"), alone=True
     ) as bob:
         await trio.testing.wait_all_tasks_blocked()
         tasks = trio.lowlevel.current_statistics().tasks_living
         attempt = await cancelled_after(
-            step_count, partial(live, life, transport, store), where=life.stage
+            step_count, partial(run_peer, run, transport, store), where=run.stage
         )
         assert attempt.error is None
         await until(lambda: bob.peers() == [], "bob has noticed", within_s=2)
         await trio.testing.wait_all_tasks_blocked()
         assert trio.lowlevel.current_statistics().tasks_living == tasks, "no task is left"
-        await check_next_life(bob, life, transport, store)
+        await check_restart(bob, run, transport, store)
     return attempt
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["memory", "disk"])
-async def test_a_cancelled_life_leaves_store_and_address_to_the_next_one(
-    kind: str, tmp_path: Path
-) -> None:
+async def test_cancelled_peer_releases_its_store_and_address(kind: str, tmp_path: Path) -> None:
     stages: Counter[object] = Counter()
     for step_count in itertools.count():
         store = gb.MemoryStore(write_s=0.003)
         path = tmp_path / f"{step_count}.db"
-        attempt = await cancel_a_life(step_count, store if kind == "memory" else SqliteStore(path))
+        attempt = await cancel_peer_run(
+            step_count, store if kind == "memory" else SqliteStore(path)
+        )
         if not attempt.struck:
             break
         stages[attempt.situation] += 1
@@ -425,21 +429,21 @@ async def test_a_cancelled_life_leaves_store_and_address_to_the_next_one(
 
 
 @real_time
-async def test_a_life_cancelled_by_the_clock_leaves_the_disk_to_the_next_one(
+async def test_peer_cancelled_by_a_real_timeout_releases_its_store(
     tmp_path: Path,
 ) -> None:
-    """In real time, with worker threads: a write that has begun is finished before the end."""
+    """In real time, with worker threads, a write in progress completes before the peer closes."""
     cut_short = 0
     for milliseconds in range(0, 60, 5):
-        network, life = gb.MemoryNetwork(), Life()
+        network, run = gb.MemoryNetwork(), PeerRun()
         transport, store = network.transport("a"), SqliteStore(tmp_path / f"{milliseconds}.db")
         async with gb.open_peer(
             GENESIS, keypair(2), transport=network.transport("b"), alone=True
         ) as bob:
             with trio.move_on_after(milliseconds / 1_000) as scope:
-                await live(life, transport, store)
+                await run_peer(run, transport, store)
             cut_short += scope.cancelled_caught
-            await check_next_life(bob, life, transport, store)
+            await check_restart(bob, run, transport, store)
     assert cut_short > 0
 
 
@@ -447,8 +451,8 @@ async def test_a_life_cancelled_by_the_clock_leaves_the_disk_to_the_next_one(
 
 
 async def test_waiting_for_equal_peers_changes_nothing_when_cancelled() -> None:
-    async with new_world() as world:
-        peers = [world.alice, world.bob]
+    async with new_harness() as harness:
+        peers = [harness.alice, harness.bob]
         with trio.fail_after(10):
             await gb.wait_until_equal(peers)
         before = [(peer.root, peer.frontier_root) for peer in peers]

@@ -1,4 +1,4 @@
-"""Hand-made benchmark rows, for the tests of tables and figures."""
+"""Sample benchmark rows, for the tests of tables and figures."""
 
 from typing import Any
 

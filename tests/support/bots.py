@@ -1,7 +1,7 @@
-"""Three programs as users write them: a market maker, a recorder and an arbitrage bot.
+"""Three realistic client programs: a market maker, a recorder and an arbitrage bot.
 
-Each is given a peer and a database of its own, and goes on there after it was killed at any moment.
-The same tea is traded in two markets. ``closing`` is set when the day is over.
+Each has its own peer and database, from which it resumes after being killed at any point. The same
+tea is traded in two markets. ``closing`` is set at the end of the trading day.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from gossipbook.market_data import Aggregate, Candle, Candles, Position, Positio
 ROME, OSLO = gb.Market("ROME", tick_size="0.05"), gb.Market("OSLO", tick_size="0.05")
 MARKETS = [ROME, OSLO]
 WINDOW = timedelta(seconds=30)
-STILL_CHANGING = timedelta(hours=1)
-"""Older candles are final: no order is on its way for so long."""
+CANDLE_RETENTION = timedelta(hours=1)
+"""Older candles no longer change, because no order is in flight for this long."""
 
 # ---------------------------------------------------------------- the market maker
 
@@ -30,14 +30,14 @@ STILL_CHANGING = timedelta(hours=1)
 async def make_markets(
     peer: gb.Peer, database: sqlite3.Connection, closing: trio.Event, *, pause_s: float
 ) -> None:
-    """Bid and offer around what tea is worth, for less the more is held."""
+    """Quote both sides around the fair value, skewing the quotes against the inventory."""
     database.execute("CREATE TABLE IF NOT EXISTS held (market PRIMARY KEY, quantity, position)")
     await peer.wait_until_caught_up()
     while not closing.is_set():
         quotes: list[gb.Command] = [gb.CancelOrder(order.order_id) for order in peer.orders()]
         for market in MARKETS:
             count_fills(peer, database, market.symbol)
-            value = worth(market) - 0.01 * float(peer.position(market.symbol).quantity)
+            value = fair_value(market) - 0.01 * float(peer.position(market.symbol).quantity)
             quotes += [quote(market, "buy", value - 0.1), quote(market, "sell", value + 0.1)]
         await peer.submit(quotes)
         with trio.move_on_after(pause_s):
@@ -48,8 +48,8 @@ async def make_markets(
         count_fills(peer, database, market.symbol)
 
 
-def worth(market: gb.Market) -> float:
-    """The price of tea there: it swings, and not in step with the other."""
+def fair_value(market: gb.Market) -> float:
+    """Return the fair value of tea, which oscillates with a different period in each market."""
     return 10 + 0.6 * math.sin(trio.current_time() / (40 if market is ROME else 55))
 
 
@@ -65,7 +65,7 @@ def quote(market: gb.Market, side: gb.Side, value: float) -> gb.LimitOrder:
 
 
 def count_fills(peer: gb.Peer, database: sqlite3.Connection, market: str) -> None:
-    """Add to the maker's own books what has become final since the last time."""
+    """Add the fills finalized since the last call to the maker's stored inventory."""
     known = database.execute("SELECT quantity, position FROM held WHERE market = ?", [market])
     held, since = known.fetchone() or (0, 0)
     position = peer.history(market).final_position
@@ -82,7 +82,7 @@ def count_fills(peer: gb.Peer, database: sqlite3.Connection, market: str) -> Non
 
 
 async def record(peer: gb.Peer, database: sqlite3.Connection, closing: trio.Event) -> None:
-    """Keep tables of candles and positions up to date with what is final."""
+    """Maintain tables of candles and positions from the final trades."""
     database.executescript(
         """
         CREATE TABLE IF NOT EXISTS candles
@@ -104,7 +104,7 @@ async def record_candles(peer: gb.Peer, database: sqlite3.Connection, market: st
     def write(changed: list[Candle]) -> None:
         rows = [(market, *candle) for candle in changed]
         database.executemany("INSERT OR REPLACE INTO candles VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
-        candles.forget(datetime.fromtimestamp(rows[-1][1] / 1000, UTC) - STILL_CHANGING)
+        candles.forget(datetime.fromtimestamp(rows[-1][1] / 1000, UTC) - CANDLE_RETENTION)
 
     name = f"candles {market}"
     candles, since = saved(database, name) or (Candles(WINDOW), None)
@@ -136,7 +136,7 @@ async def record_positions(peer: gb.Peer, database: sqlite3.Connection, market: 
 
 
 def saved(database: sqlite3.Connection, name: str) -> tuple[Any, int] | None:
-    """An aggregate, and how far it has read."""
+    """Return a saved aggregate and its stream position, or None if none was saved."""
     row = database.execute("SELECT aggregate, position FROM saved WHERE name = ?", [name])
     found = row.fetchone()
     return None if found is None else (pickle.loads(found[0]), found[1])
@@ -164,7 +164,7 @@ async def follow(
 
 
 class Leg(NamedTuple):
-    """An order of the arbitrage bot. What it traded is None until that is known."""
+    """An order of the arbitrage bot. ``traded`` is None until the outcome is known."""
 
     client_id: int
     market: str
@@ -175,7 +175,7 @@ class Leg(NamedTuple):
 
 
 class Journal:
-    """What the arbitrage bot has ordered, and what came of it as far as it knows."""
+    """The arbitrage bot's persistent record of its orders and their known outcomes."""
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
@@ -202,19 +202,19 @@ class Journal:
         return int(total)
 
     def held(self) -> int:
-        """How much tea it holds, in both markets together."""
+        """Return the net position across both markets."""
         symbols = [market.symbol for market in MARKETS]
-        return sum(self.traded(one, "buy") - self.traded(one, "sell") for one in symbols)
+        return sum(self.traded(symbol, "buy") - self.traded(symbol, "sell") for symbol in symbols)
 
 
 async def arbitrage(peer: gb.Peer, database: sqlite3.Connection, closing: trio.Event) -> None:
-    """Buy tea where it is offered for less than it is bid for elsewhere, and sell it there."""
+    """Buy tea in one market when its ask is below the other's bid, and sell it there."""
     journal = Journal(database)
     await peer.wait_until_caught_up()
     for leg in journal.open_legs():
         if await was_placed(peer, leg):
             await place(peer, journal, leg)
-        else:  # it was never placed, and by now the price is another
+        else:  # it was never placed, and its price is stale by now
             journal.write(leg._replace(traded=0))
     while journal.held() or not closing.is_set():
         leg = next_leg(peer, journal, closing)
@@ -233,7 +233,7 @@ async def was_placed(peer: gb.Peer, leg: Leg) -> bool:
 
 
 def next_leg(peer: gb.Peer, journal: Journal, closing: trio.Event) -> Leg | None:
-    """What to order now; None if there is nothing to gain."""
+    """Return the next order to place, or None if there is no opportunity."""
     best = [(market.symbol, *peer.depth(market.symbol, 1)) for market in MARKETS]
     bids = [(bids[0].price, symbol) for symbol, bids, _ in best if bids]
     asks = [(asks[0].price, symbol) for symbol, _, asks in best if asks]
@@ -251,14 +251,14 @@ def next_leg(peer: gb.Peer, journal: Journal, closing: trio.Event) -> Leg | None
 
 
 async def place(peer: gb.Peer, journal: Journal, leg: Leg) -> None:
-    """Place the order, unless it stands already, and write down what it has traded."""
+    """Place the order idempotently, and record its filled quantity in the journal."""
     order = gb.LimitOrder(
         leg.market, leg.side, price=leg.price, quantity=leg.quantity, time_in_force="ioc"
     )
     try:
         result = await peer.place(order, client_id=leg.client_id)
         traded = int(result.filled)
-    except gb.HistoryForgotten:  # then it is in the sums
+    except gb.HistoryForgotten:  # the fills are pruned, but the position includes them
         position = peer.position(leg.market, final=True)
         total = position.bought if leg.side == "buy" else position.sold
         traded = int(total) - journal.traded(leg.market, leg.side)

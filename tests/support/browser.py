@@ -1,4 +1,4 @@
-"""Chromium for tests of the web page and the story page, and axe-core's accessibility check."""
+"""Chromium for tests of the web page and the demo page, and axe-core's accessibility check."""
 
 from __future__ import annotations
 
@@ -41,8 +41,9 @@ def chromium() -> Iterator[Browser]:
 def profile(
     browser: Browser, *, tolerated: tuple[str, ...] = (), **options: Any
 ) -> Iterator[BrowserContext]:
-    """A user's windows, which share storage and connections. They must raise no error, and log
-    only lines that begin with a `tolerated` text."""
+    """Open a browser context, whose windows share storage and connections. On exit, assert that
+    they raised no error and logged only lines that begin with a `tolerated` prefix.
+    """
     logged: list[str] = []
     with browser.new_context(**options) as context:
         context.set_default_timeout(TIMEOUT_MS)
@@ -62,7 +63,7 @@ def window(context: BrowserContext, link: str) -> Page:
 
 @contextmanager
 def pages(browser: Browser, *links: str, **options: Any) -> Iterator[list[Page]]:
-    """A window for each link, all of one `profile`."""
+    """Open a window for each link, all in one `profile`."""
     with profile(browser, **options) as context:
         yield [window(context, link) for link in links]
 
@@ -78,8 +79,9 @@ def place(page: Page, side: str, quantity: str, price: str) -> None:
 
 
 def serious_violations(page: Page) -> list[str]:
-    """Return what axe-core rates as serious or critical on the page as it is now. WCAG 2.2's rule
-    for the size of targets, which is off by default, counts too."""
+    """Return the violations that axe-core rates as serious or critical on the current page. This
+    includes WCAG 2.2's target-size rule, which is off by default.
+    """
     axe = pytest.importorskip(
         "axe_playwright_python.sync_playwright", reason="needs gossipbook[browser]"
     )

@@ -1,4 +1,4 @@
-"""One protocol object, driven by a test: inputs in, outputs out."""
+"""Drives one sans-I/O protocol instance directly: a test feeds inputs and inspects outputs."""
 
 from reference.authors import GENESIS, START_MS, buy
 
@@ -35,7 +35,7 @@ def key(number: int) -> Keypair:
 
 
 class Peer:
-    """A protocol object with a clock of the test's own."""
+    """A protocol instance with a clock that the test controls."""
 
     def __init__(
         self, *bootstrap: bytes, alone: bool = True, config: GossipConfig = CONFIG
@@ -54,11 +54,13 @@ class Peer:
     def now(self) -> Instant:
         return Instant(self.now_us, START_MS * 1_000 + self.now_us)
 
-    def give(self, what: Input) -> list[Output]:
-        outputs = self.protocol.handle(what, self.now())
-        if isinstance(what, TimerFired):
+    def give(self, event: Input) -> list[Output]:
+        outputs = self.protocol.handle(event, self.now())
+        if isinstance(event, TimerFired):
             timers = [output for output in outputs if isinstance(output, SetTimer)]
-            assert all(timer.at_us > self.now_us for timer in timers), "it fires without end"
+            assert all(timer.at_us > self.now_us for timer in timers), (
+                "a timer is re-armed without advancing"
+            )
         return outputs
 
     def link(self, link: LinkId, number: int, address: bytes, *, dialled: bool) -> list[Output]:
@@ -68,7 +70,7 @@ class Peer:
         return self.give(Received(link, encode_message(message)))
 
     def wait(self, delay_us: int) -> list[Output]:
-        """Let the timer fire as often as it is due in so much time."""
+        """Advance the clock by ``delay_us``, firing the timer every millisecond."""
         until_us = self.now_us + delay_us
         outputs: list[Output] = []
         while self.now_us < until_us:

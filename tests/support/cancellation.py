@@ -1,10 +1,10 @@
-"""Cancels an operation after every step that the program takes, one run for each.
+"""Exhaustive cancellation testing: cancels an operation after each possible scheduler step.
 
-A task of trio runs until its next checkpoint, then another one: a step each. ``cancelled_after(k,
-operate)`` runs an operation and cancels it when the program, with all its tasks, has taken k more
-steps: wherever the operation is then. A test that runs k = 0, 1, 2, ... until the operation gets
-through has cancelled it in every situation that it can be in, those included that only another
-task's progress brings about (the store has answered, the caller has not been told yet).
+In one step, a trio task runs until its next checkpoint. ``cancelled_after(k, operate)`` runs an
+operation and cancels it once all tasks together have taken k more steps. A test that tries k = 0,
+1, 2, ... until the operation completes has cancelled it in every reachable state. That includes
+states caused by another task's progress, such as a store that has finished a write before the
+caller is notified.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ class Attempt(Generic[T]):
     """One run of an operation under ``cancelled_after``."""
 
     struck: bool
-    """Whether the cancellation came before the operation was over; False: it took fewer steps."""
+    """Whether the cancellation arrived before the operation finished."""
     cancelled: bool
-    """Whether ``Cancelled`` came out of the operation."""
+    """Whether the operation raised ``Cancelled``."""
     result: T | None
-    """What it returned, where it did."""
+    """The operation's return value, if any."""
     error: Exception | None
-    """What it raised, where it did."""
+    """The exception that the operation raised, if any."""
     situation: object
-    """What ``where`` said when the cancellation came."""
+    """The result of ``where`` at the moment of cancellation."""
 
 
 async def cancelled_after(
@@ -40,17 +40,17 @@ async def cancelled_after(
     *,
     where: Callable[[], object] | None = None,
 ) -> Attempt[T]:
-    """Run ``operate``, and cancel it after so many steps; 0: before it begins.
+    """Run ``operate``, and cancel it after ``step_count`` steps (0: before it starts).
 
-    ``where`` describes the situation at that moment; without it, it is the number of steps that
-    the operation's own task had taken.
+    ``where`` describes the state at that moment. By default it returns the number of steps that the
+    operation's own task has taken.
     """
     attempt: Attempt[T] = Attempt(False, False, None, None, None)
     with trio.CancelScope() as scope:
-        strike = _Strike(step_count, scope, attempt, where)
-        trio.lowlevel.add_instrument(strike)
+        canceller = _StepCanceller(step_count, scope, attempt, where)
+        trio.lowlevel.add_instrument(canceller)
         try:
-            strike.look()
+            canceller.cancel_if_due()
             attempt.result = await operate()
         except trio.Cancelled:
             attempt.cancelled = True
@@ -58,13 +58,13 @@ async def cancelled_after(
         except Exception as error:
             attempt.error = error
         finally:
-            trio.lowlevel.remove_instrument(strike)
-    attempt.cancelled |= scope.cancelled_caught  # it may come out of a nursery, in a group
+            trio.lowlevel.remove_instrument(canceller)
+    attempt.cancelled |= scope.cancelled_caught  # a nursery may wrap it in an exception group
     return attempt
 
 
-class _Strike(trio.abc.Instrument):
-    """Counts steps, and cancels when there are enough."""
+class _StepCanceller(trio.abc.Instrument):
+    """An instrument that cancels a scope after a given number of scheduler steps."""
 
     def __init__(
         self,
@@ -83,9 +83,9 @@ class _Strike(trio.abc.Instrument):
     def after_task_step(self, task: trio.lowlevel.Task) -> None:
         self._own_steps += task is self._task
         self._steps_left -= 1
-        self.look()
+        self.cancel_if_due()
 
-    def look(self) -> None:
+    def cancel_if_due(self) -> None:
         if self._steps_left == 0:
             self._attempt.struck = True
             self._attempt.situation = self._where()

@@ -14,7 +14,7 @@ FILLER = [gb.MarketOrder("JAM", "buy", quantity=1)] * CO_OP.checkpoint_every
 """Orders that never trade, and cause a checkpoint."""
 
 CHECKPOINTS = 4
-"""After this many, what came before is pruned, and a peer that was offline needs state sync."""
+"""After this many checkpoints, earlier history is pruned and an offline peer needs state sync."""
 
 
 def co_op() -> gb.sim.Cluster:

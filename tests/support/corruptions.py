@@ -1,6 +1,6 @@
-"""Ways to corrupt an engine's memory, by how a checkpoint deals with them.
+"""Corruptions of a matching engine's memory, grouped by how a checkpoint handles them.
 
-Each takes an engine with two or more levels of asks, and three or more orders in the best.
+Each needs an engine with at least two ask levels, and at least three orders in the best one.
 """
 
 from collections.abc import Callable
@@ -45,7 +45,7 @@ def _flip_leaf(engine: MatchingEngine) -> None:
 
 
 def _flip_branch(engine: MatchingEngine) -> None:
-    """Corrupt the cached hash of a branch; all levels below it stay right."""
+    """Corrupt the cached hash of a branch, leaving the levels below it intact."""
     engine._hasher._sides[SELL]._root.hash = bytes(32)  # type: ignore[union-attr]
     engine._other_changes += 1
 
@@ -64,13 +64,13 @@ DETECTED: dict[str, Corruption] = {
     "lost rank": lambda engine: _asks(engine).ranks.pop(),
     "unsorted ranks": lambda engine: _asks(engine).ranks.reverse(),
 }
-"""The book contradicts itself: the handover fails, and the engine is replayed."""
+"""Corruptions that make the book inconsistent: the handover fails, and the engine is replayed."""
 
 REPLACED: dict[str, Corruption] = {
     "states": lambda engine: engine._states.pop(_last(engine).key),
     "expiries": lambda engine: engine._ends.clear(),
 }
-"""Lookup tables, which the next engine builds anew."""
+"""Corruptions of lookup tables, which the next engine rebuilds."""
 
 ENCODED: dict[str, Corruption] = {
     "remaining": lambda engine: _best(engine).resize(_last(engine), -1),
@@ -80,7 +80,7 @@ ENCODED: dict[str, Corruption] = {
     "time": lambda engine: _add(_last(engine), "signed_ms"),
     "key": _repeat_key,
 }
-"""Fields that a checkpoint holds: its root differs from that of the witnesses."""
+"""Corruptions of checkpointed fields: the checkpoint's root differs from the witnesses' root."""
 
 INHERITED: dict[str, Corruption] = {"leaf": _flip_leaf, "branch": _flip_branch}
-"""The next engine takes it over. It changes no checkpoint, and shows in the next digest."""
+"""Corruptions that the next engine inherits. They affect no checkpoint, only the next digest."""

@@ -1,4 +1,4 @@
-"""Bytes with one wrong bit, for readers that must refuse them politely."""
+"""Single-bit corruption of encoded data, for decoders that must reject it cleanly."""
 
 from collections.abc import Callable
 
@@ -6,14 +6,15 @@ from collections.abc import Callable
 def count_refused(
     read: Callable[[bytes], object], data: bytes, error: type[Exception], *, step: int = 1
 ) -> int:
-    """Have ``data`` read with each bit flipped in turn, or each of so many. How often that raised
-    the ``error``; anything else that it raises comes out."""
+    """Call ``read`` on ``data`` with every ``step``-th bit flipped in turn, and return how often it
+    raised ``error``. Other exceptions propagate.
+    """
     refused = 0
     for bit in range(0, 8 * len(data), step):
-        damaged = bytearray(data)
-        damaged[bit // 8] ^= 1 << bit % 8
+        corrupt = bytearray(data)
+        corrupt[bit // 8] ^= 1 << bit % 8
         try:
-            read(bytes(damaged))
+            read(bytes(corrupt))
         except error:
             refused += 1
     return refused

@@ -17,7 +17,7 @@ def key_of(name):
 
 
 class Group:
-    """The members, of which ``group[name]`` are running."""
+    """A network's members. ``group[name]`` returns a running peer."""
 
     def __init__(self, nursery, members, witnesses, link, seed):
         self.network = gb.MemoryNetwork(seed=seed, link=link)
@@ -67,7 +67,7 @@ class Group:
 
 @asynccontextmanager
 async def group_of(members, witnesses=None, *, latency_s=0.025, seed=0):
-    """All members are witnesses unless these are named. Nobody runs yet."""
+    """Yield a group with no peer started yet. By default, all members are witnesses."""
     async with trio.open_nursery() as nursery:
         link = gb.Link(latency=(latency_s, latency_s))
         yield Group(nursery, members, witnesses or members, link, seed)

@@ -1,4 +1,4 @@
-"""A served peer, and blocking HTTP and WebSocket clients that show every header."""
+"""A served peer, and blocking HTTP and WebSocket clients that expose every header."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Reply(NamedTuple):
     status: int
     headers: HTTPMessage
     body: bytes
-    """Of a stream, only its first message."""
+    """The response body; for a stream, only its first message."""
 
     @property
     def fields(self) -> Any:
@@ -47,7 +47,7 @@ class Client:
     async def request(
         self, path: str, method: str = "GET", body: str | None = None, **headers: str
     ) -> Reply:
-        """Underscores in the names of headers stand for hyphens."""
+        """Send a request and return the reply. Underscores in header names become hyphens."""
 
         def exchange() -> Reply:
             with closing(HTTPConnection(self.host, self.port)) as connection:

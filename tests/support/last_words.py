@@ -1,11 +1,12 @@
-"""What must hold at any moment: with enough last words a network goes on, and nothing is missing
-that any peer was told is final."""
+"""Checks the continuation invariant: at any moment, enough last words can continue the network
+without losing a seal that any peer has reported as final.
+"""
 
 from __future__ import annotations
 
 from contextlib import suppress
 
-from support.witness_stories import STEPS, ChangingStory, WitnessStory
+from support.witness_stories import STEPS, ChangingScenario, WitnessScenario
 
 from gossipbook.continuation.last_word import LastWord, words_needed
 from gossipbook.continuation.migration import last_word_in, replica_of
@@ -18,28 +19,29 @@ from gossipbook.replica.stored import NEVER
 from gossipbook.sim.cluster import Cluster
 from gossipbook.sim.simulated_peer import SimulatedPeer
 
-GROUPS_A_STEP = 4
+GROUPS_PER_STEP = 4
 
 
 def play_with_last_words(seed: int) -> int:
-    """Play a story of witnesses, and see at each step whether a few of them could continue the
-    network if all others were lost. Returns how many groups were looked at."""
-    kind = (WitnessStory, ChangingStory)[seed % 2]
-    story, told, count = kind(seed), ToldFinal(), 0
-    story.cluster.on_step(told)
-    random = story.random.child("last words")
-    for _ in range(story.random.between(*STEPS)):
-        story.step()
-        count += told.check_words(story.cluster, random, groups=GROUPS_A_STEP)
+    """Run a witness scenario, and check after each step that small groups of witnesses could
+    continue the network if all others were lost. Return the number of groups checked.
+    """
+    kind = (WitnessScenario, ChangingScenario)[seed % 2]
+    scenario, reported, count = kind(seed), ReportedSeals(), 0
+    scenario.cluster.on_step(reported)
+    random = scenario.random.child("last words")
+    for _ in range(scenario.random.between(*STEPS)):
+        scenario.step()
+        count += reported.check_last_words(scenario.cluster, random, groups=GROUPS_PER_STEP)
     return count
 
 
-class ToldFinal:
-    """The seals that any correct peer has told its user are final, for ``Cluster.on_step``."""
+class ReportedSeals:
+    """A ``Cluster.on_step`` hook that records the seals that any correct peer reported as final."""
 
     def __init__(self) -> None:
         self.ids: dict[int, bytes] = {}
-        self._deciders: dict[int, Membership] = {}  # on what comes after each seal
+        self._deciders: dict[int, Membership] = {}  # by seal: the membership that decides the next
 
     def __call__(self, cluster: Cluster) -> None:
         latest = max(self.ids, default=-1)
@@ -49,24 +51,25 @@ class ToldFinal:
                 latest, self.ids[sealed.number] = sealed.number, sealed.id
                 self._deciders[latest] = sealed.membership
 
-    def check_words(self, cluster: Cluster, random: SeededRandom, *, groups: int) -> int:
-        """Each of some groups of witnesses, as small as may be, can continue the network. Returns
-        how many groups there were."""
+    def check_last_words(self, cluster: Cluster, random: SeededRandom, *, groups: int) -> int:
+        """Check that up to ``groups`` minimal random groups of witnesses can each continue the
+        network. Return the number of groups checked.
+        """
         words: dict[int, LastWord] = {}
         for peer in cluster.peers:
-            # One that lost its store before the first seal takes itself for new, and votes again.
-            has_all = not peer.rolled_back or peer.store.votes_from > 1
-            if peer.correct and has_all and peer.store.votes_from < NEVER:
-                with suppress(UsageError):  # it is no witness, or does not remember enough
+            # A witness that lost its store before the first seal looks new, and votes again.
+            has_all_votes = not peer.rolled_back or peer.store.votes_from > 1
+            if peer.correct and has_all_votes and peer.store.votes_from < NEVER:
+                with suppress(UsageError):  # not a witness, or its store lacks votes
                     words[peer.index] = last_word_in(cluster.genesis, peer.store, peer.peer_id)
         latest, found = max(self.ids, default=0), 0
         deciders = [self._deciders.get(number) for number in (latest - 1, latest) if number >= 0]
         for _ in range(groups if None not in deciders else 0):
             group: list[SimulatedPeer] = []
             for index in random.sample(list(words), len(words)):
-                if not _are_enough(group, deciders):
+                if not _intersects_every_quorum(group, deciders):
                     group.append(cluster.peers[index])
-            if _are_enough(group, deciders):
+            if _intersects_every_quorum(group, deciders):
                 found += 1
                 self._check_group(cluster, group, words)
         return found
@@ -74,13 +77,14 @@ class ToldFinal:
     def _check_group(
         self, cluster: Cluster, group: list[SimulatedPeer], words: dict[int, LastWord]
     ) -> None:
-        """Make the next network with the first store, or as the error says. ``words``: all that can
-        be had."""
+        """Continue the network from the first peer's store, following the remedy in any error.
+        ``words`` holds all available last words.
+        """
         errors: dict[SimulatedPeer, str] = {}
-        named = [group[0]]
+        candidates = [group[0]]
         while True:
-            assert named, f"no way out for {group}: {errors}"
-            maker = named.pop()
+            assert candidates, f"no peer of {group} can continue the network: {errors}"
+            maker = candidates.pop()
             replica = replica_of(cluster.genesis, maker.store, maker.peer_id)
             try:
                 end = end_by_words(replica, maker.store, [words[peer.index] for peer in group])
@@ -88,26 +92,26 @@ class ToldFinal:
             except UsageError as error:
                 errors[maker] = str(error)
             if "last words are needed" in errors[maker]:
-                # A seal that may be final changes who decides on the next.
+                # A possibly final seal changes the witness set for the next seal.
                 more = [peer for peer in cluster.peers if short(peer.peer_id) in errors[maker]]
                 more = [peer for peer in more if peer.index in words and peer not in group]
                 if more:
                     self._check_group(cluster, [*group, more[0]], words)
                 return
-            named += [
+            candidates += [
                 peer
                 for peer in group
-                if short(peer.peer_id) in errors[maker] and peer not in (*errors, *named)
+                if short(peer.peer_id) in errors[maker] and peer not in (*errors, *candidates)
             ]
         latest = max(self.ids)
         found = {final.seal.number: final.seal.id for final in replica.seals}
         found[replica.checkpoints[0].number] = replica.checkpoints[0].state(cluster.genesis).seal_id
         assert end.number >= latest, f"{group} lose seal {latest}, and end with {end.number}"
-        assert found.get(latest) == self.ids[latest], f"{group} have another seal {latest}"
+        assert found.get(latest) == self.ids[latest], f"{group} have a conflicting seal {latest}"
 
 
-def _are_enough(group: list[SimulatedPeer], deciders: list[Membership]) -> bool:
-    """Whether one of them is in every quorum."""
+def _intersects_every_quorum(group: list[SimulatedPeer], deciders: list[Membership]) -> bool:
+    """Return whether the group intersects every quorum of each membership."""
     keys = {peer.peer_id for peer in group}
     return all(
         len(keys & set(membership.witnesses)) >= words_needed(membership) for membership in deciders

@@ -13,15 +13,17 @@ from gossipbook.sim import Cluster, SentMessage, SimulatedPeer
 
 
 class RollingUpgrade(Cluster):
-    """An outdated peer announces no capability, and is never ready for the upgrade seal."""
+    """A cluster whose outdated peers announce no capability and are never ready to upgrade."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self.outdated: set[int] = set()
         self.withholds_sums = False
-        """Whether votes on positions are lost, so that peers lack them after state sync. Of the
-        witnesses it affects only peer 0: if a quorum lacked them, positions would restart at 0."""
+        """Whether votes on positions are dropped, so that peers lack them after state sync. Among
+        the witnesses this affects only peer 0: if a quorum lacked them, positions would restart at
+        0.
+        """
         self.has_lost_positions = False
-        """Whether, before activation, too few witnesses had the positions to vouch for them."""
+        """Whether, before activation, too few witnesses had the positions to certify them."""
         self.failing_ledgers: set[int] = set()
         """The peers whose writes to the ledger fail, while those to the store succeed."""
         self.unledgered: dict[int, int] = {}
@@ -38,7 +40,7 @@ class RollingUpgrade(Cluster):
             _mask(peer)
 
     def upgrade(self, index: int) -> None:
-        """Let an outdated peer restart with the present version."""
+        """Restart an outdated peer with the current version."""
         self.outdated.remove(index)
         if self.peers[index].alive:
             self.leave(index)
@@ -55,7 +57,7 @@ class RollingUpgrade(Cluster):
         replica, sums = peer.replica, peer.running.agreed_sums
         go_on_from, obtain, lacked = replica.go_on_from, sums.obtain, set()
 
-        def counted_go_on_from(checkpoint: Any, **kwargs: Any) -> Any:
+        def counted_install(checkpoint: Any, **kwargs: Any) -> Any:
             if checkpoint.number <= replica.sealed.number:
                 return go_on_from(checkpoint, **kwargs)
             self.tally["state syncs"] += 1
@@ -74,7 +76,7 @@ class RollingUpgrade(Cluster):
                 self.tally["upgrade seals met without the positions"] += 1
             return has_sums
 
-        replica.go_on_from, sums.obtain = counted_go_on_from, counted_obtain
+        replica.go_on_from, sums.obtain = counted_install, counted_obtain
 
     def _note_lost_positions(self, membership: Any) -> None:
         witnesses = [peer for peer in self.correct_peers if peer.peer_id in membership.witnesses]

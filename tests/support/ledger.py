@@ -1,8 +1,8 @@
-"""A reader's own copy of the markets' history, kept from updates alone.
+"""A subscriber's copy of the markets' history, built from updates alone.
 
-``Ledger`` believes nothing: an update that takes back what is not there, or brings what is there
-already, is an error. Whoever has read all updates holds what the peer holds, event by event; the
-updates do not say where an event stands among those that stayed, so the copy is a mapping.
+``Ledger`` validates every update: undoing an unknown event or repeating a known one is an error.
+After all updates, the copy has exactly the peer's events. Updates do not give an event's position
+among the remaining ones, so the copy is a mapping.
 """
 
 from collections.abc import Iterable
@@ -12,7 +12,7 @@ from gossipbook.book.events import Event, Identity
 
 
 class Ledger:
-    """What somebody knows who was only told changes."""
+    """The events of each market, as reconstructed from a stream of updates."""
 
     def __init__(self) -> None:
         self.events: dict[str, dict[Identity, Event]] = {}
@@ -20,21 +20,21 @@ class Ledger:
         self.busted_count = 0
 
     def take(self, update: gb.Update) -> None:
-        """Take in the next update; the first of each market is its whole history."""
+        """Apply the next update. The first update of each market is a snapshot of its history."""
         known = self.events.get(update.market)
         if known is None:
             assert (update.position, update.undone) == (0, ()), "the snapshot comes first"
             known = self.events[update.market] = {}
         for event in update.undone:
-            assert known.pop(event.identity, None) == event, f"{event} was never told"
+            assert known.pop(event.identity, None) == event, f"{event} was undone but never emitted"
             self.busted_count += isinstance(event, gb.Trade)
         for event in update.events:
-            assert event.identity not in known, f"{event} is told twice"
+            assert event.identity not in known, f"{event} was emitted twice"
             known[event.identity] = event
         self.update_count += 1
 
     def check(self, peer: gb.Peer, markets: Iterable[str]) -> None:
-        """Compare with what the peer itself answers."""
+        """Assert that the copy equals the peer's own query results."""
         for market in markets:
             held = list(self.events[market].values())
             trades = [event for event in held if isinstance(event, gb.Trade)]
@@ -50,6 +50,6 @@ class Ledger:
 
 
 def held_events(peer: gb.Peer, market: str) -> dict[Identity, Event]:
-    """Every event of a market at a peer."""
+    """Return all of a peer's events in a market, by identity."""
     (snapshot,) = [update for update in peer.replica.snapshot() if update.market == market]
     return {event.identity: event for event in snapshot.events}

@@ -37,7 +37,10 @@ def check_against_replay(peer: SimulatedPeer, replay: Replay, *, positions: bool
         assert ledger == trades[ledger.first :], f"{where}: wrong ledger"
         if positions:
             _check_positions(peer, symbol, trades)
-        book = [(of.order_id, of.side, of.price, of.quantity) for of in peer.book(symbol).orders]
+        book = [
+            (order.order_id, order.side, order.price, order.quantity)
+            for order in peer.book(symbol).orders
+        ]
         assert book == naive.orders(), f"{where}: wrong book"
 
 
@@ -52,7 +55,7 @@ def _check_positions(peer: SimulatedPeer, symbol: str, trades: list[gb.Trade]) -
         sums.update({(buyer, "bought"): quantity, (buyer, "spent"): value})
         sums.update({(seller, "sold"): quantity, (seller, "received"): value})
     for author in {*peer.replica.logs, *(author for author, _ in sums)}:
-        expected = [sums[author, what] for what in ("bought", "sold", "spent", "received")]
+        expected = [sums[author, field] for field in ("bought", "sold", "spent", "received")]
         position = [*map(Fraction, peer.position(symbol, author, final=True))]
         assert position == expected, f"{peer}, {symbol}: wrong position"
 

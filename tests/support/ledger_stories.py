@@ -1,7 +1,7 @@
 """Fault schedules for market changes and the ledger, checked against an independent replay.
 
-Witnesses list and revise markets while members change, peers fail or stay away past pruning, and
-some are Byzantine. Half of the networks begin without the upgrade seal. To play many::
+Witnesses list and revise markets while members change, peers fail or stay offline past pruning, and
+some are Byzantine. Half of the networks begin without the upgrade seal. To run many::
 
     PYTHONPATH=tests python -m support.ledger_stories 2000
 """
@@ -22,7 +22,7 @@ from reference.replay import Replay, replay_of
 from reference.revisions import LARGEST, POLICIES
 from support.late_activation import RollingUpgrade
 from support.ledger_checks import check_against_replay, check_own_orders, missing_blocks
-from support.witness_stories import ChangingStory
+from support.witness_stories import ChangingScenario
 
 import gossipbook as gb
 from gossipbook.sim.adversaries import (
@@ -37,42 +37,42 @@ from gossipbook.sim.simulated_peer import SimulatedPeer
 
 STEPS = 8, 20
 BACKFILL_S = 60
-"""Enough for three retries, if the links that are asked first lack a block as well."""
+"""Enough for three retries, in case the peers that are asked first also lack a block."""
 
 
-def play_ledger_story(seed: int) -> Counter[str]:
-    """Play one schedule, and return counts of what happened. Raises AssertionError."""
-    story = LedgerStory(seed)
+def play_ledger_scenario(seed: int) -> Counter[str]:
+    """Run one schedule, and return event counts. Raise AssertionError if an invariant fails."""
+    scenario = LedgerScenario(seed)
     with (
-        patch("gossipbook.ledger.builder.MAX_ROWS", story.random.choice([2, 512])),
+        patch("gossipbook.ledger.builder.MAX_ROWS", scenario.random.choice([2, 512])),
         patch(
             "gossipbook.consensus.activation.QUIET_PERIOD_US",
-            story.random.choice([2, 600]) * 1_000_000,
+            scenario.random.choice([2, 600]) * 1_000_000,
         ),
     ):
-        for _ in range(story.random.between(*STEPS)):
-            story.step()
-        story.end()
-    return story.tally
+        for _ in range(scenario.random.between(*STEPS)):
+            scenario.step()
+        scenario.end()
+    return scenario.tally
 
 
-class LedgerStory(ChangingStory):
-    """A ``ChangingStory`` with market changes, absences, full disks and damaged memory."""
+class LedgerScenario(ChangingScenario):
+    """A ``ChangingScenario`` with market changes, absences, full disks and corrupted memory."""
 
     CLUSTER = RollingUpgrade
     WITNESS_COUNTS = (4,) * 18 + (5, 7)
-    MOST_PEERS = 6
+    MAX_PEERS = 6
     cluster: RollingUpgrade
 
     def __init__(self, seed: int) -> None:
         self.adversaries: list[Adversary] = []
         super().__init__(seed)
-        self.wanted: dict[gb.Market, set[int]] = {}  # with those who have tried to approve it
+        self.wanted: dict[gb.Market, set[int]] = {}  # with the peers that have tried to approve it
         self.listing_approvals: list[tuple[int, gb.Market]] = []
         self.pages: list[tuple[str, gb.LedgerPage]] = []  # read during the faults
         if not self.is_closed and self.random.below(2):
             index = self.cluster.join()
-            self.unsound.add(index)
+            self.faulty.add(index)
             self._begin(RevisionGuesser(self.cluster, index), FalseBlocks(self.cluster, index))
         if self.random.below(2):
             self.cluster.begin_outdated(withhold_sums=self.random.below(3) > 0)
@@ -97,45 +97,47 @@ class LedgerStory(ChangingStory):
 
     def step(self) -> None:
         random, cluster = self.random, self.cluster
-        peer, dice = cluster.peers[random.choice(self.honest)], random.below(100)
-        if dice < 20 or not self.wanted:
+        peer, roll = cluster.peers[random.choice(self.honest)], random.below(100)
+        if roll < 20 or not self.wanted:
             self.wanted.setdefault(self._any_listing(), set())
-        elif dice < 28:
-            self._stay_away(peer)
-        elif dice < 31:
+        elif roll < 28:
+            self._go_offline(peer)
+        elif roll < 31:
             cluster.failing_ledgers.add(peer.index)
-        elif dice < 35:
+        elif roll < 35:
             cluster.set_store_failing(peer.index, True)
             self.tally["full disks"] += 1
-        elif dice < 45:
+        elif roll < 45:
             self._free_disks()
-        elif dice < 49 and peer.alive:
-            market, what = random.choice(peer.genesis.markets), random.choice(["book", "trades"])
-            self.tally["damaged memories"] += bool(cluster.corrupt(peer.index, market.symbol, what))
-        elif dice < 52 and peer.alive:
+        elif roll < 49 and peer.alive:
+            market, kind = random.choice(peer.genesis.markets), random.choice(["book", "trades"])
+            self.tally["memory corruptions"] += bool(
+                cluster.corrupt(peer.index, market.symbol, kind)
+            )
+        elif roll < 52 and peer.alive:
             self._read_ledger(peer)
-        elif dice < 55 and peer.alive and not peer.replica.is_upgraded:
+        elif roll < 55 and peer.alive and not peer.replica.is_upgraded:
             self._try_to_approve(peer, gb.Upgrade())
         if cluster.outdated and random.below(3) == 0:
             cluster.upgrade(random.choice(sorted(cluster.outdated)))
-        self._approve_listings(chance=40_000)
+        self._approve_listings(probability=40_000)
         self._submit_at_some()
         super().step()
 
-    def _stay_away(self, peer: SimulatedPeer) -> None:
-        """Let a peer leave with orders on their way, while the others pass several checkpoints."""
+    def _go_offline(self, peer: SimulatedPeer) -> None:
+        """Stop a peer with orders in flight, while the others pass several checkpoints."""
         if not peer.alive or not self._may_crash(peer.index):
             return
-        self._end_faults_but_liars()
+        self._end_benign_faults()
         self._submit(peer, 3)
         self.cluster.run_for(self.random.choice([0.01, 0.1, 0.5]))
         self.cluster.leave(peer.index)
         self.tally["absences"] += 1
         for _ in range(self.random.between(3, 5)):
-            self._approve_listings(chance=40_000)
+            self._approve_listings(probability=40_000)
             self._trade_round()
 
-    def _end_faults_but_liars(self) -> None:
+    def _end_benign_faults(self) -> None:
         self.cluster.heal()
         self._free_disks()
         for index in self.honest:
@@ -172,21 +174,21 @@ class LedgerStory(ChangingStory):
         self.cluster.submit_nowait(peer.index, [self._order(peer) for _ in range(count)])
 
     def _order(self, peer: SimulatedPeer) -> gb.Command:
-        """Return a command in the finest units that the peer knows."""
+        """Return a random command in the finest units that the peer has seen listed."""
         random, markets = self.random, peer.genesis.markets
         market = random.choice([markets[0], random.choice(markets)])
         price = random.between(99, 101) + random.below(2) * market.tick_size
         quantity = random.between(1, 5) + random.below(2) * market.lot_size
-        side, dice = random.choice(["buy", "sell"]), random.below(100)
-        if dice < 16 and not peer.corrupted and (resting := peer.orders(market.symbol)):
+        side, roll = random.choice(["buy", "sell"]), random.below(100)
+        if roll < 16 and not peer.corrupted and (resting := peer.orders(market.symbol)):
             order_id = random.choice(resting).order_id
             changes = {"price": price}, {"quantity": quantity}, {"reduce_by": quantity}
-            if dice < 7:
+            if roll < 7:
                 return gb.CancelOrder(order_id)
             return gb.ReplaceOrder(order_id, **random.choice(changes))
-        if dice < 20:
+        if roll < 20:
             return gb.MarketOrder(market.symbol, side, quantity=quantity)
-        if dice == 99 and random.below(3) == 0:  # it blocks finer ticks while it rests
+        if roll == 99 and random.below(3) == 0:  # it blocks finer ticks while it rests
             side, price = "sell", market.ticks_to_price(LARGEST // 3)
         terms: Any = random.choice(_TERMS)
         return gb.LimitOrder(market.symbol, side, price=price, quantity=quantity, **terms)
@@ -204,10 +206,10 @@ class LedgerStory(ChangingStory):
         )
         return gb.Market(old.symbol, tick, lot, random.choice([old.self_trade] * 6 + [*POLICIES]))
 
-    def _approve_listings(self, *, chance: int) -> None:
+    def _approve_listings(self, *, probability: int) -> None:
         for market, tried in self.wanted.items():
             for peer in self._up():
-                is_due = peer.index not in tried and self.random.chance(chance)
+                is_due = peer.index not in tried and self.random.chance(probability)
                 if is_due and self._try_to_approve(peer, gb.ListMarket(market)):
                     tried.add(peer.index)
 
@@ -226,7 +228,7 @@ class LedgerStory(ChangingStory):
             self.listing_approvals.append((peer.index, change.market))
         return True
 
-    # ---------------------------------------------------------------- the end
+    # ---------------------------------------------------------------- final checks
 
     def _end_faults(self) -> None:
         self._free_disks()
@@ -239,12 +241,12 @@ class LedgerStory(ChangingStory):
         for index in sorted(cluster.outdated):
             cluster.upgrade(index)
         self._activate()
-        self._approve_listings(chance=65_536)
+        self._approve_listings(probability=65_536)
         self._trade_round()
         for adversary in self.adversaries:
             if isinstance(adversary, RevisionGuesser):
                 adversary.done = True  # or there would always be an unsealed entry
-        self._repair_memories()
+        self._repair_corruption()
         super().end()
 
     def _activate(self) -> None:
@@ -263,20 +265,20 @@ class LedgerStory(ChangingStory):
         self.cluster.withholds_sums = False  # the quorum may need peer 0
         self._wait(is_upgraded, "the upgrade is not activated", within_s=90)
 
-    def _repair_memories(self) -> None:
-        """Damage is noticed at a checkpoint, so trade until every damaged peer has passed one."""
-        damaged = [peer for peer in self._members() if peer.corrupted]
+    def _repair_corruption(self) -> None:
+        """Trade until every corrupted peer has passed a checkpoint, which detects corruption."""
+        corrupted_peers = [peer for peer in self._members() if peer.corrupted]
         sealed = max(peer.replica.sealed.number for peer in self._up())
 
         def is_repaired() -> bool:
-            if all(peer.running.checkpoints.number > sealed for peer in damaged):
+            if all(peer.running.checkpoints.number > sealed for peer in corrupted_peers):
                 return True
             self._trade_round()
             return False
 
-        self._wait(is_repaired, "no checkpoint is certified at a damaged peer")
+        self._wait(is_repaired, "no checkpoint is certified at a corrupted peer")
 
-    def _check_against_twin(self, members: list[SimulatedPeer]) -> None:
+    def _check_against_reference(self, members: list[SimulatedPeer]) -> None:
         cluster = self.cluster
         self._wait(
             lambda: (
@@ -304,7 +306,7 @@ class LedgerStory(ChangingStory):
         self._count(replay)
 
     def _check_no_approval_is_lost(self, members: list[SimulatedPeer], replay: Replay) -> None:
-        """A witness's approval of a new symbol has taken effect, or is pending."""
+        """Assert that each witness's approval of a new symbol has taken effect or is pending."""
         pending, witnesses = replay.listings.pending(), members[0].membership.witnesses
         for index, market in self.listing_approvals:
             peer = self.cluster.peers[index]
@@ -352,12 +354,12 @@ def main() -> int:
     failed = []
     for seed in range(arguments.first, arguments.first + arguments.count):
         try:
-            tally += play_ledger_story(seed)
+            tally += play_ledger_scenario(seed)
         except Exception:
             failed.append(seed)
             print(f"seed {seed} failed:\n{traceback.format_exc(limit=-3)}", flush=True)
-    for what, count in sorted(tally.items()):
-        print(f"{count:>10,}  {what}")
+    for kind, count in sorted(tally.items()):
+        print(f"{count:>10,}  {kind}")
     print(f"{arguments.count} schedules, {time.process_time():.0f} s CPU; failed seeds: {failed}")
     return bool(failed)
 

@@ -1,5 +1,6 @@
-"""Stories in which witnesses list markets while peers crash and are partitioned, and in which the
-network is then continued, as after a disaster."""
+"""Random scenarios in which witnesses list markets under crashes and partitions, and the network is
+then continued from a new genesis, as in disaster recovery.
+"""
 
 from __future__ import annotations
 
@@ -18,21 +19,22 @@ FINAL_AFTER_S = 20
 PENDING = gb.Market("PENDING")
 
 
-def play_listing_story(seed: int) -> Counter[str]:
-    """Play one to its end, and return what happened. Before and after the network is continued,
-    each acknowledged order rests once, with its id and terms, and each trade is in the ledger."""
-    story = ListingStory(seed)
-    for _ in range(story.random.between(*STEPS)):
-        story.step()
-    story.end_faults()
-    story.check()
-    story.continue_network()
-    story.check()
-    return story.tally
+def play_listing_scenario(seed: int) -> Counter[str]:
+    """Run one scenario, and return event counts. Before and after the continuation, check that each
+    acknowledged order rests once, with its id and terms, and that each trade is in the ledger.
+    """
+    scenario = ListingScenario(seed)
+    for _ in range(scenario.random.between(*STEPS)):
+        scenario.step()
+    scenario.end_faults()
+    scenario.check()
+    scenario.continue_network()
+    scenario.check()
+    return scenario.tally
 
 
-class ListingStory:
-    """The last peer is never a witness."""
+class ListingScenario:
+    """A cluster with random listings and faults. Its last peer is never a witness."""
 
     def __init__(self, seed: int) -> None:
         self.random = random = SeededRandom(seed)
@@ -54,18 +56,18 @@ class ListingStory:
     def step(self) -> None:
         random, cluster = self.random, self.cluster
         peer = random.choice(cluster.peers)
-        dice = random.below(100)
-        if dice < 55 and peer.alive:
+        roll = random.below(100)
+        if roll < 55 and peer.alive:
             self._place(peer)
-        elif dice < 65 and peer.alive:
+        elif roll < 65 and peer.alive:
             cluster.crash(peer.index)
             self.tally["crashes"] += 1
-        elif dice < 80 and not peer.alive:
+        elif roll < 80 and not peer.alive:
             cluster.restart(peer.index)
-        elif dice < 86:
+        elif roll < 86:
             cluster.partition({peer.index})
             self.tally["partitions"] += 1
-        elif dice < 94:
+        elif roll < 94:
             cluster.heal()
         if self.wanted is None and random.below(4) == 0:
             new = gb.Market(f"M{len(cluster.genesis.markets)}")
@@ -74,7 +76,7 @@ class ListingStory:
         cluster.run_for(random.choice([0.02, 0.05, 0.2, 1]))
 
     def _place(self, peer: SimulatedPeer) -> None:
-        """Place a sale that nobody takes, and two orders that trade with each other."""
+        """Place an ask that stays in the book, and two orders that trade with each other."""
         market = peer.genesis.market("ONE")
         price, quantity = self.random.between(100, 120) + market.tick_size, 1 + market.lot_size
         orders = [
@@ -113,8 +115,10 @@ class ListingStory:
         self._wait(self._approve, "a market is not listed")
 
     def continue_network(self) -> None:
-        """Continue with a pending listing, and with unsealed orders signed in older units: the
-        first witness, who makes the next network, has seen them in some stories."""
+        """Continue the network with a pending listing, and with unsealed orders signed in older
+        units. In some runs the first witness, which creates the new genesis, has received those
+        orders.
+        """
         cluster, (maker, *others, late) = self.cluster, self.cluster.peers
         cluster.partition({late.index})
         self._place(late)
@@ -130,13 +134,18 @@ class ListingStory:
         if self.random.below(2):
             cluster.heal()
             length = late.replica.head(late.peer_id).length
-            self._wait(lambda: maker.replica.head(late.peer_id).length == length, "no orders came")
+            self._wait(
+                lambda: maker.replica.head(late.peer_id).length == length,
+                "the late orders did not arrive",
+            )
             self.tally["late orders seen"] += 1
         else:
             self.tally["late orders unseen"] += 1
         cluster.leave(maker.index)
         cluster.leave(late.index)
-        network = cluster.continue_network(0, words=[cluster.last_word(of.index) for of in others])
+        network = cluster.continue_network(
+            0, words=[cluster.last_word(peer.index) for peer in others]
+        )
         cluster.heal()
         for peer in cluster.peers:
             cluster.restart(peer.index, network=network)
@@ -157,17 +166,19 @@ class ListingStory:
             seals = {peer.finality.seal for peer in cluster.peers}
             return len(seals) == 1 and all(peer.finality.complete for peer in cluster.peers)
 
-        self._wait(is_final, "not all is final")
+        self._wait(is_final, "some entries are not final")
         for peer in cluster.peers:
             book, ledger = peer.book("ONE").orders, peer.ledger("ONE")
-            assert {of.order_id: (of.price, of.quantity) for of in book} == self.resting, peer
+            assert {
+                order.order_id: (order.price, order.quantity) for order in book
+            } == self.resting, peer
             assert {trade.taker: trade.quantity for trade in ledger} == self.traded, peer
             assert (len(book), len(ledger)) == (len(self.resting), len(self.traded))
         check_equal(cluster)
         check_ledger(cluster)
 
-    def _wait(self, is_done: Callable[[], bool], complaint: str) -> None:
+    def _wait(self, is_done: Callable[[], bool], failure: str) -> None:
         until_s = self.cluster.now + FINAL_AFTER_S
         while not is_done():
-            assert self.cluster.now < until_s, complaint
+            assert self.cluster.now < until_s, failure
             self.cluster.run_for(0.1)

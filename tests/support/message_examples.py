@@ -93,7 +93,7 @@ SEAL = Seal.make(
 
 
 def vote(author: TestAuthor, kind: int, value: SealId = SEAL.id) -> Vote:
-    """What an author says of seal 1 in view 0."""
+    """Return an author's signed vote on seal 1 in view 0."""
     return Vote(1, 0, kind, value, author.author).signed_by(author.keypair, SEALED.network_id)
 
 
@@ -101,8 +101,8 @@ PROPOSAL = vote(WITNESSES[0], ACCEPT)
 CERTIFICATE = tuple(vote(witness, FINAL) for witness in WITNESSES)
 
 
-def summed_up() -> Checkpoint:
-    """What a peer makes of that seal."""
+def first_checkpoint() -> Checkpoint:
+    """Return the checkpoint that a replica computes after the first seal."""
     replica, later_ms = Replica(SEALED), START_MS + 3_000
     replica.add([entry for author in WITNESSES for entry in author.entries], local_ms=later_ms)
     replica.seal(SEAL, CERTIFICATE)
@@ -110,7 +110,7 @@ def summed_up() -> Checkpoint:
     return replica.checkpoints[-1]
 
 
-CHECKPOINT = summed_up()
+CHECKPOINT = first_checkpoint()
 ROOT = SealId(CHECKPOINT.vouched.root(SEALED.network_id))
 STATE_VOTES = tuple(vote(witness, STATE, ROOT) for witness in WITNESSES)
 
@@ -129,24 +129,26 @@ _BOB.write(sell(99), hlc=at(6_000))
 
 
 def upgraded() -> Replica:
-    """Return a replica that has taken all three seals."""
+    """Return a replica that has applied all three seals."""
     replica, later_ms = Replica(SEALED), START_MS + 8_000
     replica.add([*_ALICE.entries, *_BOB.entries], local_ms=later_ms)
 
     def next_seal(time_ms: int, length: int, *authors: TestAuthor) -> Seal:
-        logs = [SealedLog(of.author, length, of.entries[length - 1].id) for of in authors]
+        logs = [
+            SealedLog(author.author, length, author.entries[length - 1].id) for author in authors
+        ]
         return Seal.make(
             SEALED.network_id, replica.sealed.number + 1, replica.sealed.id, time_ms, logs
         )
 
-    def take(seal: Seal) -> None:
+    def apply_seal(seal: Seal) -> None:
         replica.seal(seal)
         replica.settle(now_us=0, local_ms=later_ms)
 
-    take(SEAL)
+    apply_seal(SEAL)
     plain = next_seal(START_MS + 5_000, 4, _ALICE, _BOB)
-    take(UpgradeSeal.of(plain, SEALED.network_id, *replica.past.digest_at(1)))
-    take(next_seal(START_MS + 7_000, 5, _BOB))
+    apply_seal(UpgradeSeal.of(plain, SEALED.network_id, *replica.past.digest_at(1)))
+    apply_seal(next_seal(START_MS + 7_000, 5, _BOB))
     return replica
 
 
@@ -204,4 +206,4 @@ EXAMPLES: tuple[Message, ...] = (
     SEEKING._replace(signature=ALICE.keypair.sign(SEEKING.signed_bytes(SEALED.network_id))),
     TunnelCall(ALICE.author),
 )
-"""In the order of their kinds, 0 to 30."""
+"""One message of each kind, in the order of their kind numbers, 0 to 30."""

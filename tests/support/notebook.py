@@ -1,4 +1,4 @@
-"""Runs the cells of a notebook as ipykernel does: inside a loop of asyncio, ``await`` included."""
+"""Runs notebook cells as ipykernel does: inside an asyncio loop, with top-level ``await``."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 
 async def run_cell(source: str, names: dict[str, Any]) -> Any:
-    """Run a cell; the value of its last line, which a notebook shows."""
+    """Run a cell, and return the value of its last expression, which a notebook would display."""
     tree = ast.parse(source)
     last = tree.body.pop() if isinstance(tree.body[-1], ast.Expr) else None
     await _run(tree, "exec", names)

@@ -1,4 +1,4 @@
-"""Runs Python programs in processes of their own, which import this checkout and its tests."""
+"""Runs Python subprocesses with this checkout and its tests on the import path."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ ROOT = Path(__file__).parents[2]
 def run_python(
     *arguments: str | Path, cwd: Path | None = None, **environment: str
 ) -> subprocess.CompletedProcess[str]:
-    """The process once it has ended, with what it wrote."""
+    """Run Python with these arguments, and return the completed process with its output."""
     paths = {"PYTHONPATH": os.pathsep.join([str(ROOT), str(ROOT / "tests")])}
     return subprocess.run(
         [sys.executable, *arguments],

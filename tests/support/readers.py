@@ -1,8 +1,9 @@
-"""A reader that follows the updates of a peer by the rule: take back ``undone``, add ``events``.
+"""Subscribers that follow a peer's updates by the documented rule: revert ``undone``, add
+``events``.
 
-``Readers`` has one at every peer of a cluster and compares what their events add up to with the
-books. All readers must be told the same final events in the same order, at any peer, and through
-restarts with ``since=``. ``FinalOrders`` looks at single orders.
+``Readers`` runs one at every peer of a cluster, and compares the book that it reconstructs with the
+peer's. All readers must receive the same final events in the same order, at any peer, also when
+they resume with ``since=``. ``FinalOrders`` checks the status of individual orders.
 """
 
 from __future__ import annotations
@@ -31,15 +32,15 @@ from gossipbook.sim.simulated_peer import SimulatedPeer
 
 
 class Reader:
-    """What one subscriber knows of one market."""
+    """One subscriber's view of one market."""
 
     def __init__(self, first: Update) -> None:
         self.events: dict[Identity, Event] = {}
-        self.rests: Counter[OrderId] = Counter()  # a sum over events; what does not rest comes to 0
+        self.rests: Counter[OrderId] = Counter()  # resting quantity; 0 for closed orders
         self.final: list[Event] = []
         self.position = 0
         self.is_whole = True
-        """Whether it has read everything, and never went on from a checkpoint."""
+        """Whether the reader has the complete history, and never resumed from a checkpoint."""
         self.read(first)
 
     def read(self, update: Update) -> None:
@@ -47,16 +48,20 @@ class Reader:
             self.is_whole = False
         for event in update.undone:
             if self.is_whole:
-                assert self.events.pop(event.identity) == event, f"{event} was never told so"
+                assert self.events.pop(event.identity) == event, (
+                    f"{event} was undone but emitted differently"
+                )
             self._count(event, -1)
         for event in update.events:
             if self.is_whole:
-                assert event.identity not in self.events, f"{event} is told twice"
+                assert event.identity not in self.events, f"{event} was emitted twice"
                 self.events[event.identity] = event
             self._count(event, 1)
         if self.is_whole:
             for event in update.final:
-                assert self.events.get(event.identity) == event, f"{event} is final and not told"
+                assert self.events.get(event.identity) == event, (
+                    f"{event} is final but was never emitted"
+                )
         self.final += update.final
         self.position = update.final_position
 
@@ -74,7 +79,7 @@ class Reader:
 
 
 class AtEachPeer(ABC):
-    """For ``Cluster.on_step``: reads each market of each correct peer now and then."""
+    """A ``Cluster.on_step`` hook that periodically reads each market at each correct peer."""
 
     def __init__(self, cluster: Cluster, seed: int, *, every_s: float = 0.1) -> None:
         cluster.watched = True
@@ -98,64 +103,66 @@ class AtEachPeer(ABC):
 
 
 class Readers(AtEachPeer):
-    """A reader at each correct peer, by market."""
+    """One reader for each correct peer and market."""
 
     def __init__(self, cluster: Cluster, seed: int) -> None:
         super().__init__(cluster, seed)
-        self.ends = 0
-        """How many ends were told of orders that no command had taken off yet."""
+        self.expiries = 0
+        """The number of expiries emitted on a timer, before any command removed the order."""
         self.resumed = 0
-        """How often a reader went on where one had stopped."""
+        """The number of times a reader resumed from another reader's position."""
         self.final: dict[str, list[Event]] = {}
-        """The longest that any reader was told, by market."""
+        """By market, the longest sequence of final events that any reader received."""
         self._readers: dict[tuple[int, int, str], tuple[Reader, int]] = {}
-        self._away: list[tuple[str, int, int]] = []  # (market, position, how much of `final`)
+        self._stopped: list[tuple[str, int, int]] = []  # (market, position, length of `final`)
 
     def read(self, peer: SimulatedPeer, market: str) -> None:
-        """Let the reader at a peer come up to date, and compare it with the book."""
-        life = peer.index, peer.incarnation, market
-        history = peer.history(market)  # tells, too, what is due
-        if life not in self._readers:
-            self._readers[life] = Reader(history), len(peer.updates)
-        reader, done = self._readers[life]
+        """Apply a peer's new updates to its reader, and compare the result with the book."""
+        key = peer.index, peer.incarnation, market
+        history = peer.history(market)  # also emits pending updates
+        if key not in self._readers:
+            self._readers[key] = Reader(history), len(peer.updates)
+        reader, done = self._readers[key]
         for update in peer.updates[done:]:
             if update.market == market:
-                self.ends += sum(map(_is_end_alone, update.events, [update] * len(update.events)))
+                self.expiries += sum(
+                    map(_is_timer_expiry, update.events, [update] * len(update.events))
+                )
                 reader.read(update)
-        self._readers[life] = reader, len(peer.updates)
+        self._readers[key] = reader, len(peer.updates)
         self._compare(peer, market, reader)
 
     def _compare(self, peer: SimulatedPeer, market: str, reader: Reader) -> None:
         replica = peer.replica.market(market)
         if replica.order.has_changed:
-            return  # an expensive replay waits for its turn
+            return  # an expensive replay is deferred
         open_orders = {
             order.order_id: order.quantity
             for order in peer.book(market).orders
             if (status := peer.order(order.order_id)) and status.state == "open"
         }
         rests = {order_id: sum_ for order_id, sum_ in reader.rests.items() if sum_}
-        assert rests == open_orders, f"what rests in {market} at peer {peer.index}"
+        assert rests == open_orders, f"wrong resting orders in {market} at peer {peer.index}"
         if reader.is_whole:
             self._compare_final(market, reader.final)
             if self._random.chance(8_000):
-                self._away.append((market, reader.position, len(reader.final)))
-        self._go_on(peer, market)
+                self._stopped.append((market, reader.position, len(reader.final)))
+        self._resume_stopped(peer, market)
 
     def _compare_final(self, market: str, final: list[Event]) -> None:
         longest = self.final.setdefault(market, [])
         common = min(len(longest), len(final))
-        assert final[:common] == longest[:common], f"two pasts of {market}"
+        assert final[:common] == longest[:common], f"divergent final histories of {market}"
         longest += final[common:]
 
-    def _go_on(self, peer: SimulatedPeer, market: str) -> None:
-        """A reader that stopped at some peer goes on at this one: it gets exactly what it lacks."""
+    def _resume_stopped(self, peer: SimulatedPeer, market: str) -> None:
+        """Resume stopped readers at this peer, and check that each gets exactly what it missed."""
         replica = peer.replica.market(market)
-        for stopped in list(self._away):
+        for stopped in list(self._stopped):
             symbol, position, count = stopped
             if symbol != market or not replica.has_come_to(position):
                 continue
-            self._away.remove(stopped)
+            self._stopped.remove(stopped)
             try:
                 rest = replica.history_since(position)
             except HistoryForgotten:
@@ -165,19 +172,21 @@ class Readers(AtEachPeer):
             assert len(self.final[market][:count]) == count
 
 
-def _is_end_alone(event: Event, update: Update) -> bool:
-    """Whether it is the end of an order, and no command has led to this update."""
-    is_end = isinstance(event, Cancelled) and event.reason == "expired"
-    return is_end and all(isinstance(other, Cancelled) for other in update.events)
+def _is_timer_expiry(event: Event, update: Update) -> bool:
+    """Return whether the event is an expiry in an update that no command caused."""
+    is_expiry = isinstance(event, Cancelled) and event.reason == "expired"
+    return is_expiry and all(isinstance(other, Cancelled) for other in update.events)
 
 
 class FinalOrders:
-    """For ``Cluster.on_step``: what a peer shows of an order as final stands there for ever, but
-    for later fills of what rests; an order that has ended is final in one way at all peers."""
+    """A ``Cluster.on_step`` hook that checks that a final order status never changes, except
+    through later fills of a resting order, and that all peers report the same final status of a
+    closed order.
+    """
 
     def __init__(self, seed: int, *, every_s: float = 0.05) -> None:
-        self.ended = 0
-        """How many orders were final after their time was over."""
+        self.expired = 0
+        """The number of orders whose expiry became final."""
         self._shown: dict[tuple[int, int, OrderId], OrderStatus] = {}
         self._closed: dict[OrderId, OrderStatus] = {}
         self._every_us = round(every_s * 1_000_000)
@@ -185,36 +194,36 @@ class FinalOrders:
         self._random = SeededRandom(seed)
 
     def __call__(self, cluster: Cluster) -> None:
-        sound = [peer for peer in cluster.correct_peers if not peer.corrupted]
-        if cluster.now_us < self._next_us or not sound:
+        intact = [peer for peer in cluster.correct_peers if not peer.corrupted]
+        if cluster.now_us < self._next_us or not intact:
             return
         self._next_us = cluster.now_us + self._random.between(1, 2 * self._every_us)
-        peer = self._random.choice(sound)
+        peer = self._random.choice(intact)
         for receipt in cluster.receipts[-60:]:
-            self._look(peer, receipt)
+            self._check_order(peer, receipt)
 
-    def _look(self, peer: SimulatedPeer, receipt: Receipt) -> None:
+    def _check_order(self, peer: SimulatedPeer, receipt: Receipt) -> None:
         order_id = receipt.order_id
-        status, place = peer.order(order_id), (peer.index, peer.incarnation, order_id)
+        status, key = peer.order(order_id), (peer.index, peer.incarnation, order_id)
         assert not peer.is_final(receipt) or status is None or status.final
         if status is None:
-            return  # not here, or forgotten
-        before = self._shown.get(place)
+            return  # not received yet, or pruned
+        before = self._shown.get(key)
         if before is not None and before.state == "open":
-            assert status.filled >= before.filled, f"a final fill was taken back: {before}"
-            assert status.state != "rejected", f"it was final, and rested: {before}"
+            assert status.filled >= before.filled, f"a final fill was rolled back: {before}"
+            assert status.state != "rejected", f"a final resting order was rejected: {before}"
         elif before is not None:
             assert status == before, f"{before} was final, and now is {status}"
             assert status.final, f"{before} is not final any more"
         if status.final:
-            self._shown[place] = status
+            self._shown[key] = status
         if status.final and status.state != "open":
-            self.ended += status.reason == "expired" and order_id not in self._closed
-            assert self._closed.setdefault(order_id, status) == status, "two final ends"
+            self.expired += status.reason == "expired" and order_id not in self._closed
+            assert self._closed.setdefault(order_id, status) == status, "conflicting final statuses"
 
 
 def ends_in(events: Iterable[Event]) -> list[OrderId]:
-    """The orders that ended by themselves, each as often as it is told."""
+    """Return the order id of each expiry event, including duplicates."""
     return [
         event.order_id
         for event in events

@@ -1,4 +1,4 @@
-"""Which draws of a test belong to ``make test``, and which to ``make test-long``."""
+"""Helpers that divide a test's parameters between ``make test`` and ``make test-long``."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ import pytest
 
 
 def repeated(draws: Sequence[Any], *, first: int = 1) -> list[Any]:
-    """For ``parametrize``: all but the first of these draws are marked as long."""
+    """Return the draws for ``parametrize``, with all but the ``first`` few marked as long."""
     later = [draw if isinstance(draw, tuple) else (draw,) for draw in draws[first:]]
     return [*draws[:first], *[pytest.param(*draw, marks=pytest.mark.long) for draw in later]]
 
 
 def each(*rows: tuple[Any, ...]) -> list[tuple[Any, ...]]:
-    """For ``parametrize``: each row ends with a list, and is repeated for each value in it."""
+    """Expand rows for ``parametrize``: repeat each row for every value in its trailing list."""
     return [(*start, value) for *start, values in rows for value in values]

@@ -1,4 +1,4 @@
-"""A small network and steady trading, for tests that read as stories."""
+"""A small simulated network and a steady order flow, for scenario tests."""
 
 from __future__ import annotations
 
@@ -10,16 +10,17 @@ from gossipbook.sim.checkers import OwnWordsFirst, SealsAgree
 
 GENESIS = gb.Genesis("scenario", [gb.Market("ONE"), gb.Market("TWO")])
 WITNESSES = 0
-"""How many of the first peers are witnesses, where a test does not say."""
+"""The default number of witnesses, which are the first peers of a cluster."""
 
 
 def cluster_of(
-    peers: int = 5, *, seed: int = 0, settled_s: float = 0.5, **given: object
+    peers: int = 5, *, seed: int = 0, settled_s: float = 0.5, **options: object
 ) -> gb.sim.Cluster:
-    """Peers that know each other, checked after every step for words that left before the disk,
-    and for seals that differ."""
-    given = {"witnesses": min(WITNESSES, peers), **given}
-    cluster = gb.sim.Cluster(GENESIS, peers=peers, seed=seed, **given)  # type: ignore[arg-type]
+    """Return a connected cluster. After every step, it checks that peers persist their own entries
+    and votes before sending them, and that their seals agree.
+    """
+    options = {"witnesses": min(WITNESSES, peers), **options}
+    cluster = gb.sim.Cluster(GENESIS, peers=peers, seed=seed, **options)  # type: ignore[arg-type]
     cluster.on_step(OwnWordsFirst())
     cluster.on_step(SealsAgree())
     cluster.run_for(settled_s)
@@ -42,7 +43,7 @@ def trade(
     prices: Iterable[int] = range(97, 104),
     lots: int = 9,
 ) -> list[gb.Receipt]:
-    """So many random limit orders in turn at the given peers, at a steady rate."""
+    """Submit this many random limit orders at a steady rate, round-robin over the peers ``at``."""
     random = SeededRandom(seed)
     choices = list(prices)
     receipts = []

@@ -1,4 +1,4 @@
-"""What must hold after a fault schedule, and which faults bit on the way."""
+"""Runs fault schedules, checks the invariants, and counts the faults that took effect."""
 
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
@@ -26,7 +26,7 @@ from gossipbook.sim.strategies import (
 
 MAX_SEQ = 1 << 63
 
-MUST_BITE = (
+REQUIRED_EFFECTS = (
     "messages lost",
     "messages cut",
     "unpersisted entries lost",
@@ -36,25 +36,28 @@ MUST_BITE = (
     "forks proven",
     "submits refused",
 )
-"""In every hundred schedules."""
+"""The effects that must occur in every hundred schedules."""
 
-ENOUGH_DAMAGED = 15
-"""Memories; of so many, some are still wrong when peers compare. Fewer may all mend by undoing."""
+MIN_CORRUPTED = 15
+"""With this many corrupted peers, some are still corrupt when roots are compared. With fewer,
+rollbacks may repair them all.
+"""
 
 
-def without_effect(bites: Counter[str]) -> list[str]:
-    """The faults that should have had an effect in a hundred schedules, and had none."""
-    follow = []
-    if bites["damaged"] >= ENOUGH_DAMAGED and not bites["seals"]:  # else a checkpoint may mend them
-        follow = ["memories healed", "audits run"]
-    return [what for what in (*MUST_BITE, *follow) if not bites[what]]
+def missing_effects(effects: Counter[str]) -> list[str]:
+    """Return the effects that should have occurred in a hundred schedules, but did not."""
+    consequences = []
+    if effects["corrupted peers"] >= MIN_CORRUPTED and not effects["seals"]:
+        consequences = ["corruptions healed", "audits run"]  # with seals, checkpoints may repair
+    return [effect for effect in (*REQUIRED_EFFECTS, *consequences) if not effects[effect]]
 
 
 def play_drawn(
     play: Callable[[Schedule, int], None], *, draws: int, count: int, min_peers: int = 3
 ) -> None:
-    """Have ``count`` fault schedules played, each with a seed for its cluster. The same ``draws``
-    give the same schedules."""
+    """Call ``play`` with ``count`` generated fault schedules, each with a cluster seed. ``draws``
+    seeds the generator.
+    """
 
     @seed(draws)
     @settings(max_examples=count, report_multiple_bugs=False, phases=[Phase.generate, Phase.shrink])
@@ -62,16 +65,16 @@ def play_drawn(
         schedule=fault_schedules(min_peers=min_peers, markets=2, min_orders=30, min_faults=3),
         cluster_seed=st.integers(0, 65_535),
     )
-    def one_schedule(schedule: Schedule, cluster_seed: int) -> None:
+    def play_schedule(schedule: Schedule, cluster_seed: int) -> None:
         play(schedule, cluster_seed)
 
-    one_schedule()
+    play_schedule()
 
 
 def play_and_check(
     schedule: Schedule, genesis: Genesis, cluster_seed: int, *, witnesses: int = 0
 ) -> ScheduleRun:
-    """Play a schedule; raises where a promise is broken on the way or in the end."""
+    """Run a schedule, and raise if an invariant fails during or after it."""
     run = ScheduleRun(schedule, genesis, cluster_seed, witnesses=min(witnesses, schedule.peers))
     run.cluster.on_step(OwnWordsFirst())
     run.cluster.on_step(SealsAgree())
@@ -83,49 +86,50 @@ def play_and_check(
 
 
 def check_run(run: ScheduleRun) -> None:
-    """Raises AssertionError where the cluster is not what its entries and receipts say."""
+    """Raise AssertionError if the cluster's state does not match its entries and receipts."""
     if any(peer.alive and not peer.correct for peer in run.cluster.peers):
-        wait_for_cheats(run)
+        wait_for_byzantine_entries(run)
     peers = run.cluster.correct_peers
     assert peers, "no correct peer is up at the end"
-    # Rot that was gone before anybody compared leaves its trace in what the commands led to (a
-    # cancel of more than there was); books, trades and roots must be right all the same.
+    # Corruption that vanished before any comparison can remain in command outcomes, such as a
+    # cancel of more than was resting. Books, trades and roots must still be correct.
     peers.sort(key=lambda peer: peer.corrupted)
     first = peers[0]
     for peer in peers[1:]:
         _check_equal(run, first, peer)
     due_ms = (run.cluster.epoch_us + run.cluster.now_us) // 1000 + NEVER_MS
-    if len(peers) > 1 or not first.corrupted:  # rot is found by comparing, and cheats are shunned
-        _check_against_twin(run, first, due_ms)
+    if len(peers) > 1 or not first.corrupted:  # detection needs a second correct peer
+        _check_against_reference(run, first, due_ms)
     _check_receipts(run, peers, due_ms)
-    _check_convicts(run, peers)
+    _check_fork_proofs(run, peers)
 
 
 def check_final(run: ScheduleRun, *, within_s: int = 10) -> None:
-    """All is final soon where enough witnesses are there that never lied nor forgot anything.
+    """Assert that all entries soon become final, if enough witnesses are up, correct, and never
+    lost state.
 
-    After many views each may last 2.4 s: one may still suffer from the faults that have just ended,
-    and a liar may lead the next.
+    After many view changes, a view may last 2.4 s. One view may still suffer from the faults that
+    have just ended, and the next may have a Byzantine leader.
     """
     cluster = run.cluster
     witnesses = [peer for peer in cluster.peers if peer.peer_id in cluster.genesis.witnesses]
-    sound = [
+    intact = [
         peer
         for peer in witnesses
         if peer.alive
         and peer.correct
         and not peer.rolled_back
-        # A disk that was full until the power failed is a lost one, too.
+        # A disk that was full until the crash has lost state too.
         and peer.running.witnessing.sealing.votes_from == 1
     ]
-    if len(witnesses) - len(sound) > (len(witnesses) - 1) // 3:
+    if len(witnesses) - len(intact) > (len(witnesses) - 1) // 3:
         return
     for _ in range(10 * within_s):
         if all(peer.replica.oldest_unsealed_ms() is None for peer in cluster.correct_peers):
             return
         cluster.run_for(0.1)
     waiting = {peer.index: peer.replica.unsealed_authors() for peer in cluster.correct_peers}
-    raise AssertionError(f"not all is final {within_s} s after the last fault: {waiting}")
+    raise AssertionError(f"entries are still unsealed {within_s} s after the last fault: {waiting}")
 
 
 def _check_equal(run: ScheduleRun, first: SimulatedPeer, other: SimulatedPeer) -> None:
@@ -135,66 +139,77 @@ def _check_equal(run: ScheduleRun, first: SimulatedPeer, other: SimulatedPeer) -
     for market in run.genesis.markets:
         symbol = market.symbol
         assert first.book(symbol).orders == other.book(symbol).orders, f"{symbol} books of {names}"
-        trades, others = _common(first, other, symbol, first.trades(symbol), other.trades(symbol))
+        trades, others = _common_suffixes(
+            first, other, symbol, first.trades(symbol), other.trades(symbol)
+        )
         assert trades == others, f"{symbol} trades of {names}"
-        rotten = other.corrupted
-        commands, others = _outcomes(first, symbol, rotten), _outcomes(other, symbol, rotten)
-        commands, others = _common(first, other, symbol, commands, others)
+        is_corrupted = other.corrupted
+        commands, others = (
+            _outcomes(first, symbol, is_corrupted),
+            _outcomes(other, symbol, is_corrupted),
+        )
+        commands, others = _common_suffixes(first, other, symbol, commands, others)
         assert commands == others, f"{symbol} commands of {names}"
 
 
-def _check_against_twin(run: ScheduleRun, peer: SimulatedPeer, due_ms: int) -> None:
-    twins = replay_of(peer, until_ms=due_ms, others=run.cluster.peers)
-    for symbol, naive in twins.items():
+def _check_against_reference(run: ScheduleRun, peer: SimulatedPeer, due_ms: int) -> None:
+    references = replay_of(peer, until_ms=due_ms, others=run.cluster.peers)
+    for symbol, naive in references.items():
         events = [event for events in naive.events for event in events]
-        rotten = peer.corrupted
+        is_corrupted = peer.corrupted
         expected = [
-            (events[0].command_id, type(events[0]) if rotten else events[0])
+            (events[0].command_id, type(events[0]) if is_corrupted else events[0])
             for events in naive.events
         ]
-        outcomes = _outcomes(peer, symbol, rotten)
-        assert outcomes == _newest(expected, outcomes), f"{symbol}: outcomes are not the twin's"
+        outcomes = _outcomes(peer, symbol, is_corrupted)
+        assert outcomes == _newest(expected, outcomes), (
+            f"{symbol}: outcomes differ from the reference model"
+        )
         trades = [event for event in events if isinstance(event, Trade)]
         known = peer.trades(symbol)
-        assert known == _newest(trades, known), f"{symbol}: trades are not the twin's"
+        assert known == _newest(trades, known), f"{symbol}: trades differ from the reference model"
         if peer.replica.checkpoints[0].number == 0 and len(peer.replica.checkpoints) == 1:
             assert (len(outcomes), len(known)) == (len(expected), len(trades))
         book = [
             (order.order_id, order.side, order.price, order.quantity)
             for order in peer.book(symbol).orders
         ]
-        assert book == naive.orders(), f"{symbol}: the book is not the twin's"
-        assert peer.book(symbol).root == naive.root(), f"{symbol}: the root is not the twin's"
+        assert book == naive.orders(), f"{symbol}: the book differs from the reference model"
+        assert peer.book(symbol).root == naive.root(), (
+            f"{symbol}: the root differs from the reference model"
+        )
 
 
-def _common(
+def _common_suffixes(
     first: SimulatedPeer, other: SimulatedPeer, symbol: str, left: list[Any], right: list[Any]
 ) -> tuple[list[Any], list[Any]]:
-    """What both peers still know of a market's past."""
+    """Return the suffixes of the two lists that neither peer has pruned."""
     if not any(peer.replica.market(symbol).forgotten_count for peer in (first, other)):
         return left, right
     return _newest(left, right[-len(left) :]), _newest(right, left[-len(right) :])
 
 
 def _newest(items: list[Any], known: list[Any]) -> list[Any]:
-    """As many of the newest as a peer knows, which may have forgotten some."""
+    """Return the last ``len(known)`` items, since a peer may have pruned older ones."""
     return items[len(items) - len(known) :]
 
 
-def _outcomes(peer: SimulatedPeer, symbol: str, rotten: bool) -> list[tuple[CommandId, object]]:
+def _outcomes(
+    peer: SimulatedPeer, symbol: str, is_corrupted: bool
+) -> list[tuple[CommandId, object]]:
     return [
-        (record.command_id, type(record.outcome) if rotten else record.outcome)
+        (record.command_id, type(record.outcome) if is_corrupted else record.outcome)
         for record in peer.commands(symbol)
     ]
 
 
 def _check_receipts(run: ScheduleRun, peers: list[SimulatedPeer], due_ms: int) -> None:
-    """Every receipt that stands is among the commands of every peer."""
+    """Assert that every peer has the command of every receipt that is still valid."""
     for peer in peers:
         entries: dict[bytes, Entry] = {
             entry.id: entry for log in peer.replica.logs.values() for entry in log.entries
         }
-        has_forgotten = any(
+        has_pruned = any(
             peer.replica.market(market.symbol).forgotten_count for market in run.genesis.markets
         )
         commands = {
@@ -202,51 +217,53 @@ def _check_receipts(run: ScheduleRun, peers: list[SimulatedPeer], due_ms: int) -
             for market in run.genesis.markets
             for record in peer.commands(market.symbol)
         }
-        unheard = _waits_for_lost_words(peer)
-        for receipt in owed_receipts(run, peer):
+        blocked = _blocked_by_lost_dependencies(peer)
+        for receipt in required_receipts(run, peer):
             assert _holds(peer, receipt), f"peer {peer.index} lacks the entry of {receipt}"
-            if has_forgotten or receipt.entry_id in unheard:
-                continue  # the twin has read all that counts
+            if has_pruned or receipt.entry_id in blocked:
+                continue  # the reference model has checked all applied entries
             if entries[receipt.entry_id].effective_hlc >> 16 <= due_ms:
                 assert receipt.command_id in commands, f"peer {peer.index} lacks {receipt}"
 
 
 def _holds(peer: SimulatedPeer, receipt: Receipt) -> bool:
-    """Whether its entry counts at a peer, which may have dropped it since."""
+    """Return whether the receipt's entry is in the peer's log, or has been pruned from it."""
     log = peer.replica.logs.get(receipt.command_id.author)
     seq = receipt.command_id.seq
     return log is not None and (seq < log.first or log.id_at(seq) == receipt.entry_id)
 
 
-def owed_receipts(run: ScheduleRun, peer: SimulatedPeer) -> list[Receipt]:
-    """The receipts that stand, but for those of cheats that broke a rule: they are shunned for a
-    minute, and nobody fetches their last words so long."""
-    shunned = {
+def required_receipts(run: ScheduleRun, peer: SimulatedPeer) -> list[Receipt]:
+    """Return the valid receipts, except those of adversaries that broke a protocol rule. These are
+    banned for a minute, during which nobody fetches their latest entries.
+    """
+    banned = {
         run.cluster.peers[fault.peer].peer_id
         for fault in run.schedule.faults
         if isinstance(fault, Adversary) and fault.kind in ("Forger", "Garbage")
     }
-    standing = standing_receipts(
+    valid = valid_receipts(
         run.cluster.receipts,
-        ends=log_ends(peer),
+        ends=forked_log_lengths(peer),
         disk_lost={peer.peer_id for peer in run.cluster.peers if peer.rolled_back},
         disks=[peer.store.all_entries for peer in run.cluster.correct_peers],
     )
     return [
         receipt
-        for receipt in standing
-        if receipt.command_id.author not in shunned and not _is_on_void_branch(peer, receipt)
+        for receipt in valid
+        if receipt.command_id.author not in banned and not _is_on_void_branch(peer, receipt)
     ]
 
 
-def _waits_for_lost_words(peer: SimulatedPeer) -> Container[EntryId]:
-    """The entries that do not count yet, because they answer what no correct peer holds any more:
-    its author and all that had heard it have lost their stores, or cheat. Had it been on a disk,
-    its own receipt would be owed."""
+def _blocked_by_lost_dependencies(peer: SimulatedPeer) -> Container[EntryId]:
+    """Return the entries that are held back because no correct peer has one of their causal
+    dependencies: its author and all its recipients have lost their stores or are Byzantine. If the
+    dependency were on any disk, its own receipt would be required.
+    """
     replica = peer.replica
     first = {author: entry for author in replica.logs for entry in replica.first_waiting(author)}
     waiting = {author for author, entry in first.items() if replica.missing_names([entry])}
-    for _ in first:  # who answered somebody that waits has to wait, too
+    for _ in first:  # the blocking is transitive
         waiting |= {a for a, entry in first.items() if waiting & dict(entry.names).keys()}
     return {
         entry.id
@@ -256,7 +273,7 @@ def _waits_for_lost_words(peer: SimulatedPeer) -> Container[EntryId]:
 
 
 def _is_on_void_branch(peer: SimulatedPeer, receipt: Receipt) -> bool:
-    """Whether a seal took the other one of two histories that the author signed."""
+    """Return whether the author equivocated, and a seal chose the branch without this receipt."""
     author, seq = receipt.command_id.author, receipt.command_id.seq
     log = peer.replica.logs.get(author)
     if log is None or log.proof is None or not log.is_closed or seq < log.proof.seq:
@@ -264,9 +281,10 @@ def _is_on_void_branch(peer: SimulatedPeer, receipt: Receipt) -> bool:
     return log.id_at(seq) != receipt.entry_id
 
 
-def log_ends(peer: PeerView) -> dict[PeerId, int]:
-    """How long the logs of those who forked can be: up to the fork, or as far as they were sealed
-    when a seal ended them."""
+def forked_log_lengths(peer: PeerView) -> dict[PeerId, int]:
+    """Return the maximum log length of each equivocating author: the fork point, or the sealed
+    length if a seal has closed the log.
+    """
     ends: dict[PeerId, int] = {}
     for proof in peer.proofs():
         log = peer.replica.logs[proof.author]
@@ -274,19 +292,18 @@ def log_ends(peer: PeerView) -> dict[PeerId, int]:
     return ends
 
 
-def standing_receipts(
+def valid_receipts(
     receipts: Sequence[Receipt],
     *,
     ends: Mapping[PeerId, int],
     disk_lost: Container[PeerId],
     disks: Iterable[Iterable[Entry]],
 ) -> list[Receipt]:
-    """The receipts whose orders every peer must hold once all are equal.
+    """Return the receipts whose orders every peer must have after convergence.
 
-    A receipt says that the order is on its author's disk, and nothing about other disks. An author
-    in ``disk_lost`` once lost entries of its disk: of its orders, those on one of the ``disks``
-    must be there, and nobody can bring back the others. What a log said behind its end, as in
-    ``ends``, is void.
+    A receipt only guarantees that the order is on its author's disk. For authors in ``disk_lost``,
+    which have lost stored entries, only orders on one of the ``disks`` are required; the others are
+    unrecoverable. Entries beyond a log's length in ``ends`` are void.
     """
     on_disk = {entry.id for disk in disks for entry in disk}
     return [
@@ -297,13 +314,16 @@ def standing_receipts(
     ]
 
 
-def wait_for_cheats(run: ScheduleRun, *, deadline_s: int = 120) -> None:
-    """Being equal says nothing of what only a cheat holds that is still up; it will be fetched.
-    What answers the last words of one that is shunned counts only after them."""
+def wait_for_byzantine_entries(run: ScheduleRun, *, deadline_s: int = 120) -> None:
+    """Wait until correct peers have fetched the entries that only a running adversary has.
+
+    Convergence does not cover these entries, nor those that causally depend on the latest entries
+    of a banned peer.
+    """
     for _ in range(2 * deadline_s):
         peers = run.cluster.correct_peers
         if all(
-            _holds(peer, receipt) for peer in peers for receipt in owed_receipts(run, peer)
+            _holds(peer, receipt) for peer in peers for receipt in required_receipts(run, peer)
         ) and (
             not any(
                 peer.replica.first_waiting(author) for peer in peers for author in peer.replica.logs
@@ -311,20 +331,22 @@ def wait_for_cheats(run: ScheduleRun, *, deadline_s: int = 120) -> None:
         ):
             break
         run.cluster.run_for(0.5)
-    run._wait_for_held_entries()  # a cheat's clock may have pulled ours back
+    run._wait_for_held_entries()  # an adversary's clock may have pulled ours back
     run.cluster.run_until_converged(deadline_s)
 
 
-def _check_convicts(run: ScheduleRun, peers: list[SimulatedPeer]) -> None:
-    """Nobody is convicted who did not cheat and whose disk was not put back."""
+def _check_fork_proofs(run: ScheduleRun, peers: list[SimulatedPeer]) -> None:
+    """Assert that no fork proof accuses a correct peer whose store was never rolled back."""
     innocent = {peer.peer_id for peer in run.cluster.peers if peer.correct and not peer.rolled_back}
     for peer in peers:
         for proof in peer.proofs():
-            assert proof.author not in innocent, f"peer {peer.index} holds {proof} of an innocent"
+            assert proof.author not in innocent, (
+                f"peer {peer.index} holds {proof} against a correct peer"
+            )
 
 
 def what_bit(run: ScheduleRun) -> Counter[str]:
-    """How often each kind of fault had an effect in a run."""
+    """Return how often each kind of fault took effect in a run."""
     counters = run.cluster.counters
     return Counter(
         {
@@ -338,9 +360,9 @@ def what_bit(run: ScheduleRun) -> Counter[str]:
             "crashes": counters.crashes,
             "commands undone": run.tally["undone"],
             "entries held back": run.tally["held back"],
-            "damaged": sum(peer.corrupted for peer in run.cluster.peers),
+            "corrupted peers": sum(peer.corrupted for peer in run.cluster.peers),
             "audits run": run.tally["audits"],
-            "memories healed": run.tally["rebuilt"],
+            "corruptions healed": run.tally["rebuilt"],
             "submits refused": run.tally["refused"],
             "seals": max(peer.replica.sealed.number for peer in run.cluster.correct_peers),
             "forks proven": len(
@@ -351,7 +373,7 @@ def what_bit(run: ScheduleRun) -> Counter[str]:
 
 
 def check_shape(schedule: Schedule) -> None:
-    """The schedule is as rough as it is meant to be."""
+    """Assert that the schedule has enough peers, orders and overlapping faults."""
     assert schedule.peers >= 3
     assert schedule.order_count >= 30
     assert schedule.overlapping_faults >= 3

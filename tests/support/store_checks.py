@@ -1,4 +1,4 @@
-"""What must hold of simulated stores after every step, for ``Cluster.on_step``."""
+"""Invariants of simulated stores, as ``Cluster.on_step`` hooks."""
 
 from __future__ import annotations
 
@@ -10,27 +10,27 @@ from gossipbook.sim.simulated_peer import SimulatedPeer
 
 
 class StoresWithoutGaps:
-    """Each log in each store is whole: every entry continues the one before it, none is there
-    twice. So what a start reads is what was written, however writes failed.
+    """Checks that each stored log is a hash chain without gaps or duplicates, so that a restart
+    loads all that was written, whichever writes failed.
 
-    Looks only at what was written since the step before; a store that was put back is read anew.
+    Only entries written since the previous step are checked, unless the store was rolled back.
     """
 
     def __init__(self) -> None:
-        self._read: dict[int, tuple[int, Entry]] = {}  # by peer: how many, and the latest
+        self._read: dict[int, tuple[int, Entry]] = {}  # by peer: entry count, last entry
         self._ends: dict[int, dict[PeerId, tuple[int, EntryId]]] = {}
 
     def __call__(self, cluster: Cluster) -> None:
         for peer in cluster.peers:
             entries = peer.store.entries
             if entries and self._read.get(peer.index) != (len(entries), entries[-1]):
-                self._look(peer)
+                self._check_store(peer)
 
-    def _look(self, peer: SimulatedPeer) -> None:
+    def _check_store(self, peer: SimulatedPeer) -> None:
         entries = peer.store.entries
         read, latest = self._read.get(peer.index, (0, None))
         if len(entries) < read or (read and entries[read - 1] is not latest):
-            read = 0  # it was lost or put back, and may have as many entries again
+            read = 0  # the store was lost or rolled back, and may have regrown to the same length
         ends = self._ends.setdefault(peer.index, {}) if read else {}
         self._ends[peer.index] = ends
         for entry in entries[read:]:
@@ -44,27 +44,30 @@ class StoresWithoutGaps:
 
 
 class VotesAgree:
-    """No honest witness contradicts itself, whatever its store lost, from the second seal on: it
-    votes for one value of a kind in a view, and never says both "final" and "skip"."""
+    """Checks that no honest witness equivocates from the second seal on, whatever its store lost:
+    in each view, it votes for one value per kind, and never both "final" and "skip".
+    """
 
     def __init__(self) -> None:
-        self._latest: dict[int, Vote] = {}  # by peer: of those in its store
-        self._said: dict[tuple[PeerId, int, int, int], bytes] = {}
+        self._latest: dict[int, Vote] = {}  # by peer: the last vote in its store
+        self._values: dict[tuple[PeerId, int, int, int], bytes] = {}
 
     def __call__(self, cluster: Cluster) -> None:
         for peer in cluster.peers:
             votes = peer.store.votes
             if peer.correct and votes and votes[-1] is not self._latest.get(peer.index):
                 self._latest[peer.index] = votes[-1]
-                self._look(peer)
+                self._check_store(peer)
 
-    def _look(self, peer: SimulatedPeer) -> None:
+    def _check_store(self, peer: SimulatedPeer) -> None:
         for number, view, kind, value, witness, _ in peer.store.votes:
             if witness != peer.peer_id or number == 1:
                 continue
-            said = self._said.setdefault((witness, number, view, kind), value)
-            assert said == value, f"peer {peer.index} voted twice in view {view} of seal {number}"
+            first_value = self._values.setdefault((witness, number, view, kind), value)
+            assert first_value == value, (
+                f"peer {peer.index} voted twice in view {view} of seal {number}"
+            )
             excluded = {FINAL: SKIP, SKIP: FINAL}.get(kind, kind)
-            assert kind == excluded or (witness, number, view, excluded) not in self._said, (
-                f'peer {peer.index} said "final" and "skip" in view {view} of seal {number}'
+            assert kind == excluded or (witness, number, view, excluded) not in self._values, (
+                f'peer {peer.index} voted both "final" and "skip" in view {view} of seal {number}'
             )

@@ -1,9 +1,8 @@
-"""Store files for tests: filled commit by commit, copied as a crash leaves them, and damaged.
+"""Store files for tests: filled commit by commit, copied as a crash leaves them, and corrupted.
 
-``FilledStore`` writes through a ``LogFile`` and keeps its own account of what the file must give
-back after each commit. ``found_after`` copies the file and its write-ahead log while they are in
-use: what a crash leaves. ``tamper`` changes rows behind the store's back, with values that no
-store writes if need be.
+``FilledStore`` writes through a ``LogFile`` and tracks the expected contents after each commit.
+``found_after`` simulates a crash by copying the file and its write-ahead log while they are in use.
+``tamper`` edits rows directly, and can write values that violate the schema.
 """
 
 from __future__ import annotations
@@ -35,17 +34,18 @@ MEMORY = Path("/dev/shm")
 
 @contextmanager
 def folder_in_memory() -> Iterator[Path]:
-    """A folder for a test, where syncing costs nothing if the system has such a place: a store
-    syncs some ten times from its opening to its closing."""
+    """Yield a temporary folder, in memory if the system allows it. That makes fsync free; a store
+    calls it about ten times between opening and closing.
+    """
     with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as folder:
         yield Path(folder)
 
 
-NO_SEALING = Write()
+EMPTY_WRITE = Write()
 
 
 def encoded(sealing: Write | StoredState) -> list[bytes]:
-    """What a witness writes besides entries, one by one."""
+    """Return the encoded side-branch entries, seals and votes of a write or a loaded store."""
     return [
         *[encode_run([entry]) for entry in sealing.asides],
         *[seal.encode() for seal in sealing.seals],
@@ -55,14 +55,14 @@ def encoded(sealing: Write | StoredState) -> list[bytes]:
 
 @dataclass(frozen=True)
 class Contents:
-    """What a store holds, bit by bit, signatures included; the order of authors does not count."""
+    """The exact contents of a store, including signatures, regardless of the order of authors."""
 
     logs: dict[PeerId, tuple[bytes, ...]]
     proofs: frozenset[bytes] = frozenset()
     peers: frozenset[tuple[PeerId, bytes]] = frozenset()
     clock_high_water: int = 0
     sealing: frozenset[bytes] = frozenset()
-    """Seals, votes, and entries on other branches, encoded."""
+    """Encoded seals, votes, and side-branch entries."""
     vouched: frozenset[bytes] = frozenset()
 
     def after(
@@ -71,9 +71,9 @@ class Contents:
         proofs: Iterable[ForkProof] = (),
         clock_high_water: int = 0,
         peers: Iterable[tuple[PeerId, bytes]] = (),
-        sealing: Write | StoredState = NO_SEALING,
+        sealing: Write | StoredState = EMPTY_WRITE,
     ) -> Contents:
-        """What it holds when these have been written, too."""
+        """Return the contents after these items have been written too."""
         logs = dict(self.logs)
         for entry in entries:
             logs[entry.author] = (*logs.get(entry.author, ()), encode_run([entry]))
@@ -84,14 +84,14 @@ class Contents:
             peers=frozenset({**dict(self.peers), **dict(peers)}.items()),
             clock_high_water=max(self.clock_high_water, clock_high_water),
             sealing=self.sealing | frozenset(encoded(sealing)),
-            vouched=self.vouched | {one.encode() for one in sealing.vouched},
+            vouched=self.vouched | {certificate.encode() for certificate in sealing.vouched},
         )
 
     def length(self, author: PeerId = OWNER) -> int:
         return len(self.logs.get(author, ()))
 
     def is_part_of(self, whole: Contents) -> bool:
-        """Whether each log is the beginning of the whole's, and nothing else is in it either."""
+        """Return whether each log is a prefix of its log in ``whole``, and all else is a subset."""
         return (
             all(log == whole.logs.get(author, ())[: len(log)] for author, log in self.logs.items())
             and self.proofs <= whole.proofs
@@ -105,18 +105,20 @@ NOTHING = Contents({})
 
 
 def contents_of(loaded: StoredState) -> Contents:
-    """What was loaded; nothing comes twice, except where damage was found."""
+    """Return the contents of a loaded store. Assert that an intact store has no duplicates."""
     peers = loaded.peers.items()
     found = NOTHING.after(loaded.entries, loaded.proofs, loaded.clock_high_water, peers, loaded)
     if not loaded.damage:
-        assert len(found.sealing) == len(encoded(loaded)), "a seal or a vote came twice"
-        assert len(found.proofs) == len(loaded.proofs), f"a proof came twice: {loaded.proofs}"
-        assert len(found.vouched) == len(loaded.vouched), "a vouched checkpoint came twice"
+        assert len(found.sealing) == len(encoded(loaded)), "a seal or a vote was loaded twice"
+        assert len(found.proofs) == len(loaded.proofs), f"a proof was loaded twice: {loaded.proofs}"
+        assert len(found.vouched) == len(loaded.vouched), (
+            "a checkpoint certificate was loaded twice"
+        )
     return found
 
 
 class FilledStore:
-    """A file in use, and what it has to hold after each commit."""
+    """An open store file, and its expected contents after each commit."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -130,7 +132,7 @@ class FilledStore:
         proofs: Sequence[ForkProof] = (),
         clock_high_water: int = 0,
         peers: Sequence[tuple[PeerId, bytes]] = (),
-        sealing: Write = NO_SEALING,
+        sealing: Write = EMPTY_WRITE,
     ) -> None:
         self.file.append(
             sealing._replace(
@@ -144,26 +146,26 @@ class FilledStore:
         self.states.append(after)
 
     def found_after(self, path: Path) -> Path:
-        """A copy of what is on the disk now, the write-ahead log included."""
+        """Copy the file and its write-ahead log to ``path``, as a crash would leave them."""
         for suffix in ("", "-wal"):
             if Path(f"{self.path}{suffix}").exists():
                 shutil.copyfile(f"{self.path}{suffix}", f"{path}{suffix}")
         return path
 
     def close(self) -> Contents:
-        """What the closed file holds."""
+        """Close the file, and return its expected contents."""
         self.file.close()
         return self.states[-1]
 
 
 def written_by(number: int, count: int) -> list[Entry]:
-    """The first entries of an author, a millisecond apart."""
+    """Return an author's first ``count`` entries, a millisecond apart."""
     author = TestAuthor(number)
     return [author.write(hlc=at(step)) for step in range(count)]
 
 
 def proof_against(number: int) -> ForkProof:
-    """Evidence that an author signed two different entries first."""
+    """Return a fork proof that the author signed two different first entries."""
     first, second = TestAuthor(number).write(hlc=at(1)), TestAuthor(number).write(hlc=at(2))
     proof = prove_fork(GENESIS.network_id, signed_header(first), signed_header(second))
     assert proof is not None
@@ -171,15 +173,15 @@ def proof_against(number: int) -> ForkProof:
 
 
 def sealing_of(number: int) -> Write:
-    """A seal of this number, two votes for it, and an entry on another branch that it covers."""
+    """Return a write with this seal, two votes for it, and a side-branch entry that it covers."""
     author, other = TestAuthor(1), TestAuthor(2)
     aside = author.write(hlc=at(number))
     seal = Seal.make(
         GENESIS.network_id, number, NO_SEAL, number, [SealedLog(author.author, 1, aside.id)]
     )
     votes = [
-        Vote(number, 0, FINAL, seal.id, one.author).signed_by(one.keypair, GENESIS.network_id)
-        for one in (author, other)
+        Vote(number, 0, FINAL, seal.id, voter.author).signed_by(voter.keypair, GENESIS.network_id)
+        for voter in (author, other)
     ]
     return Write(asides=[aside], seals=[seal], votes=votes)
 
@@ -187,18 +189,18 @@ def sealing_of(number: int) -> Write:
 SEALING = sealing_of(1)
 
 
-def vouched_by(number: int, *voters: TestAuthor) -> Vouched:
-    """What proves a checkpoint, as far as a store looks at it: its votes are not signed."""
+def certificate_by(number: int, *voters: TestAuthor) -> Vouched:
+    """Return a checkpoint certificate with unsigned votes, which a store does not verify."""
     root = SealId(bytes([number]) * 32)
-    votes = tuple(Vote(number, 0, STATE, root, one.author, bytes(64)) for one in voters)
+    votes = tuple(Vote(number, 0, STATE, root, voter.author, bytes(64)) for voter in voters)
     return Vouched(number, (OWNER,), bytes([number]) * 32, votes)
 
 
-VOUCHED = [vouched_by(1), vouched_by(2, TestAuthor(1), TestAuthor(2))]
+VOUCHED = [certificate_by(1), certificate_by(2, TestAuthor(1), TestAuthor(2))]
 
 
 def checkpoint_after(number: int, *logs: Sequence[Entry]) -> Checkpoint:
-    """A checkpoint at a seal by which these logs were sealed, each as far as it is given."""
+    """Return a checkpoint at seal ``number``, in which these logs are sealed in full."""
     carried = [
         CarriedLog(log[0].author, LogBegin(len(log), log[-1].id, log[-1].hlc), is_closed=False)
         for log in logs
@@ -213,8 +215,9 @@ def peer_at(number: int, address: str = "somewhere:7000") -> tuple[PeerId, bytes
 
 
 def filled(path: Path) -> Contents:
-    """A closed store with a bit of everything but a checkpoint: three authors, two proofs, two
-    peers, two votes, a seal, an entry on another branch, and two vouched checkpoints."""
+    """Write and close a store with every kind of row except a checkpoint: three authors, two
+    proofs, two peers, two votes, a seal, a side-branch entry, and two checkpoint certificates.
+    """
     store = FilledStore(path)
     logs = [written_by(number, 5) for number in (1, 2, 3)]
     for step in range(5):
@@ -226,13 +229,13 @@ def filled(path: Path) -> Contents:
 
 
 def opened(path: Path, *, keep_all: bool = False) -> StoredState:
-    """What the store at ``path`` gives back when it is opened; it is closed again."""
+    """Open the store at ``path``, close it again, and return the loaded state."""
     with closing(LogFile(path, GENESIS, OWNER, keep_all=keep_all)) as file:
         return file.load()
 
 
 def tamper(path: Path, statement: str, *values: object) -> None:
-    """Change rows behind the store's back; what the tables demand of values does not hold."""
+    """Run an SQL statement directly on a store file, with CHECK and NOT NULL constraints off."""
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         connection.execute("PRAGMA ignore_check_constraints = ON")
         schema = connection.execute("SELECT sql, name FROM sqlite_master WHERE sql NOTNULL")
@@ -248,14 +251,14 @@ def tamper(path: Path, statement: str, *values: object) -> None:
 
 
 def overwrite(path: Path, offset: int, data: bytes) -> None:
-    """Put bytes at a place in the file."""
+    """Overwrite the file's bytes at ``offset``."""
     with open(path, "r+b") as file:
         file.seek(offset)
         file.write(data)
 
 
 def root_page(path: Path, table: str) -> int:
-    """The offset of the first page of a table or index."""
+    """Return the file offset of the root page of a table or index."""
     with closing(sqlite3.connect(path)) as connection:
         query = "SELECT rootpage FROM sqlite_master WHERE name = ?"
         ((number,),) = connection.execute(query, (table,)).fetchall()

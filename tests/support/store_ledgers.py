@@ -1,4 +1,4 @@
-"""Ledgers whose content is known by hand: trade number n has the quantity n + 1."""
+"""Ledgers with predictable content: trade number n has the quantity n + 1."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ async def trade(witness: gb.Peer, batches: int, *, pause_s: float = 0.5) -> None
 
 
 async def numbers(peer: gb.Peer, start: int | None = None) -> list[int]:
-    """Return the numbers of the trades in a peer's ledger, as their quantities give them."""
+    """Return the numbers of the trades in a peer's ledger, derived from their quantities."""
     return [int(trade.quantity) - 1 for trade in await peer.ledger("TEA", start)]
 
 

@@ -1,7 +1,7 @@
-"""Peers on trio with their stores on disk, each opened and closed when the test says so.
+"""Trio peers with on-disk stores, which a test starts and stops individually.
 
-Every peer lives in a task of its own, so that one can be closed while others go on. Between two
-lives a test does to the file what it likes: damage it, put an old copy back, delete it.
+Every peer runs in its own task, so that one can be closed while the others keep running. While a
+peer is down, a test may corrupt its store, restore an old backup, or delete it.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from support.trio_peers import Lives, keypair
 import gossipbook as gb
 from gossipbook.storage.sqlite.store import OpenSqliteStore
 
-SETTLED_S = 60
+CONVERGENCE_TIMEOUT_S = 60
 
 
 class SlowStore(gb.SqliteStore):
-    """A file on a disk that takes its time to sync."""
+    """A SQLite store that delays each write by ``write_s``."""
 
     def __init__(self, path: Path, write_s: float) -> None:
         super().__init__(path)
@@ -34,16 +34,16 @@ class SlowStore(gb.SqliteStore):
         async with super().open(genesis, peer_id) as opened:
             write = opened.write
 
-            async def write_slowly(*what: Any, **how: Any) -> None:
+            async def write_slowly(*args: Any, **kwargs: Any) -> None:
                 await trio.sleep(self.write_s)
-                await write(*what, **how)
+                await write(*args, **kwargs)
 
             opened.write = write_slowly  # type: ignore[method-assign]
             yield opened
 
 
 class StoredPeers(Lives):
-    """Peers by name. A name is the address, and "alice 2" has alice's key, but its own store."""
+    """Peers by name, which is also the address. "alice 2" has alice's key, but its own store."""
 
     def __init__(self, folder: Path, nursery: trio.Nursery, *, seed: int = 0) -> None:
         super().__init__(nursery)
@@ -70,7 +70,7 @@ class StoredPeers(Lives):
         alone: bool | None = None,
         write_s: float = 0.0,
     ) -> gb.Peer:
-        """Start a peer on its store; ``contacts``: whom it dials, all that run unless given."""
+        """Start a peer on its store. It dials ``contacts``, by default all running peers."""
         others = list(self.running) if contacts is None else list(contacts)
         self._seed += 1
         return await self.begin(
@@ -87,41 +87,41 @@ class StoredPeers(Lives):
         )
 
     async def close(self, name: str) -> Path:
-        """Close it in good order. Returns its store."""
+        """Close the peer gracefully, and return the path of its store."""
         await super().close(name)
         return self.store(name)
 
     async def crash(self, name: str) -> Path:
-        """Tear it down without goodbye. Returns its store."""
+        """Cancel the peer without a goodbye message, and return the path of its store."""
         await super().crash(name)
         return self.store(name)
 
     async def trade(self, *names: str, rounds: int = 1) -> list[gb.Receipt]:
-        """Each submits an order, so many times over."""
+        """Submit one order per round at each named peer, and return the receipts."""
         return [
             await self.running[name].submit(limit("buy" if turn % 2 else "sell", 100 + turn))
             for turn in range(rounds)
             for name in names
         ]
 
-    async def equal(self) -> None:
-        """Wait until everybody who runs holds the same, and everything is written."""
-        with trio.fail_after(SETTLED_S):
+    async def converge(self) -> None:
+        """Wait until all running peers have converged and persisted their state."""
+        with trio.fail_after(CONVERGENCE_TIMEOUT_S):
             await gb.wait_until_equal(self.running.values())
         await trio.sleep(0.2)
 
     def length(self, of: str, *, at: str) -> int:
-        """How many entries of one peer's log another holds."""
+        """Return the length of the log of peer ``of``, as replicated at peer ``at``."""
         return self.running[at].running.replica.head(self.id(of)).length
 
     def proofs(self) -> list[gb.ForkProof]:
-        """Every proof that anybody holds."""
+        """Return the fork proofs of all running peers."""
         return [proof for peer in self.running.values() for proof in peer.proofs()]
 
 
 @asynccontextmanager
 async def stored_peers(folder: Path, *names: str, seed: int = 0) -> AsyncIterator[StoredPeers]:
-    """These peers, running, each knowing those before it; all are closed in the end."""
+    """Start these peers, each bootstrapping from the earlier ones, and close all on exit."""
     async with trio.open_nursery() as nursery:
         peers = StoredPeers(folder, nursery, seed=seed)
         for name in names:
@@ -132,7 +132,7 @@ async def stored_peers(folder: Path, *names: str, seed: int = 0) -> AsyncIterato
 
 
 def back_up(store: Path) -> Path:
-    """A copy of a store, with its write-ahead log, as it is now."""
+    """Copy a store and its write-ahead log, and return the path of the copy."""
     copy = store.with_suffix(".backup")
     for suffix in ("", "-wal"):
         if Path(f"{store}{suffix}").exists():
@@ -140,8 +140,8 @@ def back_up(store: Path) -> Path:
     return copy
 
 
-def put_back(copy: Path, store: Path) -> None:
-    """The copy in place of the store."""
+def restore_backup(copy: Path, store: Path) -> None:
+    """Replace the store with the copy."""
     delete(store)
     for suffix in ("", "-wal"):
         if Path(f"{copy}{suffix}").exists():

@@ -1,4 +1,4 @@
-"""Peers on trio for tests: linked ones, and strangers who speak frames without running a peer."""
+"""Trio peers for tests: connected peers, and raw connections that exchange protocol frames."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ POLL_S = 0.01
 
 
 def keypair(number: int) -> gb.Keypair:
-    """Keys that are the same in every run."""
+    """Return a deterministic keypair for this number."""
     return gb.Keypair.from_seed(bytes([number]) * 32)
 
 
 async def until(condition: Callable[[], bool], what: str, *, within_s: float = 30) -> None:
-    """Wait for something to become true; that it does not is the test's failure."""
+    """Poll until the condition holds. Raise AssertionError with ``what`` after ``within_s``."""
     with trio.move_on_after(within_s):
         while not condition():
             await trio.sleep(POLL_S)
@@ -41,7 +41,7 @@ def at_address(
     genesis: gb.Genesis = GENESIS,
     **options: Any,
 ) -> AbstractAsyncContextManager[gb.Peer]:
-    """The peer of ``keypair(number)`` at the address ``name``."""
+    """Open a peer with ``keypair(number)`` at the address ``name``."""
     transport = network.transport(name)
     return gb.open_peer(genesis, keypair(number), transport=transport, bootstrap=dialled, **options)
 
@@ -57,9 +57,9 @@ async def linked_peers(
     alone: bool | None = True,
     **options: Any,
 ) -> AsyncIterator[list[gb.Peer]]:
-    """Peers "0", "1", ... under ``keypair(1)``, ``keypair(2)``, ..., each linked to all others.
+    """Open a full mesh of peers "0", "1", ... with ``keypair(1)``, ``keypair(2)``, ...
 
-    The first of them have the given stores.
+    The first peers use the given ``stores``.
     """
     network = network or gb.MemoryNetwork(seed=seed)
     peers: list[gb.Peer] = []
@@ -77,65 +77,65 @@ async def linked_peers(
                 **options,
             )
             peers.append(await stack.enter_async_context(opened))
-        await until(lambda: all_linked(peers), "everybody is linked to everybody")
+        await until(lambda: all_linked(peers), "all peers are linked to each other")
         yield peers
 
 
 @dataclass(eq=False)
-class _Life:
+class _PeerTask:
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     closing: trio.Event = field(default_factory=trio.Event)
     ended: trio.Event = field(default_factory=trio.Event)
 
 
 class Lives:
-    """Peers that live in tasks of their own, so that one can end while others go on."""
+    """Peers that each run in their own task, so that they can be stopped individually."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self.running: dict[str, gb.Peer] = {}
         self._nursery = nursery
-        self._lives: dict[str, _Life] = {}
+        self._tasks: dict[str, _PeerTask] = {}
 
     async def begin(self, name: str, opening: AbstractAsyncContextManager[gb.Peer]) -> gb.Peer:
-        """Open a peer, and let it live until it is closed or crashes."""
-        peer: gb.Peer = await self._nursery.start(self._live, name, opening)
+        """Open a peer, and run it until it is closed or crashed."""
+        peer: gb.Peer = await self._nursery.start(self._run_peer, name, opening)
         return peer
 
     async def close(self, name: str) -> None:
-        """Close it in good order."""
-        self._lives[name].closing.set()
-        await self._lives[name].ended.wait()
+        """Close the peer gracefully."""
+        self._tasks[name].closing.set()
+        await self._tasks[name].ended.wait()
 
     async def crash(self, name: str) -> None:
-        """Tear it down without goodbye."""
-        self._lives[name].scope.cancel()
-        await self._lives[name].ended.wait()
+        """Cancel the peer without a goodbye message."""
+        self._tasks[name].scope.cancel()
+        await self._tasks[name].ended.wait()
 
-    async def _live(
+    async def _run_peer(
         self,
         name: str,
         opening: AbstractAsyncContextManager[gb.Peer],
         task_status: trio.TaskStatus[gb.Peer],
     ) -> None:
-        life = self._lives[name] = _Life()
+        task = self._tasks[name] = _PeerTask()
         try:
-            with life.scope:
+            with task.scope:
                 async with opening as peer:
                     self.running[name] = peer
                     task_status.started(peer)
-                    await life.closing.wait()
+                    await task.closing.wait()
         finally:
             self.running.pop(name, None)
-            life.ended.set()
+            task.ended.set()
 
 
 async def told_so_far(events: gb.Subscription[gb.PeerEvent], kind: type = object) -> list[Any]:
-    """The events of a kind that wait to be read; all others that wait are gone with them."""
-    told: list[Any] = []
+    """Drain the subscription's queued events, and return those of this kind."""
+    matching: list[Any] = []
     with trio.move_on_after(POLL_S / 10):
         async for event in events:
-            told += [event] if isinstance(event, kind) else []
-    return told
+            matching += [event] if isinstance(event, kind) else []
+    return matching
 
 
 def all_linked(peers: list[gb.Peer]) -> bool:
@@ -144,7 +144,7 @@ def all_linked(peers: list[gb.Peer]) -> bool:
 
 @dataclass(eq=False)
 class Stranger:
-    """One end of a connection to a peer, in the hands of a test. It hears all that comes."""
+    """The test's end of a raw connection to a peer. It records all received messages."""
 
     connection: Connection
     heard: list[Message] = field(default_factory=list)
@@ -152,8 +152,8 @@ class Stranger:
     """Whether the peer has closed the connection."""
 
     async def say(self, *messages: Message | bytes) -> None:
-        """Send messages, or bytes that are none."""
-        frames = [one if isinstance(one, bytes) else encode_message(one) for one in messages]
+        """Send messages or raw frames."""
+        frames = [item if isinstance(item, bytes) else encode_message(item) for item in messages]
         await self.connection.send(frames)
 
     def heard_of(self, kind: type[Message]) -> list[Any]:
@@ -177,14 +177,14 @@ async def stranger(
     genesis: gb.Genesis = GENESIS,
     listens: bool = True,
 ) -> AsyncIterator[Stranger]:
-    """Somebody under ``keypair(number)`` with a connection to the peer at ``dial``.
+    """Open a raw connection with ``keypair(number)`` to the peer at ``dial``.
 
-    ``listens=False``: it reads nothing.
+    With ``listens=False``, nothing is read from the connection.
     """
     async with network.transport(f"stranger {number}").open(genesis, keypair(number)) as endpoint:
-        one = Stranger(await endpoint.dial(dial.encode(), None))
+        remote = Stranger(await endpoint.dial(dial.encode(), None))
         async with trio.open_nursery() as nursery:
             if listens:
-                nursery.start_soon(one._listen)
-            yield one
+                nursery.start_soon(remote._listen)
+            yield remote
             nursery.cancel_scope.cancel()

@@ -1,9 +1,8 @@
-"""The same schedule twice: what was called on a simulated cluster, called again on trio peers.
+"""Replays the transcript of a simulated cluster on trio peers, for differential testing.
 
-``TrioWorld`` plays a cluster's transcript with peers made by ``open_peer`` on a ``MemoryNetwork``
-in trio's virtual time: the same keys, orders, links, partitions, crashes and clocks at the same
-times. What is left to chance (which message is lost, whom gossip picks) differs, so the two worlds
-must end equal for better reasons than equal dice.
+``TrioHarness`` uses ``open_peer`` on a ``MemoryNetwork`` in trio's virtual time, with the same
+keys, orders, links, partitions, crashes and clocks at the same times. Random choices (lost
+messages, gossip targets) differ, so equal results cannot be an artefact of equal seeds.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from gossipbook.sim.cluster import DEFAULT_EPOCH_MS
 from gossipbook.storage.memory import OpenMemoryStore
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
-assert DEFAULT_EPOCH_MS / 1000 == VIRTUAL_EPOCH_S, "both worlds start on the same day"
+assert DEFAULT_EPOCH_MS / 1000 == VIRTUAL_EPOCH_S, "the simulator and trio must share an epoch"
 
 
 REFUSALS = (
@@ -37,7 +36,7 @@ REFUSALS = (
 
 @dataclass(eq=False)
 class TrioPeer:
-    """One peer's place in a ``TrioWorld``, over all its lives."""
+    """The state of a peer in a ``TrioHarness`` that survives restarts."""
 
     keypair: gb.Keypair
     store: gb.MemoryStore = field(default_factory=gb.MemoryStore)
@@ -49,29 +48,30 @@ class TrioPeer:
         return OpenMemoryStore(self.store).stored.entries
 
 
-class TrioWorld:
+class TrioHarness:
     """Trio peers, with the methods of a cluster that a transcript calls."""
 
     def __init__(
         self, cluster: Cluster, link: gb.Link, nursery: trio.Nursery, *, seed: int
     ) -> None:
-        """``link``: with which the cluster began."""
+        """``link`` is the cluster's initial link model."""
         self.genesis = cluster.genesis
         self.network = gb.MemoryNetwork(seed=seed, link=link)
         self.peers = [TrioPeer(peer.keypair) for peer in cluster.peers]
         self.delayed = 0
-        """Submits that were not signed at the time at which the cluster signed them."""
+        """The number of submits that were signed later than in the simulator."""
         self.refused = 0
         self.receipts: list[gb.Receipt] = []
-        self._lives = Lives(nursery)
+        self._tasks = Lives(nursery)
         self._nursery = nursery
         self._seed = seed * 1_000
         self._now_s = 0.0
         self._joined_count = 0
 
     async def play(self, transcript: str) -> None:
-        """Start the peers, each of which knows those before it, and make the calls at their times.
-        Submits that the cluster refused are indented, and left out."""
+        """Start the peers, each bootstrapping from the earlier ones, and replay the calls at their
+        times. Submits that the cluster refused are indented in the transcript, and are skipped.
+        """
         for _ in range(len(self.peers) - transcript.count("cluster.join()")):
             await self.join()
         imports, _, calls = transcript.partition("genesis = ")
@@ -84,16 +84,16 @@ class TrioWorld:
 
     @property
     def running(self) -> list[gb.Peer]:
-        return [self._lives.running[name] for name in sorted(self._lives.running, key=int)]
+        return [self._tasks.running[name] for name in sorted(self._tasks.running, key=int)]
 
-    async def everybody_up(self) -> None:
-        """Heal and mend everything, and start again who is down."""
+    async def end_faults(self) -> None:
+        """End all faults, and restart the peers that are down."""
         self.network.heal()
         self.network.set_link(gb.Link(latency=(0.02, 0.02)))
-        for index, one in enumerate(self.peers):
-            one.offset_s, one.store.failing = 0.0, False
+        for index, peer in enumerate(self.peers):
+            peer.offset_s, peer.store.failing = 0.0, False
             self.network.set_dialable(str(index), True)
-            if str(index) not in self._lives.running:
+            if str(index) not in self._tasks.running:
                 await self._open(index, alone=None)
 
     # ---------------------------------------------------------------- calls
@@ -103,7 +103,7 @@ class TrioWorld:
         await trio.sleep_until(self._now_s)
 
     async def submit(self, index: int, command: Any) -> None:
-        peer, done = self._lives.running[str(index)], trio.Event()
+        peer, done = self._tasks.running[str(index)], trio.Event()
         self._nursery.start_soon(self._submit_until_done, peer, command, done)
         await trio.testing.wait_all_tasks_blocked()
         self.delayed += not done.is_set()
@@ -136,12 +136,12 @@ class TrioWorld:
         self._joined_count += 1
 
     async def leave(self, index: int) -> None:
-        if str(index) in self._lives.running:
-            await self._lives.close(str(index))
+        if str(index) in self._tasks.running:
+            await self._tasks.close(str(index))
 
     async def crash(self, index: int) -> None:
-        if str(index) in self._lives.running:
-            await self._lives.crash(str(index))
+        if str(index) in self._tasks.running:
+            await self._tasks.crash(str(index))
 
     async def restart(self, index: int, store: str = "kept") -> None:
         if store == "lost":
@@ -155,20 +155,20 @@ class TrioWorld:
         self.peers[index].store.failing = failing
 
     async def _open(self, index: int, *, alone: bool | None) -> None:
-        """Start a peer, which knows all that run."""
-        one = self.peers[index]
+        """Start a peer that bootstraps from all running peers."""
+        peer = self.peers[index]
         self._seed += 1
         opening = gb.open_peer(
             self.genesis,
-            one.keypair,
+            peer.keypair,
             transport=self.network.transport(str(index)),
-            bootstrap=sorted(self._lives.running),
-            store=one.store,
+            bootstrap=sorted(self._tasks.running),
+            store=peer.store,
             alone=alone,
-            clock=lambda: VIRTUAL_EPOCH_S + trio.current_time() + one.offset_s,
+            clock=lambda: VIRTUAL_EPOCH_S + trio.current_time() + peer.offset_s,
             seed=self._seed,
         )
-        await self._lives.begin(str(index), opening)
+        await self._tasks.begin(str(index), opening)
 
     def _addresses(self, indices: Iterable[int]) -> list[str]:
         return [str(index) for index in sorted(indices)]
@@ -177,22 +177,23 @@ class TrioWorld:
 def play_on_trio(
     cluster: Cluster,
     link: gb.Link,
-    judge: Callable[[TrioWorld], None],
+    check: Callable[[TrioHarness], None],
     *,
     seed: int = 0,
     deadline_s: float = 120.0,
 ) -> None:
-    """Play the transcript of a cluster, which began with this link, on trio peers until these are
-    equal, then ask the judge."""
+    """Replay a cluster's transcript on trio peers, wait for convergence, and call ``check``.
+    ``link`` is the cluster's initial link model.
+    """
 
     async def main() -> None:
         async with trio.open_nursery() as nursery:
-            world = TrioWorld(cluster, link, nursery, seed=seed)
-            await world.play(cluster.transcript())
-            await world.everybody_up()
+            harness = TrioHarness(cluster, link, nursery, seed=seed)
+            await harness.play(cluster.transcript())
+            await harness.end_faults()
             with trio.fail_after(deadline_s):
-                await gb.wait_until_equal(world.running)
-            judge(world)
+                await gb.wait_until_equal(harness.running)
+            check(harness)
             nursery.cancel_scope.cancel()
 
     trio.run(main, clock=MockClock(autojump_threshold=0))

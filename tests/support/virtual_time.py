@@ -1,10 +1,9 @@
-"""Tests that run on trio in virtual time: whoever sleeps, sleeps for nothing.
+"""Runs trio tests in virtual time, in which sleeping takes no real time.
 
-``virtual_time`` and ``real_time`` mark async tests, modules or classes. Under ``virtual_time`` the
-clock jumps to the next deadline whenever nothing else is left to do. Nobody would ever notice a
-test that waits for what does not happen, so there is an end of time: after a simulated hour the
-test is cancelled, and what is shielded even from that ends the whole run, as an error. Tests that
-take longer are marked with ``virtual_hours``.
+``virtual_time`` and ``real_time`` mark async tests, modules or classes. Under ``virtual_time``, the
+clock jumps to the next deadline whenever all tasks are blocked. To catch tests that hang, a test is
+cancelled after one simulated hour, and a task shielded from that cancellation aborts the run with
+an error. Mark tests that need more time with ``virtual_hours``.
 """
 
 from collections.abc import Awaitable, Callable
@@ -24,7 +23,7 @@ def run_in_virtual_time(
     longest_s: float = LONGEST_S,
     **options: Any,
 ) -> Any:
-    """``trio.run`` with a clock that jumps."""
+    """Call ``trio.run`` with an autojumping clock and a limit on virtual time."""
 
     async def bounded() -> Any:
         trio.lowlevel.spawn_system_task(_let_time_pass)
@@ -41,14 +40,14 @@ def _jumping_clock(longest_s: float) -> MockClock:
     def jump_within_bounds(seconds: float) -> None:
         jump(seconds)
         if clock.current_time() > longest_s + 60:
-            raise RuntimeError(f"after {longest_s} s something shielded still waits")
+            raise RuntimeError(f"a shielded task is still waiting after {longest_s} s")
 
     clock.jump = jump_within_bounds  # type: ignore[method-assign]
     return clock
 
 
 async def _let_time_pass() -> None:
-    """So that there is always a next deadline to jump to."""
+    """Sleep forever in steps, so that the clock always has a deadline to jump to."""
     while True:
         await trio.sleep(LONGEST_S)
 

@@ -1,7 +1,7 @@
-"""A reader of the web stream that follows the four rules, and what it must then know.
+"""A reference client of the web stream, which follows the four documented rules.
 
-``WebReaders`` has one at every peer of a cluster, for each market. Whenever it looks, the reader
-has been told exactly the peer's prices, trades, candles and open orders.
+``WebReaders`` runs one for each peer and market of a cluster. At every check, the client's prices,
+trades, candles and open orders must equal the peer's.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ CANDLE = timedelta(seconds=1)
 
 
 class WebReader:
-    """The four rules of docs/guides/web.md, as a program in any language would follow them."""
+    """A stream client that implements the four rules of docs/guides/web.md."""
 
     def __init__(self) -> None:
         self.number = -1
@@ -39,7 +39,7 @@ class WebReader:
             self.__init__()
             self.sides = {"bids": {}, "asks": {}}
         else:
-            assert message["number"] == self.number + 1, "a gap: connect again"
+            assert message["number"] == self.number + 1, "gap in the message numbers"
         self.number = message["number"]
         for side, quantities in self.sides.items():
             quantities.update(message.get(side, []))
@@ -63,20 +63,20 @@ class WebReaders(AtEachPeer):
     def __init__(self, cluster: Cluster, seed: int) -> None:
         super().__init__(cluster, seed)
         self.seen = dict.fromkeys(("busted", "final", "changes", "gaps"), 0)
-        self._final: dict[str, dict[int, Trade]] = {}  # as any peer has had them, by number
+        self._final: dict[str, dict[int, Trade]] = {}  # by market and number, from all peers
         self._following: dict[tuple[int, int, str], tuple[MarketFeed, WebReader, int]] = {}
 
     def read(self, peer: SimulatedPeer, market: str) -> None:
         if not peer.genesis.lists(market):
             return  # the listing has not reached this peer
-        peer.depth(market, 1)  # tells what is due
-        life = peer.index, peer.incarnation, market
-        if life not in self._following or self._random.chance(1_000):  # it connects, or again
+        peer.depth(market, 1)  # emits pending updates
+        key = peer.index, peer.incarnation, market
+        if key not in self._following or self._random.chance(1_000):  # connect or reconnect
             feed, reader = MarketFeed(peer, market, "1s"), WebReader()
             reader.read(json.dumps(feed.snapshot()))
             done = len(peer.updates)
         else:
-            feed, reader, done = self._following[life]
+            feed, reader, done = self._following[key]
             for update in peer.updates[done:]:
                 if update.market == market:
                     feed.note(update)
@@ -86,8 +86,8 @@ class WebReaders(AtEachPeer):
                 self.seen["changes" if changes["type"] == "change" else "gaps"] += 1
                 self.seen["busted"] += len(changes.get("busted", []))
                 self.seen["final"] += len(changes.get("final", []))
-        self._following[life] = feed, reader, done
-        if not peer.replica.market(market).order.has_changed:  # or a replay waits for its turn
+        self._following[key] = feed, reader, done
+        if not peer.replica.market(market).order.has_changed:  # skip while a replay is deferred
             compare(peer, market, reader, self._pruned_trades(peer, market))
 
     def _pruned_trades(self, peer: SimulatedPeer, market: str) -> list[Trade] | None:
@@ -102,8 +102,9 @@ class WebReaders(AtEachPeer):
 def compare(
     peer: SimulatedPeer, market: str, reader: WebReader, pruned: list[Trade] | None = None
 ) -> None:
-    """What the reader was told is what the peer holds. With the ``pruned`` trades, check that its
-    candles are complete, and that none is left out unless trades are pruned."""
+    """Assert that the reader's state equals the peer's. Given the ``pruned`` trades, also assert
+    that its candles are complete, and that none is missing unless trades were pruned.
+    """
     bids, asks = (
         {f"{level.price:f}": f"{level.quantity:f}" for level in side}
         for side in peer.depth(market, LEVELS)
@@ -113,14 +114,16 @@ def compare(
     assert funds == peer.available(market), f"available funds in {market}"
     trades = peer.trades(market)
     known = {trade.id: (trade.price, trade.quantity, trade.final) for trade in trades}
-    told = {
+    received = {
         trade["id"]: (Decimal(trade["price"]), Decimal(trade["quantity"]), trade["final"])
         for trade in reader.trades.values()
     }
     newest = {trade.id for trade in trades[-NEWEST_TRADES:]}
-    assert newest <= told.keys(), "trades that were not told"
-    for trade_id, trade in told.items():
-        assert known.get(trade_id, (*trade[:2], True)) == trade, "a trade that does not stand"
+    assert newest <= received.keys(), "recent trades are missing from the stream"
+    for trade_id, trade in received.items():
+        assert known.get(trade_id, (*trade[:2], True)) == trade, (
+            "a streamed trade differs from the peer's"
+        )
     if pruned is not None:
         whole = candles_of(pruned + trades)
         assert reader.candles.items() <= whole.items(), "an incomplete candle"
@@ -138,7 +141,7 @@ def compare(
 
 
 def candles_of(trades: list[Trade]) -> dict[int, Any]:
-    """Candles by hand: the trades of each second, in the order of their commands."""
+    """Compute one-second candles independently, taking trades in the order of their commands."""
     windows: dict[int, list[Trade]] = {}
     for trade in trades:
         windows.setdefault((trade.time - EPOCH) // CANDLE * 1_000, []).append(trade)

@@ -1,4 +1,6 @@
-"""Stories of witnesses of whom up to a third lie, while others crash, forget and are cut off."""
+"""Random consensus scenarios: fewer than a third of the witnesses are Byzantine, while others
+crash, lose their stores or are partitioned.
+"""
 
 from __future__ import annotations
 
@@ -30,65 +32,65 @@ from gossipbook.sim.simulated_peer import SimulatedPeer
 
 STEPS = 10, 40
 FINAL_AFTER_S = 20
-"""All is final by then, once all peers are equal; a store that was lost takes longest."""
+"""The deadline for finality after convergence. Recovery from a lost store takes longest."""
 
 
 def play_story(seed: int) -> Counter[str]:
-    """Play one story to a good end. Raises AssertionError where a promise is broken; returns what
-    happened."""
-    story = WitnessStory(seed)
-    for _ in range(story.random.between(*STEPS)):
-        story.step()
-    story.end()
-    return story.tally
+    """Run one scenario, and return event counts. Raise AssertionError if an invariant fails."""
+    scenario = WitnessScenario(seed)
+    for _ in range(scenario.random.between(*STEPS)):
+        scenario.step()
+    scenario.end()
+    return scenario.tally
 
 
-def play_forgetful_story(seed: int) -> int:
-    """One of four witnesses crashes all the time, and often loses its store; another one, whose
-    vote it takes then, comes and goes. Returns how many stores were lost."""
+def play_store_loss_scenario(seed: int) -> int:
+    """Repeatedly crash one of four witnesses, often losing its store. A second witness crashes too,
+    so that the quorum needs the first one's vote. Return the number of lost stores.
+    """
     random, lost_count = SeededRandom(seed), 0
     link = gb.sim.Link(latency=(0.01, 0.05), loss=random.choice([0, 0.2]))
     cluster = cluster_of(4, seed=seed, witnesses=4, link=link)
     cluster.on_step(VotesAgree())
-    forgetful, helper, *others = range(4)
+    victim, helper, *others = range(4)
     for _ in range(30):
         for index in others:
             cluster.submit_nowait(index, limit(random.choice(["buy", "sell"])))
         cluster.run_for(random.choice([0.02, 0.1, 0.3, 1]))
-        index = helper if random.below(4) == 0 else forgetful
+        index = helper if random.below(4) == 0 else victim
         if cluster.peers[index].alive:
             cluster.crash(index)
         else:
-            is_lost = index == forgetful and random.below(2) == 0
+            is_lost = index == victim and random.below(2) == 0
             lost_count += is_lost
             cluster.restart(index, "lost" if is_lost else "kept")
-    for index in forgetful, helper:
+    for index in victim, helper:
         if not cluster.peers[index].alive:
             cluster.restart(index)
     cluster.run_for(FINAL_AFTER_S)
     waiting = [peer for peer in cluster.peers if peer.replica.oldest_unsealed_ms() is not None]
-    assert not waiting, f"not all is final at {waiting}"
+    assert not waiting, f"some entries are not final at {waiting}"
     return lost_count
 
 
-class WitnessStory:
+class WitnessScenario:
     KINDS: tuple[type[Adversary], ...] = (LyingWitness, LyingWitness, LyingWitness, Equivocator)
     WITNESS_COUNTS: tuple[int, ...] = (4, 5, 7)
 
     def __init__(self, seed: int) -> None:
         self.random = random = SeededRandom(seed)
-        self.tally: Counter[str] = Counter(stories=1)
+        self.tally: Counter[str] = Counter(scenarios=1)
         count = random.choice(self.WITNESS_COUNTS)
         latency = 0.005, random.choice([0.02, 0.1])
         peers = count + random.below(2)
         link = gb.sim.Link(latency=latency, loss=random.choice([0, 0, 0.1, 0.4]))
         self.cluster = cluster = self._new_cluster(seed, peers, witnesses=count, link=link)
-        # Who lost its votes keeps silent for two seals, and is one of those that may fail.
-        self.may_forget = random.below(2) == 0
-        liars = random.sample(range(count), (count - 1) // 3 - self.may_forget)
-        for index in liars:
+        # A witness that lost its votes abstains for two seals, and counts as faulty.
+        self.may_lose_store = random.below(2) == 0
+        byzantine = random.sample(range(count), (count - 1) // 3 - self.may_lose_store)
+        for index in byzantine:
             self._turn_byzantine(index)
-        self.honest = [index for index in range(len(cluster.peers)) if index not in liars]
+        self.honest = [index for index in range(len(cluster.peers)) if index not in byzantine]
 
     def _new_cluster(
         self, seed: int, peers: int, *, witnesses: int, link: gb.sim.Link
@@ -103,23 +105,23 @@ class WitnessStory:
         self.tally[kind.__name__] += 1
 
     def step(self) -> None:
-        """Something happens to somebody honest, and time passes."""
+        """Apply a random action or fault to an honest peer, and advance time."""
         random, cluster = self.random, self.cluster
         index = random.choice(self.honest)
         peer = cluster.peers[index]
-        dice = random.below(100)
-        if dice < 60 and peer.alive:
+        roll = random.below(100)
+        if roll < 60 and peer.alive:
             cluster.submit_nowait(index, [self._order(peer) for _ in range(random.between(1, 3))])
-        elif dice < 70 and peer.alive and self._may_crash(index):
+        elif roll < 70 and peer.alive and self._may_crash(index):
             cluster.crash(index)
             self.tally["crashes"] += 1
-        elif dice < 78 and not peer.alive:
+        elif roll < 78 and not peer.alive:
             self._restart(index)
-        elif dice < 84:
-            everybody = range(len(cluster.peers))
-            cluster.partition(set(random.sample(everybody, random.between(1, len(everybody) // 2))))
+        elif roll < 84:
+            indices = range(len(cluster.peers))
+            cluster.partition(set(random.sample(indices, random.between(1, len(indices) // 2))))
             self.tally["partitions"] += 1
-        elif dice < 90:
+        elif roll < 90:
             cluster.heal()
         cluster.run_for(random.choice([0.02, 0.1, 0.5, 1]))
 
@@ -137,16 +139,16 @@ class WitnessStory:
         return True
 
     def _may_lose(self, index: int) -> bool:
-        return self.may_forget and not self.tally["lost stores"]
+        return self.may_lose_store and not self.tally["lost stores"]
 
     def end(self) -> None:
-        """All faults end but the liars. Then all is equal, right, and final."""
+        """End all benign faults, and check convergence, correctness and finality."""
         self._end_faults()
         cluster = self.cluster
         cluster.run_until_converged(60)
         until_s = cluster.now + FINAL_AFTER_S
         while any(peer.replica.oldest_unsealed_ms() is not None for peer in cluster.correct_peers):
-            assert cluster.now < until_s, "not all is final"
+            assert cluster.now < until_s, "some entries are not final"
             cluster.run_for(0.05)
         cluster.run_until_converged(60)
         check_equal(cluster)
@@ -165,30 +167,29 @@ class WitnessStory:
 
 
 def play_changing_story(seed: int) -> Counter[str]:
-    """Like ``play_story``, with checkpoints every few commands, and members and witnesses that come
-    and go."""
-    story = ChangingStory(seed)
-    for _ in range(story.random.between(*STEPS)):
-        story.step()
-    story.end()
-    return story.tally
+    """Like ``play_story``, but with frequent checkpoints, and changes of members and witnesses."""
+    scenario = ChangingScenario(seed)
+    for _ in range(scenario.random.between(*STEPS)):
+        scenario.step()
+    scenario.end()
+    return scenario.tally
 
 
-class ChangingStory(WitnessStory):
-    """One change is under way at a time, and never leaves too many that may fail.
+class ChangingScenario(WitnessScenario):
+    """A scenario with membership changes, one at a time, that respect the fault threshold.
 
-    In an open network whoever was removed still reads; in a closed one it is shut out.
+    A removed peer can still read an open network, but is locked out of a closed one.
     """
 
     KINDS = (FalseStates, FalseStates, FalseStates, LyingWitness, Equivocator)
     CLUSTER = gb.sim.Cluster
-    MOST_PEERS = 10
+    MAX_PEERS = 10
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
-        everybody = set(range(len(self.cluster.peers)))
-        self.unsound = everybody - set(self.honest)
-        """Who lies, or has lost its votes."""
+        indices = set(range(len(self.cluster.peers)))
+        self.faulty = indices - set(self.honest)
+        """The peers that are Byzantine or have lost their votes."""
         self.removed: set[int] = set()
         self.change: gb.MemberChange | None = None
         self.approved: set[int] = set()
@@ -213,7 +214,7 @@ class ChangingStory(WitnessStory):
         cluster.run_for(0.5)
         return cluster
 
-    # ---------------------------------------------------------------- what happens
+    # ---------------------------------------------------------------- steps
 
     def step(self) -> None:
         if self.random.below(4) == 0:
@@ -223,13 +224,13 @@ class ChangingStory(WitnessStory):
         super().step()
 
     def _any_change(self) -> gb.MemberChange | None:
-        """Some change that leaves enough sound witnesses; None where the draw is not such a one."""
+        """Return a random membership change, or None if it leaves too few correct witnesses."""
         random, peers = self.random, self.cluster.peers
         old = random.choice([peer for peer in peers if peer.index not in self.removed]).peer_id
         kind = random.below(4)
         if kind == 0:
             change: gb.MemberChange = gb.Remove(old)
-        elif len(peers) >= self.MOST_PEERS:
+        elif len(peers) >= self.MAX_PEERS:
             return None
         else:
             new = self._join()
@@ -245,14 +246,14 @@ class ChangingStory(WitnessStory):
 
     @property
     def _membership(self) -> Membership:
-        """As the honest peer knows it that knows most."""
+        """The membership at the honest peer with the latest seal."""
         latest = max(self._up(), key=lambda peer: peer.replica.sealed.number, default=None)
         return Membership.of(self.cluster.genesis) if latest is None else latest.membership
 
     def _is_safe(self, membership: Membership) -> bool:
         witnesses = membership.witnesses
-        unsound = [index for index in self.unsound if self._key(index) in witnesses]
-        return len(witnesses) >= 3 and len(unsound) <= (len(witnesses) - 1) // 3
+        faulty = [index for index in self.faulty if self._key(index) in witnesses]
+        return len(witnesses) >= 3 and len(faulty) <= (len(witnesses) - 1) // 3
 
     def _key(self, index: int) -> PeerId:
         return self.cluster.peers[index].peer_id
@@ -261,14 +262,14 @@ class ChangingStory(WitnessStory):
         return [peer for index in self.honest if (peer := self.cluster.peers[index]).alive]
 
     def _approve(self) -> None:
-        """Each honest witness approves the change that is under way, unless it has."""
+        """Approve the pending change at each honest witness that has not approved it yet."""
         change = self.change
         if change is None:
             return
         for peer in self._up():
             membership, new = peer.membership, new_key(change)
             if new is not None and peer.replica.is_closed(new):
-                self.change = None  # it has lost its store, and forked its log since
+                self.change = None  # the new key lost its store and then forked its log
                 self.approved.clear()
                 return
             if membership.is_made(change, peer.replica.is_closed):
@@ -276,7 +277,7 @@ class ChangingStory(WitnessStory):
                 return
             if peer.index not in self.approved:
                 with suppress(gb.GossipbookError):
-                    # Who is new, or cut off, comes back in the end.
+                    # A new or partitioned peer will eventually connect.
                     self.cluster.approve(peer.index, change, force=True)
                     self.approved.add(peer.index)
 
@@ -289,24 +290,24 @@ class ChangingStory(WitnessStory):
                 self.removed |= {peer.index for peer in self.cluster.peers if peer.peer_id == old}
 
     def _may_crash(self, index: int) -> bool:
-        """What has not reached the disk, if it knows how it voted."""
+        """Return whether the peer may crash, which requires that it has recovered its votes."""
         return self.cluster.peers[index].store.votes_from < NEVER
 
     def _may_lose(self, index: int) -> bool:
-        """Whether enough others stay, before the change under way and after it."""
-        membership, self.unsound = self._membership, self.unsound | {index}
+        """Return whether the peer may lose its store, both before and after the pending change."""
+        membership, self.faulty = self._membership, self.faulty | {index}
         changed = membership if self.change is None else membership.changed(self.change)
         may_lose = super()._may_lose(index) and all(map(self._is_safe, (membership, changed)))
         if may_lose:
             self.approved.discard(index)
         else:
-            self.unsound -= {index}
+            self.faulty -= {index}
         return may_lose
 
-    # ---------------------------------------------------------------- how it ends
+    # ---------------------------------------------------------------- final checks
 
     def end(self) -> None:
-        """The change under way is made, and a newcomer joins. Then all is as the slow twin says."""
+        """Complete the pending change, add a new peer, and compare all with the reference model."""
         self._end_faults()
         self._make_change()
         self.change = gb.Admit(self._join(), False)
@@ -322,21 +323,21 @@ class ChangingStory(WitnessStory):
                 self.cluster.leave(peer.index)
         self.honest = [peer.index for peer in members]
         for index in self.honest:
-            if not self.cluster.peers[index].peers():  # it knows only strangers, who have left
+            if not self.cluster.peers[index].peers():  # it knew only non-members, which have left
                 self.cluster.leave(index)
-                self.cluster.restart(index)  # its user names other addresses
+                self.cluster.restart(index)  # as an operator would, with new bootstrap addresses
         super().end()
         self._wait(
             lambda: all(peer.replica.past.is_agreed for peer in members),
-            "a peer does not know what was traded before its history begins",
+            "a peer lacks the certified trade totals of its pruned history",
         )
-        self._check_against_twin(members)
+        self._check_against_reference(members)
         self.tally["checkpoints"] += len(members[0].running.checkpoints.vouched) - 1
         self.tally["pruned"] += any(peer.replica.checkpoints[0].number > 0 for peer in members)
         self.tally["lies"] += sum(getattr(peer.cheat, "lies", 0) for peer in self.cluster.peers)
 
     def _members(self) -> list[SimulatedPeer]:
-        """The honest peers that may read."""
+        """Return the running honest peers that may read the network."""
         membership = self._membership
         is_open = membership.members is None
         return [peer for peer in self._up() if is_open or peer.peer_id in membership.members]
@@ -346,17 +347,17 @@ class ChangingStory(WitnessStory):
             self._approve()
             return self.change is None
 
-        self._wait(is_made, f"not done: {self.change}")
+        self._wait(is_made, f"the change did not take effect: {self.change}")
 
     def _wait(
-        self, is_done: Callable[[], bool], complaint: str, *, within_s: int = FINAL_AFTER_S
+        self, is_done: Callable[[], bool], failure: str, *, within_s: int = FINAL_AFTER_S
     ) -> None:
         until_s = self.cluster.now + within_s
         while not is_done():
-            assert self.cluster.now < until_s, complaint
+            assert self.cluster.now < until_s, failure
             self.cluster.run_for(0.1)
 
-    def _check_against_twin(self, members: list[SimulatedPeer]) -> None:
+    def _check_against_reference(self, members: list[SimulatedPeer]) -> None:
         now_ms, peer = (self.cluster.epoch_us + self.cluster.now_us) // 1_000, members[0]
         for symbol, naive in replay_of(peer, until_ms=now_ms, others=self.cluster.peers).items():
             trades = [event for events in naive.events for event in events]
@@ -366,12 +367,14 @@ class ChangingStory(WitnessStory):
                 (order.order_id, order.side, order.price, order.quantity)
                 for order in peer.book(symbol).orders
             ]
-            assert book == naive.orders(), f"{symbol}: the book is not the twin's"
-            assert peer.book(symbol).root == naive.root(), f"{symbol}: the root is not the twin's"
+            assert book == naive.orders(), f"{symbol}: the book differs from the reference model"
+            assert peer.book(symbol).root == naive.root(), (
+                f"{symbol}: the root differs from the reference model"
+            )
 
 
 def check_positions(peer: PeerView, symbol: str, events: Iterable[object]) -> None:
-    """What a peer says of each author's position is what all trades of the market come to."""
+    """Assert that each author's position at the peer equals the sum of its fills in ``events``."""
     sums: dict[PeerId, Counter[str]] = {}
     for trade in events:
         if isinstance(trade, gb.Trade):
