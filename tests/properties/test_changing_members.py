@@ -221,8 +221,8 @@ def test_obsolete_checkpoint_download_does_not_block_fetching_entries() -> None:
     false_claim = Compare(bytes(32), 0, number, 0, number, number, ())  # claims to have pruned
     for _ in range(20):
         cluster.run_for(0.5)
-        FalseStates(cluster, 3)._tell(false_claim)
-    assert late.running._joining._goal is not None
+        FalseStates(cluster, 3)._send_false(false_claim)
+    assert late.running._joining._download is not None
     withheld.remove(Seals)
     cluster.run_for(5)
     assert late.replica.sealed.number >= number

@@ -12,8 +12,8 @@ from reference.matching import NaiveMarket
 
 import gossipbook as gb
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
-from gossipbook.cli.commands.replay import run_case
 from gossipbook.cli.replay.order_table import read_orders
+from gossipbook.cli.replay.runner import run_case
 
 AUTHOR = bytes(32)
 MARKETS = gb.Market("SHIB", "0.00000000001", "1000"), gb.Market("BTC", "0.25", "0.00000001")

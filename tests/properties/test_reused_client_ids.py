@@ -144,7 +144,7 @@ class Scenario:
         index = self.random.below(len(call.commands))
         for other in self.provably_different(call.commands[index], call.receipts[index]):
             commands = [*call.commands[:index], other, *call.commands[index + 1 :]]
-            with pytest.raises(gb.UsageError, match="stands for other commands"):
+            with pytest.raises(gb.UsageError, match="was already used for different commands"):
                 self.cluster.submit(BOT, commands, call.client_id)
 
     def provably_different(self, command: gb.Command, receipt: gb.Receipt) -> Iterator[gb.Command]:

@@ -12,7 +12,7 @@ from support.web_readers import WebReaders
 
 import gossipbook as gb
 from gossipbook.book.payload import SELL
-from gossipbook.cli.commands.store import replay_tape
+from gossipbook.cli.replay.tape import replay_tape
 from gossipbook.genesis import time_at
 from gossipbook.genesis.funds import MAX_FUNDED_KEYS
 from gossipbook.sim import Cluster, peer_key
@@ -135,7 +135,7 @@ def test_concurrent_changes_of_terms_do_not_undo_each_other():
         cluster.approve(index, more)
     cluster.run_for(1)
     (pending,) = cluster.peers[3].listings
-    assert "has had other hours" in cluster.peers[3].why_pending(pending)
+    assert "hours of X have changed" in cluster.peers[3].why_pending(pending)
     assert (cluster.genesis.market("X").closes, available(cluster, BUYER)) == (gb.HALTED, FUNDS)
     for index in range(3):
         cluster.approve(index, more)

@@ -202,7 +202,7 @@ async def test_peer_with_corrupt_own_log_signs_nothing_without_peers(
         for _ in range(2):
             alice = await peers.open("alice", contacts=[], alone=True)
             before_s = trio.current_time()
-            with pytest.raises(gb.OwnHeadUnconfirmed, match="our own log in the store is damaged"):
+            with pytest.raises(gb.OwnHeadUnconfirmed, match="our own log in the store is corrupt"):
                 await alice.submit(limit())
             assert trio.current_time() - before_s == pytest.approx(5, abs=0.01)
             assert alice.book("ONE").orders is not None  # reads still work
@@ -225,13 +225,13 @@ async def test_partially_recovered_own_log_does_not_allow_signing(tmp_path: Path
         alice = await peers.open("alice", contacts=["bob"], alone=True)
         await until(lambda: peers.length("alice", at="alice") == 2, "bob has returned his prefix")
         for _ in range(2):
-            with pytest.raises(gb.OwnHeadUnconfirmed, match="damaged"):
+            with pytest.raises(gb.OwnHeadUnconfirmed, match="is corrupt"):
                 await alice.submit(limit())
         # The same holds after another restart, when the prefix has been persisted again.
         await peers.close("alice")
         alice = await peers.open("alice", contacts=["bob"], alone=True)
         assert alice.damage == () and peers.length("alice", at="alice") == 2
-        with pytest.raises(gb.OwnHeadUnconfirmed, match="damaged"):
+        with pytest.raises(gb.OwnHeadUnconfirmed, match="is corrupt"):
             await alice.submit(limit())
         await peers.open("carol")
         assert (await alice.submit(limit())).command_id.seq == 5

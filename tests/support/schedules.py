@@ -15,9 +15,9 @@ from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry, EntryId
 from gossipbook.peer_view import PeerView, Receipt
 from gossipbook.sim.checkers import OwnWordsFirst, SealsAgree
+from gossipbook.sim.runner import NEVER_MS
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.sim.strategies import (
-    NEVER_MS,
     Adversary,
     Schedule,
     ScheduleRun,
