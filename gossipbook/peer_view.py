@@ -479,7 +479,7 @@ class PeerView:
         replica = self._settled()
         if final:
             return replica.market(market).as_sealed(lambda engine: engine.book())
-        return replica.book(market)
+        return replica.queries.book(market)
 
     def depth(self, market: str, levels: int = 10) -> tuple[list[PriceLevel], list[PriceLevel]]:
         """Return the best bid levels and ask levels, best first, without expired orders. The cost
@@ -496,7 +496,7 @@ class PeerView:
         With ``final``, returns only final trades. Their order is the same at all peers and never
         changes.
         """
-        return self._settled().trades(market, last, final=final)
+        return self._settled().queries.trades(market, last, final=final)
 
     def fills(
         self,
@@ -527,7 +527,7 @@ class PeerView:
             if not is_position(since):
                 raise UsageError(f"since={since!r}; give the final_position of an update")
             query = replace(query, position=unpack_position(since)[0])
-        return Reading(self._settled().ledger(market), query)
+        return Reading(self._settled().queries.ledger(market), query)
 
     def final_position(self, market: str) -> int:
         """Return a cursor for the current end of a market's final history. Pass it as ``since=`` to
@@ -545,7 +545,7 @@ class PeerView:
         """Return the retained history of a market as one update, like the first update of a
         subscription. Feed it to an ``Aggregate`` to get candles or positions up to now.
         """
-        return self._settled().history(market)
+        return self._settled().queries.history(market)
 
     def outcome(self, command_id: CommandId) -> Event | None:
         """Return the outcome of a command: Accepted, Rejected, Cancelled or Replaced; None if the
@@ -566,7 +566,9 @@ class PeerView:
         """
         replica, author = self._settled(), self.peer_id if author is None else author
         listed = replica.market(market)
-        return position_of(listed.revision.market, replica.traded(listed, author, final=final))
+        return position_of(
+            listed.revision.market, replica.queries.traded(listed, author, final=final)
+        )
 
     def available(
         self, market: str, author: PeerId | None = None, *, final: bool = False
@@ -592,7 +594,7 @@ class PeerView:
         PositionUnknown.
         """
         self.genesis.market_index(market)
-        return self.replica.counted_since
+        return self.replica.queries.counted_since
 
     def orders(
         self, market: str | None = None, *, closed: bool = False, last: int | None = None
@@ -605,7 +607,7 @@ class PeerView:
         least the newest 1,000 are retained across checkpoints and restarts.
         """
         if closed:
-            return [*self._settled().closed_orders(self._symbols(market), last)]
+            return [*self._settled().queries.closed_orders(self._symbols(market), last)]
         orders = [order for order in self._own_in_books(market) if order.state == "open"]
         return orders if last is None else [*newest(orders, last)]
 
@@ -629,7 +631,7 @@ class PeerView:
 
         Raises UsageError unless the argument is an order id, such as ``receipt.order_id``.
         """
-        return self._settled().order(_checked_order_id(order_id, "order"))
+        return self._settled().queries.order(_checked_order_id(order_id, "order"))
 
     def _receipts_of(self, client_id: int, submitted: Submitted) -> list[Receipt]:
         """Return the receipts that can still be rebuilt for the call with this id. Raises
@@ -688,7 +690,7 @@ class PeerView:
         if replica.needs_settling or replica.market(order_id.market).engine.is_timed:
             replica = self._settled()
         status = replica.market(order_id.market).final_status_of(order_id[1:])
-        return status or replica.closed_order(order_id)
+        return status or replica.queries.closed_order(order_id)
 
     def _result_of(self, receipt: Receipt) -> OrderResult:
         """Return the result of a final order. Raises HistoryForgotten."""
@@ -733,7 +735,7 @@ class PeerView:
         relayed_tunnels, relayed_bytes = self._relayed()
         return PeerStatistics(
             entries=replica.entry_count,
-            held_back_entries=replica.held_count,
+            held_back_entries=replica.delivery.held_count,
             authors=len(replica.frontier),
             trades=replica.trade_count(),
             busted_trades=replica.busted_count,

@@ -111,7 +111,7 @@ class Settling:
 
     def schedule_release(self) -> None:
         """Set the timer for the next held-back entry."""
-        due_ms = self._replica.next_release_ms
+        due_ms = self._replica.delivery.next_release_ms
         if due_ms is None:
             self._outbox.reset("release", None)
             return

@@ -217,8 +217,10 @@ class Relay:
             )
             if link is not None and self._replica.has_witnesses:
                 # The sender of an entry should hold its causal dependencies; its author must.
-                dependents = added.entries + self._replica.first_waiting(link.peer_id)
-                for author, length in self._replica.missing_names(dependents).items():
+                dependents = added.entries + self._replica.delivery.first_waiting(link.peer_id)
+                for author, length in self._replica.delivery.missing_dependencies(
+                    dependents
+                ).items():
                     self._fetching.learn(link, author, max(length, link.known_length(author)))
                     self._fetching.want(author, self._pull_delay_us(link, author), length)
             self._settling.schedule()

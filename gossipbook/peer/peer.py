@@ -569,7 +569,9 @@ class Peer(PeerView):
         if since is not None and market is not None:
             snapshot = [replica.market(market).history_since(since)]
         elif history:
-            snapshot = replica.snapshot() if market is None else [replica.history(market)]
+            snapshot = (
+                replica.queries.snapshot() if market is None else [replica.queries.history(market)]
+            )
         wants = None if market is None else lambda update: update.market == market
         if aggregate is None:
             feed = _final_part if final else None

@@ -15,24 +15,17 @@ later one.
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from datetime import datetime
 from functools import partial
 from itertools import pairwise
 from typing import Any, NamedTuple, TypeVar
 
-from gossipbook.book.accounts import Sums
-from gossipbook.book.commands import OrderId
 from gossipbook.book.digest import book_root
-from gossipbook.book.events import OrderStatus, Trade
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
-from gossipbook.book.order_book import Book
-from gossipbook.book.reports import CommandRecord
 from gossipbook.errors import InvalidEntry
 from gossipbook.genesis import Genesis
 from gossipbook.histogram import Histogram
 from gossipbook.identity import PeerId, short
-from gossipbook.ledger.query import Snapshot
 from gossipbook.ledger.tree import Segment
 from gossipbook.log.author_log import AuthorLog, LogBegin, Offered
 from gossipbook.log.clock import LogicalClock, hlc_at
@@ -844,69 +837,6 @@ class Replica:
             return audit.market.heal(audit.engine, audit.entries, watched=self.watched)
         # The corruption had cancelled other orders.
         return audit.market.rebuild(watched=self.watched)
-
-    # ---------------------------------------------------------------- moved entry points
-
-    @property
-    def next_release_ms(self) -> int | None:
-        return self.delivery.next_release_ms
-
-    @property
-    def held_count(self) -> int:
-        return self.delivery.held_count
-
-    @property
-    def held_back_count(self) -> int:
-        return self.delivery.held_back_count
-
-    def held_ids(self) -> frozenset[EntryId]:
-        return self.delivery.held_ids()
-
-    def applied_length(self, author: PeerId) -> int:
-        return self.delivery.applied_length(author)
-
-    def first_waiting(self, author: PeerId) -> list[Entry]:
-        return self.delivery.first_waiting(author)
-
-    def missing_names(self, entries: Iterable[Entry]) -> dict[PeerId, int]:
-        return self.delivery.missing_dependencies(entries)
-
-    def names(self, own_id: PeerId) -> tuple[Name, ...]:
-        return self.next_dependencies(own_id)
-
-    def snapshot(self) -> list[Update]:
-        return self.queries.snapshot()
-
-    def history(self, market: str) -> Update:
-        return self.queries.history(market)
-
-    def ledger(self, symbol: str) -> Snapshot:
-        return self.queries.ledger(symbol)
-
-    def book(self, market: str) -> Book:
-        return self.queries.book(market)
-
-    def trades(self, market: str, last: int | None = None, *, final: bool = False) -> list[Trade]:
-        return self.queries.trades(market, last, final=final)
-
-    def commands(self, market: str) -> list[CommandRecord]:
-        return self.queries.commands(market)
-
-    def order(self, order_id: OrderId) -> OrderStatus | None:
-        return self.queries.order(order_id)
-
-    def closed_order(self, order_id: OrderId) -> OrderStatus | None:
-        return self.queries.closed_order(order_id)
-
-    def closed_orders(self, markets: Iterable[str], last: int | None) -> tuple[OrderStatus, ...]:
-        return self.queries.closed_orders(markets, last)
-
-    def traded(self, market: MarketReplica, author: PeerId, *, final: bool) -> Sums:
-        return self.queries.traded(market, author, final=final)
-
-    @property
-    def counted_since(self) -> datetime:
-        return self.queries.counted_since
 
     # ---------------------------------------------------------------- helpers
 

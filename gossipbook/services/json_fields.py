@@ -54,7 +54,7 @@ def order_fields(peer: PeerView, order_id: OrderId, order: OrderStatus | None) -
     fields = {"number": number, "id": str(order_id), "market": order_id.market}
     if order is not None:
         return fields | pick(order, *ORDER_FIELDS)
-    is_applied = order_id.seq < peer.replica.applied_length(order_id.author)
+    is_applied = order_id.seq < peer.replica.delivery.applied_length(order_id.author)
     return fields | {"state": "unknown" if is_applied else "waiting"}
 
 

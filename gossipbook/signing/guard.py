@@ -153,7 +153,7 @@ class Permission:
     def _latest_entry(self) -> str:
         """Describe the applied entry with the highest timestamp, for an error message."""
         for author, log in self._replica.logs.items():
-            length = self._replica.applied_length(author)
+            length = self._replica.delivery.applied_length(author)
             for entry in log.between(length - 1, length):
                 if entry.effective_hlc == self._replica.clock.high_water:
                     is_own = author == self._own_id

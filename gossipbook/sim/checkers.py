@@ -94,7 +94,7 @@ def check_receipts(cluster: Cluster) -> None:
             for market in cluster.genesis.markets
             for record in peer.commands(market.symbol)
         }
-        held_back = peer.replica.held_ids()
+        held_back = peer.replica.delivery.held_ids()
         for receipt in receipts:
             command_id = receipt.command_id
             log = peer.replica.logs.get(command_id.author)
@@ -209,7 +209,7 @@ def check_replay(cluster: Cluster) -> None:
     replayed: dict[tuple[bytes, frozenset[EntryId]], dict[str, MatchingEngine]] = {}
     for peer in cluster.correct_peers:
         root = peer.root
-        key = (peer.frontier_root, peer.replica.held_ids())
+        key = (peer.frontier_root, peer.replica.delivery.held_ids())
         if key not in replayed:
             replayed[key] = replay(peer)
         engines = replayed[key]
@@ -341,7 +341,7 @@ def replay(peer: PeerView) -> dict[str, MatchingEngine]:
         engines += map(MatchingEngine, table.genesis.markets[len(engines) :])
         if seal.number in checkpoints:
             engines = _after_checkpoint(table, engines, membership.quorum)
-    waiting = peer.replica.held_ids()
+    waiting = peer.replica.delivery.held_ids()
     tail = [pair for author in logs for pair in _with_merge_keys(peer, author, sealed[author])]
     _apply(table, engines, [pair for pair in tail if pair[1].id not in waiting])
     return {engine.market.symbol: engine for engine in engines}

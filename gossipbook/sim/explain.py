@@ -28,10 +28,10 @@ def explain_differences(
         if own.queued_count or own.in_flight is not None:
             state = "is being written" if own.in_flight else "is queued"
             lines.append(f"  peer {peer.index}: a submit {state}; {own.permission.standing.value}")
-        if peer.replica.held_count:
+        if held_count := peer.replica.delivery.held_count:
             offset_s = peer.clock_offset_us / 1_000_000
             lines.append(
-                f"  peer {peer.index} holds back {peer.replica.held_count} entries dated ahead of "
+                f"  peer {peer.index} holds back {held_count} entries dated ahead of "
                 f"its clock (offset {offset_s:+.3f} s)"
             )
         if not peer.running.linked_peers:

@@ -122,7 +122,7 @@ class StepPlayer:
         if peer.alive:
             replica, statistics = peer.replica, peer.running.statistics
             self.tally["undone"] += replica.undone_count
-            self.tally["held back"] += replica.held_back_count
+            self.tally["held back"] += replica.delivery.held_back_count
             self.tally["rebuilt"] += replica.rebuilt_count
             self.tally["audits"] += statistics.audits
             self.tally["throttled"] += statistics.throttled_requests
@@ -229,7 +229,7 @@ class ScheduleRun(StepPlayer):
         cluster = self.cluster
         for _ in range(120):
             never_ms = (cluster.epoch_us + cluster.now_us) // 1000 + NEVER_MS
-            due_ms = [peer.replica.next_release_ms for peer in cluster.correct_peers]
+            due_ms = [peer.replica.delivery.next_release_ms for peer in cluster.correct_peers]
             if all(at_ms is None or at_ms > never_ms for at_ms in due_ms):
                 break
             cluster.run_for(0.5)

@@ -180,7 +180,7 @@ class CatchingUp:
 
     def _holds_due(self, ahead_us: int) -> bool:
         """Return whether a held-back entry would be due on a clock that is ``ahead_us`` ahead."""
-        due_ms, clock = self._replica.next_release_ms, self._outbox.clock
+        due_ms, clock = self._replica.delivery.next_release_ms, self._outbox.clock
         if due_ms is None or ahead_us <= clock.correction_us + MAX_LAG_US:
             return False
         return due_ms <= self._outbox.local_ms + (ahead_us - clock.correction_us) // 1_000

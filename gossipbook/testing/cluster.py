@@ -444,7 +444,7 @@ def _is_caught_up(peer: Peer) -> bool:
 
 def _is_idle(peer: Peer) -> bool:
     finality = peer.finality
-    return not peer.replica.held_count and (finality is None or finality.complete)
+    return not peer.replica.delivery.held_count and (finality is None or finality.complete)
 
 
 def _describe_state(peer: Peer) -> str:
@@ -457,7 +457,7 @@ def _describe_state(peer: Peer) -> str:
     if (finality := peer.finality) is not None:
         facts.append(f"seal {finality.seal}" + ("" if finality.complete else ", more to seal"))
     facts += [f"{listing.market.symbol}: {peer.why_pending(listing)}" for listing in peer.listings]
-    if held_count := peer.replica.held_count:
+    if held_count := peer.replica.delivery.held_count:
         facts.append(f"{held_count} entries held back")
     if stall := peer.stall:
         facts.append(f"stalled: {stall.cause_in_words}")

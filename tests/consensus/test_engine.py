@@ -61,7 +61,7 @@ def test_entry_with_nonexistent_dependency_is_held_back_without_repeated_fetches
     trade(cluster, 100, at=[0, 1, 2, 3])
     cluster.run_for(8)  # the wait for a Byzantine peer is bounded
     for peer in cluster.correct_peers:
-        assert peer.replica.held_count == 1 and peer.caught_up
+        assert peer.replica.delivery.held_count == 1 and peer.caught_up
         assert peer.replica.oldest_unsealed_ms() is None, "all other entries are final"
         assert peer.statistics().gossip.sent_count.get("GetEntries", 0) < 10
 

@@ -182,7 +182,7 @@ def check_timers(protocol: GossipProtocol) -> None:
         assert announced_us is not None and announced_us <= min(protocol._outbox._due_us.values())
     if protocol.replica.needs_settling and not protocol._peering.has_left:
         assert "settle" in protocol._outbox._due_us, "pending entries have no apply timer"
-    if protocol.replica.next_release_ms is not None and not protocol._peering.has_left:
+    if protocol.replica.delivery.next_release_ms is not None and not protocol._peering.has_left:
         assert "release" in protocol._outbox._due_us, "held entries have no release timer"
 
 

@@ -238,7 +238,7 @@ class Side(PeerView):
         if self.watched:
             self.settle()
             self.protocol.replica.watched = True
-            snapshot = self.protocol.replica.snapshot()
+            snapshot = self.protocol.replica.queries.snapshot()
             self.readers = {update.market: Reader(update) for update in snapshot}
 
     def crash(self) -> None:

@@ -126,13 +126,13 @@ def _use(found: Checkpoint) -> bool:
         return False
     replica = Replica(SEALED, checkpoint=found, owner=OWNER)
     for market, totals in zip(replica.genesis.markets, found.totals, strict=True):
-        reading = Reading(replica.ledger(market.symbol), Query())
+        reading = Reading(replica.queries.ledger(market.symbol), Query())
         with suppress(HistoryForgotten):
             while reading.advance() is not None:
                 reading.supply(None)
-        end = Reading(replica.ledger(market.symbol), Query(start=totals.trades))
+        end = Reading(replica.queries.ledger(market.symbol), Query(start=totals.trades))
         assert end.advance() is None and end.page.next == totals.trades, "wrong ledger length"
-        roots = replica.ledger(market.symbol).roots
+        roots = replica.queries.ledger(market.symbol).roots
         assert not roots or roots[-1].span.end == totals.trades, "wrong ledger length"
     replica.past.note_trades(Rows.decode(ROWS))
     stored = Checkpoint.decode(replica.to_store(found).encode())

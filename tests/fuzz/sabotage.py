@@ -91,7 +91,7 @@ def _raise(kind: type[Exception]) -> Callable[..., None]:
 
 
 def _fire_now(_: Any, self: Settling) -> None:
-    if self._replica.next_release_ms is not None:
+    if self._replica.delivery.next_release_ms is not None:
         self._outbox.reset("release", self._outbox.now_us)
 
 

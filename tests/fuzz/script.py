@@ -419,7 +419,7 @@ class Script:
             case 0:
                 self.side.lose_ledger()
             case 1:
-                for root in self.side.replica.ledger("AAA").roots:
+                for root in self.side.replica.queries.ledger("AAA").roots:
                     self.side.load(root)
             case _:
                 self._send_from_attacker(self._flood)
@@ -482,7 +482,7 @@ class Script:
             if not side.may_fork:
                 check_own_log(side)
         a, b = (side.replica for side in harness.sides.values())
-        if a.held_ids() == b.held_ids():
+        if a.delivery.held_ids() == b.delivery.held_ids():
             assert a.book_root() == b.book_root(), "equal logs, unequal books"
 
     def _converge(self) -> None:
@@ -555,7 +555,7 @@ class Script:
 
 def check_readers(side: Side) -> None:
     """Check that each reader holds exactly the events that are currently valid."""
-    for update in side.replica.snapshot() if side.readers else ():
+    for update in side.replica.queries.snapshot() if side.readers else ():
         reader = side.readers[update.market]
         valid = {event.identity: event for event in update.events}
         delivered = reader.events

@@ -95,7 +95,7 @@ def test_corrupt_replica_repairs_itself_and_locates_corruption_while_healthy_one
     for market, target in (("BBB", "trades"), ("AAA", "book")):
         healthy, corrupted = Harness(), Harness()
         assert corrupt(corrupted.replica.market(market).engine, target, SeededRandom(19))
-        books = [{*side.replica.book(market).orders} for side in (corrupted, healthy)]
+        books = [{*side.replica.queries.book(market).orders} for side in (corrupted, healthy)]
         wrong = [int(order.price) for order in books[0] - books[1]]
         for second in range(4):  # each cut rehashes 16 of the 20 price levels
             corrupted.cuts(second)
@@ -107,7 +107,7 @@ def test_corrupt_replica_repairs_itself_and_locates_corruption_while_healthy_one
         assert [healed.price_ticks] == (wrong if target == "book" else [None])
         assert healed.side == ("buy" if target == "book" else None)
         assert corrupted.replica.book_root() == healthy.replica.book_root()
-        assert corrupted.replica.trades("BBB") == healthy.replica.trades("BBB")
+        assert corrupted.replica.queries.trades("BBB") == healthy.replica.queries.trades("BBB")
 
 
 def test_unresolved_claim_blocks_audits_for_that_peer_for_ten_minutes() -> None:

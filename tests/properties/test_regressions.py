@@ -129,7 +129,7 @@ def test_peer_with_stale_store_does_not_adopt_the_time_of_a_far_future_entry() -
         cluster.restart(2, store="stale")
         cluster.run_for(1.0 + stale)
     cluster.run_until_converged()
-    assert cluster.peers[2].replica.held_count == 3
+    assert cluster.peers[2].replica.delivery.held_count == 3
     cluster.submit(2, TEA)
 
 
@@ -173,7 +173,7 @@ def test_held_entries_are_applied_once_a_byzantine_clock_sample_ages_out() -> No
     (correct,) = run.cluster.correct_peers
     assert correct.index == 3
     check_run(run)
-    assert correct.replica.held_count == 0 and correct.commands("MARKET-0")
+    assert correct.replica.delivery.held_count == 0 and correct.commands("MARKET-0")
 
 
 def test_held_entry_becomes_final_on_an_idle_network() -> None:
@@ -183,7 +183,7 @@ def test_held_entry_becomes_final_on_an_idle_network() -> None:
     cluster.set_clock_offset(4, 1.0)
     cluster.submit(4, TEA)
     cluster.run_for(0.3)
-    assert cluster.peers[0].replica.held_count == 1
+    assert cluster.peers[0].replica.delivery.held_count == 1
     cluster.run_for(3.0)
     assert [peer.replica.oldest_unsealed_ms() for peer in cluster.peers] == [None] * 5
 
@@ -246,11 +246,11 @@ def test_entry_is_held_back_if_all_copies_of_its_causal_dependency_are_lost() ->
     )
     check_run(run)
     cluster = run.cluster
-    assert [peer.replica.held_count for peer in cluster.peers] == [1] * 4
+    assert [peer.replica.delivery.held_count for peer in cluster.peers] == [1] * 4
     cluster.run_for(5.0)  # until its links from before the crash have timed out
     cluster.submit(0, TEA)  # the lost log regains its length
     cluster.run_for(1.0)
-    assert [peer.replica.held_count for peer in cluster.peers] == [0] * 4
+    assert [peer.replica.delivery.held_count for peer in cluster.peers] == [0] * 4
 
 
 def _trade_until_sealed(cluster: gb.sim.Cluster) -> bytes:

@@ -129,7 +129,7 @@ def check_against_reference(harness: TrioHarness) -> None:
     first, *others = harness.running
     entries = [entry for log in first.replica.logs.values() for entry in log.entries]
     references = replay_of(first, until_ms=1 << 46)
-    assert first.replica.held_count == 0, "everything has been applied"
+    assert first.replica.delivery.held_count == 0, "everything has been applied"
     for peer in (first, *others):
         for symbol, naive in references.items():
             assert [record.command_id for record in peer.commands(symbol)] == [

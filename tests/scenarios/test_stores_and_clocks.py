@@ -182,7 +182,7 @@ def test_clock_offset_within_the_bound_is_corrected() -> None:
     receipts = trade(cluster, 40, at=[0, 1, 2, 3])
     cluster.run_until_converged(5)
     for peer in cluster.correct_peers:
-        assert peer.replica.held_count == 0
+        assert peer.replica.delivery.held_count == 0
         true_ms = (cluster.epoch_us + cluster.now_us) // 1000
         assert abs(peer.running.local_ms - true_ms) < 300
         assert events_of(cluster, peer.index, gb.ClockSkew) == []
@@ -216,7 +216,7 @@ def test_peer_with_clock_minutes_behind_holds_back_entries_until_it_is_set() -> 
     trade(cluster, 20, at=[0, 2, 3])
     cluster.run_for(5)
     is_sealed = len(cluster.genesis.witnesses) > 0  # sealed entries apply regardless of our clock
-    assert cluster.peers[1].replica.held_count == (0 if is_sealed else 20)
+    assert cluster.peers[1].replica.delivery.held_count == (0 if is_sealed else 20)
     assert bool(cluster.peers[1].commands("ONE")) == is_sealed
     with pytest.raises(gb.ClockError, match=r"300\.0 s behind most peers"):
         cluster.submit(1, limit())
@@ -224,7 +224,7 @@ def test_peer_with_clock_minutes_behind_holds_back_entries_until_it_is_set() -> 
     cluster.run_for(15)
     cluster.submit(1, limit())
     cluster.run_until_converged(10)
-    assert cluster.peers[1].replica.held_count == 0
+    assert cluster.peers[1].replica.delivery.held_count == 0
     check_all(cluster)
 
 
@@ -256,7 +256,7 @@ def test_entries_dated_ahead_are_held_back_until_their_time() -> None:
     cluster.run_for(40)
     for peer in cluster.peers[:2]:
         assert peer.entry_count == 1, "the entry is in the log"
-        assert peer.replica.held_count == 1
+        assert peer.replica.delivery.held_count == 1
         assert peer.commands("ONE") == [], "the entry is not applied yet"
     cluster.run_for(dated_s - cluster.now - 0.4)  # 0.25 s is the tolerance
     assert cluster.peers[0].commands("ONE") == []

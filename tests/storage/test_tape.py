@@ -106,7 +106,7 @@ PEER = NETWORK.peers[0]
 SEALS = list(PEER.final_seals)
 
 
-HELD = PEER.replica.held_ids()
+HELD = PEER.replica.delivery.held_ids()
 SEALED = [entry for entry in PEER.replica.merged_entries() if entry.id not in HELD]
 
 

@@ -51,5 +51,5 @@ class Ledger:
 
 def held_events(peer: gb.Peer, market: str) -> dict[Identity, Event]:
     """Return all of a peer's events in a market, by identity."""
-    (snapshot,) = [update for update in peer.replica.snapshot() if update.market == market]
+    (snapshot,) = [update for update in peer.replica.queries.snapshot() if update.market == market]
     return {event.identity: event for event in snapshot.events}

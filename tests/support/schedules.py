@@ -261,14 +261,18 @@ def _blocked_by_lost_dependencies(peer: SimulatedPeer) -> Container[EntryId]:
     dependency were on any disk, its own receipt would be required.
     """
     replica = peer.replica
-    first = {author: entry for author in replica.logs for entry in replica.first_waiting(author)}
-    waiting = {author for author, entry in first.items() if replica.missing_names([entry])}
+    first = {
+        author: entry for author in replica.logs for entry in replica.delivery.first_waiting(author)
+    }
+    waiting = {
+        author for author, entry in first.items() if replica.delivery.missing_dependencies([entry])
+    }
     for _ in first:  # the blocking is transitive
         waiting |= {a for a, entry in first.items() if waiting & dict(entry.names).keys()}
     return {
         entry.id
         for author in waiting
-        for entry in replica.logs[author].between(replica.applied_length(author), MAX_SEQ)
+        for entry in replica.logs[author].between(replica.delivery.applied_length(author), MAX_SEQ)
     }
 
 
@@ -326,7 +330,9 @@ def wait_for_byzantine_entries(run: ScheduleRun, *, deadline_s: int = 120) -> No
             _holds(peer, receipt) for peer in peers for receipt in required_receipts(run, peer)
         ) and (
             not any(
-                peer.replica.first_waiting(author) for peer in peers for author in peer.replica.logs
+                peer.replica.delivery.first_waiting(author)
+                for peer in peers
+                for author in peer.replica.logs
             )
         ):
             break

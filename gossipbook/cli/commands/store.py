@@ -134,7 +134,7 @@ def _require_new(output: str) -> None:
 
 
 def _record(peer: StoredPeer, output: str) -> None:
-    held = peer.replica.held_ids()
+    held = peer.replica.delivery.held_ids()
     entries = [entry for entry in peer.replica.merged_entries() if entry.id not in held]
     seals, first = peer.final_seals, peer.replica.checkpoints[0]
     unfinished = f"{output}.unfinished"

@@ -93,7 +93,7 @@ def contents_fields(peer: StoredPeer) -> dict[str, Any]:
             }
             for market in peer.genesis.markets
         ],
-        "held_back": peer.replica.held_count,
+        "held_back": peer.replica.delivery.held_count,
         "seals": len(peer.final_seals) if peer.genesis.witnesses else None,
         "unsealed": sum(log.length - log.sealed_length for log in peer.replica.logs.values()),
         "fork_proofs": len(peer.proofs()),

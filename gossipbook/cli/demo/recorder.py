@@ -258,7 +258,7 @@ class Recorder:
 
         Each is encoded as 3 * its index in ``trade_table`` + its state.
         """
-        standing = peer.replica.trades(market.symbol, TRADES)
+        standing = peer.replica.queries.trades(market.symbol, TRADES)
         undone = [trade for _, trade in self._recent_rollbacks[peer.index]]
         undone = [
             trade for trade in undone if trade.market == market.symbol and trade not in standing

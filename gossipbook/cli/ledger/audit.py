@@ -115,7 +115,7 @@ def audit_ledger(ledger: StoredLedger) -> LedgerAudit:
     sums = replica.past.sums_at(checkpoint.number)
     assert sums is not None, "a retained checkpoint has no trade totals"
     for index, market in enumerate(replica.genesis.markets):
-        audit = MarketAudit(replica.ledger(market.symbol))
+        audit = MarketAudit(replica.queries.ledger(market.symbol))
         _walk(audit, ledger)
         if index < len(checkpoint.market_parts):
             _compare(audit, checkpoint, index, _in_decimals(market, sums.markets[index]))

@@ -57,7 +57,7 @@ def snapshots_of(peer: PeerView) -> list[Snapshot]:
             f"this peer has not yet received the first state of {peer.genesis.name!r}; link it to "
             "another peer, and export once it has caught up"
         )
-    return [replica.ledger(market.symbol) for market in replica.genesis.markets]
+    return [replica.queries.ledger(market.symbol) for market in replica.genesis.markets]
 
 
 def authors_of(peer: PeerView) -> list[gb.PeerId]:

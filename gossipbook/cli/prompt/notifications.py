@@ -47,7 +47,7 @@ class News:
 
     def note_answered(self, receipts: Iterable[gb.Receipt]) -> None:
         """Suppress notices about these commands, unless their entries are still held back."""
-        waiting = self._peer.replica.held_ids()
+        waiting = self._peer.replica.delivery.held_ids()
         for receipt in receipts:
             if receipt.entry_id not in waiting:
                 self._answered[receipt.command_id] = receipt.order_id
@@ -153,7 +153,7 @@ class News:
 
     def _is_pruned(self, command_id: gb.CommandId) -> bool:
         """Return whether a command predates the checkpoint that this peer restored."""
-        applied = self._peer.replica.applied_length(command_id.author)
+        applied = self._peer.replica.delivery.applied_length(command_id.author)
         return command_id.seq < applied and self._peer.outcome(command_id) is None
 
     def _of_own_orders(self, update: gb.Update) -> Iterator[Notice]:

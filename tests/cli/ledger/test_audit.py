@@ -160,14 +160,14 @@ def test_reference_that_misdescribes_its_block_is_found(
 ) -> None:
     with open_ledger(store) as ledger:
         replica = ledger.peer.replica
-        honest = replica.ledger
+        honest = replica.queries.ledger
 
         def forged(symbol: str) -> Snapshot:
             snapshot = honest(symbol)
             is_tea = symbol == "TEA"
             return snapshot._replace(roots=(forge(snapshot.roots[0]),)) if is_tea else snapshot
 
-        replica.ledger = forged  # type: ignore[method-assign]
+        replica.queries.ledger = forged  # type: ignore[method-assign]
         audit = audit_ledger(ledger)
     assert message in "; ".join(audit.problems) and "contradicts its checkpoint" in audit.verdict()
 
