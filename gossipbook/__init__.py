@@ -63,7 +63,7 @@ from gossipbook.errors import (
 )
 from gossipbook.genesis import HALTED, Continued, Funds, Genesis, Market, Side
 from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.interface import (
+from gossipbook.gossip.events import (
     CaughtUp,
     ClockSkew,
     DialRefused,

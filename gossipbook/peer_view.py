@@ -21,17 +21,14 @@ from gossipbook.book.reports import CommandRecord
 from gossipbook.encoding import MAX_INTEGER
 from gossipbook.errors import ClientIdTooOld, HistoryForgotten, NoFinality, UsageError
 from gossipbook.genesis import Funds, Genesis
-from gossipbook.gossip.interface import (
-    Address,
+from gossipbook.gossip.events import (
     Finality,
     FinalityStalled,
-    LinkId,
-    Submitted,
     SyncProgress,
     UpgradeStatus,
     WitnessStatus,
-    shown,
 )
+from gossipbook.gossip.interface import Address, LinkId, Submitted, shown
 from gossipbook.gossip.link import Link
 from gossipbook.gossip.outbox import GossipStatistics
 from gossipbook.histogram import Distribution, Histogram
@@ -274,7 +271,7 @@ class PeerView:
         """The protocol state machine, for debugging."""
         raise NotImplementedError
 
-    def _settled(self) -> Replica:
+    def _current_replica(self) -> Replica:
         """Apply all pending entries, and return the replica."""
         raise NotImplementedError
 
@@ -332,7 +329,7 @@ class PeerView:
     @property
     def root(self) -> bytes:
         """The Merkle root (32 bytes) of the books of all markets."""
-        return self._settled().book_root()
+        return self._current_replica().book_root()
 
     @property
     def frontier_root(self) -> bytes:
@@ -347,14 +344,14 @@ class PeerView:
     @property
     def finality(self) -> Finality | None:
         """The state of finality; None in a network without witnesses."""
-        return self.running.witnessing.status()
+        return self.running.consensus.status()
 
     @property
     def witnesses(self) -> tuple[WitnessStatus, ...]:
         """The status of each witness, with the reason if it is not voting; empty in a network
         without witnesses.
         """
-        return self.running.witnessing.attendance.witnesses()
+        return self.running.consensus.witness_monitor.witnesses()
 
     @property
     def stall(self) -> FinalityStalled | None:
@@ -362,9 +359,9 @@ class PeerView:
 
         A witness also reports a stall with no orders pending, once it has lacked a quorum for 10 s.
         """
-        witnessing = self.running.witnessing
-        if witnessing.is_stalled or witnessing.attendance.lacks_quorum:
-            return witnessing.attendance.diagnose()
+        consensus = self.running.consensus
+        if consensus.is_stalled or consensus.witness_monitor.lacks_quorum:
+            return consensus.witness_monitor.diagnose()
         return None
 
     @property
@@ -388,11 +385,11 @@ class PeerView:
         """The pending listings: markets that have approvals but are not listed yet. ``why_pending``
         gives the reason.
         """
-        return pending_listings(self._settled())
+        return pending_listings(self._current_replica())
 
     def why_pending(self, listing: Listing) -> str:
         """Return why one of the ``listings`` has not taken effect, with a remedy."""
-        return why_pending(listing, self._settled())
+        return why_pending(listing, self._current_replica())
 
     @property
     def upgrade(self) -> UpgradeStatus | None:
@@ -406,7 +403,7 @@ class PeerView:
         """
         self._require_witnesses()
         if isinstance(change, ListMarket):
-            market = change.applied_to(self._settled().genesis)
+            market = change.applied_to(self._current_replica().genesis)
             data = approval_of(market, self.replica)
         elif isinstance(change, Upgrade):
             data = UPGRADE_APPROVAL
@@ -434,7 +431,7 @@ class PeerView:
             raise UsageError(
                 f"to {change} would change nothing; `membership` lists the members and witnesses"
             )
-        if not force and self.running.witnessing.would_stall(change):
+        if not force and self.running.consensus.would_stall(change):
             raise UsageError(
                 f"if you {change}, too few witnesses are linked to form a quorum, and finality "
                 "stalls until more connect; if you are sure that they will, force it"
@@ -476,7 +473,7 @@ class PeerView:
         ``depth`` is cheaper. An expired order stays in the book until the market's next command, so
         that equal entries give equal books; ``depth`` omits it.
         """
-        replica = self._settled()
+        replica = self._current_replica()
         if final:
             return replica.market(market).as_sealed(lambda engine: engine.book())
         return replica.queries.book(market)
@@ -485,7 +482,7 @@ class PeerView:
         """Return the best bid levels and ask levels, best first, without expired orders. The cost
         depends on the size of the result, not of the book.
         """
-        return self._settled().market(market).engine.depth(levels, self._local_ms())
+        return self._current_replica().market(market).engine.depth(levels, self._local_ms())
 
     def trades(self, market: str, last: int | None = None, *, final: bool = False) -> list[Trade]:
         """Return a market's recent trades, or the newest ``last`` of them, oldest first.
@@ -496,7 +493,7 @@ class PeerView:
         With ``final``, returns only final trades. Their order is the same at all peers and never
         changes.
         """
-        return self._settled().queries.trades(market, last, final=final)
+        return self._current_replica().queries.trades(market, last, final=final)
 
     def fills(
         self,
@@ -517,7 +514,7 @@ class PeerView:
         """
         if since is not None and not is_position(since):
             raise UsageError(f"since={since!r}; give the final_position of an update")
-        replica, own_id = self._settled(), self.peer_id
+        replica, own_id = self._current_replica(), self.peer_id
         return replica.market(market).fills(own_id, last, since=since, final=final)
 
     def _read_ledger(self, market: str, since: int | None, query: Query) -> Reading:
@@ -527,31 +524,31 @@ class PeerView:
             if not is_position(since):
                 raise UsageError(f"since={since!r}; give the final_position of an update")
             query = replace(query, position=unpack_position(since)[0])
-        return Reading(self._settled().queries.ledger(market), query)
+        return Reading(self._current_replica().queries.ledger(market), query)
 
     def final_position(self, market: str) -> int:
         """Return a cursor for the current end of a market's final history. Pass it as ``since=`` to
         ``fills`` or ``Peer.subscribe`` to get only what happened later.
         """
-        return self._settled().market(market).told_position
+        return self._current_replica().market(market).emitted_position
 
     def commands(self, market: str, *, final: bool = False) -> list[CommandRecord]:
         """Return a market's commands in merge order, as (command_id, command, outcome, time). With
         ``final``, returns only final commands.
         """
-        return self._settled().market(market).commands(final=final)
+        return self._current_replica().market(market).commands(final=final)
 
     def history(self, market: str) -> Update:
         """Return the retained history of a market as one update, like the first update of a
         subscription. Feed it to an ``Aggregate`` to get candles or positions up to now.
         """
-        return self._settled().queries.history(market)
+        return self._current_replica().queries.history(market)
 
     def outcome(self, command_id: CommandId) -> Event | None:
         """Return the outcome of a command: Accepted, Rejected, Cancelled or Replaced; None if the
         command is unknown to this peer. The cost does not depend on the size of the history.
         """
-        market = self._settled().market(_checked_order_id(command_id, "outcome").market)
+        market = self._current_replica().market(_checked_order_id(command_id, "outcome").market)
         return market.outcome(command_id[1:])
 
     def position(
@@ -564,7 +561,7 @@ class PeerView:
         size of the history. Raises PositionUnknown until the totals of pruned trades have been
         received; ``Peer.wait_until_caught_up`` waits for them.
         """
-        replica, author = self._settled(), self.peer_id if author is None else author
+        replica, author = self._current_replica(), self.peer_id if author is None else author
         listed = replica.market(market)
         return position_of(
             listed.revision.market, replica.queries.traded(listed, author, final=final)
@@ -581,7 +578,7 @@ class PeerView:
         funds, and a removed key shows its last balance. Raises UnknownMarket.
         """
         author = self.peer_id if author is None else author
-        replica = self._settled()
+        replica = self._current_replica()
         listed, members = replica.market(market), self.membership.members
         funds = listed.available(author, final=final)
         if funds is None or members is None or author in members or replica.is_closed(author):
@@ -607,13 +604,13 @@ class PeerView:
         least the newest 1,000 are retained across checkpoints and restarts.
         """
         if closed:
-            return [*self._settled().queries.closed_orders(self._symbols(market), last)]
+            return [*self._current_replica().queries.closed_orders(self._symbols(market), last)]
         orders = [order for order in self._own_in_books(market) if order.state == "open"]
         return orders if last is None else [*newest(orders, last)]
 
     def _own_in_books(self, market: str | None) -> list[OrderStatus]:
         """Return this peer's orders in the books, including expired ones not yet removed."""
-        replica = self._settled()
+        replica = self._current_replica()
         return [
             status
             for symbol in self._symbols(market)
@@ -631,7 +628,7 @@ class PeerView:
 
         Raises UsageError unless the argument is an order id, such as ``receipt.order_id``.
         """
-        return self._settled().queries.order(_checked_order_id(order_id, "order"))
+        return self._current_replica().queries.order(_checked_order_id(order_id, "order"))
 
     def _receipts_of(self, client_id: int, submitted: Submitted) -> list[Receipt]:
         """Return the receipts that can still be rebuilt for the call with this id. Raises
@@ -688,7 +685,7 @@ class PeerView:
         replica = self.replica
         # Many callers wait for one seal. Only the first has entries to apply, unless orders expire.
         if replica.needs_settling or replica.market(order_id.market).engine.is_timed:
-            replica = self._settled()
+            replica = self._current_replica()
         status = replica.market(order_id.market).final_status_of(order_id[1:])
         return status or replica.queries.closed_order(order_id)
 
@@ -713,7 +710,7 @@ class PeerView:
 
     def links(self) -> list[LinkStatus]:
         """Return each link's status, sorted by peer. The cost grows with links times authors."""
-        replica = self._settled()  # this also brings the protocol's time up to date
+        replica = self._current_replica()  # this also brings the protocol's time up to date
         protocol = self.running
         return [
             link_status(
@@ -729,7 +726,7 @@ class PeerView:
 
     def statistics(self) -> PeerStatistics:
         """Return a snapshot of this peer's counters since it was opened."""
-        protocol, replica = self.running, self._settled()
+        protocol, replica = self.running, self._current_replica()
         undo_depths, commit_times = replica.undos.distribution(), self._commit_times()
         links = [*filter(None, map(protocol.link_to, self.peers()))]
         relayed_tunnels, relayed_bytes = self._relayed()
@@ -758,7 +755,7 @@ class PeerView:
             if replica.has_witnesses
             else 0,
             final_trades=replica.final_trade_count(),
-            finality_stalled=protocol.witnessing.is_stalled,
+            finality_stalled=protocol.consensus.is_stalled,
             unsigned_checkpoints=protocol.checkpoints.unsigned_count,
             guests=sum(link.is_guest for link in links),
             tunnels=sum(link.via is not None for link in links),
@@ -810,7 +807,7 @@ def _checked_order_id(order_id: object, method: str) -> CommandId:
     return order_id
 
 
-def hold_equal_books(views: Iterable[PeerView]) -> bool:
+def have_equal_books(views: Iterable[PeerView]) -> bool:
     """Return whether the peers have the same entries and books, and no submit is pending."""
     peers = list(views)
     if not peers:
@@ -866,7 +863,7 @@ def link_status(
         phi=max(0, link.detector.phi_milli(now_us)) / 1000,
         round_trip_s=link.round_trip_us / 1e6 if pinged else None,
         clock_offset_s=None if offset_us is None else offset_us / 1e6,
-        entries_ahead=ahead if link.has_told else None,
+        entries_ahead=ahead if link.has_sent_frontier else None,
         entries_behind=behind,
         queued_bytes=queued_bytes,
         book_equal=book_equal,

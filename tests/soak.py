@@ -22,8 +22,8 @@ sys.path.insert(0, str(Path(__file__).parent))  # for the test packages and refe
 from blackbox.run import cases, check_cases
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
-from support.schedules import check_shape, play_and_check, what_bit
-from support.witness_stories import play_changing_story, play_story
+from support.schedules import check_shape, count_fault_effects, play_and_check
+from support.witness_scenarios import play_changing_scenario, play_scenario
 
 from gossipbook.sim.strategies import Schedule, fault_schedules, make_genesis
 
@@ -59,12 +59,12 @@ def simulate(round_seed: int, schedules: int, counts: Counter[str]) -> None:
     def check_schedule(schedule: Schedule, cluster_seed: int, witnesses: int) -> None:
         check_shape(schedule)
         run = play_and_check(schedule, GENESIS, cluster_seed, witnesses=witnesses)
-        counts.update(what_bit(run))
+        counts.update(count_fault_effects(run))
 
     check_schedule()
     scenarios = schedules // SCHEDULES_PER_SCENARIO
     for number in range(round_seed * scenarios, (round_seed + 1) * scenarios):
-        for play in (play_story, play_changing_story):
+        for play in (play_scenario, play_changing_scenario):
             try:
                 counts.update(play(number))
             except Exception as error:

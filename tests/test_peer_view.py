@@ -13,7 +13,7 @@ import trio
 from reference.authors import GENESIS as AUTHORS_GENESIS
 from reference.authors import START_MS, TestAuthor, at
 from support.scenario import GENESIS, cluster_of, limit
-from support.trio_peers import keypair, linked_peers, stranger, until
+from support.trio_peers import keypair, linked_peers, raw_connection, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -22,7 +22,7 @@ from gossipbook.gossip.link import Link
 from gossipbook.log.entry import encode_run
 from gossipbook.peer_view import (
     LinkStatus,
-    hold_equal_books,
+    have_equal_books,
     link_status,
 )
 from gossipbook.protocol.messages import News
@@ -169,8 +169,8 @@ async def future_dated_entry(network: gb.MemoryNetwork, alice: gb.Peer, _: trio.
     network.partition(["1"])
     author = TestAuthor(9, GENESIS)
     author.write(hlc=round((VIRTUAL_EPOCH_S + 20) * 1_000) << 16)
-    async with stranger(network, 8, dial="0") as sender:
-        await sender.say(News((encode_run(author.entries),)))
+    async with raw_connection(network, 8, dial="0") as sender:
+        await sender.send(News((encode_run(author.entries),)))
         await until(lambda: alice.entry_count == 1, "alice holds it")
     assert alice.statistics().held_back_entries == 1
 
@@ -194,11 +194,11 @@ async def test_hold_equal_books_is_false_while_entries_or_books_differ(disturb: 
         linked_peers(2, network=network, stores=[store]) as (alice, bob),
         trio.open_nursery() as nursery,
     ):
-        assert hold_equal_books([alice, bob])
+        assert have_equal_books([alice, bob])
         store.write_s = 1 if disturb is pending_submit else 0
         await disturb(network, alice, nursery)
-        assert not hold_equal_books([alice, bob])
-        assert hold_equal_books([bob])
+        assert not have_equal_books([alice, bob])
+        assert have_equal_books([bob])
         network.heal()
         with trio.fail_after(60):
             await gb.wait_until_equal([alice, bob])
@@ -260,7 +260,7 @@ def test_phi_is_proportional_to_the_time_since_the_last_message() -> None:
 def test_entries_ahead_and_behind_are_summed_per_author() -> None:
     both, longer, shorter, unknown_there = (author(number, 4) for number in range(1, 5))
     link = open_link()
-    link.has_told = True
+    link.has_sent_frontier = True
     link.known = {
         both.author: 4,
         longer.author: 9,  # they have 5 more
@@ -280,7 +280,7 @@ def test_entries_beyond_a_fork_count_as_neither_ahead_nor_behind() -> None:
     replica.add(other.entries, local_ms=START_MS + 10_000)
     assert replica.head(equivocator.author).forked_at == 2 == replica.entry_count
     link = open_link()
-    link.has_told = True
+    link.has_sent_frontier = True
     for claimed, expected in ((4, (0, 0)), (2, (0, 0)), (1, (0, 1)), (0, (0, 2))):
         link.known = {equivocator.author: claimed}
         status = status_of(link, replica)

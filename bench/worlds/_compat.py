@@ -20,7 +20,7 @@ FORMER_MODULES = {
     "protocol.messages": "gossip.messages",
     "storage.sqlite.database": "storage.log_file",
 }
-"""The former path of each moved module that a harness or ``tests/hostile/strangers.py`` imports."""
+"""The former path of each moved module that a harness or ``tests/hostile/attackers.py`` imports."""
 FORMER_NAMES = {"cli.replay.runner": {"read_file": "_read"}}
 """For each moved module, the former spelling of the names that changed with the move."""
 

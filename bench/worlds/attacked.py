@@ -2,7 +2,7 @@
 
 There are three processes: the target, an honest peer linked to it, and this one, which attacks. The
 target submits orders at a steady rate, first undisturbed and then under attack. The attacks are in
-``tests/hostile/strangers.py``.
+``tests/hostile/attackers.py``.
 """
 
 from functools import partial
@@ -50,7 +50,7 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
 async def _measure_attack(
     peer: PeerProcess, honest: PeerProcess, settings: dict[str, Any], seed: int
 ) -> Measures:
-    from hostile import strangers  # importable only in a checkout or a run's archive
+    from hostile import attackers  # importable only in a checkout or a run's archive
 
     address = (await peer.ask("open", listen="127.0.0.1:0", alone=True))["address"]
     await honest.ask("open", listen="127.0.0.1:0", bootstrap=[address], alone=True)
@@ -61,10 +61,10 @@ async def _measure_attack(
     await submit(count=20)  # warm up
     baseline, baseline_status = await submit(count=count), await peer.ask("status")
     attack = partial(
-        getattr(strangers, settings["attack"]),
+        getattr(attackers, settings["attack"]),
         **{name: settings[name] for name in options if settings[name]},
     )
-    target = strangers.Target(address, GENESIS, gb.Keypair.from_seed(b"\x77" * 32))
+    target = attackers.Target(address, GENESIS, gb.Keypair.from_seed(b"\x77" * 32))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(attack, target)
         await trio.sleep(RAMP_UP_S)

@@ -59,7 +59,7 @@ from gossipbook.book.payload import (
     Instruction,
     Placement,
     Replacement,
-    ending_by,
+    with_expiry_capped,
 )
 from gossipbook.book.reports import Reports
 from gossipbook.encoding import MAX_INTEGER
@@ -100,10 +100,12 @@ class MatchingEngine(Reports):
         self._states = handover.states
         self._next_ticket = handover.next_ticket
         # A heap of (expiry, key). It may hold stale items for removed or replaced orders.
-        self._ends = handover.expiries
-        heapify(self._ends)
-        self._expiry_heap_limit = 2 * len(self._ends) + _EXPIRY_HEAP_MARGIN
-        self._last_expiry_ms = max(self._ends)[0] if self._ends else 0  # no order expires later
+        self._expiries = handover.expiries
+        heapify(self._expiries)
+        self._expiry_heap_limit = 2 * len(self._expiries) + _EXPIRY_HEAP_MARGIN
+        self._last_expiry_ms = (
+            max(self._expiries)[0] if self._expiries else 0
+        )  # no order expires later
         self._has_terms = market.has_terms
         self._opens_ms, self._closes_ms = market.opens_ms, market.closes_ms
         self._balances = (
@@ -266,7 +268,7 @@ class MatchingEngine(Reports):
 
     def _expired_orders(self, now_ms: int) -> Sequence[RestingOrder]:
         """Return the orders that are still in the book but have expired by `now_ms`."""
-        expiries, found = self._ends, dict[Key, RestingOrder]()
+        expiries, found = self._expiries, dict[Key, RestingOrder]()
         places = [0]
         while places:  # visit only the heap items that are due
             place = places.pop()
@@ -276,7 +278,7 @@ class MatchingEngine(Reports):
                     found[order.key] = order
         return tuple(found.values())
 
-    def ended(self, now_ms: int) -> list[Cancelled]:
+    def expiry_events(self, now_ms: int) -> list[Cancelled]:
         """Return the events for orders that have expired by `now_ms` but are still in the book.
 
         They are in the order in which the next command will remove them. Each event's `command_id`
@@ -287,11 +289,11 @@ class MatchingEngine(Reports):
         )
         return [self.expiry_event(order) for order in expired]
 
-    def next_end(self, after_ms: int) -> int | None:
+    def next_expiry(self, after_ms: int) -> int | None:
         """Return the earliest expiry of a resting order after `after_ms`, or None."""
         if after_ms >= self._last_expiry_ms:
             return None  # avoids scanning the expired orders of a closed market
-        expiries, places, earliest = self._ends, [0], None
+        expiries, places, earliest = self._expiries, [0], None
         while expiries and self._order_expiring_at(*expiries[0]) is None:
             heappop(expiries)  # a rollback that restores the order schedules its expiry again
         while places:
@@ -307,7 +309,7 @@ class MatchingEngine(Reports):
                 places += 2 * place + 1, 2 * place + 2
         return earliest
 
-    def effort_from(self, position: int) -> int:
+    def replay_cost_from(self, position: int) -> int:
         """Return the cost of undoing or replaying from `position` on, in commands plus records."""
         history = self._history
         if position == len(history):
@@ -452,7 +454,7 @@ class MatchingEngine(Reports):
         self._marks.clear()
         self._states = {key: state for key, state in self._states.items() if type(state) is int}
         self._book.load(((), ()))
-        self._ends.clear()
+        self._expiries.clear()
         self._also_touched.clear()
         self._encoded = None
         self._hasher, self._digest, self._view = BookHasher(), None, None
@@ -483,7 +485,11 @@ class MatchingEngine(Reports):
         history.command_keys.append(key)
         history.instructions.append(instruction)
         history.times.append(time_ms)
-        expired = self._remove_expired(now_ms) if self._ends and self._ends[0][0] <= now_ms else ()
+        expired = (
+            self._remove_expired(now_ms)
+            if self._expiries and self._expiries[0][0] <= now_ms
+            else ()
+        )
         kind = type(instruction)
         if self._has_terms and not isinstance(instruction, Cancellation):
             outcome = self._apply_terms(key, instruction, time_ms, now_ms, expired)
@@ -515,7 +521,7 @@ class MatchingEngine(Reports):
             return outcomes.MARKET_CLOSED
         balances = self._balances
         if self._closes_ms:
-            command = ending_by(command, self._closes_ms)
+            command = with_expiry_capped(command, self._closes_ms)
         if type(command) is Placement:
             if balances and not balances.covers_placement(key[0], command, expired):
                 return outcomes.INSUFFICIENT_FUNDS
@@ -536,7 +542,7 @@ class MatchingEngine(Reports):
 
         The caller records them after the command's own records, so that its outcome comes first.
         """
-        expiries, expired = self._ends, []
+        expiries, expired = self._expiries, []
         while expiries and expiries[0][0] <= now_ms:
             order = self._order_expiring_at(*heappop(expiries))
             if order is not None:
@@ -554,12 +560,14 @@ class MatchingEngine(Reports):
     def _schedule_expiry(self, order: RestingOrder) -> None:
         if not order.expires_ms:
             return
-        heappush(self._ends, (order.expires_ms, order.key))
+        heappush(self._expiries, (order.expires_ms, order.key))
         if order.expires_ms > self._last_expiry_ms:
             self._last_expiry_ms = order.expires_ms
-        if len(self._ends) > self._expiry_heap_limit:
-            self._ends = sorted({end for end in self._ends if self._order_expiring_at(*end)})
-            self._expiry_heap_limit = 2 * len(self._ends) + _EXPIRY_HEAP_MARGIN
+        if len(self._expiries) > self._expiry_heap_limit:
+            self._expiries = sorted(
+                {end for end in self._expiries if self._order_expiring_at(*end)}
+            )
+            self._expiry_heap_limit = 2 * len(self._expiries) + _EXPIRY_HEAP_MARGIN
 
     def _place(self, key: Key, placement: Placement, signed_ms: int, now_ms: int) -> int:
         _, side, price, quantity, order_type, expires_ms = placement
@@ -821,7 +829,7 @@ class MatchingEngine(Reports):
             for place in range(position, end):
                 self._balances.count(place, -1)
         self.undone_count += end - position
-        self.forget(position)
+        self.roll_back(position)
         history.truncate(position)
 
     @property
@@ -842,7 +850,7 @@ class MatchingEngine(Reports):
         known = sum([type(state) is RestingOrder for state in self._states.values()])
         assert known == len(resting), f"{known} open orders, but {len(resting)} in the book"
         expiries = {(order.expires_ms, order.key) for order in resting if order.expires_ms}
-        assert expiries <= {*self._ends}, "an order is missing from the expiry heap"
+        assert expiries <= {*self._expiries}, "an order is missing from the expiry heap"
         assert len(self._marks) == self.position - self.first_position, "marks and commands differ"
 
     def scrub(self, count: int) -> None:

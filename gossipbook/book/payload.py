@@ -109,7 +109,7 @@ def dated(instructions: Iterable[Instruction], time_ms: int) -> tuple[Instructio
     )
 
 
-def ending_by(command: Placement | Replacement, closes_ms: int) -> Placement | Replacement:
+def with_expiry_capped(command: Placement | Replacement, closes_ms: int) -> Placement | Replacement:
     """Return the command with its resting order's expiry capped at the market's close."""
     if isinstance(command, Replacement):
         is_longer = command.expires_ms > closes_ms

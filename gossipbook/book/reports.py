@@ -41,9 +41,9 @@ from gossipbook.book.payload import (
     Instruction,
     Placement,
     Replacement,
-    ending_by,
     expiry,
     user_command,
+    with_expiry_capped,
 )
 from gossipbook.book.tentative import TentativeRecords
 from gossipbook.book.trade_columns import TradeColumns, trade_columns
@@ -300,7 +300,7 @@ class Reports:
         end = expiry(order.expires_ms)
         return Cancelled(order_id, order_id, remaining, "expired", side, price, end)
 
-    def forget(self, position: int) -> None:
+    def roll_back(self, position: int) -> None:
         """Remove the commands from `position` on from the indexes, before they are rolled back."""
         self._index.roll_back(position)
         self._tentative.roll_back(position)
@@ -412,7 +412,9 @@ class Index:
 
     def expiry_of(self, command: Placement | Replacement) -> int:
         """Return the expiry that a command sets, given the market's close; 0 for none."""
-        return (ending_by(command, self._closes_ms) if self._closes_ms else command).expires_ms
+        return (
+            with_expiry_capped(command, self._closes_ms) if self._closes_ms else command
+        ).expires_ms
 
     def roll_back(self, position: int) -> None:
         """Remove the commands from `position` on. Call this before they are rolled back."""

@@ -3,8 +3,8 @@
 A `StreamingMarket` gives the same trades, totals and digest as a `MatchingEngine` with the same
 commands, but supports neither rollback nor history queries. After each batch of commands, it
 replaces its engine with one that has only the resting orders. The states of closed orders go to
-`PastOrders`, which may store them on disk. Only the book, one byte per command and the current
-batch stay in memory.
+`ClosedOrderStore`, which may store them on disk. Only the book, one byte per command and the
+current batch stay in memory.
 """
 
 from collections.abc import Callable, Iterable
@@ -23,7 +23,7 @@ BATCH_COMMANDS = 16_384
 """Commands per engine. Replacing an engine takes time proportional to the size of the book."""
 
 
-class PastOrders(Protocol):
+class ClosedOrderStore(Protocol):
     """A key-value store for the state codes of closed orders."""
 
     def put(self, ended: Iterable[tuple[Key, int]]) -> None: ...
@@ -42,7 +42,7 @@ class StreamingMarket:
     def __init__(
         self,
         market: Market,
-        closed_orders: PastOrders,
+        closed_orders: ClosedOrderStore,
         on_trades: Callable[[list[Trade]], None] | None = None,
         *,
         batch_size: int = BATCH_COMMANDS,
@@ -70,7 +70,7 @@ class StreamingMarket:
             for key, cancel in cancels:
                 self.apply(key, cancel, time_ms)
 
-    def forget(self) -> None:
+    def prune(self) -> None:
         """Prune the closed orders and outcomes, as a peer does at a checkpoint."""
         self._rotate_engine()
         self._closed_orders.clear()
@@ -81,7 +81,7 @@ class StreamingMarket:
         return self._engine.carried()
 
     def revise(self, market: Market, begin: bytes) -> None:
-        """Resume with new terms from the converted snapshot `begin`. Call `forget` first."""
+        """Resume with new terms from the converted snapshot `begin`. Call `prune` first."""
         self._market, self._engine = market, MatchingEngine(market, begin=begin)
 
     def has_own_endowment(self, author: PeerId) -> bool:

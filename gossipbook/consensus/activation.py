@@ -14,7 +14,7 @@ None of this affects safety: to consensus the upgrade seal is a value like any o
 Until then each witness repeats the approvals that checkpoints drop (``replica/own_approvals.py``).
 """
 
-from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.events import UpgradeStatus
 from gossipbook.gossip.interface import Submit
@@ -46,14 +46,14 @@ class Activation:
         own_id: PeerId,
         replica: Replica,
         outbox: Outbox,
-        settling: Settling,
+        apply_scheduler: ApplyScheduler,
         peering: Peering,
         own: OwnLog,
     ) -> None:
         self._own_id = own_id
         self._replica = replica
         self._outbox = outbox
-        self._settling = settling
+        self._apply_scheduler = apply_scheduler
         self._peering = peering
         self._own = own
         self.is_ready = False
@@ -64,7 +64,7 @@ class Activation:
         self._repeated_at: tuple[int, int] | None = None  # the latest seal and checkpoint
         self._approvals = OwnApprovals(replica, own_id)
 
-    def look(self) -> None:
+    def after_step(self) -> None:
         """Announce a change of readiness, and resubmit approvals that a checkpoint has dropped."""
         replica = self._replica
         self._approvals.read_log()
@@ -123,7 +123,7 @@ class Activation:
         )
 
     def _totals_digest(self) -> tuple[int, bytes]:
-        self._settling.settle_for_seal()  # a checkpoint may be due
+        self._apply_scheduler.apply_for_seal()  # a checkpoint may be due
         return self._replica.past.digest_at(self._replica.checkpoints[-1].number)
 
     # ---------------------------------------------------------------- readiness
@@ -170,7 +170,7 @@ class Activation:
 
     @property
     def _may_sign(self) -> bool:
-        return self._own.is_recovered and self._own.permission.is_granted
+        return self._own.is_recovered and self._own.guard.is_granted
 
     def _repeat_approvals(self) -> None:
         if self._own_id not in self._replica.sealed.membership.witnesses:

@@ -15,11 +15,11 @@ from gossipbook.consensus.pace import SealPace
 from gossipbook.consensus.seal_fetching import SEALS_AT_ONCE, EarlySeal, SealFetching
 from gossipbook.consensus.stalls import StallMonitor
 from gossipbook.consensus.timeouts import seal_timeouts
-from gossipbook.consensus.voting import Sealing
-from gossipbook.consensus.witness_status import Attendance
-from gossipbook.continuation.last_word import SAID
+from gossipbook.consensus.voting import VotingState
+from gossipbook.consensus.witness_status import WitnessMonitor
+from gossipbook.continuation.last_word import LAST_WORD_SIGNED
 from gossipbook.errors import BadSignature, ProtocolViolation, RemoteError
-from gossipbook.gossip.apply_scheduler import LONGEST_HOLD_US, Settling
+from gossipbook.gossip.apply_scheduler import LONGEST_HOLD_US, ApplyScheduler
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.events import Finality, MembersChanged
@@ -28,7 +28,7 @@ from gossipbook.gossip.link import Link
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import Peering
 from gossipbook.gossip.tunnels import Tunnels
-from gossipbook.gossip.write_queue import Saver
+from gossipbook.gossip.write_queue import WriteQueue
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import MAX_RUN_ENTRIES, Entry
 from gossipbook.log.seal import (
@@ -47,11 +47,11 @@ from gossipbook.log.seal import (
 from gossipbook.randomness import SeededRandom, random_subset
 from gossipbook.replica.membership import MemberChange, Membership
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS, NextSeal
+from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS, SealBuilder
 from gossipbook.replica.stored import NEVER, StoredState, Write
-from gossipbook.signing.guard import Permission
-from gossipbook.sync.state_sync import Joining
-from gossipbook.sync.trade_totals import AgreedSums
+from gossipbook.signing.guard import SigningGuard
+from gossipbook.sync.state_sync import StateSync
+from gossipbook.sync.trade_totals import TradeTotals
 
 VOTES_PER_TOKEN = 16
 """The signature checks that one token of a link's rate limit pays for. This bounds the cost of a
@@ -62,7 +62,7 @@ FIRST_RESENDS = 3
 the gap. Later ones go to all."""
 
 
-class Witnessing:
+class ConsensusEngine:
     """Runs consensus on the next seal, and exchanges finalized seals with linked peers."""
 
     def __init__(
@@ -73,15 +73,15 @@ class Witnessing:
         config: GossipConfig,
         outbox: Outbox,
         random: SeededRandom,
-        saver: Saver,
-        settling: Settling,
+        write_queue: WriteQueue,
+        apply_scheduler: ApplyScheduler,
         peering: Peering,
         keypair: Keypair,
-        permission: Permission,
+        guard: SigningGuard,
         fetching: Fetching,
-        joining: Joining,
+        state_sync: StateSync,
         activation: Activation,
-        agreed_sums: AgreedSums,
+        trade_totals: TradeTotals,
         tunnels: Tunnels,
         pace: SealPace,
     ) -> None:
@@ -90,15 +90,15 @@ class Witnessing:
         self._config = config
         self._outbox = outbox
         self._random = random
-        self._saver = saver
-        self._settling = settling
+        self._write_queue = write_queue
+        self._apply_scheduler = apply_scheduler
         self._peering = peering
         self._keypair = keypair
-        self._permission = permission
+        self._guard = guard
         self._fetching = fetching
-        self._joining = joining
+        self._state_sync = state_sync
         self._activation = activation
-        self._agreed_sums = agreed_sums
+        self._trade_totals = trade_totals
         self._pace = pace
         self._has_new_input = False
         self._seen_changes = 0
@@ -110,18 +110,18 @@ class Witnessing:
         self._highest_voted = 0  # the highest seal number in that link's votes
         self._membership: Membership | None = None  # as of the previous seal
         self._began_us = NEVER  # when this process started
-        self._next_seal = NextSeal(replica)
+        self._next_seal = SealBuilder(replica)
         self.timeouts = seal_timeouts(config, (), 0)
-        self.sealing = Sealing(own_id, self, self.timeouts.view_us)
-        self.attendance = Attendance(
+        self.voting = VotingState(own_id, self, self.timeouts.view_us)
+        self.witness_monitor = WitnessMonitor(
             own_id=own_id,
             replica=replica,
             config=config,
             outbox=outbox,
-            saver=saver,
+            write_queue=write_queue,
             peering=peering,
-            permission=permission,
-            sealing=self.sealing,
+            guard=guard,
+            voting=self.voting,
             tunnels=tunnels,
         )
         self.stalls = StallMonitor(
@@ -129,7 +129,7 @@ class Witnessing:
             config=config,
             outbox=outbox,
             timeout_us=lambda: self.timeouts.stalled_us,
-            diagnose=self.attendance.diagnose,
+            diagnose=self.witness_monitor.diagnose,
         )
         self._backlog = SealFetching(replica=replica, config=config, outbox=outbox, peering=peering)
         outbox.add_timer("seal", self._advance)
@@ -156,7 +156,7 @@ class Witnessing:
         """Start consensus on the next seal, after a seal was committed or a checkpoint
         installed."""
         latest = self._replica.sealed.number
-        self.sealing.begin(latest + 1, self.witnesses, self.quorum)
+        self.voting.begin(latest + 1, self.witnesses, self.quorum)
         self._adapt_timeouts()
         self._has_new_input = True
         before, self._membership = self._membership, self._replica.sealed.membership
@@ -171,11 +171,11 @@ class Witnessing:
         """Adapt the timeouts to the nearest quorum, or to the slowest witness once every leader has
         failed: a nearby Byzantine witness may answer pings and withhold its votes.
         """
-        has_rotated = self.sealing.view >= len(self.witnesses)
+        has_rotated = self.voting.view >= len(self.witnesses)
         needed = len(self.witnesses) if has_rotated else self.quorum - 1
         round_trips_us = [link.round_trip_us for link in self._witness_links()]
         self.timeouts = seal_timeouts(self._config, round_trips_us, needed)
-        self.sealing.patience_us = self.timeouts.view_us
+        self.voting.view_timeout_us = self.timeouts.view_us
 
     # ---------------------------------------------------------------- startup
 
@@ -185,21 +185,21 @@ class Witnessing:
         ``is_new`` means that the key has never been used, so it cannot have voted.
         """
         self.begin()
-        number = self.sealing.number
-        self.sealing.seals = {seal.id: seal for seal in stored.seals if seal.number >= number}
+        number = self.voting.number
+        self.voting.seals = {seal.id: seal for seal in stored.seals if seal.number >= number}
         votes = [vote for vote in stored.votes if vote.number >= number]
         for vote in votes:
             if vote.witness == self._own_id:
-                self.sealing.signed[vote.number, vote.view, vote.kind] = vote.value
-        for seal in self.sealing.seals.values():
+                self.voting.signed[vote.number, vote.view, vote.kind] = vote.value
+        for seal in self.voting.seals.values():
             if isinstance(seal, UpgradeSeal):
-                self._agreed_sums.pin(seal)
-        self.sealing.count(votes)
-        self.sealing.votes_from = stored.votes_from
+                self._trade_totals.pin(seal)
+        self.voting.count(votes)
+        self.voting.votes_from = stored.votes_from
         if is_new and stored.votes_from == NEVER and self._replica.has_witnesses:
             self._vote_from(1)
 
-    def forget(self) -> None:
+    def suspend_voting(self) -> None:
         """Stop voting because the store is stale: it may lack votes that this key has cast."""
         self._vote_from(NEVER)
 
@@ -207,9 +207,9 @@ class Witnessing:
         """Persist the first seal number to vote on. A witness that has signed its last word never
         votes again.
         """
-        if self.sealing.votes_from != number and self.sealing.votes_from < SAID:
-            self.sealing.votes_from = number
-            self._saver.add_write(Write(votes_from=number))
+        if self.voting.votes_from != number and self.voting.votes_from < LAST_WORD_SIGNED:
+            self.voting.votes_from = number
+            self._write_queue.add_write(Write(votes_from=number))
             self._has_new_input = True
 
     # ---------------------------------------------------------------- proposals
@@ -225,10 +225,10 @@ class Witnessing:
         )
         if seal is None or self._replica.is_upgraded:
             return seal
-        return self._activation.upgraded(seal, self.sealing.view)
+        return self._activation.upgraded(seal, self.voting.view)
 
     def might_propose(self, seal: Seal) -> bool:
-        may_be_empty = self._allows_empty_seal or self._next_seal.ends_order_by(seal.time_ms)
+        may_be_empty = self._allows_empty_seal or self._next_seal.finalizes_expiry_by(seal.time_ms)
         if isinstance(seal, UpgradeSeal):
             if self._replica.is_upgraded or not self._activation.accepts(seal):
                 return False
@@ -259,28 +259,28 @@ class Witnessing:
         return (
             present >= self.quorum
             and self._replica.oldest_unsealed_ms() is None
-            and self._next_seal.ends_order_by(self._outbox.local_ms)
+            and self._next_seal.finalizes_expiry_by(self._outbox.local_ms)
         )
 
     # ---------------------------------------------------------------- voting
 
-    def look(self) -> None:
+    def after_step(self) -> None:
         """Advance consensus if the step has brought new entries or votes."""
         replica = self._replica
         if not replica.has_witnesses or self._peering.has_left:
             return
         if self._began_us == NEVER:
             self._began_us = self._outbox.now_us
-            self.attendance.restart_timers()
+            self.witness_monitor.restart_timers()
         if not self._allows_empty_seal and not replica.is_upgraded and self._activation.is_due:
             self._empty_seals_until, self._has_new_input = replica.sealed.number + 1, True
         if replica.change_count != self._seen_changes:
             self._seen_changes = replica.change_count
-            self._has_new_input |= self.sealing.since_us is not None or bool(self.sealing.votes)
+            self._has_new_input |= self.voting.since_us is not None or bool(self.voting.votes)
             if self._outbox.due_us("seal") is None:
                 self._schedule(is_first=True)
             self.stalls.watch()
-        if self.sealing.votes_from == NEVER and self._own_id in self.witnesses:
+        if self.voting.votes_from == NEVER and self._own_id in self.witnesses:
             self._find_safe_seal_number()
         if self._has_new_input:
             self._advance()
@@ -289,17 +289,17 @@ class Witnessing:
         """Sign every vote that the rules permit, and commit every decided seal."""
         self._has_new_input = False
         now_us = self._outbox.now_us
-        if self.sealing.since_us is None or self.timeouts.view_us > self._config.seal_patience_us:
+        if self.voting.since_us is None or self.timeouts.view_us > self._config.seal_patience_us:
             self._adapt_timeouts()
         while True:
             if self._commit_decided() or self._count_early_seal():
                 continue
-            is_head_checked = self._permission.is_confirmed or self._permission.is_forked
-            vote = self.sealing.next_vote(now_us) if is_head_checked else None
+            is_head_checked = self._guard.is_confirmed or self._guard.is_forked
+            vote = self.voting.next_vote(now_us) if is_head_checked else None
             if vote is None:
                 break
             self._sign(vote)
-        since_us = self.sealing.since_us
+        since_us = self.voting.since_us
         if since_us is not None and now_us >= self._next_resend_us(since_us):
             self._resend_votes(is_first=self._resent_us <= since_us)
         self._fetch_proposed()
@@ -324,8 +324,8 @@ class Witnessing:
         """
         if self._outbox.now_us < self._fetched_us + self.timeouts.fetch_us:
             return
-        for seal in self.sealing.pending_proposals():
-            holders = self.sealing.voters(ACCEPT, seal.id)
+        for seal in self.voting.pending_proposals():
+            holders = self.voting.voters(ACCEPT, seal.id)
             links = [link for link in self._witness_links() if link.peer_id in holders]
             for author, length, _ in seal.logs:
                 is_other = author != self._own_id and self._replica.may_write(author)
@@ -340,10 +340,10 @@ class Witnessing:
         ``is_first`` means that no draft has been tried with the new entries. On a slow link they
         may already have the minimum age when they arrive.
         """
-        now_us, since_us = self._outbox.now_us, self.sealing.since_us
+        now_us, since_us = self._outbox.now_us, self.voting.since_us
         if since_us is not None:
             at_us = self._next_resend_us(since_us)
-            late_us = self.sealing.late_at_us()
+            late_us = self.voting.view_deadline_us()
             if late_us is not None and late_us > now_us:
                 at_us = min(at_us, late_us)
             if self.timeouts.view_us > self._config.seal_patience_us:  # the links may recover
@@ -366,7 +366,7 @@ class Witnessing:
     def _schedule_expiry(self) -> None:
         """Set the timer for the empty seal that finalizes the next order expiry."""
         replica, outbox = self._replica, self._outbox
-        due_ms = self._next_seal.next_end_due_ms()
+        due_ms = self._next_seal.next_expiry_due_ms()
         if replica.needs_settling:  # pending entries may add expiring orders
             outbox.reset("seal expiry", outbox.now_us + 2 * self._config.seal_gap_us)
         elif due_ms is None:
@@ -385,21 +385,21 @@ class Witnessing:
     def _sign(self, vote: Vote) -> None:
         """Sign a vote, persist it with its seal and justification, and then broadcast it."""
         signed = vote.signed_by(self._keypair, self._replica.genesis.network_id)
-        seal = self.sealing.seals.get(vote.value)
+        seal = self.voting.seals.get(vote.value)
         if isinstance(seal, UpgradeSeal):
-            self._agreed_sums.pin(seal)
-            if vote.kind == ACCEPT and self.sealing.leader(vote.view) == self._own_id:
+            self._trade_totals.pin(seal)
+            if vote.kind == ACCEPT and self.voting.leader(vote.view) == self._own_id:
                 self._activation.note_proposal(seal)
         justification: list[Vote] = []
         if vote.kind == FINAL:
-            accepted = self.sealing.votes[vote.number][vote.view, ACCEPT, vote.value]
+            accepted = self.voting.votes[vote.number][vote.view, ACCEPT, vote.value]
             justification = list(accepted.values())
         write = Write(
             asides=[] if seal is None else self._asides(seal),
             seals=[] if seal is None else [seal],
             votes=[signed, *justification],
         )
-        self._saver.save_now(write, partial(self._broadcast, signed))
+        self._write_queue.save_now(write, partial(self._broadcast, signed))
 
     def _asides(self, seal: Seal) -> list[Entry]:
         """Return the entries that a seal covers on non-canonical branches of forked logs."""
@@ -412,12 +412,12 @@ class Witnessing:
 
     def _broadcast(self, vote: Vote) -> None:
         """Count our own vote, which has been persisted, and send it to the other witnesses."""
-        self.sealing.count([vote])
+        self.voting.count([vote])
         self._has_new_input = True
-        seal = self.sealing.seals.get(vote.value)
-        proposes = vote.kind == ACCEPT and self.sealing.leader(vote.view) == self._own_id
+        seal = self.voting.seals.get(vote.value)
+        proposes = vote.kind == ACCEPT and self.voting.leader(vote.view) == self._own_id
         seals = (seal.encode(),) if proposes and seal is not None else ()
-        if vote.number == self.sealing.number:
+        if vote.number == self.voting.number:
             for link in self._witness_links():
                 self._outbox.send(link.id, Votes((vote,), seals if _can_read(link, seal) else ()))
 
@@ -431,11 +431,11 @@ class Witnessing:
         """Commit the next seal if it is decided and all its entries are here. Return whether it
         was.
         """
-        decided = self.sealing.decided()
+        decided = self.voting.decided()
         if decided is None:
             return False
         value, certificate = decided
-        seal = self.sealing.seals.get(value)
+        seal = self.voting.seals.get(value)
         if seal is None:
             return False  # ``_ask_seals`` requests it
         if seal.parent != self._replica.sealed.id:
@@ -443,21 +443,21 @@ class Witnessing:
         if not self._replica.holds(seal):
             self._fetch(seal)
             return False
-        self._settling.settle_for_seal()
-        if isinstance(seal, UpgradeSeal) and not self._agreed_sums.obtain(seal):
+        self._apply_scheduler.apply_for_seal()
+        if isinstance(seal, UpgradeSeal) and not self._trade_totals.obtain(seal):
             return False
-        asides, began_us = self._asides(seal), self.sealing.since_us
+        asides, began_us = self._asides(seal), self.voting.since_us
         self._replica.seal(seal, certificate)
-        self._saver.add_write(Write(asides=asides, seals=[seal], votes=certificate))
+        self._write_queue.add_write(Write(asides=asides, seals=[seal], votes=certificate))
         self.begin(after_seal=True)
         now_us = self._outbox.now_us
         self._not_before_us = (began_us or now_us) + self._pace.gap_us()
         self._fetched_us = -NEVER
-        self.attendance.restart_timers()
+        self.witness_monitor.restart_timers()
         self.stalls.on_seal()
-        self._settling.schedule()
+        self._apply_scheduler.schedule()
         if self._replica.watched:
-            self._settling.end_orders()  # the seal may have finalized an expiry
+            self._apply_scheduler.expire_orders()  # the seal may have finalized an expiry
         for link in list(self._peering.links.values()):
             has_voted = link.peer_id in self._replica.sealed.deciders
             if not has_voted and link.seal_number == seal.number - 1:
@@ -480,13 +480,13 @@ class Witnessing:
             return
         if self._own_id not in witnesses and self._is_admitted_now(after_seal):
             self._vote_from(1)  # we have just been admitted, and never voted
-        elif witnesses != after.witnesses and self.sealing.number < self.sealing.votes_from:
-            self.forget()  # the new witnesses must bound what we may have voted on
+        elif witnesses != after.witnesses and self.voting.number < self.voting.votes_from:
+            self.suspend_voting()  # the new witnesses must bound what we may have voted on
         if witnesses != after.witnesses and self._replica.sealed.checkpoint_is_due:
-            self._peering.still_need(witnesses)
+            self._peering.retain_witnesses(witnesses)
         self._outbox.emit(MembersChanged(after.members, after.witnesses))
         self._outbox.after("dial", 0)
-        self._peering.part_with_strangers()
+        self._peering.drop_non_members()
 
     def _fetch(self, seal: Seal) -> None:
         """Request the missing entries of a decided seal, on the branch that the seal commits to."""
@@ -505,7 +505,7 @@ class Witnessing:
                 first = 0 if log is None else log.sealed_length
                 self._replica.wanted[author] = length
                 is_prefix = log is None or (log.length < length and log.forked_at is None)
-                if is_prefix and self._fetching.hurry(author):
+                if is_prefix and self._fetching.fetch_now(author):
                     continue
                 wanted += [
                     (author, at, min(MAX_RUN_ENTRIES, length - at))
@@ -519,27 +519,27 @@ class Witnessing:
     def on_votes(self, link: Link, message: Votes) -> None:
         if not self._replica.has_witnesses:
             raise ProtocolViolation("received Votes in a network without witnesses")
-        if self._joining.trusted is not None:
+        if self._state_sync.trusted is not None:
             return  # the trusted checkpoint must be installed first
-        sealing, network_id = self.sealing, self._replica.genesis.network_id
-        wanted = sealing.wanted(message.votes)
-        if not self._peering.may_ask(link, 1 + len(wanted) // VOTES_PER_TOKEN):
+        voting, network_id = self.voting, self._replica.genesis.network_id
+        wanted = voting.wanted(message.votes)
+        if not self._peering.allow_request(link, 1 + len(wanted) // VOTES_PER_TOKEN):
             return
         if not all(vote.is_good(network_id) for vote in wanted):
             raise BadSignature("received a vote with an invalid signature")
-        counted = sealing.count(wanted)
+        counted = voting.count(wanted)
         self._has_new_input |= bool(counted)
         for data in message.seals:
             seal = Seal.decode(data, network_id)
-            if seal.id not in sealing.seals and sealing.is_named(seal):
-                sealing.seals[seal.id] = seal
+            if seal.id not in voting.seals and voting.is_referenced(seal):
+                voting.seals[seal.id] = seal
                 self._has_new_input = True
         latest = max(vote.number for vote in message.votes)
-        if latest < sealing.number:
+        if latest < voting.number:
             if not (_is_straggler(message) and self._peering.is_in_mesh(link)):
                 self._help_lagging(link, message, latest)
-        elif latest > sealing.number or any(
-            vote.kind != SKIP and vote.value not in sealing.seals for vote in counted
+        elif latest > voting.number or any(
+            vote.kind != SKIP and vote.value not in voting.seals for vote in counted
         ):
             self._ask_soon(link, latest)
 
@@ -566,24 +566,24 @@ class Witnessing:
         link, self._link_to_ask = self._link_to_ask, None
         if link is None or link.id not in self._peering.links:
             return
-        number = self.sealing.number
+        number = self.voting.number
         is_behind = link.seal_number >= number or self._highest_voted > number
-        if is_behind or self.sealing.lacks_named_seal():
+        if is_behind or self.voting.lacks_referenced_seal():
             self._request_seals(link)
 
     @property
     def _has_next_seal(self) -> bool:
         """Whether the next seal and its certificate have arrived; its entries may still be
         missing."""
-        decided = self.sealing.decided()
-        return decided is not None and decided[0] in self.sealing.seals
+        decided = self.voting.decided()
+        return decided is not None and decided[0] in self.voting.seals
 
     def _request_seals(self, link: Link) -> None:
         ours, has_next = self._replica.sealed.number, self._has_next_seal
         if link.seal_number <= ours:
             if not has_next:
                 self._outbox.send(link.id, GetSeals(ours))
-        elif ours >= self._joining.history_begins[link]:  # otherwise state sync takes its place
+        elif ours >= self._state_sync.history_begins[link]:  # otherwise state sync takes its place
             for number in self._backlog.plan(link, has_next=has_next):
                 self._outbox.send(link.id, GetSeals(number))
 
@@ -596,7 +596,7 @@ class Witnessing:
             if is_far and link.has(Capability.LEDGER):
                 link.seal_number = ours - 1  # it requests the earlier seals itself
             self._send_seals(link)
-        elif number > ours >= self._joining.history_begins[link]:
+        elif number > ours >= self._state_sync.history_begins[link]:
             self._request_seals(link)
         elif link.peer_id in self.witnesses:  # it may have been partitioned until now
             self._send_votes(link, view)
@@ -606,7 +606,7 @@ class Witnessing:
         link.seal_number = request.number
         if request.has_lost_votes and link.peer_id in self.witnesses:
             self._empty_seals_until = max(self._empty_seals_until, min(request.number, ours) + 2)
-            self.attendance.forgot(link.peer_id, request.number + 3)
+            self.witness_monitor.note_lost_votes(link.peer_id, request.number + 3)
             self._has_new_input = True
         if request.number < ours:
             self._send_seals(link)
@@ -639,7 +639,7 @@ class Witnessing:
         """Apply or buffer final seals. Return the size of those that have become final here."""
         if not self._replica.has_witnesses:
             raise ProtocolViolation("received Seals in a network without witnesses")
-        if self._joining.trusted is not None:
+        if self._state_sync.trusted is not None:
             return 0
         network_id, before = self._replica.genesis.network_id, self._replica.sealed.number
         seals = {
@@ -669,10 +669,10 @@ class Witnessing:
             ):
                 raise ProtocolViolation(f"seal {seal.number} has no valid quorum certificate")
         except RemoteError as error:
-            self._peering.punish(link, str(error))
+            self._peering.disconnect_and_ban(link, str(error))
         else:
-            self.sealing.seals[seal.id] = seal
-            self.sealing.count(certificate)
+            self.voting.seals[seal.id] = seal
+            self.voting.count(certificate)
         return True
 
     def _send_votes(self, link: Link, view: int | None = None) -> None:
@@ -681,11 +681,11 @@ class Witnessing:
         The seals that we voted for come first, because Byzantine witnesses may have proposed large
         ones to fill the frame.
         """
-        sealing = self.sealing
-        known = sealing.lacking(sealing.view - 1 if view is None else view)[:MAX_VOTES]
-        values, ours = {vote.value for vote in known}, set(sealing.signed.values())
+        voting = self.voting
+        known = voting.lacking(voting.view - 1 if view is None else view)[:MAX_VOTES]
+        values, ours = {vote.value for vote in known}, set(voting.signed.values())
         named = [
-            seal for seal in sealing.seals.values() if seal.id in values and _can_read(link, seal)
+            seal for seal in voting.seals.values() if seal.id in values and _can_read(link, seal)
         ]
         seals: list[bytes] = []
         size_bytes = 0

@@ -66,7 +66,7 @@ class SealFetching:
         self._answered_us = 0
         self._buffers: dict[LinkId, dict[int, EarlySeal]] = {}
         self._requests = PerLink(lambda _: _Requests())
-        peering.when_lost.append(self._on_link_lost)
+        peering.link_lost_callbacks.append(self._on_link_lost)
 
     def add(self, link: Link, seals: dict[int, EarlySeal]) -> None:
         """Buffer the seals of one message, by number."""

@@ -57,12 +57,12 @@ class History(Protocol):
 
 
 @dataclass(eq=False)
-class Sealing:
+class VotingState:
     """One witness's consensus state for the current seal number, and early votes for the next."""
 
     own_id: PeerId
     history: History
-    patience_us: int
+    view_timeout_us: int
     number: int = 1
     witnesses: tuple[PeerId, ...] = ()
     quorum: int = 1
@@ -171,11 +171,11 @@ class Sealing:
             if value not in values:
                 values.append(value)
 
-    def is_named(self, seal: Seal) -> bool:
+    def is_referenced(self, seal: Seal) -> bool:
         """Return whether any counted vote refers to this seal."""
         return any(ballot[2] == seal.id for ballot in self.votes.get(seal.number, ()))
 
-    def lacks_named_seal(self) -> bool:
+    def lacks_referenced_seal(self) -> bool:
         """Return whether a vote on the current number refers to a seal that we do not hold."""
         named = self.votes.get(self.number, ())
         return any(kind != SKIP and value not in self.seals for _, kind, value in named)
@@ -266,7 +266,7 @@ class Sealing:
             self.view += 1
             self.since_us = now_us
 
-    def late_at_us(self) -> int | None:
+    def view_deadline_us(self) -> int | None:
         """Return the time at which this view times out, or None while there is nothing to seal.
 
         After half an hour the timeout grows with the view number, so a day without a seal takes
@@ -278,10 +278,10 @@ class Sealing:
         leader = self.leader(self.view)
         if leader in self._absent and leader != self.own_id:
             return self.since_us
-        return self.since_us + self.patience_us * max(1 << min(self.view, 2), self.view // 128)
+        return self.since_us + self.view_timeout_us * max(1 << min(self.view, 2), self.view // 128)
 
     def _has_timed_out(self, now_us: int) -> bool:
-        late_us = self.late_at_us()
+        late_us = self.view_deadline_us()
         return late_us is not None and now_us >= late_us
 
     def _has_signed(self, kind: int) -> bool:

@@ -10,7 +10,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from gossipbook.consensus.stalls import Evidence, diagnose
-from gossipbook.consensus.voting import Sealing
+from gossipbook.consensus.voting import VotingState
 from gossipbook.genesis import time_at
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.config import GossipConfig
@@ -24,12 +24,12 @@ from gossipbook.gossip.link import Link
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import Peering
 from gossipbook.gossip.tunnels import Tunnels
-from gossipbook.gossip.write_queue import Saver
+from gossipbook.gossip.write_queue import WriteQueue
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import MAX_CORRECTION_US
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import NEVER
-from gossipbook.signing.guard import Permission
+from gossipbook.signing.guard import SigningGuard
 
 WIRE_PROBLEMS: tuple[WitnessProblem, ...] = (
     "unknown",
@@ -68,7 +68,7 @@ class CannotVote(NamedTuple):
     reason: int
 
 
-class Attendance:
+class WitnessMonitor:
     """Tracks the status of each witness, as observed by this peer."""
 
     def __init__(
@@ -78,20 +78,20 @@ class Attendance:
         replica: Replica,
         config: GossipConfig,
         outbox: Outbox,
-        saver: Saver,
+        write_queue: WriteQueue,
         peering: Peering,
-        permission: Permission,
-        sealing: Sealing,
+        guard: SigningGuard,
+        voting: VotingState,
         tunnels: Tunnels,
     ) -> None:
         self._own_id = own_id
         self._replica = replica
         self._config = config
         self._outbox = outbox
-        self._saver = saver
+        self._write_queue = write_queue
         self._peering = peering
-        self._permission = permission
-        self._sealing = sealing
+        self._guard = guard
+        self._voting = voting
         self._tunnels = tunnels
         self._linked_us = 0  # when a quorum was last linked
         self._quorum_us = 0  # when a quorum was last able to vote
@@ -99,8 +99,8 @@ class Attendance:
         self._lost_ms: dict[PeerId, int] = {}  # when the last link was lost
         self._reported: dict[PeerId, tuple[WitnessProblem, int]] = {}  # with their expiry
         self._votes_from: dict[PeerId, int] = {}  # of witnesses that lost their votes
-        peering.when_lost.append(self._note_lost)
-        peering.when_pinged.append(self._report_own_problem)
+        peering.link_lost_callbacks.append(self._note_lost)
+        peering.ping_callbacks.append(self._report_own_problem)
 
     @property
     def _witnesses(self) -> tuple[PeerId, ...]:
@@ -130,19 +130,19 @@ class Attendance:
         return None if lost_ms is None else time_at(lost_ms)
 
     def _own_problem(self) -> WitnessProblem | None:
-        if self._sealing.votes_from > NEVER:
+        if self._voting.votes_from > NEVER:
             return "last word"
         has_seals = self._replica.sealed.number > self._replica.genesis.first_seal
-        if has_seals and not self._sealing.may_vote:
+        if has_seals and not self._voting.may_vote:
             return "lost votes"
-        if self._saver.is_failing:
+        if self._write_queue.is_failing:
             return "disk"
-        if not (self._permission.is_confirmed or self._permission.is_forked):
+        if not (self._guard.is_confirmed or self._guard.is_forked):
             return "unconfirmed"
         if self._outbox.clock.out_of_bounds:
             return "clock"
         is_overdue = self._outbox.now_us >= self._linked_us + LINKING_US
-        return "new store" if is_overdue and not self._sealing.may_vote else None
+        return "new store" if is_overdue and not self._voting.may_vote else None
 
     def _problem_of(self, link: Link) -> WitnessProblem | None:
         problem, until_us = self._reported.get(link.peer_id, ("unknown", 0))
@@ -157,7 +157,7 @@ class Attendance:
         return "clock" if is_off else None
 
     def _has_lost_votes(self, witness: PeerId) -> bool:
-        return self._sealing.number < self._votes_from.get(witness, 0)
+        return self._voting.number < self._votes_from.get(witness, 0)
 
     # ---------------------------------------------------------------- witnesses without a link
 
@@ -174,10 +174,10 @@ class Attendance:
         return "offline" if is_sought or is_gone else "unknown"
 
     def _is_seeking(self, witness: PeerId) -> bool:
-        heard_us = self._tunnels.heard_us(witness)
-        if heard_us is None:
+        last_seen_us = self._tunnels.last_seen_us(witness)
+        if last_seen_us is None:
             return False
-        age_ms = (self._outbox.now_us - heard_us) // 1_000
+        age_ms = (self._outbox.now_us - last_seen_us) // 1_000
         return self._outbox.local_ms - age_ms > self._proofs_expire_ms(witness)
 
     def _has_signed_lately(self, witness: PeerId) -> bool:
@@ -279,9 +279,9 @@ class Attendance:
             until_us = self._outbox.now_us + REPORT_VALID_PINGS * self._config.ping_us
             self._reported[link.peer_id] = problem, until_us
             if problem == "lost votes":
-                self.forgot(link.peer_id, self._sealing.number + 1)
+                self.note_lost_votes(link.peer_id, self._voting.number + 1)
 
-    def forgot(self, witness: PeerId, votes_from: int) -> None:
+    def note_lost_votes(self, witness: PeerId, votes_from: int) -> None:
         """Record that a witness lost its votes, and resumes voting at seal ``votes_from``."""
         self._votes_from[witness] = votes_from
 

@@ -2,7 +2,7 @@
 
 After signing its last word, a witness never votes in that network again. The last word identifies
 the witness's latest final seal, and its latest "final" vote for the next seal, if any. Any
-``words_needed`` witnesses intersect every quorum, so their last words identify every seal that
+``last_words_needed`` witnesses intersect every quorum, so their last words identify every seal that
 became final anywhere.
 """
 
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
     from gossipbook.replica.membership import Membership
     from gossipbook.replica.replica import Replica
 
-SAID: Final = NEVER + 1
+LAST_WORD_SIGNED: Final = NEVER + 1
 """The ``votes_from`` of a witness that has signed its last word. In contrast, a witness that has
 lost its votes has NEVER, and resumes voting once it has caught up with the others.
 """
 
-SAID_AND_LOST: Final = NEVER + 2
+LAST_WORD_SIGNED_VOTES_LOST: Final = NEVER + 2
 """The ``votes_from`` of a witness that has signed its last word, and whose store may lack votes. It
 cannot repeat its last word, which might now omit a seal that is final elsewhere.
 """
@@ -94,7 +94,7 @@ def last_word(replica: Replica, stored: StoredState, witness: PeerId) -> LastWor
             f"{short(witness)} is not a witness of {replica.genesis.name!r}: it has no last word, "
             "and none is required"
         )
-    if stored.votes_from not in range(sealed.number + 2) and stored.votes_from != SAID:
+    if stored.votes_from not in range(sealed.number + 2) and stored.votes_from != LAST_WORD_SIGNED:
         raise UsageError(
             f"{short(witness)} has lost its votes with an earlier store or through corruption, so "
             "it has no last word; ask another witness"
@@ -113,6 +113,6 @@ def latest_final(votes: Iterable[Vote], word: LastWord) -> LastWord:
     return word._replace(view=view, value=value)
 
 
-def words_needed(membership: Membership) -> int:
+def last_words_needed(membership: Membership) -> int:
     """Return the smallest number of witnesses that intersects every quorum."""
     return len(membership.witnesses) - membership.quorum + 1

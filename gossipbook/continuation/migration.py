@@ -15,7 +15,7 @@ from gossipbook.continuation.state import (
     commit_seal,
     continued,
     current_terms,
-    end_by_words,
+    end_by_last_words,
     late_entries,
     seal_applied_entries,
 )
@@ -40,7 +40,7 @@ class NextNetwork(NamedTuple):
     """Ledger blocks to persist before ``write``, which drops the logs that they derive from."""
 
 
-def is_same_market(first: Genesis, second: Genesis) -> bool:
+def is_same_lineage(first: Genesis, second: Genesis) -> bool:
     """Return whether two networks are equal, or one is a continuation of the other."""
     return (
         first.network_id == second.network_id
@@ -95,7 +95,7 @@ def continue_store(
             )
     with suppress(UsageError):  # the owner is not a witness, or has lost its votes
         last_words.append(last_word(replica, stored, owner))
-    end = end_by_words(replica, stored, last_words, accept_loss=accept_loss)
+    end = end_by_last_words(replica, stored, last_words, accept_loss=accept_loss)
     made = continued(replica, end, terms or current_terms(replica), commits_to_totals=True)
     return NextNetwork(made[0], _first_write(replica, made[1], stored.peers), (*replica.unwritten,))
 

@@ -1,7 +1,7 @@
 """Derives the initial state of a continuation from the final state of the previous network.
 
 If too few witnesses still have their votes, operators end the network with the last words of the
-remaining ones (``end_by_words``). That state is the continuation's first checkpoint::
+remaining ones (``end_by_last_words``). That state is the continuation's first checkpoint::
 
     old network   ... 811 --- 812 --- 813          812: the latest seal that witnesses finalized
                                        |           813: seals all remaining applied entries
@@ -18,7 +18,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from gossipbook.book.payload import Instruction, decode_calls, encode_payload, in_units
-from gossipbook.continuation.last_word import LastWord, words_needed
+from gossipbook.continuation.last_word import LastWord, last_words_needed
 from gossipbook.encoding import encode
 from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import Continued, Genesis
@@ -30,10 +30,10 @@ from gossipbook.replica.checkpoint import CarriedState, Checkpoint
 from gossipbook.replica.extension import Extension, MarketLedger
 from gossipbook.replica.listing import decode_listing, encode_listing
 from gossipbook.replica.membership import Membership
-from gossipbook.replica.pruned import Late
+from gossipbook.replica.pruned import CarriedEntry
 from gossipbook.replica.rescale import Units, units_between
 from gossipbook.replica.revising import revised
-from gossipbook.replica.seal_builder import MIN_AGE_MS, NextSeal
+from gossipbook.replica.seal_builder import MIN_AGE_MS, SealBuilder
 from gossipbook.replica.trade_sums import TradeSums, first_digest
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ class End(NamedTuple):
 # ---------------------------------------------------------------- ending a network
 
 
-def end_by_words(
+def end_by_last_words(
     replica: Replica, stored: StoredState, words: Sequence[LastWord], *, accept_loss: bool = False
 ) -> End:
     """End the network in this replica: commit any seal that may be final elsewhere, then seal all
@@ -92,7 +92,9 @@ def seal_applied_entries(replica: Replica) -> None:
     heads = [log.begin_at(applied(author)).hlc for author, log in replica.logs.items()]
     time_ms = hlc_milliseconds(max(heads, default=0)) + MIN_AGE_MS + 1
     # A network without seals ends with an empty one, since seal 0 denotes the genesis.
-    while (draft := NextSeal(replica).draft(time_ms, may_be_empty=sealed.number == 0)) is not None:
+    while (
+        draft := SealBuilder(replica).draft(time_ms, may_be_empty=sealed.number == 0)
+    ) is not None:
         commit_seal(replica, draft)
 
 
@@ -121,7 +123,7 @@ def _use_another_store(finding: str, witnesses: Iterable[PeerId]) -> UsageError:
 def _require_enough(
     membership: Membership, words: Iterable[LastWord], *, accept_loss: bool
 ) -> None:
-    witnesses, needed = membership.witnesses, words_needed(membership)
+    witnesses, needed = membership.witnesses, last_words_needed(membership)
     signers = {word.witness for word in words} & set(witnesses)
     if len(signers) < needed and not accept_loss:
         others = ", ".join(short(witness) for witness in witnesses if witness not in signers)
@@ -217,7 +219,7 @@ def _moved_extension(
     return Extension((), tuple(approvals), sums.encode(), extension.origin, tuple(ledgers))
 
 
-def late_entries(replica: Replica, genesis: Genesis) -> list[Late]:
+def late_entries(replica: Replica, genesis: Genesis) -> list[CarriedEntry]:
     """Return the owner's unsealed entries, converted for signing in the continuation. Includes
     entries carried over into this network that have not been signed yet.
     """
@@ -227,12 +229,12 @@ def late_entries(replica: Replica, genesis: Genesis) -> list[Late]:
         return []
     length = 0 if log is None else log.length
     unsealed = [] if log is None else log.between(log.sealed_length, length)
-    late = [Late(entry.seq, entry.kind, entry.payload) for entry in unsealed]
+    late = [CarriedEntry(entry.seq, entry.kind, entry.payload) for entry in unsealed]
     late += [waiting for waiting in past.late if waiting.seq >= length]
     return [_moved(entry, replica.genesis, genesis) for entry in late]
 
 
-def _moved(late: Late, old: Genesis, new: Genesis) -> Late:
+def _moved(late: CarriedEntry, old: Genesis, new: Genesis) -> CarriedEntry:
     if late.kind != KIND_COMMANDS:
         with suppress(EncodingError):  # otherwise it is not a market approval
             listing = decode_listing(late.payload)

@@ -65,7 +65,7 @@ class AddressBook:
     _random: SeededRandom
     _peers: dict[Address, KnownPeer] = field(default_factory=dict)
     _by_id: dict[PeerId, Address] = field(default_factory=dict)
-    _nameless_count: int = 0  # addresses without a known peer id
+    _unidentified_count: int = 0  # addresses without a known peer id
     _unproven_failures: int = 0  # consecutive
     unproven_not_before_us: int = 0
     """While ``is_throttled``, the earliest time of the next dial to an unproven address."""
@@ -77,10 +77,10 @@ class AddressBook:
     def add_bootstrap(self, address: Address) -> None:
         if address not in self._peers:
             self._peers[address] = KnownPeer(address, None, bootstrap=True)
-            self._nameless_count += 1
+            self._unidentified_count += 1
 
     @property
-    def named(self) -> dict[PeerId, Address]:
+    def addresses_by_peer(self) -> dict[PeerId, Address]:
         """The address of each peer whose id is known, whether it is reachable or not."""
         return dict(self._by_id)
 
@@ -115,7 +115,7 @@ class AddressBook:
         if address in self._peers:
             self._peers[address].has_worked = True
 
-    def claimed(self, peer_id: PeerId, address: Address) -> None:
+    def record_advertised(self, peer_id: PeerId, address: Address) -> None:
         """Record the address that an authenticated peer advertises for itself.
 
         It overrides gossiped addresses, but cannot claim a bootstrap address or that of another
@@ -132,7 +132,7 @@ class AddressBook:
                 self._remove(old)
         self.learn(peer_id, address)
 
-    def reached(self, peer_id: PeerId, address: Address) -> None:
+    def record_success(self, peer_id: PeerId, address: Address) -> None:
         """Record a successful dial. It overrides gossiped and advertised addresses."""
         old = self._by_id.get(peer_id)
         if old is not None and old != address and not self._peers[old].bootstrap:
@@ -141,7 +141,7 @@ class AddressBook:
         if known is None:
             known = self._peers[address] = KnownPeer(address, peer_id, bootstrap=False)
         elif known.peer_id is None:
-            self._nameless_count -= 1
+            self._unidentified_count -= 1
         elif known.peer_id != peer_id:
             self._unindex(known.peer_id, address)
         known.peer_id = peer_id
@@ -151,7 +151,7 @@ class AddressBook:
         known.problem = ""
         self._by_id[peer_id] = address
 
-    def stood(self, peer_id: PeerId) -> None:
+    def reset_backoff(self, peer_id: PeerId) -> None:
         """Reset the peer's backoff, because its link has stayed up for a while.
 
         Resetting it on connect would cause a tight redial loop with a peer that accepts links and
@@ -161,14 +161,14 @@ class AddressBook:
         if address is not None:
             self._peers[address].failures = 0
 
-    def forget_own(self, address: Address) -> None:
+    def remove_own_address(self, address: Address) -> None:
         """Remove an address that has turned out to lead to this peer itself."""
         known = self._peers.get(address)
         if known is not None:
-            self._nameless_count -= known.peer_id is None
+            self._unidentified_count -= known.peer_id is None
             self._remove(address)
 
-    def failed(
+    def record_failure(
         self,
         address: Address,
         now_us: int,
@@ -240,7 +240,7 @@ class AddressBook:
         if (known := self._peers.get(address)) is not None:
             known.crowded_until_us = now_us + jittered(LONGEST_REDIAL_US, self._random)
 
-    def left(self, peer_id: PeerId, now_us: int, *, is_needed: bool = False) -> None:
+    def record_goodbye(self, peer_id: PeerId, now_us: int, *, is_needed: bool = False) -> None:
         """Remove the address of a peer that has sent ``Goodbye``.
 
         A bootstrap address, or one of the last known addresses, is kept with a long backoff,
@@ -350,7 +350,7 @@ class AddressBook:
     @property
     def peer_count(self) -> int:
         """The number of known peers, reached or not; two addresses may lead to one peer."""
-        return len(self._by_id) + self._nameless_count
+        return len(self._by_id) + self._unidentified_count
 
     def _remove(self, address: Address) -> None:
         known = self._peers.pop(address)

@@ -11,7 +11,7 @@ The same message carries the roots of the order books at recent cuts, which ``di
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.decoding import (
     MAX_CUTS,
@@ -114,7 +114,7 @@ class AntiEntropy:
         config: GossipConfig,
         outbox: Outbox,
         random: SeededRandom,
-        settling: Settling,
+        apply_scheduler: ApplyScheduler,
         peering: Peering,
         fetching: Fetching,
         forks: Forks,
@@ -128,7 +128,7 @@ class AntiEntropy:
         self._config = config
         self._outbox = outbox
         self._random = random
-        self._settling = settling
+        self._apply_scheduler = apply_scheduler
         self._peering = peering
         self._fetching = fetching
         self._forks = forks
@@ -164,8 +164,8 @@ class AntiEntropy:
         )
 
     def _recent_cuts(self) -> list[Cut]:
-        self._settling.release()
-        self._settling.apply_for_cuts()
+        self._apply_scheduler.release()
+        self._apply_scheduler.apply_for_cuts()
         count = min(self._config.cuts_sent, MAX_CUTS)
         return self._replica.cuts.recent(local_ms=self._outbox.local_ms, count=count)
 
@@ -180,7 +180,7 @@ class AntiEntropy:
             if len(frontier) <= config.whole_frontier_limit:
                 for head in frontier.heads():
                     self._fetching.record_held(link, head.author, head.length)
-            link.has_told = True
+            link.has_sent_frontier = True
             return
         authors = max(len(frontier), theirs.author_count)
         if recent_cuts_agree and authors > config.small_frontier_limit:
@@ -191,17 +191,17 @@ class AntiEntropy:
         if authors <= config.whole_frontier_limit:
             self._outbox.send(link.id, AllHeads(tuple(frontier.heads())))
         else:
-            self.ask_for_all(link)
+            self.request_heads(link)
 
     # ---------------------------------------------------------------- exchanging heads
 
     def restart(self) -> None:
         """Request every link's frontier again: a state sync may have changed the set of authors."""
         for link in self._peering.links.values():
-            link.has_told = False
-            self.ask_for_all(link)
+            link.has_sent_frontier = False
+            self.request_heads(link)
 
-    def ask_for_all(self, link: Link) -> None:
+    def request_heads(self, link: Link) -> None:
         """Request the heads of all logs that may differ from ours."""
         self._outbox.send(link.id, GetHeads(b"".join(map(self._part_hash, range(PARTS)))))
 
@@ -230,7 +230,7 @@ class AntiEntropy:
             self._relay.on_head(link, head, from_frontier=True)
         self._announce_missing(link, message)
         if not message.has_more:
-            link.has_told = True
+            link.has_sent_frontier = True
 
     def _announce_missing(self, link: Link, theirs: AllHeads) -> None:
         """Send the heads of the logs that are longer here, and any missing fork proofs."""

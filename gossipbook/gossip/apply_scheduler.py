@@ -18,7 +18,7 @@ EXPIRY_GAP_US = 10_000
 """The minimum interval between expiry checks, so that consecutive expiries are emitted together."""
 
 
-class Settling:
+class ApplyScheduler:
     """The timers that apply pending entries, release future ones, and expire orders."""
 
     def __init__(self, *, replica: Replica, config: GossipConfig, outbox: Outbox) -> None:
@@ -26,17 +26,17 @@ class Settling:
         self._config = config
         self._outbox = outbox
         self._applied_us = 0
-        outbox.add_timer("settle", self.settle)
+        outbox.add_timer("apply", self.apply_pending)
         outbox.add_timer("release", self.release)
-        outbox.add_timer("expiry", self.end_orders)
+        outbox.add_timer("expiry", self.expire_orders)
 
-    def settle(self, *, at_once: bool = False) -> None:
+    def apply_pending(self, *, at_once: bool = False) -> None:
         """Apply pending entries in every market whose replay is not being throttled, or in all
         markets if ``at_once``.
         """
         if self._replica.needs_settling:
             self._apply(at_once=at_once)
-        self.end_orders()
+        self.expire_orders()
 
     def _apply(self, *, at_once: bool) -> None:
         replica, outbox = self._replica, self._outbox
@@ -50,27 +50,27 @@ class Settling:
             outbox.emit(Divergence("healed", None, cut, market, None, None, b"", b"", error))
         self.schedule()
 
-    def end_orders(self) -> None:
+    def expire_orders(self) -> None:
         """Expire the orders that are due, and schedule the next expiry if there are subscribers."""
         replica, outbox = self._replica, self._outbox
-        for update in replica.end_orders(local_ms=outbox.local_ms):
+        for update in replica.expire_orders(local_ms=outbox.local_ms):
             outbox.emit(update)
-        next_ms = replica.next_end_ms(outbox.local_ms) if replica.watched else None
+        next_ms = replica.next_expiry_ms(outbox.local_ms) if replica.watched else None
         if next_ms is None:
             outbox.reset("expiry", None)
         else:
             wait_us = max((next_ms - outbox.local_ms) * 1_000, EXPIRY_GAP_US)
             outbox.reset("expiry", outbox.now_us + min(wait_us, LONGEST_HOLD_US))
 
-    def settle_for_seal(self) -> None:
+    def apply_for_seal(self) -> None:
         """Apply pending entries if the latest seal is due a checkpoint or a cut. Call this before
         adding the next seal.
         """
         replica = self._replica
         if replica.sealed.checkpoint_is_due:
-            self.settle(at_once=True)
+            self.apply_pending(at_once=True)
         elif replica.cuts.is_due:
-            self.settle()
+            self.apply_pending()
 
     def apply_for_cuts(self) -> None:
         """Apply pending entries that may belong to a cut, before cuts are compared. During a bulk
@@ -80,7 +80,7 @@ class Settling:
         if not replica.cuts.are_settled(outbox.local_ms) and (
             replica.watched or outbox.now_us >= self._unwatched_until_us()
         ):
-            self.settle()
+            self.apply_pending()
 
     def schedule(self) -> None:
         """Schedule the pending entries to be applied."""
@@ -94,9 +94,9 @@ class Settling:
             soon_us = max(now_us + gap_us, self._unwatched_until_us())
         if replica.unsettled_commands > max(config.settle_commands, 4 * replica.latest_undo):
             soon_us = now_us
-        due_us = self._outbox.due_us("settle")
+        due_us = self._outbox.due_us("apply")
         if due_us is None or due_us > soon_us:
-            self._outbox.at("settle", max(replica.next_settle_us() or 0, soon_us))
+            self._outbox.at("apply", max(replica.next_settle_us() or 0, soon_us))
 
     def _unwatched_until_us(self) -> int:
         """Return until when books without subscribers may stay stale, to reduce rollbacks."""

@@ -23,7 +23,7 @@ from gossipbook.replica.market import REPLAY_COST_US, REPLAY_PAUSE_FACTOR
 from gossipbook.replica.replica import Replica
 from gossipbook.util.limits import drop_oldest
 
-MOST_REMEMBERED = 1_024
+MAX_AUDIT_RECORDS = 1_024
 """The size limit of the tables that rate-limit audits. In an open network, peer ids cost nothing.
 """
 
@@ -73,7 +73,7 @@ class Divergences:
         if self._claim or self._outbox.now_us < not_before_us or case in self._audited:
             return False
         self._audited[case] = None
-        drop_oldest(self._audited, MOST_REMEMBERED)
+        drop_oldest(self._audited, MAX_AUDIT_RECORDS)
         roots = ours.book_root, theirs.book_root
         self._claim = Divergence("claimed", peer_id, ours.number, None, None, None, *roots)
         self._audits = self._replica.cuts.audits(ours.number)
@@ -113,5 +113,5 @@ class Divergences:
         now_us = self._outbox.now_us
         self._not_before_us.pop(peer_id, None)
         self._not_before_us[peer_id] = now_us + self._config.audit_per_link_us
-        drop_oldest(self._not_before_us, MOST_REMEMBERED)
+        drop_oldest(self._not_before_us, MAX_AUDIT_RECORDS)
         self._cooldown_until_us = now_us + REPLAY_PAUSE_FACTOR * self._cost_us

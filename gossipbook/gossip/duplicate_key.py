@@ -34,13 +34,13 @@ class _Holder:
     lost_us: int | None = None  # the start of ``RETURN_US``, if its link is lost
 
 
-class KeyUse:
+class DuplicateKeys:
     """Tracks which process holds the key of each linked peer."""
 
     def __init__(self) -> None:
         self._holders: dict[PeerId, _Holder] = {}
 
-    def linked(self, link: Link) -> None:
+    def on_link_up(self, link: Link) -> None:
         """Record a new link, which may be a reconnect."""
         holder = self._holders.setdefault(link.peer_id, _Holder(link.process))
         if holder.process == link.process:
@@ -53,7 +53,7 @@ class KeyUse:
             holder = self._holders[link.peer_id] = _Holder(link.process)
         return holder.process == link.process
 
-    def answered(self, link: Link) -> bool:
+    def on_pong(self, link: Link) -> bool:
         """Record a pong that arrived while a second process with the same key is linked. Return
         whether the sender holds the key.
         """
@@ -63,13 +63,13 @@ class KeyUse:
         holder.is_alive = True
         return True
 
-    def lost(self, link: Link, other: Link | None, *, for_good: bool) -> None:
+    def on_link_lost(self, link: Link, other: Link | None, *, is_permanent: bool) -> None:
         """Record a lost link. ``other`` is the link of a second process with the same key."""
         holder = self._holders[link.peer_id]
         if other is None:
             del self._holders[link.peer_id]
         elif holder.process == link.process:
-            if holder.is_alive and not for_good:
+            if holder.is_alive and not is_permanent:
                 holder.lost_us = link.detector.last_us + RETURN_TRIPS * round_trip_us(link)
             else:
                 self._holders[link.peer_id] = _Holder(other.process)

@@ -136,13 +136,13 @@ class Fetching:
         self._entry_bytes = 256  # a moving average over recent responses
         self._requests = Requests(config, random)
         self.reliability = PerLink(lambda _: _Reliability())
-        self.own_length_told = PerLink(lambda _: 0)
+        self.reported_own_length = PerLink(lambda _: 0)
         """The length of our own log as the remote peer reported it. Our pushes do not raise it."""
         self.history_begins = PerLink(lambda _: 0)
         """The seal up to which the link has pruned its history."""
         self._windows = PerLink(lambda _: Window())
         outbox.add_timer("fetch", self.fetch)
-        peering.when_lost.append(self._on_link_lost)
+        peering.link_lost_callbacks.append(self._on_link_lost)
 
     @property
     def incomplete_authors(self) -> list[PeerId]:
@@ -164,7 +164,7 @@ class Fetching:
                 "fetch", None if wake_us is None else max(wake_us, self._outbox.now_us)
             )
 
-    def hurry(self, author: PeerId) -> bool:
+    def fetch_now(self, author: PeerId) -> bool:
         """Request the author's missing entries now, if a link has announced them. Return whether
         they are being fetched."""
         if self._outbox.now_us < self._paused_until_us or not self.claims(author):
@@ -177,7 +177,7 @@ class Fetching:
         """Request the author's log up to ``length`` now, from links that must hold it."""
         for link in holders:
             self.learn(link, author, max(length, link.known_length(author)))
-        self.hurry(author)
+        self.fetch_now(author)
 
     def _is_overdue(self, request: Range) -> bool:
         """Return whether a request is so small and old that a duplicate costs less than waiting."""
@@ -191,7 +191,7 @@ class Fetching:
     def measure(self, link: Link, span: Span, size_bytes: int) -> None:
         """Count a run that answers a request towards the link's delivery rate."""
         author, first, end = span
-        for request in self._requests.on_order.get(author, ()):
+        for request in self._requests.in_flight.get(author, ()):
             if request.link == link.id and first < request.end and request.first < end:
                 self._windows[link].deliver(link, request.mark, size_bytes, self._outbox.now_us)
                 self._entry_bytes += (size_bytes // (end - first) - self._entry_bytes) // 4
@@ -199,7 +199,7 @@ class Fetching:
 
     def on_received(self, link: Link, spans: Iterable[Span]) -> None:
         """Complete the requests that these entries answer, and request further ones at once."""
-        for author, first, end in spans if self._requests.on_order else ():
+        for author, first, end in spans if self._requests.in_flight else ():
             if self._requests.arrived(author, link.id, first, end, self._outbox.now_us):
                 self.reliability[link].unanswered = 0
                 if self.claims(author):
@@ -234,7 +234,7 @@ class Fetching:
     def _ban_if_unsubstantiated(self, link: Link, failures: int) -> None:
         """Ban a link that blocks signing by claiming entries of our log that it never delivers."""
         if failures > MAX_OBJECTIONS:
-            self._peering.punish(
+            self._peering.disconnect_and_ban(
                 link, "it claims to hold entries of our own log, but does not send them"
             )
 
@@ -266,7 +266,7 @@ class Fetching:
             have=self.length,
             claims=self._sources,
             next_missing=self._next_missing,
-            patience_us=self._request_timeout_us,
+            timeout_us=self._request_timeout_us,
             offer=self._offer,
         )
         for link_id, ranges in planned.items():
@@ -306,7 +306,7 @@ class Fetching:
                 sum(entry.size_bytes for entry in latest) // len(latest),
             )
         else:
-            max_entries = 0 if author in self._requests.on_order else PROBE_ENTRIES
+            max_entries = 0 if author in self._requests.in_flight else PROBE_ENTRIES
             entry_bytes = self._entry_bytes
         fitting = 1 + (window.size_bytes - requested_bytes) // entry_bytes
         return Offer(min(max_entries, fitting), entry_bytes, window.mark(self._outbox.now_us))
@@ -343,7 +343,7 @@ class Fetching:
     def learn(self, link: Link, author: PeerId, length: int) -> None:
         """Record the length that a link claims for an author's log."""
         if author == self._own_id:
-            self.own_length_told[link] = length
+            self.reported_own_length[link] = length
         if author not in link.known:
             log = self._replica.logs.get(author)
             if log is not None:
@@ -419,7 +419,7 @@ class Fetching:
             announced = ()
 
     def _on_link_lost(self, link: Link) -> None:
-        self._requests.forget_link(link.id, self._outbox.now_us)
+        self._requests.remove_link(link.id, self._outbox.now_us)
         self._wake()
 
     def _wake(self) -> None:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import Any, NamedTuple
 
-from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.decoding import read_bytes, read_int, read_peer_id, require
 from gossipbook.gossip.events import ForkProven
@@ -21,7 +21,7 @@ from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import Peering
-from gossipbook.gossip.write_queue import Saver
+from gossipbook.gossip.write_queue import WriteQueue
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import EntryId
 from gossipbook.log.fork import ForkProof
@@ -90,20 +90,20 @@ class Forks:
         replica: Replica,
         config: GossipConfig,
         outbox: Outbox,
-        saver: Saver,
-        settling: Settling,
+        write_queue: WriteQueue,
+        apply_scheduler: ApplyScheduler,
         peering: Peering,
     ) -> None:
         self._replica = replica
         self._config = config
         self._outbox = outbox
-        self._saver = saver
-        self._settling = settling
+        self._write_queue = write_queue
+        self._apply_scheduler = apply_scheduler
         self._peering = peering
         self._searches: dict[tuple[LinkId, PeerId], Search] = {}
         self._proven = PerLink[dict[PeerId, int]](lambda _: {})
         """For each forked author, the seq in the latest proof that the link is known to have."""
-        peering.when_lost.append(
+        peering.link_lost_callbacks.append(
             lambda link: self._drop_searches(lambda search: search.link == link.id)
         )
 
@@ -119,7 +119,7 @@ class Forks:
             self._drop_searches(lambda search: search.deadline_us <= now_us)
             if self._count(link) >= MAX_SEARCHES:
                 return
-        if not self._peering.may_ask(link):
+        if not self._peering.allow_request(link):
             return
         self._outbox.statistics.bisections += 1
         # Pruned entries are sealed, and their ids are gone. Of two peers, the one that has pruned
@@ -154,7 +154,7 @@ class Forks:
             return
         self._continue_search(link, search)
 
-    def answer_ids(self, link: Link, wanted: GetIds) -> None:
+    def on_get_ids(self, link: Link, wanted: GetIds) -> None:
         """Send the requested ids, omitting the entries that we lack."""
         log = self._replica.logs.get(wanted.author)
         ids = [(seq, log.id_at(seq)) for seq in wanted.seqs] if log is not None else []
@@ -169,9 +169,9 @@ class Forks:
             self._take(link, message, new_proofs)
         finally:  # keep the valid proofs that preceded an invalid one
             if new_proofs:
-                self._saver.add(proofs=new_proofs)
+                self._write_queue.add(proofs=new_proofs)
                 self.announce(new_proofs)
-                self._settling.schedule()
+                self._apply_scheduler.schedule()
 
     def _take(self, link: Link, message: ForkProofs, new_proofs: list[ForkProof]) -> None:
         for data in message.proofs:

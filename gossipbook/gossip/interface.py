@@ -34,7 +34,6 @@ from gossipbook.replica.stored import Write
 
 # isort: split
 # Released programs and pickles find the events in this module.
-from gossipbook.gossip.events import LAST_RESORT as LAST_RESORT
 from gossipbook.gossip.events import Absence as Absence
 from gossipbook.gossip.events import CaughtUp as CaughtUp
 from gossipbook.gossip.events import ClockSkew as ClockSkew
@@ -56,8 +55,6 @@ from gossipbook.gossip.events import SyncProgress as SyncProgress
 from gossipbook.gossip.events import UpgradeStatus as UpgradeStatus
 from gossipbook.gossip.events import WitnessProblem as WitnessProblem
 from gossipbook.gossip.events import WitnessStatus as WitnessStatus
-from gossipbook.gossip.events import can_recover as can_recover
-from gossipbook.gossip.events import is_merely_unlinked as is_merely_unlinked
 
 LinkId = int
 """A connection's id, assigned by the driver and unique within one peer."""
@@ -71,7 +68,7 @@ PUBLIC = ""
 """The scope of an address that is valid from any network."""
 LOOPBACK = "loopback"
 
-TURNED_AWAY = "no room for another link"
+REFUSED_WHEN_FULL = "no room for another link"
 """The ``DropLink`` reason with which a peer at its link limit refuses an inbound link."""
 
 LINK_VERSIONS = (4,)

@@ -48,7 +48,7 @@ class FailureDetector:
         self._mean_us = expected_interval_us
         """An exponential moving average, in which each new interval has a weight of 1/32."""
 
-    def heard(self, now_us: int, *, quantum_us: int) -> None:
+    def record_arrival(self, now_us: int, *, quantum_us: int) -> None:
         """Record the arrival of a frame. Arrivals less than ``quantum_us`` apart count as one, so
         that a burst does not shorten the expected interval.
         """
@@ -109,7 +109,7 @@ class RoundTrips:
         self._unanswered[token] = now_us
         drop_oldest(self._unanswered, MAX_UNANSWERED_PINGS)
 
-    def answered(self, token: int, now_us: int) -> int | None:
+    def on_pong(self, token: int, now_us: int) -> int | None:
         """Record a pong, and return its round trip; None if the ping is unknown or superseded."""
         if token not in self._unanswered:
             return None
@@ -154,7 +154,7 @@ class Link:
     """The length of each author's log at the remote peer. Only ``fetching`` writes this."""
     seal_number: int = -1
     """The peer's latest seal; -1 until it announces one. Only the consensus engine writes this."""
-    has_told: bool = False
+    has_sent_frontier: bool = False
     """Whether the peer has reported its whole frontier. Only ``anti_entropy`` writes this."""
     flags: int | None = None
     """The capabilities in the peer's latest ping, if any. Only ``peering`` writes this."""
@@ -186,7 +186,7 @@ class Link:
         """Return whether the link has been silent for longer than a working link would be."""
         return now_us - self.detector.last_us > STALE_LINK_US + self.round_trip_us
 
-    def is_heard(self, now_us: int) -> bool:
+    def is_responsive(self, now_us: int) -> bool:
         """Return whether the peer has sent a ping, and the link is not stale."""
         return self.flags is not None and not self.is_stale(now_us)
 

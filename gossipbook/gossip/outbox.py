@@ -84,7 +84,7 @@ class Outbox:
     def now(self, now: Instant) -> None:
         self._now = now
         self.now_us = now.monotonic_us
-        self.clock.look(now)
+        self.clock.detect_jump(now)
 
     @property
     def local_ms(self) -> int:

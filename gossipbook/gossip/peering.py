@@ -14,17 +14,17 @@ from collections.abc import Callable, Collection, Iterable
 from typing import Any, NamedTuple
 
 from gossipbook.gossip.address_book import AddressBook, KnownPeer
-from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.capabilities import Capability, flags_in, mesh_in, ping_token
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.decoding import read_bytes, read_peer_id, require
-from gossipbook.gossip.duplicate_key import KeyUse
+from gossipbook.gossip.duplicate_key import DuplicateKeys
 from gossipbook.gossip.events import ClockSkew, DialRefused, PeerDown, PeerUp
 from gossipbook.gossip.interface import (
     LOOPBACK,
     MAX_ADDRESS_BYTES,
     PUBLIC,
-    TURNED_AWAY,
+    REFUSED_WHEN_FULL,
     Address,
     Dial,
     DialFailed,
@@ -37,9 +37,9 @@ from gossipbook.gossip.interface import (
 from gossipbook.gossip.link import ClockOffset, Link
 from gossipbook.gossip.mesh import NO_MESH, mesh_digest
 from gossipbook.gossip.outbox import Outbox
-from gossipbook.gossip.write_queue import Saver
+from gossipbook.gossip.write_queue import WriteQueue
 from gossipbook.identity import PeerId, short
-from gossipbook.log.clock import REFUTED_JUMP_US
+from gossipbook.log.clock import DISPUTED_JUMP_US
 from gossipbook.randomness import SeededRandom, jittered, random_subset
 from gossipbook.replica.replica import Replica
 from gossipbook.util.limits import drop_oldest
@@ -123,8 +123,8 @@ class Peering:
         config: GossipConfig,
         outbox: Outbox,
         random: SeededRandom,
-        saver: Saver,
-        settling: Settling,
+        write_queue: WriteQueue,
+        apply_scheduler: ApplyScheduler,
         scope_of: Callable[[Address], str],
     ) -> None:
         self._own_id = own_id
@@ -132,20 +132,20 @@ class Peering:
         self._config = config
         self._outbox = outbox
         self._random = random
-        self._saver = saver
-        self._settling = settling
+        self._write_queue = write_queue
+        self._apply_scheduler = apply_scheduler
         self._scope_of = scope_of
         self.links: dict[LinkId, Link] = {}
         self.by_peer: dict[PeerId, Link] = {}
         """The link to each peer. If two processes share a key, the one that is known to be alive is
         preferred.
         """
-        self.key_use = KeyUse()
+        self.duplicate_keys = DuplicateKeys()
         self.dialling: dict[Address, None] = {}
         self.has_left = False
-        self.when_lost: list[Callable[[Link], None]] = []
+        self.link_lost_callbacks: list[Callable[[Link], None]] = []
         """Called when a link closes, so that other components can release their state for it."""
-        self.when_pinged: list[Callable[[Link], None]] = []
+        self.ping_callbacks: list[Callable[[Link], None]] = []
         """Called for each link about once a second, so that other components can retry requests."""
         self.relays: dict[PeerId, None] = {}
         """The peers that relayed our most recent tunnels."""
@@ -215,7 +215,7 @@ class Peering:
             or (dialled and self._is_catching_up and self._replica.members_may_change)
         )
 
-    def part_with_strangers(self) -> None:
+    def drop_non_members(self) -> None:
         """Close the links that are no longer permitted, as after a membership change."""
         for link in list(self.links.values()):
             if not self.may_link(link.peer_id, dialled=link.dialled):
@@ -227,9 +227,9 @@ class Peering:
         """Record whether this peer has caught up. Until then, its member list may be outdated."""
         if self._is_catching_up == has_caught_up:
             self._is_catching_up = not has_caught_up
-            self.part_with_strangers()
+            self.drop_non_members()
 
-    def still_need(self, witnesses: Iterable[PeerId]) -> None:
+    def retain_witnesses(self, witnesses: Iterable[PeerId]) -> None:
         """Permit links to these witnesses, even if they have been removed from the network."""
         self.outgoing_witnesses = tuple(dict.fromkeys(witnesses))
 
@@ -252,7 +252,7 @@ class Peering:
         """Return whether both ends of a link are witnesses with the same mesh digest."""
         return link.mesh == self._mesh != NO_MESH
 
-    def may_ask(self, link: Link, tokens: int = 1) -> bool:
+    def allow_request(self, link: Link, tokens: int = 1) -> bool:
         """Charge a request to the link's rate limit. Return False if it must be ignored."""
         granted = link.requests.take(tokens, self._outbox.now_us)
         self._outbox.statistics.throttled_requests += not granted
@@ -274,17 +274,17 @@ class Peering:
             self._outbox.put(DropLink(up.link, refusal))
             if up.dialled and up.address is not None:
                 if up.peer_id == self._own_id:
-                    self.address_book.forget_own(up.address)
+                    self.address_book.remove_own_address(up.address)
                 else:
                     problem = f"{shown(up.address)}: {refusal}"
-                    self.address_book.failed(up.address, now_us, problem)
+                    self.address_book.record_failure(up.address, now_us, problem)
             self._outbox.after("dial", 0)
             return None
         if up.address is not None:
             if up.dialled:
-                self.address_book.reached(up.peer_id, up.address)
+                self.address_book.record_success(up.peer_id, up.address)
             else:  # an inbound peer's address is only its own claim
-                self.address_book.claimed(up.peer_id, up.address)
+                self.address_book.record_advertised(up.peer_id, up.address)
             self._remember(up.peer_id, up.address)
         others = self._links_to(up.peer_id)
         known = next((link for link in others if link.process == up.process), None)
@@ -296,14 +296,14 @@ class Peering:
             others.remove(known)
             self._drop(known, "replaced by a newer link", is_replaced=True)
         elif len(others) > 1:
-            waiting = next(link for link in others if not self.key_use.has_key(link, now_us))
+            waiting = next(link for link in others if not self.duplicate_keys.has_key(link, now_us))
             others.remove(waiting)
             self._drop(waiting, "a third process uses the same key")
         elif not others and not self._has_room_for(up):
             self._send_peers(up.link, up.peer_id, up.scope)
             token = ping_token(self._capabilities | Capability.FULL, 0)
             self._outbox.send(up.link, Ping(token, self._outbox.now.wall_us))
-            self._outbox.put(DropLink(up.link, TURNED_AWAY))
+            self._outbox.put(DropLink(up.link, REFUSED_WHEN_FULL))
             self._has_refused_peer = True
             return None
         address = up.address if up.dialled else None
@@ -317,7 +317,7 @@ class Peering:
             drop_oldest(self.relays, MAX_RELAYS_KEPT)
         elif not up.dialled:
             self.reached_ms[up.scope] = self._outbox.local_ms
-        self.key_use.linked(link)
+        self.duplicate_keys.on_link_up(link)
         if known is None and not others:
             self._outbox.emit(PeerUp(up.peer_id))
         for other in others:  # check whether the other process with this key is alive
@@ -367,7 +367,7 @@ class Peering:
         if self._remembered.get(peer_id) != address:
             self._remembered[peer_id] = address
             drop_oldest(self._remembered, self._config.address_book_limit)
-            self._saver.add_peer(peer_id, address)
+            self._write_queue.add_peer(peer_id, address)
 
     def _replaces(self, up: LinkUp, known: Link) -> bool:
         """Return whether a new link replaces the existing link to the same process.
@@ -394,15 +394,15 @@ class Peering:
             self._lose(link, self._ban(link, down.reason) if down.violation else down.reason)
 
     def on_goodbye(self, link: Link, _: Goodbye) -> None:
-        self._drop(link, "it left", for_good=True)
+        self._drop(link, "it left", is_permanent=True)
         if link.peer_id not in self.by_peer:
             is_needed = link.peer_id in self._needed
-            self.address_book.left(link.peer_id, self._outbox.now_us, is_needed=is_needed)
+            self.address_book.record_goodbye(link.peer_id, self._outbox.now_us, is_needed=is_needed)
         self._emit_peer_down(link, "it left")
         self._outbox.after("dial", 0)
         self._has_changed = True
 
-    def punish(self, link: Link, violation: str) -> None:
+    def disconnect_and_ban(self, link: Link, violation: str) -> None:
         """Close the link after a protocol violation, and ban its peer for ``ban_us``."""
         reason = self._ban(link, violation)
         self._outbox.put(DropLink(link.id, reason, violation=True))
@@ -447,9 +447,9 @@ class Peering:
             self._outbox.emit(PeerDown(link.peer_id, reason))
 
     def _remove_link(
-        self, link: Link, *, for_good: bool = False, is_replaced: bool = False
+        self, link: Link, *, is_permanent: bool = False, is_replaced: bool = False
     ) -> None:
-        """Remove a closed link. ``for_good``: its process has shut down. ``is_replaced``: its
+        """Remove a closed link. ``is_permanent``: its process has shut down. ``is_replaced``: its
         process has a newer link.
         """
         del self.links[link.id]
@@ -459,9 +459,9 @@ class Peering:
             if other is not None:
                 self.by_peer[link.peer_id] = other
         if not is_replaced:
-            self.key_use.lost(link, other, for_good=for_good)
+            self.duplicate_keys.on_link_lost(link, other, is_permanent=is_permanent)
         self._correct_clock()
-        for callback in self.when_lost:
+        for callback in self.link_lost_callbacks:
             callback(link)
 
     # ---------------------------------------------------------------- dialling
@@ -476,7 +476,9 @@ class Peering:
 
     def _fail(self, address: Address, problem: str, needed: Collection[PeerId]) -> None:
         now_us = self._outbox.now_us
-        self.address_book.failed(address, now_us, problem, needed=needed, kept=self._witnesses)
+        self.address_book.record_failure(
+            address, now_us, problem, needed=needed, kept=self._witnesses
+        )
 
     def learn(self, address: Address, peer_id: PeerId | None) -> None:
         """Add an address, and dial if needed. Without ``peer_id`` it is a bootstrap address."""
@@ -620,20 +622,23 @@ class Peering:
 
     def ping(self) -> None:
         self._outbox.after("ping", jittered(self._config.ping_us, self._random))
-        if self._outbox.clock.jump_us and self._outbox.now_us >= self._outbox.clock.judge_us:
+        if (
+            self._outbox.clock.jump_us
+            and self._outbox.now_us >= self._outbox.clock.jump_deadline_us
+        ):
             self._resolve_clock_jump()
         self._mark_guests()
         self._mesh = self._current_mesh()
         for link in self.links.values():
             self._send_ping(link)
-            for callback in self.when_pinged:
+            for callback in self.ping_callbacks:
                 callback(link)
 
     def _current_mesh(self) -> int:
         if not self._witnesses:
             return NO_MESH
         links = filter(None, map(self.by_peer.get, self._witnesses))
-        responsive = [link.peer_id for link in links if link.is_heard(self._outbox.now_us)]
+        responsive = [link.peer_id for link in links if link.is_responsive(self._outbox.now_us)]
         return mesh_digest([self._own_id, *responsive])
 
     def _send_ping(self, link: Link) -> None:
@@ -675,7 +680,7 @@ class Peering:
 
     def on_pong(self, link: Link, pong: Pong) -> None:
         """Update the link's round trip and clock offset, and resolve a duplicate key."""
-        round_trip_us = link.trips.answered(pong.token, self._outbox.now_us)
+        round_trip_us = link.trips.on_pong(pong.token, self._outbox.now_us)
         if round_trip_us is None:
             return
         here_us = self._outbox.now.wall_us - self._outbox.clock.jump_us
@@ -688,7 +693,7 @@ class Peering:
         self._correct_clock()
         self._report_skew()
         others = self._links_to(link.peer_id)
-        if len(others) > 1 and self.key_use.answered(link):
+        if len(others) > 1 and self.duplicate_keys.on_pong(link):
             self.by_peer[link.peer_id] = link
             for other in others:
                 if other is not link:
@@ -696,12 +701,12 @@ class Peering:
 
     def _correct_clock(self) -> None:
         """Update the network clock from the clock offsets of the direct links."""
-        if self._outbox.clock.is_in_doubt:
+        if self._outbox.clock.is_jump_unconfirmed:
             return  # if this machine was suspended, all peers appear to be hours ahead
         # A relay could shift the clocks of all its tunnels by delaying one direction.
         offsets = [link.clock.offset_us for link in self.links.values() if link.via is None]
         self._outbox.clock.update([offset for offset in offsets if offset is not None])
-        self._settling.schedule_release()  # its deadline depends on the correction
+        self._apply_scheduler.schedule_release()  # its deadline depends on the correction
 
     def _report_skew(self) -> None:
         """Emit ``ClockSkew`` when our clock leaves the bound, returns, or jumps outside it."""
@@ -718,15 +723,18 @@ class Peering:
         clock, links = self._outbox.clock, list(self.links.values())
         offsets = [link.clock.offset_us or 0 for link in links if not link.trips.is_awaited]
         refuting = [offset for offset in offsets if abs(offset) < abs(offset - clock.jump_us)]
-        if clock.is_in_doubt and 2 * len(refuting) > len(offsets):
-            clock.is_in_doubt, clock.judge_us = False, self._outbox.now_us + REFUTED_JUMP_US
+        if clock.is_jump_unconfirmed and 2 * len(refuting) > len(offsets):
+            clock.is_jump_unconfirmed, clock.jump_deadline_us = (
+                False,
+                self._outbox.now_us + DISPUTED_JUMP_US,
+            )
         else:
             for link in links:
                 # Its samples predate the jump, which may have been a suspend.
                 if link.trips.is_awaited:
                     link.clock = ClockOffset()
                 link.clock.shift(-clock.jump_us)
-            clock.believe_jump()
+            clock.accept_jump()
         self._correct_clock()
         self._report_skew()
 
@@ -745,5 +753,5 @@ class Peering:
                 self._outbox.put(DropLink(link.id, reason))
                 self._lose(link, reason)
             elif link.dialled and now_us - link.opened_us > self._config.stood_us:
-                self.address_book.stood(link.peer_id)
+                self.address_book.reset_backoff(link.peer_id)
                 self._refused_by.pop(link.address or b"", None)

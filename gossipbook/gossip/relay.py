@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from gossipbook.errors import BadSignature, ProtocolViolation, RemoteError
-from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.decoding import MAX_HEADS
 from gossipbook.gossip.fetching import Fetching, News, Span, cut_run
@@ -25,7 +25,7 @@ from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.mesh import NO_MESH
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import Peering
-from gossipbook.gossip.write_queue import Saver
+from gossipbook.gossip.write_queue import WriteQueue
 from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import Entry, decode_run, encode_run
 from gossipbook.log.frontier import Head
@@ -63,8 +63,8 @@ class Relay:
         config: GossipConfig,
         outbox: Outbox,
         random: SeededRandom,
-        saver: Saver,
-        settling: Settling,
+        write_queue: WriteQueue,
+        apply_scheduler: ApplyScheduler,
         peering: Peering,
         fetching: Fetching,
         forks: Forks,
@@ -75,8 +75,8 @@ class Relay:
         self._config = config
         self._outbox = outbox
         self._random = random
-        self._saver = saver
-        self._settling = settling
+        self._write_queue = write_queue
+        self._apply_scheduler = apply_scheduler
         self._peering = peering
         self._fetching = fetching
         self._forks = forks
@@ -205,7 +205,7 @@ class Relay:
         if valid:
             added = self._replica.add(valid, local_ms=self._outbox.local_ms)
             error = added.invalid
-            self._saver.add(added.entries, added.proofs)
+            self._write_queue.add(added.entries, added.proofs)
             authors = dict.fromkeys([entry.author for entry in valid])
             for author in authors:
                 self._on_log_extended(author, link, announce_only=checked.reply)
@@ -223,8 +223,8 @@ class Relay:
                 ).items():
                     self._fetching.learn(link, author, max(length, link.known_length(author)))
                     self._fetching.want(author, self._pull_delay_us(link, author), length)
-            self._settling.schedule()
-            self._settling.schedule_release()
+            self._apply_scheduler.schedule()
+            self._apply_scheduler.schedule_release()
         if link is not None:
             self._fetching.on_received(link, checked.spans)
         if len(valid) < len(verified.entries):
@@ -233,7 +233,7 @@ class Relay:
                 if kept is None:  # a valid copy may have been skipped as a duplicate meanwhile
                     self._fetching.want(entry.author, 0)
         if error is not None and link is not None:
-            self._peering.punish(link, str(error))
+            self._peering.disconnect_and_ban(link, str(error))
         return link, has_own
 
     def _on_log_extended(self, author: PeerId, link: Link | None, *, announce_only: bool) -> None:
@@ -269,12 +269,12 @@ class Relay:
         if ours.forked_at is not None and (
             head.forked_at is None or head.forked_at > ours.forked_at
         ):
-            if self._peering.may_ask(link):
+            if self._peering.allow_request(link):
                 self._forks.prove_to(link, author, again=from_frontier)
         elif (
             head.forked_at is not None
             and (ours.forked_at is None or ours.forked_at > head.forked_at)
-            and self._peering.may_ask(link)
+            and self._peering.allow_request(link)
         ):
             self._outbox.send(link.id, News((), (ours,)))  # the peer responds with its fork proof
         if length > ours.length:

@@ -53,7 +53,7 @@ class Requests:
     _random: SeededRandom
     _due_us: dict[PeerId, int] = field(default_factory=dict)  # by author: when to request
     _wanted: dict[PeerId, int] = field(default_factory=dict)  # by author: the target length
-    on_order: dict[PeerId, list[Range]] = field(default_factory=dict)
+    in_flight: dict[PeerId, list[Range]] = field(default_factory=dict)
     _link_load: dict[LinkId, int] = field(default_factory=dict)  # entries in flight
     _answered_us: dict[LinkId, int] = field(default_factory=dict)  # time of the latest response
     _expiry_us: int = _NEVER_US  # a lower bound on the earliest deadline
@@ -74,7 +74,7 @@ class Requests:
         """Cancel the scheduled request if the log has reached the wanted length. Return whether
         ``wake_us`` may have changed.
         """
-        if length < self._wanted.get(author, WHOLE_LOG) or author in self.on_order:
+        if length < self._wanted.get(author, WHOLE_LOG) or author in self.in_flight:
             return False
         due_us = self._due_us.pop(author)
         del self._wanted[author]
@@ -90,12 +90,12 @@ class Requests:
     @property
     def authors(self) -> list[PeerId]:
         """The authors with missing entries, whether requested yet or not."""
-        return list(self._due_us | self.on_order)
+        return list(self._due_us | self.in_flight)
 
     def requested_bytes(self) -> dict[LinkId, int]:
         """Return the expected number of bytes in flight on each link."""
         sizes: dict[LinkId, int] = {}
-        for request in chain.from_iterable(self.on_order.values()):
+        for request in chain.from_iterable(self.in_flight.values()):
             size_bytes = (request.end - request.first) * request.entry_bytes
             sizes[request.link] = sizes.get(request.link, 0) + size_bytes
         return sizes
@@ -108,13 +108,13 @@ class Requests:
         """
         if now_us < self._expiry_us:
             return []
-        for ranges in self.on_order.values():
+        for ranges in self.in_flight.values():
             for at, request in enumerate(ranges):
                 if self._deadline_us(request) <= now_us and may_arrive(request):
                     ranges[at] = request._replace(deadline_us=now_us + BUSY_US)
         late = [
             (author, request.link)
-            for author, ranges in self.on_order.items()
+            for author, ranges in self.in_flight.items()
             for request in ranges
             if self._deadline_us(request) <= now_us
         ]
@@ -137,7 +137,7 @@ class Requests:
         """Record that the entries [first, end) arrived on ``link``. Return whether any of them had
         been requested from it.
         """
-        before = self.on_order.get(author)
+        before = self.in_flight.get(author)
         if before is None:
             return False
         after = [
@@ -151,27 +151,27 @@ class Requests:
         )
         kept = [request for request in after if request.first < request.end]
         if kept:
-            self.on_order[author] = kept
+            self.in_flight[author] = kept
         else:
-            del self.on_order[author]
+            del self.in_flight[author]
         if after != before:
             self._answered_us[link] = now_us
         return after != before
 
     def drop_overdue(self, author: PeerId, is_overdue: Callable[[Range], bool]) -> None:
         """Drop the author's overdue requests before their deadline, so that they can be retried."""
-        if author in self.on_order:
+        if author in self.in_flight:
             self._keep(author, lambda request: not is_overdue(request))
 
     def on_unavailable(self, author: PeerId, link: LinkId) -> None:
         """Drop the requests for an author's entries that the link turns out not to hold."""
-        if author in self.on_order:
+        if author in self.in_flight:
             self._keep(author, lambda request: request.link != link)
 
-    def forget_link(self, link: LinkId, now_us: int) -> None:
+    def remove_link(self, link: LinkId, now_us: int) -> None:
         orphaned = [
             author
-            for author, ranges in self.on_order.items()
+            for author, ranges in self.in_flight.items()
             if any(request.link == link for request in ranges)
         ]
         for author in orphaned:
@@ -187,7 +187,7 @@ class Requests:
         have: Callable[[PeerId], int],
         claims: Callable[[PeerId], list[tuple[LinkId, int]]],
         next_missing: Callable[[PeerId, int], int],
-        patience_us: Callable[[LinkId, int], int],
+        timeout_us: Callable[[LinkId, int], int],
         offer: Callable[[LinkId, PeerId, int], Offer] = lambda *_: Offer(),
     ) -> dict[LinkId, list[tuple[PeerId, int, int]]]:
         """Return the requests to send now, as (author, first, count) by link.
@@ -196,14 +196,14 @@ class Requests:
         - ``claims``: the links that claim a longer log, with their lengths.
         - ``next_missing``: skips entries that arrived early and wait for their predecessors, which
           would otherwise be fetched again in a tight loop.
-        - ``patience_us``: the timeout of a request to a link for a number of entries.
+        - ``timeout_us``: the timeout of a request to a link for a number of entries.
         - ``offer``: how many entries fit a link's window, given its bytes in flight.
         """
         planned: dict[LinkId, list[tuple[PeerId, int, int]]] = {}
         room: dict[LinkId, int] = {}  # entries that this plan may still request from each link
         config, requested_bytes = self._config, self.requested_bytes()
         for author in [author for author, due in self._due_us.items() if due <= now_us]:
-            ranges = self.on_order.get(author, [])
+            ranges = self.in_flight.get(author, [])
             claimed = claims(author)
             first = have(author)
             while len(ranges) < config.fetches_per_author:
@@ -224,16 +224,16 @@ class Requests:
                 room[link] -= count
                 self._link_load[link] = self._link_load.get(link, 0) + count
                 planned.setdefault(link, []).append((author, first, count))
-                deadline_us = now_us + patience_us(link, count)
+                deadline_us = now_us + timeout_us(link, count)
                 ranges.append(Range(link, first, first + count, deadline_us, mark, entry_bytes))
-                self.on_order[author] = ranges
+                self.in_flight[author] = ranges
             if len(ranges) >= config.fetches_per_author or all(end <= first for _, end in claimed):
                 del self._due_us[author]  # rescheduled when a request completes or expires
                 del self._wanted[author]
             else:
                 self._due_us[author] = now_us + BUSY_US  # every link is busy
-        on_order = chain.from_iterable(self.on_order.values())
-        self._expiry_us = min(map(self._deadline_us, on_order), default=_NEVER_US)
+        in_flight = chain.from_iterable(self.in_flight.values())
+        self._expiry_us = min(map(self._deadline_us, in_flight), default=_NEVER_US)
         self._set_wake()
         return planned
 
@@ -244,12 +244,12 @@ class Requests:
         return min(config.chunk_entries, limit - self._link_load.get(link, 0))
 
     def _keep(self, author: PeerId, keep: Callable[[Range], bool]) -> None:
-        before = self.on_order[author]
+        before = self.in_flight[author]
         kept = [request for request in before if keep(request)]
         if kept:
-            self.on_order[author] = kept
+            self.in_flight[author] = kept
         else:
-            del self.on_order[author]
+            del self.in_flight[author]
         for request in before:
             if request not in kept:
                 self._link_load[request.link] -= request.end - request.first

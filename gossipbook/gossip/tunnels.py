@@ -133,7 +133,7 @@ class _Witness:
     """Another witness's latest ``Seeking``, and the state of the routes to it."""
 
     time_ms: int = 0  # of its latest `Seeking`
-    heard_us: int | None = None
+    last_seen_us: int | None = None
     budget: TokenBucket = field(default_factory=lambda: TokenBucket(1, 4))
     relays: dict[PeerId, Address] = field(default_factory=dict)  # from its latest `Seeking`
     untried: set[PeerId] = field(default_factory=set)
@@ -180,15 +180,15 @@ class Tunnels:
             peering.announce(flag, is_set, at_once=False)
         outbox.add_timer("seek", self._seek)
         outbox.add_timer("tunnel", self._open_tunnels)
-        peering.when_lost.append(self._on_lost)
-        peering.when_pinged.append(self._move_if_slow)
+        peering.link_lost_callbacks.append(self._on_lost)
+        peering.ping_callbacks.append(self._move_if_slow)
 
-    def heard_us(self, witness: PeerId) -> int | None:
+    def last_seen_us(self, witness: PeerId) -> int | None:
         """Return when a ``Seeking`` last proved that this witness is online; None if none has."""
         other = self._others.get(witness)
-        return None if other is None else other.heard_us
+        return None if other is None else other.last_seen_us
 
-    def look(self) -> None:
+    def after_step(self) -> None:
         """Update the missing witnesses if the membership has changed. Runs after each step."""
         membership = self._replica.sealed.membership
         if membership is not self._membership:
@@ -303,14 +303,14 @@ class Tunnels:
             return
         other = self._others.setdefault(key, _Witness())
         is_fresh = other.time_ms < seeking.time_ms <= self._outbox.local_ms + MAX_AHEAD_MS
-        if not is_fresh or other.budget.is_empty(now_us) or not self._peering.may_ask(link):
+        if not is_fresh or other.budget.is_empty(now_us) or not self._peering.allow_request(link):
             return
         if not verify(
             key, seeking.signed_bytes(self._replica.genesis.network_id), seeking.signature
         ):
             raise BadSignature("it sent a Seeking with an invalid signature")
         other.budget.take(1, now_us)
-        other.time_ms, other.heard_us = seeking.time_ms, now_us
+        other.time_ms, other.last_seen_us = seeking.time_ms, now_us
         seeking = self._in_scope(seeking, link)
         if key in self._peering.by_peer:
             seeking = seeking._replace(address=self._address_of(key))
@@ -448,7 +448,7 @@ class Tunnels:
         link = self._peering.by_peer.get(target)
         return link is not None and link.via is None and link.has(Capability.TUNNELS)
 
-    def why_refuse(
+    def refusal_reason(
         self,
         caller: PeerId,
         target: PeerId,

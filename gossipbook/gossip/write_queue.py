@@ -12,7 +12,7 @@ from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import Write
 
 
-class Saver:
+class WriteQueue:
     """Batches received entries, fork proofs, peer addresses and other state into transactions.
 
     The peer's own entries are written without delay: see ``save_own``.

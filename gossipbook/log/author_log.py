@@ -121,7 +121,7 @@ class AuthorLog:
         """Return the retained entries that are void or still waiting for their ancestors."""
         return [*self._void.values(), *self._waiting.values()]
 
-    def forget_before(self, length: int) -> None:
+    def prune_before(self, length: int) -> None:
         """Prune the entries below seq ``length``, which must all be sealed."""
         assert length <= self.sealed_length, "only sealed entries may be pruned"
         if length > self.first:
@@ -193,7 +193,7 @@ class AuthorLog:
             return Offered([entry], [], None, False, False)
         proof = self._find_fork(entry)
         if proof is not None:
-            return self.convict(proof)
+            return self.apply_fork_proof(proof)
         if seq < self.length:
             return _DUPLICATE
         if self.proof is not None and seq >= self.proof.seq:
@@ -213,7 +213,7 @@ class AuthorLog:
             self._waiting_bytes -= following.size_bytes
             proof = self._find_fork(following)
             if proof is not None:
-                forked = self.convict(proof)
+                forked = self.apply_fork_proof(proof)
                 voided = {id(void) for void in forked.voided}
                 return forked._replace(
                     added=[entry for entry in added if id(entry) not in voided],
@@ -223,7 +223,7 @@ class AuthorLog:
             added.append(following)
         return Offered(added, [], None, False, False)
 
-    def convict(self, proof: ForkProof) -> Offered:
+    def apply_fork_proof(self, proof: ForkProof) -> Offered:
         """Apply a verified fork proof, which voids the unsealed entries from its seq on.
 
         A proof of a later fork than the known one has no effect.
@@ -250,7 +250,7 @@ class AuthorLog:
         for signed in self._at_fork:
             if before is not None and signed.header.prev != before.id:
                 earlier = self._prove(signed_header(before), signed)
-                deeper = self.convict(earlier)
+                deeper = self.apply_fork_proof(earlier)
                 return deeper._replace(voided=deeper.voided + voided)
         return _DUPLICATE if proof.seq == forked_at else Offered([], voided, proof, False, False)
 

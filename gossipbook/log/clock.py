@@ -39,7 +39,7 @@ JUMP_CONFIRMATION_US = 2_000_000
 during it, so it is well below the 5 s after which they are refused.
 """
 
-REFUTED_JUMP_US = 5_000_000
+DISPUTED_JUMP_US = 5_000_000
 """The additional time that a jump must last if most peers contradict it. They may be as wrong as
 our clock was before it was set. If they are right, the user should be warned.
 """
@@ -103,28 +103,28 @@ class NetworkClock:
         """The lead of the median clock over this machine's, in microseconds, unbounded."""
         self.jump_us = 0
         """The size of an unaccepted wall clock jump, negative if backwards; otherwise 0."""
-        self.judge_us = 0
+        self.jump_deadline_us = 0
         """The monotonic time at which to decide whether to accept the jump."""
-        self.is_in_doubt = False
+        self.is_jump_unconfirmed = False
         """Whether a jump awaits confirmation by peers. Nothing is signed meanwhile."""
         self._is_linked = False
         self._ahead_us: int | None = None  # the wall clock's lead over the monotonic clock
         self._middle_us = (0, 0)
 
-    def look(self, now: Instant) -> None:
+    def detect_jump(self, now: Instant) -> None:
         """Detect whether the wall clock has jumped since the previous call."""
         ahead_us, jump_before_us = now.wall_us - now.monotonic_us, self.jump_us
         self.jump_us = 0 if self._ahead_us is None else ahead_us - self._ahead_us
         if abs(self.jump_us) <= MAX_STEP_US:
-            self.believe_jump()
+            self.accept_jump()
             self._ahead_us = ahead_us
         elif abs(self.jump_us - jump_before_us) > MAX_STEP_US:
-            self.judge_us = now.monotonic_us + JUMP_CONFIRMATION_US
-            self.is_in_doubt = self._is_linked
+            self.jump_deadline_us = now.monotonic_us + JUMP_CONFIRMATION_US
+            self.is_jump_unconfirmed = self._is_linked
 
-    def believe_jump(self) -> None:
+    def accept_jump(self) -> None:
         """Accept the jump: the next reading of the wall clock becomes the new reference."""
-        self._ahead_us, self.jump_us, self.is_in_doubt = None, 0, False
+        self._ahead_us, self.jump_us, self.is_jump_unconfirmed = None, 0, False
 
     def update(self, link_offsets_us: Iterable[int]) -> None:
         offsets_us = tuple(link_offsets_us)

@@ -41,7 +41,7 @@ NO_ENTRY = EntryId(bytes(32))
 
 MAX_PAYLOAD_BYTES = 65_536
 MAX_HEADER_BYTES = 192
-MAX_NAMES = 1_024
+MAX_DEPENDENCIES = 1_024
 MAX_SEQ = (1 << 63) - 1
 MAX_RUN_ENTRIES = 1_024
 MAX_RUN_BYTES = 262_144
@@ -154,7 +154,7 @@ class Entry:
 
     @property
     def header(self) -> Header:
-        packed = pack_names(self.names)
+        packed = pack_dependencies(self.names)
         size, payload_hash = len(self.payload), hash_bytes(_PAYLOAD_TAG, packed, self.payload)
         return Header(self.author, self.seq, self.prev, self.hlc, self.kind, size, payload_hash)
 
@@ -187,7 +187,7 @@ def sign_entry(
     kind: int = KIND_COMMANDS,
 ) -> Entry:
     """Create and sign an entry. The caller must use each ``seq`` only once."""
-    packed = pack_names(names)
+    packed = pack_dependencies(names)
     entry_id = _entry_id(network_id, keypair.peer_id, seq, prev, hlc, kind, packed, payload)
     return Entry(
         author=keypair.peer_id,
@@ -234,14 +234,14 @@ def restore_entry(
         prev=prev,
         hlc=hlc,
         kind=kind,
-        names=unpack_names(names, author),
+        names=unpack_dependencies(names, author),
         payload=payload,
         signature=signature,
         entry_id=_entry_id(network_id, author, seq, prev, hlc, kind, names, payload),
     )
 
 
-def signature_is_good(author: PeerId, entry_id: EntryId, signature: bytes) -> bool:
+def signature_is_valid(author: PeerId, entry_id: EntryId, signature: bytes) -> bool:
     """Return whether ``author`` signed the entry with this id. Takes about 60 us."""
     return verify(author, _SIGNATURE_PREFIX + entry_id, signature)
 
@@ -258,7 +258,7 @@ class SignedHeader:
     def check(self, network_id: bytes) -> EntryId:
         """Verify the signature, and return the entry's id. Raises BadSignature."""
         entry_id = self.header.id(network_id)
-        if not signature_is_good(self.header.author, entry_id, self.signature):
+        if not signature_is_valid(self.header.author, entry_id, self.signature):
             raise BadSignature(
                 f"the signature of entry {short(self.header.author)}:{self.header.seq} is invalid"
             )
@@ -277,7 +277,7 @@ def encode_run(entries: Sequence[Entry]) -> bytes:
     first = entries[0]
     fields: list[Encodable] = [first.author, first.seq, first.prev]
     for entry in entries:
-        names = pack_names(entry.names)
+        names = pack_dependencies(entry.names)
         fields += (entry.hlc, entry.kind, names, entry.payload, entry.signature)
     return encode(fields)
 
@@ -342,18 +342,18 @@ class _RunDecoder:
 decode_run = _RunDecoder()
 
 
-def pack_names(names: Iterable[Name]) -> bytes:
+def pack_dependencies(names: Iterable[Name]) -> bytes:
     """Encode causal dependencies, 40 bytes each."""
     return b"".join([_DEPENDENCY.pack(*name) for name in names])
 
 
-def unpack_names(data: bytes, author: PeerId) -> tuple[Name, ...]:
+def unpack_dependencies(data: bytes, author: PeerId) -> tuple[Name, ...]:
     """Decode the causal dependencies of an entry by ``author``. Raises InvalidEntry."""
     if not data:
         return ()
-    if len(data) % _DEPENDENCY.size or len(data) > MAX_NAMES * _DEPENDENCY.size:
+    if len(data) % _DEPENDENCY.size or len(data) > MAX_DEPENDENCIES * _DEPENDENCY.size:
         raise InvalidEntry(
-            f"an entry may have up to {MAX_NAMES} dependencies of {_DEPENDENCY.size} bytes each"
+            f"an entry may have up to {MAX_DEPENDENCIES} dependencies of {_DEPENDENCY.size} bytes each"
         )
     names = tuple((PeerId(other), length) for other, length in _DEPENDENCY.iter_unpack(data))
     authors = [other for other, _ in names]

@@ -156,7 +156,7 @@ class MergeOrder:
         seals."""
         return bisect_left(self._keys, hlc, key=lambda key: key[0])
 
-    def forget_sealed(self) -> list[Entry]:
+    def prune_sealed(self) -> list[Entry]:
         """Prune the sealed entries. Returns the remaining entries, which must be replayed."""
         assert not self.has_changed, "merge the pending changes first"
         tail = self._entries[self._final_count :]

@@ -10,7 +10,7 @@ references, so it retains nothing that the process would otherwise free.
 from collections.abc import Iterable
 from weakref import WeakValueDictionary
 
-from gossipbook.log.entry import Entry, signature_is_good
+from gossipbook.log.entry import Entry, signature_is_valid
 
 
 class Verifier:
@@ -45,7 +45,7 @@ class Verifier:
         if known is not None:
             return known
         self.checked_count += 1
-        if not signature_is_good(entry.author, entry.id, entry.signature):
+        if not signature_is_valid(entry.author, entry.id, entry.signature):
             return None
         self._verified[key] = entry
         return entry

@@ -8,6 +8,7 @@ import trio
 
 from gossipbook.errors import RemoteError, Unreachable
 from gossipbook.gossip import interface as gossip
+from gossipbook.gossip.events import DialRefused, Event
 from gossipbook.gossip.interface import Address
 from gossipbook.identity import short
 from gossipbook.peer.connections import Connections
@@ -33,9 +34,9 @@ class Dialer:
         endpoint: Endpoint | None,
         connections: Connections,
         give: Callable[[gossip.Input], None],
-        emit: Callable[[gossip.Event], None],
+        emit: Callable[[Event], None],
     ) -> None:
-        self.refusals: dict[Address, gossip.DialRefused] = {}
+        self.refusals: dict[Address, DialRefused] = {}
         """The latest refusal from each address, until a dial to that address succeeds."""
         self._protocol = protocol
         self._endpoint = endpoint
@@ -113,7 +114,7 @@ class Dialer:
             log.warning("%s; retrying", reason, extra={**self._own, "address": address.decode()})
 
     def _report_refusal(self, address: Address, reason: str) -> None:
-        refusal = gossip.DialRefused(gossip.shown(address), reason)
+        refusal = DialRefused(gossip.shown(address), reason)
         if self.refusals.get(address) != refusal:
             self.refusals[address] = refusal
             drop_oldest(self.refusals, self._protocol.config.address_book_limit)

@@ -38,6 +38,7 @@ from gossipbook.errors import (
 )
 from gossipbook.genesis import time_at
 from gossipbook.gossip import interface as gossip
+from gossipbook.gossip.events import Event, PeerDown, PeerEvent, PeerUp
 from gossipbook.log.clock import Instant
 from gossipbook.log.verification import Verifier
 from gossipbook.peer.connections import FAREWELL_S, FLUSH_POLL_S, Connections
@@ -87,7 +88,7 @@ class Driver:
         self.ledger = LedgerIo(ledger, self.give)
         self.junction = Junction(protocol, self.give)
         self.updates: Subscribers[Update] = Subscribers()
-        self.events: Subscribers[gossip.PeerEvent] = Subscribers()
+        self.events: Subscribers[PeerEvent] = Subscribers()
         self.log = EventLog(protocol.own_id)
         self.writer = Writer(store=store, give=self.give)
         self.connections = Connections(protocol=protocol, give=self.give, event_log=self.log)
@@ -290,12 +291,12 @@ class Driver:
         self._timer_s = at_us / 1e6
         self._timer.deadline = self._timer_s
 
-    def _emit(self, event: gossip.Event) -> None:
+    def _emit(self, event: Event) -> None:
         if isinstance(event, Update):
             self.updates.publish(event)
             return
         address = via = None
-        if isinstance(event, gossip.PeerUp | gossip.PeerDown):
+        if isinstance(event, PeerUp | PeerDown):
             address = self.protocol.address_book.address_of(event.peer_id)
             via = link.via if (link := self.protocol.link_to(event.peer_id)) else None
         self.log.event(event, address, trio.current_time(), via)

@@ -21,7 +21,23 @@ from math import inf
 from typing import Any
 
 from gossipbook.gossip import interface as gossip
-from gossipbook.gossip.interface import Address, PeerEvent
+from gossipbook.gossip.events import (
+    CaughtUp,
+    ClockSkew,
+    DialRefused,
+    Divergence,
+    FellBehind,
+    FinalityResumed,
+    FinalityStalled,
+    ForkProven,
+    MembersChanged,
+    NetworkContinued,
+    PeerDown,
+    PeerEvent,
+    PeerUp,
+    SyncProgress,
+)
+from gossipbook.gossip.interface import Address
 from gossipbook.gossip.peering import NO_ROOM
 from gossipbook.identity import PeerId, short
 from gossipbook.util.limits import TokenBucket
@@ -71,20 +87,18 @@ class EventLog:
         """
         reason = getattr(event, "reason", None)
         match event:
-            case gossip.PeerUp(peer_id) if via is not None:
+            case PeerUp(peer_id) if via is not None:
                 line = f"{event} via {short(via)}"
                 self._link_line(line, now_s, None, peer=short(peer_id), via=short(via))
-            case gossip.PeerUp(peer_id) | gossip.PeerDown(peer_id):
+            case PeerUp(peer_id) | PeerDown(peer_id):
                 self._link_line(str(event), now_s, address, peer=short(peer_id), reason=reason)
-            case gossip.DialRefused(where) if reason == NO_ROOM and self._lines.take(
-                1, now_s * 1e6
-            ):
+            case DialRefused(where) if reason == NO_ROOM and self._lines.take(1, now_s * 1e6):
                 _links.warning(str(event), extra=self._fields(address=where, reason=reason))
-            case gossip.DialRefused(where):
+            case DialRefused(where):
                 self._link_line(str(event), now_s, None, address=where, reason=reason)
-            case gossip.CaughtUp() | gossip.FellBehind() | gossip.FinalityResumed():
+            case CaughtUp() | FellBehind() | FinalityResumed():
                 self._peer_line(event, serious=False, reason=reason)
-            case gossip.FinalityStalled(present, needed, witnesses):
+            case FinalityStalled(present, needed, witnesses):
                 problems = {
                     short(witness.peer_id): witness.problem
                     for witness in witnesses
@@ -93,24 +107,24 @@ class EventLog:
                 votes: dict[str, Any] = {"present": present, "needed": needed, "cause": event.cause}
                 recovers = event.can_recover
                 self._peer_line(event, problems=problems, can_recover=recovers, **votes)
-            case gossip.MembersChanged(members, witnesses):
+            case MembersChanged(members, witnesses):
                 count = None if members is None else len(members)
                 self._peer_line(event, serious=False, members=count, witnesses=len(witnesses))
-            case gossip.NetworkContinued(genesis):
+            case NetworkContinued(genesis):
                 self._peer_line(event, serious=False, network_id=genesis.network_id.hex())
-            case gossip.ForkProven(proof):
+            case ForkProven(proof):
                 text = event.tell_author(short) if proof.author == self._own_id else None
                 self._peer_line(event, text, author=short(proof.author), seq=proof.seq)
-            case gossip.ClockSkew(offset_us, beyond):
+            case ClockSkew(offset_us, beyond):
                 offset_s = offset_us / 1e6
                 self._peer_line(event, serious=beyond, offset_s=offset_s, beyond_bound=beyond)
-            case gossip.Divergence():
+            case Divergence():
                 peer = None if event.peer_id is None else short(event.peer_id)
                 names = "status", "market", "side", "price_ticks", "cut"
                 place = {name: getattr(event, name) for name in names}
                 self._peer_line(event, peer=peer, detail=event.detail or None, **place)
 
-    def syncing(self, progress: gossip.SyncProgress) -> None:
+    def syncing(self, progress: SyncProgress) -> None:
         """Log the progress of a state sync."""
         _peer.info(str(progress), extra=self._fields(**asdict(progress)))
 
@@ -118,7 +132,7 @@ class EventLog:
         """Log that an authenticated connection was refused as a link."""
         text = f"no link to {short(peer_id)}: {reason}"
         self._link_line(text, now_s, address, peer=short(peer_id), reason=reason)
-        if reason == gossip.TURNED_AWAY:
+        if reason == gossip.REFUSED_WHEN_FULL:
             self._warn_full(now_s)
 
     def _warn_full(self, now_s: float) -> None:

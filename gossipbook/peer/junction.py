@@ -71,7 +71,7 @@ class Junction:
         end = _End(leg, trio.CancelScope(deadline=trio.current_time() + WAIT_S))
         try:
             is_awaited = self._waiting(leg.target, leg.peer_id) is not None
-            if refusal := self._tunnels.why_refuse(*pair, self._ends, is_awaited=is_awaited):
+            if refusal := self._tunnels.refusal_reason(*pair, self._ends, is_awaited=is_awaited):
                 log.debug("no tunnel from %s to %s: %s", *map(short, pair), refusal)
                 return
             if (older := self._ends.get(pair)) is not None:

@@ -83,7 +83,7 @@ async def open_peers(
             )
             for index, (keypair, transport) in enumerate(zip(keys, transports, strict=True))
         ]
-        await find_each_other(peers, options.get("config") or GossipConfig())
+        await wait_until_linked(peers, options.get("config") or GossipConfig())
         yield peers
 
 
@@ -97,7 +97,7 @@ def check_peer_counts(genesis: Genesis, count: int, witnesses: int, *, function:
         raise UsageError(f"witnesses={witnesses!r} of {count} peers; give 0 to {count}")
 
 
-async def find_each_other(
+async def wait_until_linked(
     peers: Sequence[Peer], config: GossipConfig, *, behind_nat: bool = False
 ) -> None:
     """Wait until every peer has enough links and has caught up. With ``behind_nat``, some peers

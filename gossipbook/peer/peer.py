@@ -36,17 +36,9 @@ from gossipbook.errors import (
 )
 from gossipbook.genesis import Genesis, time_at
 from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.events import CaughtUp, PeerEvent, PeerUp
 from gossipbook.gossip.flow_control import slowest_round_trip_us
-from gossipbook.gossip.interface import (
-    LOOPBACK,
-    PUBLIC,
-    Address,
-    CaughtUp,
-    Learn,
-    LinkId,
-    PeerEvent,
-    PeerUp,
-)
+from gossipbook.gossip.interface import LOOPBACK, PUBLIC, Address, Learn, LinkId
 from gossipbook.histogram import Distribution
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.ledger.query import LedgerPage, Query
@@ -62,7 +54,7 @@ from gossipbook.peer_view import (
     Reachability,
     Receipt,
     checked_client_id,
-    hold_equal_books,
+    have_equal_books,
     make_receipts,
 )
 from gossipbook.protocol.machine import GossipProtocol, TransportTraits
@@ -564,7 +556,7 @@ class Peer(PeerView):
             await self._wait_for_position(market, since, with_sums=aggregate is not None)
         await trio.lowlevel.checkpoint()
         self._require_open()
-        replica = self._settled()
+        replica = self._current_replica()
         snapshot: list[Update] = []
         if since is not None and market is not None:
             snapshot = [replica.market(market).history_since(since)]
@@ -581,7 +573,7 @@ class Peer(PeerView):
             subscription = Subscription(buffer, snapshot, wants, feeder.feed, feeder.wait_s)
         replica.watched = True
         subscribers.add(subscription)
-        self._settled()  # now that it is watched, schedule the next order expiry
+        self._current_replica()  # now that it is watched, schedule the next order expiry
         try:
             yield subscription
         finally:
@@ -606,7 +598,7 @@ class Peer(PeerView):
             with trio.move_on_after(self._catch_up_s):
                 await self.wait_until_caught_up()
         while not (
-            self._settled().market(market).has_come_to(final_position)
+            self._current_replica().market(market).has_reached(final_position)
             and (self.replica.past.is_agreed or not with_sums)
         ):
             self._require_open()
@@ -754,7 +746,7 @@ class Peer(PeerView):
         """The protocol state machine, for debugging. Do not feed it inputs."""
         return self._driver.protocol
 
-    def _settled(self) -> Replica:
+    def _current_replica(self) -> Replica:
         self._driver.apply_pending()
         return self._driver.protocol.replica
 
@@ -784,7 +776,7 @@ async def wait_until_equal(peers: Iterable[Peer]) -> None:
     has no side effects.
     """
     waiting = list(peers)
-    while not hold_equal_books(waiting):
+    while not have_equal_books(waiting):
         if all(peer._driver.closed for peer in waiting):
             raise PeerClosed("these peers were closed before their entries and books converged")
         await trio.sleep(POLL_S)

@@ -53,7 +53,7 @@ class Rule(NamedTuple):
 
     handle: Callable[[Link, Any], object]
     tokens: Callable[[Any], int] = lambda _: 0
-    """The message's cost in the link's ``requests_per_s`` budget; it is ignored if that is
+    """The message's cost in the link's request budget; it is ignored if that is
     exhausted. Only new votes have a cost, so their handlers charge it.
     """
     sender: Callable[[PeerId], bool] = lambda _: True
@@ -121,28 +121,28 @@ class GossipProtocol:
             backfill_bytes=backfill_bytes,
             transport=transport,
         )
-        self._saver = components.saver
-        self._settling = components.settling
+        self._write_queue = components.write_queue
+        self._apply_scheduler = components.apply_scheduler
         self._peering = components.peering
         self._fetching = components.fetching
         self._forks = components.forks
         self._relay = components.relay
         self._anti_entropy = components.anti_entropy
-        self._confirmation = components.confirmation
-        self._signing = components.signing
-        self._joining = components.joining
-        self._catching_up = components.catching_up
+        self._head_check = components.head_check
+        self._signer = components.signer
+        self._state_sync = components.state_sync
+        self._catch_up = components.catch_up
         self._exchange = components.exchange
         self.address_book = components.peering.address_book
         self.tunnels = components.tunnels
         self.divergences = components.divergences
         self.own = components.own
         self.checkpoints = components.checkpoints
-        self.agreed_sums = components.agreed_sums
+        self.trade_totals = components.trade_totals
         self.blocks = components.blocks
         self.backfill = components.backfill
         self.activation = components.activation
-        self.witnessing = components.witnessing
+        self.consensus = components.consensus
         self._on_input = self._input_handlers()
         self._rules = self._message_rules()
         assert self._rules.keys() == set(KINDS), "every message kind needs a rule"
@@ -152,10 +152,10 @@ class GossipProtocol:
             interface.Received: self._on_received,
             interface.TimerFired: lambda _: self._outbox.run_timers(),
             interface.Verified: self._on_verified,
-            interface.Persisted: self._signing.on_persisted,
-            interface.PersistFailed: self._signing.on_persist_failed,
-            interface.PersistUndecided: self._signing.on_persist_undecided,
-            interface.Submit: self._signing.on_submit,
+            interface.Persisted: self._signer.on_persisted,
+            interface.PersistFailed: self._signer.on_persist_failed,
+            interface.PersistUndecided: self._signer.on_persist_undecided,
+            interface.Submit: self._signer.on_submit,
             interface.Withdraw: lambda withdraw: self.own.withdraw(withdraw.token),
             interface.LinkUp: self._on_link_up,
             interface.LinkDown: self._peering.on_link_down,
@@ -187,20 +187,20 @@ class GossipProtocol:
             Pong: Rule(self._peering.on_pong),
             Peers: Rule(self._peering.on_peers, lambda peers: int(not peers.peers)),
             Goodbye: Rule(self._peering.on_goodbye),
-            YourHead: Rule(self._signing.on_your_head),
-            KeyInUse: Rule(self._signing.on_key_in_use),
-            Votes: Rule(self.witnessing.on_votes),
+            YourHead: Rule(self._signer.on_your_head),
+            KeyInUse: Rule(self._signer.on_key_in_use),
+            Votes: Rule(self.consensus.on_votes),
             Seals: Rule(self._on_seals),
-            GetSeals: Rule(self.witnessing.on_get_seals, one_token),
-            CannotVote: Rule(self.witnessing.attendance.on_cannot_vote),
+            GetSeals: Rule(self.consensus.on_get_seals, one_token),
+            CannotVote: Rule(self.consensus.witness_monitor.on_cannot_vote),
             StateVotes: Rule(self.checkpoints.on_state_votes),
-            GetHandovers: Rule(self._joining.on_get_handovers, one_token),
-            Handovers: Rule(self._joining.on_handovers, handover_tokens),
-            GetChunk: Rule(self._joining.on_get_chunk, one_token, may_read),
-            Chunk: Rule(self._joining.on_chunk),
-            GetSumVotes: Rule(self.agreed_sums.on_get_votes, one_token),
-            SumVotes: Rule(self.agreed_sums.on_votes),
-            GetSums: Rule(self.agreed_sums.on_get_sums, one_token),
+            GetHandovers: Rule(self._state_sync.on_get_handovers, one_token),
+            Handovers: Rule(self._state_sync.on_handovers, handover_tokens),
+            GetChunk: Rule(self._state_sync.on_get_chunk, one_token, may_read),
+            Chunk: Rule(self._state_sync.on_chunk),
+            GetSumVotes: Rule(self.trade_totals.on_get_votes, one_token),
+            SumVotes: Rule(self.trade_totals.on_votes),
+            GetSums: Rule(self.trade_totals.on_get_sums, one_token),
             SumsPart: Rule(self._on_sums_part),
             # Block requests have their own rate limit.
             GetBlock: Rule(self._exchange.on_get_block, sender=may_read),
@@ -225,8 +225,8 @@ class GossipProtocol:
             outbox.after(name, self._random.below(interval_us) + 1)
         outbox.after("dial", 0)
         self._peering.start()
-        self._settling.schedule()
-        self._settling.schedule_release()
+        self._apply_scheduler.schedule()
+        self._apply_scheduler.schedule_release()
         outbox.run_timers()
         return self._finish()
 
@@ -241,26 +241,26 @@ class GossipProtocol:
         """Apply pending entries to the books, which are about to be read, and return the
         outputs."""
         self._outbox.now = now
-        self._settling.release()
-        self._settling.settle()
+        self._apply_scheduler.release()
+        self._apply_scheduler.apply_pending()
         return self._finish()
 
     def _finish(self) -> list[interface.Output]:
         """Run each component's end-of-step work, and return the outputs of the step."""
         if has_witnesses := self.replica.has_witnesses:
             self._install_checkpoint()
-            self.activation.look()
-            self.tunnels.look()
-        self._signing.look()
+            self.activation.after_step()
+            self.tunnels.after_step()
+        self._signer.after_step()
         if has_witnesses:
-            self.checkpoints.look()
-            self.agreed_sums.look()
-            self.witnessing.look()
-            self._signing.resume()
-            self.blocks.look()
+            self.checkpoints.after_step()
+            self.trade_totals.after_step()
+            self.consensus.after_step()
+            self._signer.resume()
+            self.blocks.after_step()
             self._report_markets()
-        self._catching_up.look()
-        self.backfill.look()
+        self._catch_up.after_step()
+        self.backfill.after_step()
         return self._outbox.take()
 
     def _report_markets(self) -> None:
@@ -271,16 +271,16 @@ class GossipProtocol:
                 self._outbox.emit(interface.NetworkContinued(genesis))
 
     def _install_checkpoint(self) -> None:
-        own_length = self._joining.go_on_if_ready()
+        own_length = self._state_sync.install_if_ready()
         if own_length is not None:  # state sync has installed a checkpoint
-            self.witnessing.begin()
+            self.consensus.begin()
             self.backfill.restart()
             self._anti_entropy.restart()
-            self._catching_up.restart()
+            self._catch_up.restart()
             if self.replica.head(self.own_id).length > own_length:
-                self._signing.came_back(None, own_length)
-                self.witnessing.forget()
-            self._signing.check_may_sign()  # it may be the first state of a continued network
+                self._signer.on_own_entries(None, own_length)
+                self.consensus.suspend_voting()
+            self._signer.check_may_sign()  # it may be the first state of a continued network
 
     def may_link(self, peer_id: PeerId, *, dialled: bool) -> bool:
         """Return whether a link to this peer is permitted."""
@@ -326,21 +326,21 @@ class GossipProtocol:
     def caught_up(self) -> bool:
         """Whether all entries that the links held at the first comparison are fetched and
         applied."""
-        return self._catching_up.is_done
+        return self._catch_up.is_done
 
     @property
     def sync_progress(self) -> interface.SyncProgress | None:
         """The progress of the checkpoint download, if there is one."""
-        return self._joining.progress
+        return self._state_sync.progress
 
     def submit_obstacle(self) -> GossipbookError | None:
         """Return the error that would block a submit now, or None if it would be signed at once."""
-        return self._confirmation.obstacle()
+        return self._head_check.obstacle()
 
     def seen_by(self, seq: int) -> int:
         """Return the number of linked peers that are known to hold our own entry ``seq``."""
         links = list(self._peering.links.values())  # a copy: receipts call this from any thread
-        return sum(self._fetching.own_length_told[link] > seq for link in links)
+        return sum(self._fetching.reported_own_length[link] > seq for link in links)
 
     def verifying_bytes(self, link_id: interface.LinkId) -> int:
         """Return the number of bytes from this link that await signature verification."""
@@ -356,22 +356,24 @@ class GossipProtocol:
         try:
             message = decode_message(received.data, max_size=self.config.max_frame_bytes)
             self.statistics.count_received(type(message).__name__, len(received.data))
-            link.detector.heard(self.now_us, quantum_us=self.config.ping_us // 4)
+            link.detector.record_arrival(self.now_us, quantum_us=self.config.ping_us // 4)
             rule = self._rules[type(message)]
             tokens = rule.tokens(message)
-            if rule.sender(link.peer_id) and (not tokens or self._peering.may_ask(link, tokens)):
+            if rule.sender(link.peer_id) and (
+                not tokens or self._peering.allow_request(link, tokens)
+            ):
                 rule.handle(link, message)
         except RemoteError as error:
-            self._peering.punish(link, str(error))
+            self._peering.disconnect_and_ban(link, str(error))
 
     def _on_link_up(self, up: interface.LinkUp) -> None:
         link = self._peering.on_link_up(up)
         if link is not None:
-            self._confirmation.greet(link)
+            self._head_check.greet(link)
             self._peering.greet(link)
             self._anti_entropy.compare(link)
             if self.replica.has_witnesses:
-                self.agreed_sums.greet(link)
+                self.trade_totals.greet(link)
                 self.backfill.on_link_up()
                 self.tunnels.on_link_up(link)
             self._outbox.after("dial", 0)
@@ -380,11 +382,11 @@ class GossipProtocol:
 
     def _on_learn(self, learn: interface.Learn) -> None:
         if learn.peer_id is None:
-            self._confirmation.heard_of_others()
+            self._head_check.on_new_address()
         self._peering.learn(learn.address, learn.peer_id)
 
     def _on_leave(self, _: interface.Leave) -> None:
-        self._saver.save()
+        self._write_queue.save()
         self._relay.push_before_leaving()
         self._peering.leave()
         self._outbox.stop_timers()
@@ -392,38 +394,38 @@ class GossipProtocol:
     def _on_news(self, link: Link, news: News) -> None:
         novel_bytes = self._relay.on_news(link, news)
         if news.reply and novel_bytes:
-            self._catching_up.brought(link, novel_bytes)
+            self._catch_up.on_delivered(link, novel_bytes)
 
     def _on_get_entries(self, link: Link, wanted: GetEntries) -> None:
         self.checkpoints.pins.renew(link.peer_id, self.now_us)
         self._fetching.on_get_entries(link, wanted)
 
     def _on_sums_part(self, link: Link, part: SumsPart) -> None:
-        self.agreed_sums.on_part(link, part)
-        self._catching_up.took_something()
+        self.trade_totals.on_part(link, part)
+        self._catch_up.schedule_check()
 
     def _on_seals(self, link: Link, seals: Seals) -> None:
-        if novel_bytes := self.witnessing.on_seals(link, seals):
-            self._catching_up.brought(link, novel_bytes)
-        self._catching_up.took_something()
+        if novel_bytes := self.consensus.on_seals(link, seals):
+            self._catch_up.on_delivered(link, novel_bytes)
+        self._catch_up.schedule_check()
 
     def _on_compare(self, link: Link, compare: Compare) -> None:
         if self.replica.has_witnesses:
             self.checkpoints.on_number(link, compare.checkpoint)
             self.checkpoints.on_seal_number(link, compare.seal_number)
-            self._joining.on_history(link, compare.history_begins)
-            self.witnessing.on_number(link, compare.seal_number, compare.view)
+            self._state_sync.on_history(link, compare.history_begins)
+            self.consensus.on_number(link, compare.seal_number, compare.view)
         self._anti_entropy.on_compare(link, compare)
 
     def _on_verified(self, verified: interface.Verified) -> None:
         own_length = self.replica.head(self.own_id).length
         link, has_own = self._relay.on_verified(verified)
-        self._catching_up.took_something()
+        self._catch_up.schedule_check()
         if has_own:
-            self._signing.came_back(link, own_length)
-            self.witnessing.forget()
+            self._signer.on_own_entries(link, own_length)
+            self.consensus.suspend_voting()
 
     def _on_get_ids(self, link: Link, wanted: GetIds) -> None:
         if wanted.author == link.peer_id:  # it may have missed our ``YourHead``
-            self._confirmation.greet(link)
-        self._forks.answer_ids(link, wanted)
+            self._head_check.greet(link)
+        self._forks.on_get_ids(link, wanted)

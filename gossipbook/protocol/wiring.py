@@ -16,11 +16,11 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from gossipbook.consensus.activation import Activation
-from gossipbook.consensus.engine import Witnessing
+from gossipbook.consensus.engine import ConsensusEngine
 from gossipbook.consensus.pace import SealPace
 from gossipbook.gossip import interface
 from gossipbook.gossip.anti_entropy import AntiEntropy
-from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.divergence import Divergences
 from gossipbook.gossip.fetching import Fetching
@@ -29,23 +29,23 @@ from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import Peering
 from gossipbook.gossip.relay import Relay
 from gossipbook.gossip.tunnels import Tunnels
-from gossipbook.gossip.write_queue import Saver
+from gossipbook.gossip.write_queue import WriteQueue
 from gossipbook.identity import Keypair
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState
 from gossipbook.signing.backpressure import Backpressure
-from gossipbook.signing.guard import Permission, Standing
-from gossipbook.signing.head_check import Confirmation
+from gossipbook.signing.guard import KeyState, SigningGuard
+from gossipbook.signing.head_check import HeadCheck
 from gossipbook.signing.own_log import OwnLog
-from gossipbook.signing.signer import Signing
+from gossipbook.signing.signer import Signer
 from gossipbook.sync.backfill import Backfill
 from gossipbook.sync.block_exchange import BlockExchange
 from gossipbook.sync.checkpoints import Checkpoints
 from gossipbook.sync.local_blocks import LocalBlocks
-from gossipbook.sync.progress import CatchingUp
-from gossipbook.sync.state_sync import Joining
-from gossipbook.sync.trade_totals import AgreedSums
+from gossipbook.sync.progress import CatchUp
+from gossipbook.sync.state_sync import StateSync
+from gossipbook.sync.trade_totals import TradeTotals
 
 
 class TransportTraits(NamedTuple):
@@ -91,23 +91,25 @@ class Components:
         self._build_signer()
         self._build_anti_entropy()
         self._build_ledger(keep_trades_ms, backfill_bytes)
-        self.witnessing.restore(stored, is_new=is_new)
+        self.consensus.restore(stored, is_new=is_new)
 
     def _build_overlay(
         self, bootstrap: Iterable[interface.Address], transport: TransportTraits
     ) -> None:
-        self.saver = Saver(
+        self.write_queue = WriteQueue(
             own_id=self._own_id, replica=self._replica, config=self._config, outbox=self._outbox
         )
-        self.settling = Settling(replica=self._replica, config=self._config, outbox=self._outbox)
+        self.apply_scheduler = ApplyScheduler(
+            replica=self._replica, config=self._config, outbox=self._outbox
+        )
         self.peering = Peering(
             own_id=self._own_id,
             replica=self._replica,
             config=self._config,
             outbox=self._outbox,
             random=self._random,
-            saver=self.saver,
-            settling=self.settling,
+            write_queue=self.write_queue,
+            apply_scheduler=self.apply_scheduler,
             scope_of=transport.scope_of,
         )
         for address in bootstrap:
@@ -137,8 +139,8 @@ class Components:
             replica=self._replica,
             config=self._config,
             outbox=self._outbox,
-            saver=self.saver,
-            settling=self.settling,
+            write_queue=self.write_queue,
+            apply_scheduler=self.apply_scheduler,
             peering=self.peering,
         )
         self.pace = SealPace(
@@ -150,8 +152,8 @@ class Components:
             config=self._config,
             outbox=self._outbox,
             random=self._random,
-            saver=self.saver,
-            settling=self.settling,
+            write_queue=self.write_queue,
+            apply_scheduler=self.apply_scheduler,
             peering=self.peering,
             fetching=self.fetching,
             forks=self.forks,
@@ -163,24 +165,24 @@ class Components:
             own_id=self._own_id,
             replica=self._replica,
             outbox=self._outbox,
-            saver=self.saver,
+            write_queue=self.write_queue,
             peering=self.peering,
             keypair=self._keypair,
         )
         self.checkpoints.restore(stored)
-        self.joining = Joining(
+        self.state_sync = StateSync(
             own_id=self._own_id,
             replica=self._replica,
             config=self._config,
             outbox=self._outbox,
-            saver=self.saver,
-            settling=self.settling,
+            write_queue=self.write_queue,
+            apply_scheduler=self.apply_scheduler,
             peering=self.peering,
             fetching=self.fetching,
             checkpoints=self.checkpoints,
             trusted=trusted,
         )
-        self.agreed_sums = AgreedSums(
+        self.trade_totals = TradeTotals(
             own_id=self._own_id,
             replica=self._replica,
             outbox=self._outbox,
@@ -196,23 +198,23 @@ class Components:
         is_damaged = stored.own_suspect or own_length < stored.own_length
         is_new = len(self.peering.address_book) == 0 if alone is None else alone
         is_new &= self._replica.has_begun
-        standing = Standing.CONFIRMED if is_new and not is_damaged else Standing.UNCONFIRMED
+        key_state = KeyState.CONFIRMED if is_new and not is_damaged else KeyState.UNCONFIRMED
         clock = self._outbox.clock
-        self.permission = Permission(self._own_id, self._replica, clock, standing, is_damaged)
-        self.confirmation = Confirmation(
+        self.guard = SigningGuard(self._own_id, self._replica, clock, key_state, is_damaged)
+        self.head_check = HeadCheck(
             own_id=self._own_id,
             replica=self._replica,
             config=self._config,
             outbox=self._outbox,
-            saver=self.saver,
+            write_queue=self.write_queue,
             peering=self.peering,
-            permission=self.permission,
+            guard=self.guard,
             alone=alone,
             length_written=stored.own_length,
             fetching=self.fetching,
             relay=self.relay,
         )
-        self.own = OwnLog(self._keypair, self._replica, clock, self._config, self.permission)
+        self.own = OwnLog(self._keypair, self._replica, clock, self._config, self.guard)
         return is_new
 
     def _build_consensus(self) -> None:
@@ -220,25 +222,25 @@ class Components:
             own_id=self._own_id,
             replica=self._replica,
             outbox=self._outbox,
-            settling=self.settling,
+            apply_scheduler=self.apply_scheduler,
             peering=self.peering,
             own=self.own,
         )
-        self.witnessing = Witnessing(
+        self.consensus = ConsensusEngine(
             own_id=self._own_id,
             replica=self._replica,
             config=self._config,
             outbox=self._outbox,
             random=self._random,
-            saver=self.saver,
-            settling=self.settling,
+            write_queue=self.write_queue,
+            apply_scheduler=self.apply_scheduler,
             peering=self.peering,
             keypair=self._keypair,
-            permission=self.permission,
+            guard=self.guard,
             fetching=self.fetching,
-            joining=self.joining,
+            state_sync=self.state_sync,
             activation=self.activation,
-            agreed_sums=self.agreed_sums,
+            trade_totals=self.trade_totals,
             tunnels=self.tunnels,
             pace=self.pace,
         )
@@ -250,18 +252,18 @@ class Components:
             config=self._config,
             outbox=self._outbox,
             peering=self.peering,
-            has_stalled=self.witnessing.stalls.has_stalled,
+            has_stalled=self.consensus.stalls.has_stalled,
         )
-        self.signing = Signing(
+        self.signer = Signer(
             own_id=self._own_id,
             replica=self._replica,
             config=self._config,
             outbox=self._outbox,
-            saver=self.saver,
-            settling=self.settling,
+            write_queue=self.write_queue,
+            apply_scheduler=self.apply_scheduler,
             peering=self.peering,
             own=self.own,
-            confirmation=self.confirmation,
+            head_check=self.head_check,
             fetching=self.fetching,
             forks=self.forks,
             relay=self.relay,
@@ -279,25 +281,25 @@ class Components:
             config=self._config,
             outbox=self._outbox,
             random=self._random,
-            settling=self.settling,
+            apply_scheduler=self.apply_scheduler,
             peering=self.peering,
             fetching=self.fetching,
             forks=self.forks,
             relay=self.relay,
             divergences=self.divergences,
-            view=lambda: self.witnessing.sealing.view,
+            view=lambda: self.consensus.voting.view,
             checkpoint_number=lambda: self.checkpoints.number,
         )
-        self.catching_up = CatchingUp(
+        self.catch_up = CatchUp(
             replica=self._replica,
             config=self._config,
             outbox=self._outbox,
-            settling=self.settling,
+            apply_scheduler=self.apply_scheduler,
             peering=self.peering,
             fetching=self.fetching,
-            agreed_sums=self.agreed_sums,
+            trade_totals=self.trade_totals,
             anti_entropy=self.anti_entropy,
-            joining=self.joining,
+            state_sync=self.state_sync,
             own=self.own,
         )
 
@@ -318,6 +320,6 @@ class Components:
             local=self.blocks,
             exchange=self.exchange,
             checkpoints=self.checkpoints,
-            catching_up=self.catching_up,
+            catch_up=self.catch_up,
             max_bytes=backfill_bytes,
         )

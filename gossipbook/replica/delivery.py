@@ -11,7 +11,7 @@ from heapq import heappop, heappush
 from gossipbook.identity import PeerId
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.clock import hlc_at, hlc_milliseconds
-from gossipbook.log.entry import MAX_NAMES, Entry, EntryId, Name
+from gossipbook.log.entry import MAX_DEPENDENCIES, Entry, EntryId, Name
 from gossipbook.log.merge import merge_key
 
 
@@ -186,4 +186,4 @@ class DeliveryQueue:
             if length > self._logs[author].sealed_length
         }
         tips = [tip for tip in self._tips.items() if tip[0] != own_id and tip[0] not in forked]
-        return tuple(sorted(tips[-MAX_NAMES:]))
+        return tuple(sorted(tips[-MAX_DEPENDENCIES:]))

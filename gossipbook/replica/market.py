@@ -201,7 +201,7 @@ class MarketReplica:
         """Whether all commands are sealed and applied."""
         return not self.order.has_changed and self.engine.final_position == self.engine.position
 
-    def has_come_to(self, final_position: int) -> bool:
+    def has_reached(self, final_position: int) -> bool:
         """Return whether the market's final events have reached the cursor ``final_position``."""
         commands, expiries = unpack_position(final_position)
         return (self.final_count, self._emitted_expiries) >= (commands, expiries)
@@ -227,7 +227,7 @@ class MarketReplica:
         if not self.order.has_changed:
             return 0  # a seal confirmed the existing order
         position = self.order.changed_position(end=self.engine.position)
-        is_cheap = self.engine.effort_from(position) <= self._settings.free_undo
+        is_cheap = self.engine.replay_cost_from(position) <= self._settings.free_undo
         return 0 if is_cheap else self._replay_not_before_us
 
     def settle(self, *, now_us: int, watched: bool, record_from: int = NEVER) -> Update | None:
@@ -240,14 +240,14 @@ class MarketReplica:
         self._drop_stale_digests()
         position = self.order.changed_position(end=self.engine.position)
         before = _events(self.engine, position) if watched else []
-        undone = self.engine.effort_from(position)
+        undone = self.engine.replay_cost_from(position)
         self._rolled_back_to = position
         if self.order.has_changed:
             self.latest_undo = self.engine.position - position
             self.engine.rewind(position)
             self._apply(self.order.merge_from(position), record_from)
         if undone > self._settings.free_undo:
-            cost_us = (undone + self.engine.effort_from(position)) * REPLAY_COST_US
+            cost_us = (undone + self.engine.replay_cost_from(position)) * REPLAY_COST_US
             self._replay_not_before_us = now_us + REPLAY_PAUSE_FACTOR * cost_us
         return self._finish(position, before, watched=watched)
 
@@ -282,9 +282,9 @@ class MarketReplica:
         engine.final_position = self.order.final_position(end=engine.position)
         expired_before, self._expired = self._expired, []
         if engine.is_timed:
-            self._expired = engine.ended(self._now_ms)
-            next_end_ms = engine.next_end(self._now_ms)
-            self._next_expiry_ms = NEVER if next_end_ms is None else next_end_ms
+            self._expired = engine.expiry_events(self._now_ms)
+            next_expiry_ms = engine.next_expiry(self._now_ms)
+            self._next_expiry_ms = NEVER if next_expiry_ms is None else next_expiry_ms
         final = self._take_final(watched=watched)
         self.awaits_expiries = engine.is_timed and not self._is_permanently_closed
         if not watched:
@@ -296,7 +296,7 @@ class MarketReplica:
         if not undone and not events and not final:
             return None
         place = self._offset + position
-        return Update(self.symbol, place, undone, events, tuple(final), self.told_position)
+        return Update(self.symbol, place, undone, events, tuple(final), self.emitted_position)
 
     @property
     def _is_permanently_closed(self) -> bool:
@@ -314,7 +314,7 @@ class MarketReplica:
         self._emitted_final = self.final_position
         expiries: list[Cancelled] = []
         if self.final_position == engine.position:
-            expiries = engine.ended(self._final_ms)
+            expiries = engine.expiry_events(self._final_ms)
             self._emitted_expiries = len(expiries)
         elif self.final_position > start:
             self._emitted_expiries = 0
@@ -327,7 +327,7 @@ class MarketReplica:
         )
 
     @property
-    def told_position(self) -> int:
+    def emitted_position(self) -> int:
         """The cursor up to which final events have been emitted."""
         return pack_position(self.final_count, self._emitted_expiries)
 
@@ -335,9 +335,11 @@ class MarketReplica:
         """Return the expiries after the last final command that were emitted as final."""
         if not self._emitted_expiries:
             return []
-        return self.as_sealed(lambda engine: engine.ended(self._final_ms))[: self._emitted_expiries]
+        return self.as_sealed(lambda engine: engine.expiry_events(self._final_ms))[
+            : self._emitted_expiries
+        ]
 
-    def end_orders(self, *, local_ms: int, final_ms: int, watched: bool) -> Update | None:
+    def expire_orders(self, *, local_ms: int, final_ms: int, watched: bool) -> Update | None:
         """Advance the clock, and report the orders that have expired. Expiries up to ``final_ms``
         are final: no future command can trade with those orders.
         """
@@ -411,7 +413,7 @@ class MarketReplica:
         self._retired.append(_Retired(number, old, self._offset))
         self._start(engine)
         self.closings.clear()
-        self._apply(self.order.forget_sealed())
+        self._apply(self.order.prune_sealed())
         return self._finish(self.engine.first_position, before, watched=watched)
 
     @property
@@ -457,7 +459,7 @@ class MarketReplica:
     ) -> Update:
         """Return the net change from the events already emitted, after installing a checkpoint."""
         local_ms, final_ms = expired_until_ms
-        self.end_orders(local_ms=local_ms, final_ms=final_ms, watched=False)
+        self.expire_orders(local_ms=local_ms, final_ms=final_ms, watched=False)
         history = self.history()
         undone, events = net_change(emitted, history.events)
         _, final = net_change(emitted_final, history.final)
@@ -466,7 +468,7 @@ class MarketReplica:
     # ---------------------------------------------------------------- history
 
     @property
-    def forgotten_count(self) -> int:
+    def pruned_count(self) -> int:
         """The number of commands that have been pruned."""
         _, oldest, offset = self._retired[0] if self._retired else (0, self.engine, self._offset)
         return offset + oldest.first_position
@@ -481,7 +483,7 @@ class MarketReplica:
     def empty_update(self) -> Update:
         """Return an empty update at the current position."""
         position = self._offset + self.engine.position
-        return Update(self.symbol, position, (), (), (), self.told_position)
+        return Update(self.symbol, position, (), (), (), self.emitted_position)
 
     def history_since(self, final_position: int) -> Update:
         """Return the events after the cursor ``final_position``. Raises HistoryForgotten."""
@@ -491,10 +493,10 @@ class MarketReplica:
         return replace(history, events=history.events[expiries:], final=history.final[expiries:])
 
     def _require_retained(self, count: int, remedy: str) -> None:
-        if count < self.forgotten_count:
+        if count < self.pruned_count:
             raise HistoryForgotten(
                 f"since={count}: this peer has pruned the history of {self.symbol} before "
-                f"command {self.forgotten_count}; read the trades with ledger(since=...), or "
+                f"command {self.pruned_count}; read the trades with ledger(since=...), or "
                 f"{remedy}"
             )
 
@@ -507,7 +509,7 @@ class MarketReplica:
         first = max(position - self._offset, engine.first_position if retired else 0)
         events = *old, *_events(engine, first), *self._expired
         final = *old, *_events(engine, first, self.final_position), *self._final_expiries()
-        return Update(self.symbol, position, (), events, final, self.told_position)
+        return Update(self.symbol, position, (), events, final, self.emitted_position)
 
     def trades(self, last: int | None = None, *, final: bool = False) -> list[Trade]:
         """Return the newest ``last`` retained trades (all if None), oldest first."""

@@ -54,7 +54,7 @@ class _Summary(NamedTuple):
     """The markets at the checkpoint, which define the units of ``sums``."""
 
 
-class Late(NamedTuple):
+class CarriedEntry(NamedTuple):
     """An own entry that the previous network did not seal. It is signed again in the continuation
     with the same seq, so that its orders keep their ids.
     """
@@ -64,7 +64,7 @@ class Late(NamedTuple):
     payload: bytes
 
 
-class Past:
+class PrunedHistory:
     """All authors' trade totals and the newest closed orders of ``owner``, by checkpoint."""
 
     def __init__(self, genesis: Genesis, owner: PeerId | None) -> None:
@@ -74,7 +74,7 @@ class Past:
         self.is_agreed = True
         """Whether the totals match those of other peers. If not, only their differences are valid.
         """
-        self.late: Sequence[Late] = ()
+        self.late: Sequence[CarriedEntry] = ()
         """The own entries to sign again after a continuation, in log order."""
         self.missed: list[MissedOrders] = []
         """Own orders that closed in a state sync gap, until the ledger reveals their outcome."""
@@ -157,7 +157,7 @@ class Past:
         self._genesis = genesis
         self._at[number] = self._next(engines, self._newest_closed(engines), genesis.markets)
         if self._first is not None and self._first.since == number:
-            self.take_over(number, self._first)
+            self.adopt(number, self._first)
 
     def _next(
         self,
@@ -186,7 +186,7 @@ class Past:
         chosen = islice(merge(*by_market, reverse=True), MAX_CLOSED)
         return [status for key, index in chosen if (status := engines[index].order(key))]
 
-    def forget_before(self, number: int) -> None:
+    def prune_before(self, number: int) -> None:
         """Drop the summaries before checkpoint ``number``."""
         self._at = {at: known for at, known in self._at.items() if at >= number}
 
@@ -222,7 +222,7 @@ class Past:
         """Return the owner's newest closed orders as of checkpoint ``before``, oldest first."""
         return self._at[before].closed
 
-    def take_over(self, number: int, agreed: TradeSums) -> None:
+    def adopt(self, number: int, agreed: TradeSums) -> None:
         """Adopt the certified totals at a retained checkpoint, and adjust all others to match."""
         ours = self._at[number].sums
         self._correction = agreed.growth_since(ours)
@@ -271,17 +271,19 @@ class Past:
 
     # ---------------------------------------------------------------- continuation
 
-    def moved(self, genesis: Genesis, sums: TradeSums, *, at: int, is_agreed: bool) -> Past:
+    def moved(
+        self, genesis: Genesis, sums: TradeSums, *, at: int, is_agreed: bool
+    ) -> PrunedHistory:
         """Return the summary at checkpoint ``at`` of the continuation ``genesis``: these totals,
         and the own orders that closed in this network.
         """
-        past = Past(genesis, self.owner)
+        past = PrunedHistory(genesis, self.owner)
         past._at[at] = _Summary(sums, self._at[max(self._at)].closed, genesis.markets)
         past.is_agreed = is_agreed
         past.late, past.missed, past.anchors = self.late, self.missed, self.anchors
         return past
 
-    def next_late(self, own_length: int) -> Late | None:
+    def next_late(self, own_length: int) -> CarriedEntry | None:
         """Return the carried-over entry to sign next, given the length of the own log, or None."""
         if self.late:
             self.late = [late for late in self.late if late.seq >= own_length]
@@ -329,9 +331,9 @@ class Past:
                     if checkpoint.extension is not None:
                         sums, is_agreed = checkpoint.extension.sums, True
                     known = TradeSums.decode(sums, self._genesis)
-                    closed = [fields for fields in own if len(fields) > len(Late._fields)]
+                    closed = [fields for fields in own if len(fields) > len(CarriedEntry._fields)]
                     orders = tuple(map(self._unpacked, closed)) if self.owner else ()
-                    self.late = [Late(*fields) for fields in own[len(closed) :]]
+                    self.late = [CarriedEntry(*fields) for fields in own[len(closed) :]]
                     self.is_agreed = bool(is_agreed)
                     for gaps in items[len(own) :]:
                         self._read_gaps(gaps)

@@ -20,7 +20,7 @@ from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.ledger_state import LedgerState
 from gossipbook.replica.market import MarketReplica, ReplicaSettings, Update
 from gossipbook.replica.market_table import MarketTable, Revision
-from gossipbook.replica.pruned import Past, newest
+from gossipbook.replica.pruned import PrunedHistory, newest
 from gossipbook.replica.trade_sums import Forgotten, SumsByAuthor, add_sums
 
 
@@ -37,7 +37,7 @@ class Queries:
         markets: Sequence[MarketReplica],
         checkpoints: Sequence[Checkpoint],
         table: MarketTable,
-        past: Past,
+        past: PrunedHistory,
         announced: Genesis,
         settings: ReplicaSettings,
     ) -> None:

@@ -52,7 +52,7 @@ from gossipbook.replica.ledger_state import LedgerState
 from gossipbook.replica.market import MarketReplica, ReplicaSettings, Update
 from gossipbook.replica.market_table import CommandsByMarket, MarketTable
 from gossipbook.replica.missed_orders import Gap, MissedOrders, terms_in_gap
-from gossipbook.replica.pruned import Late, Past
+from gossipbook.replica.pruned import CarriedEntry, PrunedHistory
 from gossipbook.replica.queries import Queries
 from gossipbook.replica.sealed import SealedHistory
 from gossipbook.replica.trade_sums import (
@@ -120,7 +120,7 @@ class Replica:
         """A counter that increases whenever entries or proofs arrive, or a held entry is due."""
         self._faults: list[tuple[str, str]] = []
         self.unwritten = UnwrittenBlocks()
-        self.past = Past(genesis.origin, owner)
+        self.past = PrunedHistory(genesis.origin, owner)
         self._reset_to(checkpoint or Checkpoint.of(genesis))
 
     def _reset_to(self, checkpoint: Checkpoint) -> None:
@@ -200,7 +200,7 @@ class Replica:
         """Add a verified fork proof. Raises InvalidEntry if its author is not a member."""
         result = Added([], [])
         self.delivery.set_time(local_ms)
-        self._take(proof.author, self._log(proof.author).convict(proof), result)
+        self._take(proof.author, self._log(proof.author).apply_fork_proof(proof), result)
         return result
 
     def may_write(self, author: PeerId) -> bool:
@@ -290,20 +290,20 @@ class Replica:
         self.rebuilt_count += 1
         return update
 
-    def end_orders(self, *, local_ms: int) -> list[Update]:
+    def expire_orders(self, *, local_ms: int) -> list[Update]:
         """Report the orders that have expired by ``local_ms`` without an intervening command."""
         final_ms = self.sealed.not_before_ms
         updates = [
-            market.end_orders(local_ms=local_ms, final_ms=final_ms, watched=self.watched)
+            market.expire_orders(local_ms=local_ms, final_ms=final_ms, watched=self.watched)
             for market in self._markets
             if market.awaits_expiries
         ]
         return [update for update in updates if update is not None]
 
-    def next_end_ms(self, after_ms: int) -> int | None:
+    def next_expiry_ms(self, after_ms: int) -> int | None:
         """Return the earliest order expiry after ``after_ms``, or None."""
         timed = [market.engine for market in self._markets if market.awaits_expiries]
-        ends = [engine.next_end(after_ms) for engine in timed]
+        ends = [engine.next_expiry(after_ms) for engine in timed]
         return min([end_ms for end_ms in ends if end_ms is not None], default=None)
 
     def take_faults(self) -> list[tuple[str, str]]:
@@ -316,7 +316,7 @@ class Replica:
         waiting = [self._markets[index].earliest_settle_us() for index in self._dirty]
         return min(waiting, default=0 if self.sealed.checkpoint_is_due else None)
 
-    def late_sums(self) -> list[Update]:
+    def take_totals_updates(self) -> list[Update]:
         """Return updates with the totals of pruned trades, if these have changed since the last
         call.
         """
@@ -559,7 +559,7 @@ class Replica:
     def adopt_sums(self, number: int, sums: TradeSums) -> None:
         """Adopt the certified trade totals at a retained checkpoint."""
         if not self.past.is_agreed or sums != self.past.sums_at(number):
-            self.past.take_over(number, sums)
+            self.past.adopt(number, sums)
             self.change_count += 1  # an upgrade seal may have waited for them
 
     def _follow_table(self) -> None:
@@ -639,7 +639,7 @@ class Replica:
             market.prune(self.queries.history_start.number)
         self._begin_interval()
         self.cuts.forget()
-        return [update for update in updates if update is not None] + self.late_sums()
+        return [update for update in updates if update is not None] + self.take_totals_updates()
 
     def _extension(self, segments: Sequence[Sequence[Segment]]) -> Extension:
         """Return the extension for the new checkpoint, and queue its ledger blocks for writing."""
@@ -694,23 +694,23 @@ class Replica:
             self._recover_engine(market, error, watched=False)
             return action()
 
-    def forget_before(self, checkpoint: Checkpoint) -> None:
+    def prune_before(self, checkpoint: Checkpoint) -> None:
         """Prune the logs, seals and checkpoints before a retained checkpoint."""
         del self.checkpoints[: self.checkpoints.index(checkpoint)]
-        self.past.forget_before(checkpoint.number)
+        self.past.prune_before(checkpoint.number)
         self._interval_lengths = {
             kept.number: self._interval_lengths[kept.number] for kept in self.checkpoints[1:]
         }
         self.seals = [final for final in self.seals if final.seal.number > checkpoint.number]
         for author, begin in checkpoint.begins.items():
-            self.logs[author].forget_before(begin.length)
+            self.logs[author].prune_before(begin.length)
 
     def to_store(self, checkpoint: Checkpoint) -> Checkpoint:
         """Return a retained checkpoint with this peer's local metadata attached."""
         has_sums = checkpoint.extension is not None
         return replace(checkpoint, beside=self.past.beside(checkpoint.number, has_sums=has_sums))
 
-    def metadata_for_continuation(self, genesis: Genesis, late: Sequence[Late]) -> bytes:
+    def metadata_for_continuation(self, genesis: Genesis, late: Sequence[CarriedEntry]) -> bytes:
         """Return the local metadata to store in the continuation ``genesis`` until its initial
         state has been fetched.
         """
@@ -721,7 +721,7 @@ class Replica:
         nothing = TradeSums.beginning(genesis, 0, 0)
         return self.past.moved(genesis, nothing, at=0, is_agreed=False).beside(0)
 
-    def made_again(self, checkpoint: Checkpoint) -> Checkpoint:
+    def recompute_checkpoint(self, checkpoint: Checkpoint) -> Checkpoint:
         """Recompute a retained checkpoint from its predecessor. A different result indicates memory
         corruption.
         """
@@ -740,7 +740,7 @@ class Replica:
         self.unwritten.add(checkpoint.number, recomputed.unwritten)
         return recomputed.to_store(recomputed.checkpoints[-1])
 
-    def go_on_from(self, checkpoint: Checkpoint, *, local_ms: int) -> list[Update]:
+    def install_checkpoint(self, checkpoint: Checkpoint, *, local_ms: int) -> list[Update]:
         """Replace the local state with a checkpoint, then replay the local history after it."""
         is_watched, self.watched = self.watched, False
         is_ahead = checkpoint.number > self.sealed.number
@@ -764,11 +764,11 @@ class Replica:
         self.settle(now_us=0, local_ms=local_ms, at_once=True)
         self.watched = is_watched
         if not is_watched:
-            self.late_sums()
+            self.take_totals_updates()
             return []
         # One update both moves the cursor and signals the gap, since a subscriber may stop between
         # two.
-        gaps = {update.market: update.forgotten for update in self.late_sums()}
+        gaps = {update.market: update.forgotten for update in self.take_totals_updates()}
         updates = []
         for market in self._markets:
             is_known, gap = market.index < len(emitted), gaps.get(market.symbol)

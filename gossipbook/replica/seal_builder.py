@@ -19,22 +19,22 @@ MAX_CLOCK_ERROR_MS = 1_000
 """The maximum distance of a proposal's time from the local clock. Slow links allow older ones."""
 
 
-class NextSeal:
+class SealBuilder:
     """The rules for the next seal, applied to the state of one replica."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
 
-    def ends_order_by(self, time_ms: int) -> bool:
+    def finalizes_expiry_by(self, time_ms: int) -> bool:
         """Return whether even an empty seal at ``time_ms`` would finalize an order's expiry, so
         that entries sealed later cannot trade with the order.
         """
-        due_ms = self.next_end_due_ms()
+        due_ms = self.next_expiry_due_ms()
         return due_ms is not None and due_ms <= time_ms
 
-    def next_end_due_ms(self) -> int | None:
+    def next_expiry_due_ms(self) -> int | None:
         """Return the earliest seal time that finalizes an expiry; None if no order expires."""
-        end_ms = self._replica.next_end_ms(self._replica.sealed.not_before_ms)
+        end_ms = self._replica.next_expiry_ms(self._replica.sealed.not_before_ms)
         return None if end_ms is None else end_ms + MAX_BACKDATING_MS
 
     def draft(

@@ -21,7 +21,7 @@ from gossipbook.replica.market_table import MarketTable
 from gossipbook.replica.membership import Membership, approvals_in
 
 
-class Stretch:
+class CheckpointInterval:
     """The checkpoint interval: counts the sealed commands until the next checkpoint is due.
 
     The cost of a checkpoint is proportional to the number of resting orders, so an interval has at
@@ -115,7 +115,7 @@ class SealedHistory:
     def begin_interval(self, resting: int) -> None:
         """Start the interval after a checkpoint that has ``resting`` orders."""
         self.checkpoint_is_due = self._is_checkpoint_certain = False
-        self.interval = Stretch(self._genesis.checkpoint_every, resting)
+        self.interval = CheckpointInterval(self._genesis.checkpoint_every, resting)
         self.legacy_listings = LegacyListings(self._genesis)
         self.table.on_checkpoint()
 

@@ -58,7 +58,7 @@ def order_fields(peer: PeerView, order_id: OrderId, order: OrderStatus | None) -
     return fields | {"state": "unknown" if is_applied else "waiting"}
 
 
-def own_part(trade: Trade, own_id: PeerId) -> tuple[OrderId, Side] | None:
+def own_order_in(trade: Trade, own_id: PeerId) -> tuple[OrderId, Side] | None:
     """Return this peer's order in a trade and its side, or None if the trade is between others. For
     a self-trade, return the taker.
     """
@@ -71,7 +71,7 @@ def own_part(trade: Trade, own_id: PeerId) -> tuple[OrderId, Side] | None:
 
 def trade_fields(trade: Trade, own_id: PeerId) -> Fields:
     """Return the fields of a trade, from the perspective of the peer with ``own_id``."""
-    _, own_side = own_part(trade, own_id) or (None, None)
+    _, own_side = own_order_in(trade, own_id) or (None, None)
     ids = {"own_side": own_side, "taker": str(trade.taker), "maker": str(trade.maker)}
     keys = ("id", "time", "market", "price", "quantity", "taker_side", "final")
     return pick(trade, *keys) | ids

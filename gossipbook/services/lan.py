@@ -33,7 +33,7 @@ from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.peer import Peer
-from gossipbook.transport.address import HostPort, is_loopback, number_in, parse
+from gossipbook.transport.address import HostPort, is_loopback, parse, parse_ip
 
 try:
     import ifaddr
@@ -220,7 +220,7 @@ def announcement(
 
 
 def _addresses_of(where: HostPort, interfaces: Sequence[str] | None) -> list[str]:
-    if number_in(where.host) is not None and not where.is_wildcard:
+    if parse_ip(where.host) is not None and not where.is_wildcard:
         return [where.host]
     if interfaces is not None:
         own = [ip_address(address) for address in interfaces]

@@ -46,7 +46,7 @@ from urllib.parse import urlsplit
 import trio
 
 from gossipbook.genesis import Market
-from gossipbook.gossip.interface import WitnessStatus
+from gossipbook.gossip.events import WitnessStatus
 from gossipbook.histogram import Distribution
 from gossipbook.peer.peer import Peer
 from gossipbook.peer_view import LinkStatus, PeerStatistics, Reachability
@@ -267,7 +267,7 @@ def read(peer: Peer) -> Reading:
         ledger_unwritten_blocks=len(peer.replica.unwritten),
         damage_reports=len(peer.damage),
         reachability=peer.reachability,
-        quorum_lacking=peer.running.witnessing.attendance.lacks_quorum,
+        quorum_lacking=peer.running.consensus.witness_monitor.lacks_quorum,
     )
 
 

@@ -72,7 +72,7 @@ class Backpressure:
         self._backlog.append(_Sample(entry.seq, entry.size_bytes, self._outbox.now_us))
         self._backlog_bytes += entry.size_bytes
 
-    def look(self) -> None:
+    def after_step(self) -> None:
         """Move sealed entries from the backlog to the window, and slide the window forward."""
         now_us, log = self._outbox.now_us, self._replica.logs.get(self._own_id)
         while self._backlog and log is not None and self._backlog[0].seq < log.sealed_length:
@@ -99,7 +99,7 @@ class Backpressure:
     def _can_reach_quorum(self) -> bool:
         """Return whether a quorum is reachable, by our links or by what the witnesses announce."""
         now_us, membership = self._outbox.now_us, self._replica.sealed.membership
-        live = [link for link in self._peering.by_peer.values() if link.is_heard(now_us)]
+        live = [link for link in self._peering.by_peer.values() if link.is_responsive(now_us)]
         witnesses = [link for link in live if link.peer_id in membership.witnesses]
         if self._own_id in membership.witnesses:
             return 1 + len(witnesses) >= membership.quorum

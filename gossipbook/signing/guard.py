@@ -28,7 +28,7 @@ from gossipbook.replica.replica import Replica
 IN_USE = "another process uses this key"
 
 
-class Standing(Enum):
+class KeyState(Enum):
     """The state of the own key with respect to double-signing::
 
         event                                     UNCONFIRMED   CONFIRMED      SHARED
@@ -50,34 +50,34 @@ class Standing(Enum):
 
 
 @dataclass(eq=False, repr=False)
-class Permission:
+class SigningGuard:
     """Decides from the own log, the membership, the store and the clock if the key may sign."""
 
     _own_id: PeerId
     _replica: Replica
     _clock: NetworkClock
-    _standing: Standing
+    _key_state: KeyState
     _is_log_corrupt: bool = False
     _undecided: str | None = None  # why the outcome of the write in flight is unknown
     _has_persisted: bool = False  # an own entry, since this process started
 
     @property
-    def standing(self) -> Standing:
+    def key_state(self) -> KeyState:
         """The key's current state. A fork proof, from the store or from a peer, overrides all
         others.
         """
         is_forked = self._replica.head(self._own_id).forked_at is not None
-        return Standing.FORKED if is_forked else self._standing
+        return KeyState.FORKED if is_forked else self._key_state
 
     @property
     def is_forked(self) -> bool:
         """Whether this key has signed two conflicting entries, and so never signs again."""
-        return self.standing is Standing.FORKED
+        return self.key_state is KeyState.FORKED
 
     @property
     def is_confirmed(self) -> bool:
         """Whether a peer has confirmed the length of our log."""
-        return self._standing is Standing.CONFIRMED
+        return self._key_state is KeyState.CONFIRMED
 
     @property
     def has_ended(self) -> bool:
@@ -92,7 +92,7 @@ class Permission:
     @property
     def is_log_known(self) -> bool:
         """Whether the local log is known to hold every entry that this key has signed."""
-        return self.standing is Standing.CONFIRMED and self._undecided is None
+        return self.key_state is KeyState.CONFIRMED and self._undecided is None
 
     @property
     def is_member(self) -> bool:
@@ -116,7 +116,7 @@ class Permission:
 
     def clock_error(self, now: Instant) -> ClockError | None:
         """Return the error to raise if the clock forbids signing now, or None."""
-        if self._clock.is_in_doubt:
+        if self._clock.is_jump_unconfirmed:
             return ClockError(
                 f"this machine's clock has just jumped by {self._clock.jump_us / 1e6:+.1f} s; "
                 "submit again in two seconds, when it has been compared with other peers' clocks"
@@ -171,7 +171,7 @@ class Permission:
                 "witnesses that run 0.3 have listed a market, which has ended this network; "
                 "restart this peer with the same store and network file, and it continues with them"
             )
-        return self._shared_error() if self._standing is Standing.SHARED else None
+        return self._shared_error() if self._key_state is KeyState.SHARED else None
 
     def undecided_error(self) -> WriteUndecided | None:
         """Return the error to raise while the outcome of a write is unknown, or None."""
@@ -203,19 +203,19 @@ class Permission:
 
     def confirm(self) -> None:
         """Record that the head check has passed."""
-        if self._standing is Standing.UNCONFIRMED:
-            self._standing = Standing.CONFIRMED
+        if self._key_state is KeyState.UNCONFIRMED:
+            self._key_state = KeyState.CONFIRMED
 
-    def saw_entries_elsewhere(self) -> None:
+    def on_own_entries(self) -> None:
         """Record that own entries which were missing locally have arrived from a peer.
 
         After a start with a stale store, that is normal recovery. If this process has already
         signed an entry, another process is using the key.
         """
         if self._has_persisted:
-            self._standing = Standing.SHARED
+            self._key_state = KeyState.SHARED
 
-    def landed(self) -> None:
+    def on_persisted(self) -> None:
         """Record that an own entry has been persisted."""
         self._has_persisted = True
 
@@ -230,10 +230,10 @@ class Permission:
         """Record that the outcome of all writes is known again."""
         self._undecided = None
 
-    def doubt(self) -> None:
+    def revoke_confirmation(self) -> None:
         """Require a new head check, unless this process has already signed an entry."""
-        if not self._has_persisted and self._standing is Standing.CONFIRMED:
-            self._standing = Standing.UNCONFIRMED
+        if not self._has_persisted and self._key_state is KeyState.CONFIRMED:
+            self._key_state = KeyState.UNCONFIRMED
 
     def _ended_error(self) -> IdentityForked | NotAMember:
         peer_id, remedy = short(self._own_id), "start a peer with a new one"

@@ -25,11 +25,11 @@ from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import KeyInUse, Peering
 from gossipbook.gossip.relay import Relay
-from gossipbook.gossip.write_queue import Saver
+from gossipbook.gossip.write_queue import WriteQueue
 from gossipbook.identity import PeerId, short
 from gossipbook.log.frontier import Head, unpack_heads
 from gossipbook.replica.replica import Replica
-from gossipbook.signing.guard import Permission
+from gossipbook.signing.guard import SigningGuard
 
 MAX_ADDRESSES_IN_ERROR = 5
 
@@ -63,7 +63,7 @@ class _Claim:
     """Whether the link's peer is also linked to another process with our key."""
 
 
-class Confirmation:
+class HeadCheck:
     """Collects the links' claims about the own log, and decides whether they permit signing."""
 
     def __init__(
@@ -73,9 +73,9 @@ class Confirmation:
         replica: Replica,
         config: GossipConfig,
         outbox: Outbox,
-        saver: Saver,
+        write_queue: WriteQueue,
         peering: Peering,
-        permission: Permission,
+        guard: SigningGuard,
         alone: bool | None,
         length_written: int,
         fetching: Fetching,
@@ -85,9 +85,9 @@ class Confirmation:
         self._replica = replica
         self._config = config
         self._outbox = outbox
-        self._saver = saver
+        self._write_queue = write_queue
         self._peering = peering
-        self._permission = permission
+        self._guard = guard
         self._alone = alone
         self._length_written = length_written
         self._fetching = fetching
@@ -97,14 +97,14 @@ class Confirmation:
         """The lengths claimed by peers that have returned part of our log. They outlive the links.
         """
         self._claims = PerLink(lambda link: _Claim(link.opened_us))  # its ``YourHead`` is in flight
-        peering.when_pinged.append(self.ask)
-        peering.when_lost.append(self._drop_unbacked_claim)
+        peering.ping_callbacks.append(self.ask)
+        peering.link_lost_callbacks.append(self._drop_unbacked_claim)
 
     def greet(self, link: Link) -> None:
         """Send the link the head of its own log, unless another process holds its key. The link
         repeats its request until it gets an answer.
         """
-        if self._peering.key_use.has_key(link, self._outbox.now_us):
+        if self._peering.duplicate_keys.has_key(link, self._outbox.now_us):
             self._outbox.send(link.id, YourHead(self._replica.head(link.peer_id)))
 
     def on_your_head(self, link: Link, message: YourHead) -> None:
@@ -141,14 +141,14 @@ class Confirmation:
         if is_first_claim and not self._alone:
             self._revoke_confirmation()
 
-    def heard_of_others(self) -> None:
+    def on_new_address(self) -> None:
         """Repeat the check because the user has added a peer, which may hold more of our log."""
         if not self._alone:
             self._revoke_confirmation()
 
-    def came_back(self, link: Link | None, length_before: int) -> None:
+    def on_own_entries(self, link: Link | None, length_before: int) -> None:
         """Record that own entries which were missing locally have arrived from a peer."""
-        self._permission.saw_entries_elsewhere()
+        self._guard.on_own_entries()
         if link is not None and self._replica.head(self._own_id).length > length_before:
             claimed = max(self._claims[link].length, link.known_length(self._own_id))
             self._backed_claims[link.peer_id] = claimed
@@ -158,7 +158,7 @@ class Confirmation:
         """Restart the check, because a peer may hold more of our log than the one that confirmed
         it.
         """
-        self._permission.doubt()
+        self._guard.revoke_confirmation()
         self._confirmed_us = None
 
     def ask_again(self) -> None:
@@ -170,7 +170,7 @@ class Confirmation:
 
     def ask(self, link: Link) -> None:
         """Request our last entry id and the next one, since the link's ``YourHead`` may be lost."""
-        if self._permission.is_confirmed or self._claims[link].is_consistent:
+        if self._guard.is_confirmed or self._claims[link].is_consistent:
             return
         self._claims[link].asked_us = self._outbox.now_us
         length = self._replica.head(self._own_id).length
@@ -234,17 +234,15 @@ class Confirmation:
 
     def obstacle(self) -> GossipbookError | None:
         """Return the error that would block a submit now, or None if it would be signed at once."""
-        if self._permission.obstacle(()) is None:
-            if self._saver.is_failing:
+        if self._guard.obstacle(()) is None:
+            if self._write_queue.is_failing:
                 return WriteRolledBack(
                     "the latest write to the store failed and is being retried: free disk space or "
                     "check the disk; the log has the cause"
                 )
-            return self._permission.clock_error(self._outbox.now)
+            return self._guard.clock_error(self._outbox.now)
         if others := self._links_reporting_duplicate:
-            return self._permission.obstacle(
-                [short(link.peer_id) for link in others], is_in_use=True
-            )
+            return self._guard.obstacle([short(link.peer_id) for link in others], is_in_use=True)
         length = self._replica.head(self._own_id).length
         answers = []
         for link in self._peering.links.values():
@@ -255,4 +253,4 @@ class Confirmation:
                 answers.append(f"{short(link.peer_id)} is linked but has not answered yet")
         linked = self._peering.by_peer
         answers += self._peering.address_book.problems(linked, MAX_ADDRESSES_IN_ERROR)
-        return self._permission.obstacle(answers)
+        return self._guard.obstacle(answers)

@@ -23,9 +23,9 @@ from gossipbook.gossip.interface import Submit, Submitted
 from gossipbook.identity import Keypair
 from gossipbook.log.clock import Instant, NetworkClock, hlc_milliseconds
 from gossipbook.log.entry import KIND_APPROVAL, KIND_COMMANDS, NO_ENTRY, Entry, sign_entry
-from gossipbook.replica.pruned import Late
+from gossipbook.replica.pruned import CarriedEntry
 from gossipbook.replica.replica import Replica
-from gossipbook.signing.guard import Permission
+from gossipbook.signing.guard import SigningGuard
 from gossipbook.signing.idempotency import OwnCalls
 
 
@@ -62,7 +62,7 @@ class OwnLog:
     _replica: Replica
     _clock: NetworkClock
     _config: GossipConfig
-    permission: Permission
+    guard: SigningGuard
     in_flight: InFlight | None = None
     _queue: dict[int, _Queued] = field(default_factory=dict)
     calls: OwnCalls = field(init=False)
@@ -84,14 +84,14 @@ class OwnLog:
         """Whether the local log holds everything that this key has submitted: the head check has
         passed, and no entry of a previous network awaits re-signing.
         """
-        return self.permission.is_log_known and not self.has_late_entries
+        return self.guard.is_log_known and not self.has_late_entries
 
     @property
     def has_late_entries(self) -> bool:
         """Whether entries that a previous network left unsealed await re-signing."""
         return self._late() is not None
 
-    def _late(self) -> Late | None:
+    def _late(self) -> CarriedEntry | None:
         """Return the next own entry that the previous network left unsealed, if any."""
         return self._replica.past.next_late(self._replica.head(self._keypair.peer_id).length)
 
@@ -119,13 +119,13 @@ class OwnLog:
 
     def next_deadline_us(self) -> int | None:
         """Return when the first submit times out waiting for the head check or for admission."""
-        if self.permission.is_granted or not self._queue:
+        if self.guard.is_granted or not self._queue:
             return None
         return min(queued.deadline_us for queued in self._queue.values())
 
     def expired(self, now_us: int) -> list[int]:
         """Remove and return the tokens of the submits that have timed out."""
-        if self.permission.is_granted:
+        if self.guard.is_granted:
             return []
         late = [token for token, queued in self._queue.items() if queued.deadline_us <= now_us]
         for token in late:
@@ -173,22 +173,22 @@ class OwnLog:
 
         With ``only_urgent``, only cancels and approvals leave the queue.
         """
-        permission = self.permission
-        if (error := permission.undecided_error()) is not None:
+        guard = self.guard
+        if (error := guard.undecided_error()) is not None:
             return None, self.refuse_all(error)
         if not self.has_work or self.in_flight is not None:
             return None, []
-        if (refusal := permission.refusal()) is not None:
+        if (refusal := guard.refusal()) is not None:
             return None, self.refuse_all(refusal)
-        if not permission.is_granted:
+        if not guard.is_granted:
             return None, []
-        clock_error = permission.clock_error(now)
+        clock_error = guard.clock_error(now)
         if clock_error is not None:
             return None, [] if self._can_wait(now) else self.refuse_all(clock_error)
         tokens = self._urgent_tokens() if only_urgent else list(self._queue)
         if not tokens and not self.has_late_entries:
             return None, []
-        hlc = permission.next_hlc(now)
+        hlc = guard.next_hlc(now)
         if (late := self._late()) is not None:
             kind, payload, submits = late.kind, late.payload, list[tuple[int, int]]()
         else:
@@ -227,7 +227,7 @@ class OwnLog:
         if self._clock.uncorrected_lag_us and not self._clock.jump_us:
             return False
         remaining_us = min(queued.deadline_us for queued in self._queue.values()) - now.monotonic_us
-        return remaining_us > (0 if self._clock.jump_us else self.permission.early_ms(now) * 1_000)
+        return remaining_us > (0 if self._clock.jump_us else self.guard.early_ms(now) * 1_000)
 
     def _take_payload(
         self, tokens: list[int], time_ms: int
@@ -261,16 +261,16 @@ class OwnLog:
         payload = encode_payload(commands, client_ids if any(client_ids) else None)
         return KIND_COMMANDS, payload, submits
 
-    def landed(self) -> InFlight:
+    def on_persisted(self) -> InFlight:
         """Record that the entry in flight has been persisted, and return it."""
-        self.permission.landed()
+        self.guard.on_persisted()
         return self._decide()
 
     def _decide(self) -> InFlight:
         batch = self.in_flight
         assert batch is not None, "a write completed with no entry in flight"
         self.in_flight = None
-        self.permission.write_decided()
+        self.guard.write_decided()
         return batch
 
     def failed(self, reason: str) -> list[Refusal]:
@@ -283,18 +283,18 @@ class OwnLog:
 
         The entry in flight keeps its sequence number, and is appended if it turns out to be stored.
         """
-        self.permission.write_undecided(reason)
+        self.guard.write_undecided(reason)
         submits: list[tuple[int, int]] = []
         if self.in_flight is not None:
             submits, self.in_flight.submits = self.in_flight.submits, []
-        error = self.permission.undecided_error()
+        error = self.guard.undecided_error()
         assert error is not None
         return [(token, error) for token, _ in submits] + self.refuse_all(error)
 
     def decided(self) -> None:
         """Record that the store's state is known again, unless an own entry is still in flight."""
         if self.in_flight is None:
-            self.permission.write_decided()
+            self.guard.write_decided()
 
     def refuse_all(self, error: GossipbookError) -> list[Refusal]:
         """Empty the queue, and return a refusal for each submit in it."""

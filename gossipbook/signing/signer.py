@@ -6,7 +6,7 @@ submit --> may we sign? --> is there room? --> sign --> persist --> apply, push,
 
 from collections.abc import Callable, Iterable
 
-from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.events import FellBehind
 from gossipbook.gossip.fetching import Fetching
@@ -24,7 +24,7 @@ from gossipbook.gossip.link import Link
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import KeyInUse, Peering
 from gossipbook.gossip.relay import PUSH, PUSH_TO_ALL, Relay
-from gossipbook.gossip.write_queue import Saver
+from gossipbook.gossip.write_queue import WriteQueue
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.entry import Entry
@@ -32,7 +32,7 @@ from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import Write
 from gossipbook.signing.backpressure import Backpressure
 from gossipbook.signing.guard import IN_USE
-from gossipbook.signing.head_check import Confirmation, YourHead
+from gossipbook.signing.head_check import HeadCheck, YourHead
 from gossipbook.signing.own_log import OwnLog, Refusal
 
 CONFIRM_TRIPS = 4
@@ -41,7 +41,7 @@ three for objections.
 """
 
 
-class Signing:
+class Signer:
     """Signs, persists and pushes submits, once the head check has passed."""
 
     def __init__(
@@ -51,11 +51,11 @@ class Signing:
         replica: Replica,
         config: GossipConfig,
         outbox: Outbox,
-        saver: Saver,
-        settling: Settling,
+        write_queue: WriteQueue,
+        apply_scheduler: ApplyScheduler,
         peering: Peering,
         own: OwnLog,
-        confirmation: Confirmation,
+        head_check: HeadCheck,
         fetching: Fetching,
         forks: Forks,
         relay: Relay,
@@ -66,52 +66,52 @@ class Signing:
         self._replica = replica
         self._config = config
         self._outbox = outbox
-        self._saver = saver
-        self._settling = settling
+        self._write_queue = write_queue
+        self._apply_scheduler = apply_scheduler
         self._peering = peering
         self.own = own
-        self._confirmation = confirmation
+        self._head_check = head_check
         self._fetching = fetching
         self._forks = forks
         self._relay = relay
         self._on_entry = on_entry
         self._backpressure = backpressure
         self._has_reported_key_in_use = False
-        self._fetching.trust_own_claims(not self.own.permission.is_confirmed)
+        self._fetching.trust_own_claims(not self.own.guard.is_confirmed)
         outbox.add_timer("confirm", self.check_may_sign)
 
     # ---------------------------------------------------------------- the head check
 
     def on_your_head(self, link: Link, message: YourHead) -> None:
         """Handle a link's report of how much of our log it holds."""
-        self._confirmation.on_your_head(link, message)
+        self._head_check.on_your_head(link, message)
         self.check_may_sign()
 
     def on_key_in_use(self, link: Link, message: KeyInUse) -> None:
         """Handle a link's report that another process uses our key."""
-        self._confirmation.on_key_in_use(link, message)
+        self._head_check.on_key_in_use(link, message)
         self.check_may_sign()
-        if not (self.own.permission.is_confirmed or self._has_reported_key_in_use):
+        if not (self.own.guard.is_confirmed or self._has_reported_key_in_use):
             self._has_reported_key_in_use = True
             self._outbox.emit(FellBehind(f"{IN_USE}; stop one of the two"))
 
-    def came_back(self, link: Link | None, length_before: int) -> None:
+    def on_own_entries(self, link: Link | None, length_before: int) -> None:
         """Handle own entries that were missing locally and have arrived from a peer."""
-        self._confirmation.came_back(link, length_before)
+        self._head_check.on_own_entries(link, length_before)
         self.check_may_sign()
 
-    def look(self) -> None:
+    def after_step(self) -> None:
         """Retry signing, since links or fork proofs may have changed during the step."""
         if self._peering.take_changes():
             self.check_may_sign()
         if self.own.has_work and self.own.in_flight is None:
             self._next_batch()  # we may have been admitted, or the clock has caught up
-        self._fetching.trust_own_claims(not self.own.permission.is_confirmed)
+        self._fetching.trust_own_claims(not self.own.guard.is_confirmed)
 
     def resume(self) -> None:
         """Sign waiting submits if a seal committed in this step has lifted the backpressure."""
         was_applied = self._backpressure.is_applied
-        self._backpressure.look()
+        self._backpressure.after_step()
         if was_applied and self.own.in_flight is None:
             self._next_batch()
 
@@ -120,15 +120,15 @@ class Signing:
         out."""
         slack_us = CONFIRM_TRIPS * slowest_round_trip_us(self._peering.links.values())
         expired = self.own.expired(self._outbox.now_us - slack_us)
-        error = self._confirmation.obstacle() if expired else None
+        error = self._head_check.obstacle() if expired else None
         if error is not None:
             self._refuse([(token, error) for token in expired])
-        if self.own.permission.is_confirmed:
+        if self.own.guard.is_confirmed:
             if (deadline_us := self.own.next_deadline_us()) is not None:
                 self._outbox.at("confirm", deadline_us + slack_us)  # we are not a member yet
             return
-        if self._confirmation.await_objections():
-            self.own.permission.confirm()
+        if self._head_check.await_objections():
+            self.own.guard.confirm()
             self._has_reported_key_in_use = False
             self._outbox.reset("confirm", None)
             self._next_batch()
@@ -136,7 +136,7 @@ class Signing:
         deadline_us = self.own.next_deadline_us()
         if deadline_us is not None:
             now_us, retry_us = self._outbox.now_us, self._config.confirm_retry_us
-            self._confirmation.ask_again()
+            self._head_check.ask_again()
             self._outbox.at("confirm", min(deadline_us + slack_us, now_us + retry_us))
 
     # ---------------------------------------------------------------- submits
@@ -152,9 +152,9 @@ class Signing:
         for submitted in repeated:
             self._outbox.put(submitted)
         self._refuse(refusals)
-        if self._saver.is_failing and self.own.has_late_entries:
+        if self._write_queue.is_failing and self.own.has_late_entries:
             # They take precedence, and re-signing them at once would loop while the disk is full.
-            if (error := self._confirmation.obstacle()) is not None:
+            if (error := self._head_check.obstacle()) is not None:
                 self._refuse(self.own.refuse_all(error))
             return
         batch, refusals = self.own.take_batch(
@@ -164,17 +164,17 @@ class Signing:
         if batch is not None:
             high_water = self._replica.clock.high_water
             write = Write((batch.entry,), clock_high_water=high_water, signed=True)
-            self._saver.save_own(write)
+            self._write_queue.save_own(write)
 
     def on_persisted(self, persisted: Persisted) -> None:
-        if not self._saver.saved(persisted.token):
+        if not self._write_queue.saved(persisted.token):
             self.own.decided()
             return
-        batch = self.own.landed()
+        batch = self.own.on_persisted()
         # An acknowledged order is never held back here, even if our clock was set back since.
         local_ms = max(self._outbox.local_ms, hlc_milliseconds(batch.entry.hlc) + 1)
         added = self._replica.add((batch.entry,), local_ms=local_ms)
-        self._saver.add(proofs=added.proofs)
+        self._write_queue.add(proofs=added.proofs)
         self._forks.announce(added.proofs)
         if self._replica.logs[self._own_id].holds(batch.entry):
             entry = batch.entry
@@ -185,16 +185,16 @@ class Signing:
             to_all = self._peering.is_linked_to_everyone
             self._relay.spread(self._own_id, PUSH_TO_ALL if to_all else PUSH)
         else:
-            error = self._confirmation.obstacle()
+            error = self._head_check.obstacle()
             assert error is not None, "our own entry was not appended, but no fork is proven"
             self._refuse([(token, error) for token, _ in batch.submits])
-        self._settling.schedule()
-        self._settling.schedule_release()
+        self._apply_scheduler.schedule()
+        self._apply_scheduler.schedule_release()
         self._next_batch()
 
     def on_persist_failed(self, failed: PersistFailed) -> None:
         self.own.decided()
-        if self._saver.failed(failed.token):
+        if self._write_queue.failed(failed.token):
             self._refuse(self.own.failed(failed.reason))
             self._next_batch()
 

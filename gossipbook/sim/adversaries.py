@@ -477,22 +477,22 @@ class LyingWitness(Adversary):
     interval_s: float = 0.06
 
     def act(self) -> None:
-        sealing = self.peer.running.witnessing.sealing
-        number = sealing.number
-        if self.peer.peer_id not in sealing.witnesses:
+        voting = self.peer.running.consensus.voting
+        number = voting.number
+        if self.peer.peer_id not in voting.witnesses:
             return
-        views = [view for view, _, _ in sealing.votes.get(number, {})]
+        views = [view for view, _, _ in voting.votes.get(number, {})]
         for view in range(min(max(views, default=0) + 2, 8)):
-            if sealing.leader(view) == self.peer.peer_id:
+            if voting.leader(view) == self.peer.peer_id:
                 self._propose(number, view)
-            for seal in list(sealing.seals.values()):
+            for seal in list(voting.seals.values()):
                 self._vote(number, view, ACCEPT, seal.id)
                 self._vote(number, view, FINAL, seal.id)
             self._vote(number, view, SKIP, NO_SEAL)
 
     def _seals(self, number: int) -> list[Seal]:
         """Return a seal that covers all logs, and conflicting ones that each omit a log."""
-        draft = self.peer.running.witnessing.draft()
+        draft = self.peer.running.consensus.draft()
         if draft is None:
             return []
         network_id = self.cluster.genesis.network_id

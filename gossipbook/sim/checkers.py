@@ -66,7 +66,7 @@ def check_equal(cluster: Cluster) -> None:
         )
         for market in cluster.genesis.markets:
             name = market.symbol
-            is_whole = not any(side.replica.market(name).forgotten_count for side in (first, peer))
+            is_whole = not any(side.replica.market(name).pruned_count for side in (first, peer))
             for subject in ("commands", "trades"):
                 ours, theirs = getattr(first, subject)(name), getattr(peer, subject)(name)
                 _assert_same_suffix(
@@ -104,7 +104,7 @@ def check_receipts(cluster: Cluster) -> None:
                 f"peer {peer.index} does not hold the entry of the receipt for {command_id} by "
                 f"peer {authors[command_id.author].index}"
             )
-            is_pruned = peer.replica.market(command_id.market).forgotten_count > 0
+            is_pruned = peer.replica.market(command_id.market).pruned_count > 0
             assert command_id in known or receipt.entry_id in held_back or is_pruned, (
                 f"{command_id} has a receipt and is not among the commands of peer {peer.index}"
             )
@@ -123,7 +123,7 @@ def check_no_false_forks(cluster: Cluster) -> None:
                 f"peer {peer.index} holds a proof that peer {author.index} forked at {forked_at}"
             )
         if author.alive:
-            forked = author.running.own.permission.is_forked
+            forked = author.running.own.guard.is_forked
             assert not forked, f"peer {author.index} is correct, but considers its own log forked"
 
 
@@ -475,7 +475,7 @@ def _bounded_state(
         unchecked = config.verifying_bytes_limit + config.max_frame_bytes
         yield f"{name}: unknown authors", unknown, config.unknown_authors_limit
         yield f"{name}: bytes being verified", protocol.verifying_bytes(link.id), unchecked
-    for author, ranges in requests.on_order.items():
+    for author, ranges in requests.in_flight.items():
         yield f"{where}: fetches of {short(author)}", len(ranges), config.fetches_per_author
     on_order = config.chunk_entries * config.fetches_per_link
     for load in requests._link_load.values():

@@ -21,17 +21,18 @@ from typing import Any
 
 from gossipbook.book.commands import Command
 from gossipbook.book.payload import Instruction, to_instructions
-from gossipbook.continuation.last_word import SAID, LastWord
+from gossipbook.continuation.last_word import LAST_WORD_SIGNED, LastWord
 from gossipbook.continuation.migration import NextNetwork, continue_store, follow, last_word_in
 from gossipbook.errors import GossipbookError, NotAMember, NotConverged, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip import interface as gossip
 from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.events import NetworkContinued
 from gossipbook.gossip.interface import LinkId
 from gossipbook.identity import Keypair, short
 from gossipbook.log.verification import Verifier
 from gossipbook.merkle import hash_bytes
-from gossipbook.peer_view import Receipt, checked_client_id, hold_equal_books, make_receipts
+from gossipbook.peer_view import Receipt, checked_client_id, have_equal_books, make_receipts
 from gossipbook.protocol.machine import GossipProtocol, TransportTraits
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.listing import ListMarket, Upgrade
@@ -64,10 +65,10 @@ from gossipbook.sim.sent_message import SentMessage
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.transport.link_model import (
     NO_PARTITION,
-    Chances,
     Link,
     Links,
     Partition,
+    RandomStreams,
     checked_links,
 )
 
@@ -182,7 +183,7 @@ class Cluster:
         """Every receipt issued for ``submit`` and ``submit_nowait``."""
         self.epoch_us = max(DEFAULT_EPOCH_MS, genesis.start_ms) * 1_000
         self._random = SeededRandom(seed)
-        self._chances = Chances(self._random.child("network"))
+        self._chances = RandomStreams(self._random.child("network"))
         """Independent random streams for each link direction, each disk and each peer's signature
         checks, so that an event in one does not affect the others.
         """
@@ -211,7 +212,7 @@ class Cluster:
         self._approvals = approvals.Approvals()
         self._checks: list[Callable[[Cluster], object]] = []
         self._arrivals = Arrivals() if track_arrivals else None
-        self._hearing_from = 0  # the sender of the most recently delivered frame
+        self._last_sender = 0  # the sender of the most recently delivered frame
         more = ", keypairs=keypairs" * bool(keypairs) + ", track_arrivals=True" * track_arrivals
         more += f", dialable={self.usually_dialable}" * (dialable is not None)
         self._script = [
@@ -314,7 +315,7 @@ class Cluster:
         """
         started_us = self.now_us
         deadline_us = started_us + _microseconds(deadline, "deadline")
-        while self._approvals.pending or not hold_equal_books(self.correct_peers):
+        while self._approvals.pending or not have_equal_books(self.correct_peers):
             if self.now_us >= deadline_us:
                 differences = explain_differences(
                     self.correct_peers,
@@ -405,9 +406,9 @@ class Cluster:
         self.log_call(f"cluster.restart({index}, store={store!r}{more})")
         peer = self._stopped_peer(index)
         if store == "lost":
-            peer.store.forget(0)
+            peer.store.roll_back(0)
         elif store == "stale":
-            peer.store.forget(len(peer.store.entries) // 2)
+            peer.store.roll_back(len(peer.store.entries) // 2)
         elif store != "kept":
             raise UsageError(f"store={store!r}; it can be 'kept', 'lost' or 'stale'")
         peer.rolled_back = peer.rolled_back or store != "kept"
@@ -423,7 +424,7 @@ class Cluster:
         old = peer.peer_id
         peer.keypair = Keypair.from_seed(hash_bytes(b"gossipbook sim next key", old))
         self.propose(Replace(old, peer.peer_id))
-        peer.store.forget(0)
+        peer.store.roll_back(0)
         peer.rolled_back = True
         self._start(peer, self._contacts(index), alone=True)
 
@@ -434,7 +435,7 @@ class Cluster:
         self.log_call(f"words.append(cluster.last_word({index}))")
         peer = self._stopped_peer(index)
         word = last_word_in(peer.network, peer.store, peer.peer_id)
-        peer.store.votes_from = SAID
+        peer.store.votes_from = LAST_WORD_SIGNED
         return str(word.signed_by(peer.keypair, peer.network.network_id))
 
     def continue_network(
@@ -471,7 +472,7 @@ class Cluster:
         self.log_call(f"cluster.set_clock_offset({index}, {seconds!r})")
         peer.clock_offset_us = offset_us
         if peer.protocol is not None:
-            peer.protocol.clock.believe_jump()
+            peer.protocol.clock.accept_jump()
 
     def set_store_failing(self, index: int, failing: bool) -> None:
         """Make all writes of a peer fail, as on a full disk, or succeed again."""
@@ -707,7 +708,7 @@ class Cluster:
         elif self._relays.carries(peer, link):
             self._relays.forward(peer, link, data)
             return
-        self._hearing_from = sender
+        self._last_sender = sender
         if self._arrivals is not None:
             self._arrivals.on_received(peer, sender, data, self.now)
         self._give(peer, gossip.Received(link, data))
@@ -766,7 +767,7 @@ class Cluster:
                     peer.updates.append(event)
                 else:
                     peer.events.append(event)
-                    if isinstance(event, gossip.NetworkContinued):
+                    if isinstance(event, NetworkContinued):
                         self._update_genesis(event.genesis)
             case gossip.Submitted():
                 self._submitted(peer, output)
@@ -821,7 +822,7 @@ class Cluster:
             store.pending.clear()
             self._give(peer, gossip.PersistFailed(token, "the disk is full"))
         else:
-            self._give(peer, gossip.Persisted(store.land()))
+            self._give(peer, gossip.Persisted(store.complete_write()))
 
     def _use_ledger(
         self, peer: SimulatedPeer, request: gossip.ReadBlock | gossip.WriteBlocks
@@ -835,7 +836,7 @@ class Cluster:
         verified = gossip.Verified(verify.token, self._verifier.check(verify.entries))
         delay_us = self._chances.of(peer.index, "checks").between(*self._verify_delay_us)
         # Scheduled even without a delay, so that the other outputs of this step come first.
-        payload = self._hearing_from, verified
+        payload = self._last_sender, verified
         self._scheduler.schedule(self.now_us + delay_us, VERIFIED, peer, payload)
 
     # ================================================================ submits

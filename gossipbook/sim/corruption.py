@@ -51,7 +51,7 @@ def _corrupt_trades(engine: MatchingEngine, random: SeededRandom) -> str:
     history._summed = totals._replace(
         lots=totals.lots + change, notional=totals.notional + change * history.codes[record]
     )
-    engine.forget(0)
+    engine.roll_back(0)
     engine._other_changes += 1
     maker = _format_key(history.keys[record])
     return f"trade with maker {maker}: {before} lots became {before + change}"

@@ -27,7 +27,7 @@ def explain_differences(
         own = peer.running.own
         if own.queued_count or own.in_flight is not None:
             state = "is being written" if own.in_flight else "is queued"
-            lines.append(f"  peer {peer.index}: a submit {state}; {own.permission.standing.value}")
+            lines.append(f"  peer {peer.index}: a submit {state}; {own.guard.key_state.value}")
         if held_count := peer.replica.delivery.held_count:
             offset_s = peer.clock_offset_us / 1_000_000
             lines.append(

@@ -24,9 +24,9 @@ from gossipbook.sim.sent_message import SentMessage
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.transport.link_model import (
     NO_PARTITION,
-    Chances,
     LinkModel,
     Links,
+    RandomStreams,
     link_between,
     trip_us,
 )
@@ -52,7 +52,7 @@ class Network:
         links: Links,
         peers: Sequence[SimulatedPeer],
         scheduler: Scheduler,
-        chances: Chances,
+        chances: RandomStreams,
         counters: ClusterCounters,
         deliver: Callable[[SimulatedPeer, gossip.Input], None],
     ) -> None:

@@ -137,7 +137,9 @@ class Relays:
         ):
             return False
         legs, is_awaited = self._junctions[relay.index].legs, self._waiting(relay, leg) is not None
-        return relay.running.tunnels.why_refuse(*_pair(leg), legs, is_awaited=is_awaited) is None
+        return (
+            relay.running.tunnels.refusal_reason(*_pair(leg), legs, is_awaited=is_awaited) is None
+        )
 
     def _waiting(self, relay: SimulatedPeer, leg: _Leg) -> _Leg | None:
         """Return the opposite leg of the same tunnel, if it is waiting to be paired."""

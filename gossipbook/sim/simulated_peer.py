@@ -17,10 +17,10 @@ from gossipbook.book.commands import Command
 from gossipbook.errors import NotConverged, PeerClosed, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.events import Event
 from gossipbook.gossip.interface import (
     Address,
     BlockLoaded,
-    Event,
     Input,
     LinkId,
     LoadBlock,
@@ -63,7 +63,7 @@ class SimulatedStore(StoredState):
         """All persisted entries, including pruned ones."""
         return self.dropped_entries + self.entries
 
-    def land(self) -> int:
+    def complete_write(self) -> int:
         """Persist the oldest pending write, and return its token."""
         persist = self.pending.popleft()
         entries = [*self.entries, *persist.write.entries]
@@ -91,7 +91,7 @@ class SimulatedStore(StoredState):
         self.last_completion_us = 0
         return lost
 
-    def forget(self, keep_entries: int) -> None:
+    def roll_back(self, keep_entries: int) -> None:
         """Roll back to the first ``keep_entries`` entries, as if restored from an old backup.
         Seals, votes and ledger blocks are lost.
         """
@@ -281,6 +281,6 @@ class SimulatedPeer(PeerView):
     def _relayed(self) -> tuple[int, int]:
         return self._cluster._relayed_by(self)
 
-    def _settled(self) -> Replica:
+    def _current_replica(self) -> Replica:
         self._cluster.settle(self.index)
         return self.replica

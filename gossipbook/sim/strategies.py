@@ -55,7 +55,6 @@ from gossipbook.sim.faults import (
     Partition,
     Undialable,
 )
-from gossipbook.sim.runner import NEVER_MS as NEVER_MS
 from gossipbook.sim.runner import ScheduleRun, StepPlayer, run_schedule
 from gossipbook.sim.schedule import (
     Begin,

@@ -5,7 +5,7 @@ from typing import NamedTuple, TypeAlias
 
 from gossipbook.errors import BadSignature
 from gossipbook.identity import short
-from gossipbook.log.entry import Entry, signature_is_good
+from gossipbook.log.entry import Entry, signature_is_valid
 from gossipbook.replica.checkpoint import Vouched, proven
 from gossipbook.storage.offline_peer import StoredPeer
 
@@ -40,7 +40,7 @@ def _bad_signatures(peer: StoredPeer, progress: Progress) -> list[str]:
     problems = [
         f"log of {short(entry.author)}: entry {entry.seq}: bad signature"
         for entry in progress(peer.loaded.entries)
-        if not signature_is_good(entry.author, entry.id, entry.signature)
+        if not signature_is_valid(entry.author, entry.id, entry.signature)
     ]
     for proof in peer.loaded.proofs:
         try:

@@ -12,7 +12,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from gossipbook.continuation.last_word import SAID, SAID_AND_LOST, LastWord
+from gossipbook.continuation.last_word import (
+    LAST_WORD_SIGNED,
+    LAST_WORD_SIGNED_VOTES_LOST,
+    LastWord,
+)
 from gossipbook.continuation.migration import continue_store, last_word_in
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.genesis import Genesis
@@ -42,7 +46,7 @@ def last_word(store: str | os.PathLike[str], keypair: Keypair) -> str:
                 f"{short(keypair.peer_id)}; give the key that the peer runs with"
             )
         word = last_word_in(genesis, stored, keypair.peer_id)
-        file.append(Write(votes_from=SAID))
+        file.append(Write(votes_from=LAST_WORD_SIGNED))
         file.make_durable()
     return str(word.signed_by(keypair, genesis.network_id))
 
@@ -102,8 +106,8 @@ def _after_last_word(genesis: Genesis, stored: StoredState, owner: PeerId) -> in
     try:
         last_word_in(genesis, stored, owner)
     except UsageError:
-        return SAID_AND_LOST
-    return SAID
+        return LAST_WORD_SIGNED_VOTES_LOST
+    return LAST_WORD_SIGNED
 
 
 def _is_already_continued(

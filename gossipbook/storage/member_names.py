@@ -23,7 +23,7 @@ def save_names(store: Path, names: Mapping[PeerId, str]) -> None:
     """Add names to the store's name cache. The caller holds the store's lock. A failure is only
     logged.
     """
-    known = remembered_names(store)
+    known = load_member_names(store)
     if (merged := renamed(known, names)) == known:
         return
     path = _path(store)
@@ -37,7 +37,7 @@ def save_names(store: Path, names: Mapping[PeerId, str]) -> None:
             temporary.unlink()
 
 
-def remembered_names(store: Path) -> dict[PeerId, str]:
+def load_member_names(store: Path) -> dict[PeerId, str]:
     """Return the cached names by key, skipping corrupt lines; empty if the file is unreadable."""
     try:
         text = _path(store).read_text("ascii", errors="replace")

@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from gossipbook.continuation.migration import follow, is_same_market
+from gossipbook.continuation.migration import follow, is_same_lineage
 from gossipbook.errors import StoreError, WriteRolledBack
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId, short
@@ -59,7 +59,7 @@ class MemoryStore:
             raise StoreError(f"{self!r} is in use by another peer; give each peer its own store")
         genesis = genesis.origin
         stored_genesis = self._genesis or genesis
-        if (self._peer_id or peer_id) != peer_id or not is_same_market(stored_genesis, genesis):
+        if (self._peer_id or peer_id) != peer_id or not is_same_lineage(stored_genesis, genesis):
             raise StoreError(
                 _owner_mismatch_message(stored_genesis, self._peer_id, genesis, peer_id)
             )

@@ -19,7 +19,7 @@ from time import time
 from gossipbook.continuation.migration import first_checkpoint
 from gossipbook.errors import StoreError
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.interface import Finality, WitnessStatus
+from gossipbook.gossip.events import Finality, WitnessStatus
 from gossipbook.identity import PeerId
 from gossipbook.ledger.tree import Reference, block_id
 from gossipbook.log.clock import hlc_milliseconds
@@ -102,7 +102,7 @@ class StoredPeer(PeerView):
         replica.settle(now_us=0, local_ms=local_ms)
         return replica
 
-    def _settled(self) -> Replica:
+    def _current_replica(self) -> Replica:
         return self.replica
 
     def _local_ms(self) -> int:

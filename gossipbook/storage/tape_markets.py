@@ -5,10 +5,10 @@ from functools import partial
 
 from gossipbook.book.digest import MarketDigest
 from gossipbook.book.events import Trade
-from gossipbook.book.streaming import PastOrders, StreamingMarket
+from gossipbook.book.streaming import ClosedOrderStore, StreamingMarket
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.replica.market_table import MarketTable
-from gossipbook.replica.sealed import Stretch
+from gossipbook.replica.sealed import CheckpointInterval
 from gossipbook.storage.tape import TapeReader, TapeSeal
 
 
@@ -23,7 +23,7 @@ class TapeMarkets:
     def __init__(
         self,
         tape: TapeReader,
-        past_orders: Callable[[int], PastOrders],
+        past_orders: Callable[[int], ClosedOrderStore],
         on_trades: Callable[[list[Trade]], None] | None = None,
         *,
         final_only: bool = False,
@@ -92,7 +92,7 @@ class TapeMarkets:
     def _checkpoint(self) -> None:
         self._open_listed()
         for market, latest in zip(self.markets, self._table.genesis.markets, strict=True):
-            market.forget()
+            market.prune()
             if self._table.changes(market.market):
                 market.revise(latest, self._table.carry_over(market.carried(), market.market))
         self._table.on_checkpoint()
@@ -108,6 +108,6 @@ class TapeMarkets:
         on_trades = None if self._on_trades is None else partial(self._deliver, index)
         self.markets.append(StreamingMarket(market, past, on_trades, begin=begin))
 
-    def _new_interval(self) -> Stretch:
+    def _new_interval(self) -> CheckpointInterval:
         resting = sum(market.resting_count for market in self.markets)
-        return Stretch(self._tape.genesis.checkpoint_every, resting)
+        return CheckpointInterval(self._tape.genesis.checkpoint_every, resting)

@@ -22,7 +22,7 @@ from gossipbook.replica.replica import Replica
 from gossipbook.sync.block_exchange import PACE_US, BlockExchange
 from gossipbook.sync.checkpoints import Checkpoints
 from gossipbook.sync.local_blocks import LocalBlocks, OnBlock
-from gossipbook.sync.progress import CatchingUp
+from gossipbook.sync.progress import CatchUp
 
 BLOCKS_AT_ONCE = 4
 
@@ -62,7 +62,7 @@ class Backfill:
         local: LocalBlocks,
         exchange: BlockExchange,
         checkpoints: Checkpoints,
-        catching_up: CatchingUp,
+        catch_up: CatchUp,
         max_bytes: int | None,
     ) -> None:
         self._replica = replica
@@ -70,7 +70,7 @@ class Backfill:
         self._local = local
         self._exchange = exchange
         self._checkpoints = checkpoints
-        self._catching_up = catching_up
+        self._catch_up = catch_up
         self._max_bytes = max_bytes
         """The number of bytes after which a pass ends, for a ledger in bounded memory."""
         self._pass = _Pass()
@@ -108,7 +108,7 @@ class Backfill:
             self._retry_us = RETRY_US
             self._outbox.after("retry gaps", RETRY_US)
 
-    def look(self) -> None:
+    def after_step(self) -> None:
         """Schedule the next block of the pass. Runs after each step."""
         if self._may_step:
             self._outbox.at("backfill", max(self._step_us, self._outbox.now_us + 1))
@@ -118,7 +118,7 @@ class Backfill:
         return (
             bool(self._pass.queue)
             and self._pass.loading < BLOCKS_AT_ONCE
-            and self._catching_up.is_done
+            and self._catch_up.is_done
             and not self._local.is_backlogged
         )
 
@@ -160,7 +160,7 @@ class Backfill:
 
     def _visit(self, current: _Pass, visit: _Visit, data: bytes | None) -> None:
         current.loading -= 1
-        if data is None and not self._catching_up.is_done:
+        if data is None and not self._catch_up.is_done:
             heappush(current.queue, visit)  # the links that have the block may have been lost
             return
         if data is None:
@@ -173,7 +173,7 @@ class Backfill:
             current.add(visit.symbol, child)
         past = self._replica.past
         if past.missed and past.note_trades(Rows.decode(rows)):
-            self._checkpoints.save_beginning()
+            self._checkpoints.save_oldest()
         self._drop_anchors_if_complete()
 
     def _note_gap(self, current: _Pass, visit: _Visit) -> None:
@@ -191,7 +191,7 @@ class Backfill:
         past = self._replica.past
         if past.anchors and not (self.is_running or self._pass.gaps):
             past.anchors.clear()
-            self._checkpoints.save_beginning()
+            self._checkpoints.save_oldest()
 
     def _retry_gaps(self) -> None:
         if self.is_running:

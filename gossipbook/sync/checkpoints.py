@@ -22,7 +22,7 @@ from gossipbook.gossip.events import Divergence
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import Peering
-from gossipbook.gossip.write_queue import Saver
+from gossipbook.gossip.write_queue import WriteQueue
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.seal import STATE, SealId, Vote, pack_votes, unpack_votes, votes_needed
 from gossipbook.replica.checkpoint import Checkpoint, Vouched
@@ -67,14 +67,14 @@ class Checkpoints:
         own_id: PeerId,
         replica: Replica,
         outbox: Outbox,
-        saver: Saver,
+        write_queue: WriteQueue,
         peering: Peering,
         keypair: Keypair,
     ) -> None:
         self._own_id = own_id
         self._replica = replica
         self._outbox = outbox
-        self._saver = saver
+        self._write_queue = write_queue
         self._peering = peering
         self._keypair = keypair
         self.vouched: dict[int, Vouched] = {}
@@ -120,7 +120,7 @@ class Checkpoints:
         """The number of local checkpoints that are not certified yet."""
         return sum(c.number not in self.vouched for c in self._replica.checkpoints)
 
-    def look(self) -> None:
+    def after_step(self) -> None:
         """Sign new checkpoints, or check them against known certificates. Runs after each step."""
         newest = self._replica.checkpoints[-1]
         if newest is self._seen:
@@ -135,7 +135,7 @@ class Checkpoints:
             elif self.number < checkpoint.number:
                 self._certify(known)  # the certificate arrived first; it covers earlier ones too
         # Removed witnesses may be needed for a quorum, also after a restart.
-        self._peering.still_need(
+        self._peering.retain_witnesses(
             signer
             for checkpoint in self._replica.checkpoints
             if checkpoint.number not in self.vouched
@@ -174,7 +174,7 @@ class Checkpoints:
             and vote.witness in checkpoints[vote.number].signers
             and (vote.witness, vote.value) not in self._votes.get(vote.number, ())
         ]
-        if not wanted or not self._peering.may_ask(link, 1 + len(wanted) // 16):
+        if not wanted or not self._peering.allow_request(link, 1 + len(wanted) // 16):
             return
         if not all(vote.is_good(self._replica.genesis.network_id) for vote in wanted):
             raise BadSignature("it sent a checkpoint vote with an invalid signature")
@@ -224,8 +224,8 @@ class Checkpoints:
             if self.latest_of[link] < vouched.number:
                 self._send_votes(link)
         if self.unsigned_count == 0:
-            self._peering.still_need(())
-            self._peering.part_with_strangers()
+            self._peering.retain_witnesses(())
+            self._peering.drop_non_members()
 
     def prune(self) -> None:
         """Drop the history that certified checkpoints replace, once its trades are in the
@@ -240,18 +240,18 @@ class Checkpoints:
             begin = by_number[needed]
             self._outbox.after("prune", PIN_US)
         if begin is not first and not replica.unwritten.until(begin.number):
-            replica.forget_before(begin)
-            self.save_beginning()
+            replica.prune_before(begin)
+            self.save_oldest()
 
     def on_seal_number(self, link: Link, number: int) -> None:
         """Advance a syncing peer's pin to its latest seal, and prune what it no longer needs."""
         if self.pins.advance(link.peer_id, number, self._outbox.now_us, latest=self.number):
             self.prune()
 
-    def save_beginning(self) -> None:
+    def save_oldest(self) -> None:
         """Persist the oldest retained checkpoint, together with its local metadata."""
         beginning = self._replica.to_store(self._replica.checkpoints[0])
-        self._saver.add_write(Write(checkpoint=beginning))
+        self._write_queue.add_write(Write(checkpoint=beginning))
 
     def add_certified(self, certified: Iterable[Vouched]) -> None:
         """Record and persist certified checkpoints. Votes are kept only for the latest one and for
@@ -268,7 +268,7 @@ class Checkpoints:
             if vouched.votes and vouched.witnesses == self.vouched[before].witnesses:
                 self.vouched[number] = vouched._replace(votes=())
                 dropped.append(self.vouched[number])
-        self._saver.add_write(Write(vouched=[*certified, *dropped]))
+        self._write_queue.add_write(Write(vouched=[*certified, *dropped]))
 
     # ---------------------------------------------------------------- sending votes
 
@@ -295,7 +295,7 @@ class Checkpoints:
         """Recompute a checkpoint for which a witness has signed another root. The witness may be
         Byzantine; our state was corrupt only if the result differs from the original.
         """
-        recomputed = self._replica.made_again(checkpoint)
+        recomputed = self._replica.recompute_checkpoint(checkpoint)
         if recomputed.vouched != checkpoint.vouched:
             correct_root = recomputed.vouched.root(self._replica.genesis.network_id)
             self._report_repair(checkpoint, correct_root, "the checkpoint has been recomputed")

@@ -48,7 +48,7 @@ class LocalBlocks:
         """Whether the latest write has failed. Nothing is pruned until one succeeds."""
         self._retry_us = 0
         self._retention_applied = 0  # at this checkpoint
-        outbox.add_timer("write blocks", self.look)
+        outbox.add_timer("write blocks", self.after_step)
 
     @property
     def horizon_ms(self) -> int:
@@ -79,7 +79,7 @@ class LocalBlocks:
             self._fetched[block.id] = block
             drop_oldest(self._fetched, 2 * MAX_UNWRITTEN)  # readers keep fetching while writes fail
 
-    def look(self) -> None:
+    def after_step(self) -> None:
         """Start the next write, if there is one. Runs after each step."""
         if self._writing is not None or self._outbox.now_us < self._retry_us:
             return

@@ -23,7 +23,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from gossipbook.gossip.anti_entropy import AntiEntropy
-from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.events import CaughtUp, FellBehind
 from gossipbook.gossip.fetching import Fetching
@@ -34,8 +34,8 @@ from gossipbook.gossip.peering import Peering
 from gossipbook.identity import PeerId
 from gossipbook.replica.replica import Replica
 from gossipbook.signing.own_log import OwnLog
-from gossipbook.sync.state_sync import Joining
-from gossipbook.sync.trade_totals import AgreedSums
+from gossipbook.sync.state_sync import StateSync
+from gossipbook.sync.trade_totals import TradeTotals
 
 MAX_LAG_US = 1_000_000
 """A clock that is slow by less than this does not hold entries back for long enough to matter."""
@@ -56,7 +56,7 @@ class _Backlog:
     has_timed_out: bool = False
 
 
-class CatchingUp:
+class CatchUp:
     """Tracks each link's backlog, and whether this peer has caught up."""
 
     def __init__(
@@ -65,26 +65,26 @@ class CatchingUp:
         replica: Replica,
         config: GossipConfig,
         outbox: Outbox,
-        settling: Settling,
+        apply_scheduler: ApplyScheduler,
         peering: Peering,
         fetching: Fetching,
-        agreed_sums: AgreedSums,
+        trade_totals: TradeTotals,
         anti_entropy: AntiEntropy,
-        joining: Joining,
+        state_sync: StateSync,
         own: OwnLog,
     ) -> None:
         self._replica = replica
         self._config = config
         self._outbox = outbox
-        self._settling = settling
+        self._apply_scheduler = apply_scheduler
         self._peering = peering
         self._fetching = fetching
-        self._agreed_sums = agreed_sums
+        self._trade_totals = trade_totals
         self._anti_entropy = anti_entropy
-        self._joining = joining
+        self._state_sync = state_sync
         self._own = own
         self._checked_us = 0
-        is_alone = own.permission.is_confirmed and len(peering.address_book) == 0
+        is_alone = own.guard.is_confirmed and len(peering.address_book) == 0
         self.is_done = is_alone and self._has_own_log
         """Whether this peer has caught up. Without any known peer, it needs only its own log."""
         self._lacks_only_own_log = is_alone and not self.is_done
@@ -96,10 +96,10 @@ class CatchingUp:
     @property
     def _has_own_log(self) -> bool:
         """Whether our own log is confirmed, and has all the entries that it will recover."""
-        permission = self._own.permission
-        return permission.is_confirmed and (permission.has_ended or not self._own.has_late_entries)
+        guard = self._own.guard
+        return guard.is_confirmed and (guard.has_ended or not self._own.has_late_entries)
 
-    def look(self) -> None:
+    def after_step(self) -> None:
         """Record new backlogs, or detect that this peer has fallen behind. Runs after each step."""
         if self._peering.has_left:
             return
@@ -107,7 +107,9 @@ class CatchingUp:
         if not self.is_done:
             for link in self._peering.links.values():
                 backlog = self._backlogs[link]
-                if link.has_told and backlog.lengths is None:  # its frontier arrived in this step
+                if (
+                    link.has_sent_frontier and backlog.lengths is None
+                ):  # its frontier arrived in this step
                     self._refill(link, link.known)
                     backlog.until_us = self._outbox.now_us + self._config.patience_us
             if self._lacks_only_own_log and self._has_own_log:
@@ -117,9 +119,9 @@ class CatchingUp:
                 self._outbox.after("catch up", 0)
         elif self._peering.is_cut_off:
             self._fall_behind("no link is left")
-        elif self._joining.is_behind:
+        elif self._state_sync.is_behind:
             self._fall_behind("peers have pruned the missing entries; fetching a checkpoint")
-        elif not self._own.permission.is_confirmed:
+        elif not self._own.guard.is_confirmed:
             self._fall_behind("another peer holds more of our own log than we do")
         elif self._outbox.now_us >= self._checked_us + self._config.missing_us:
             self._check_for_gaps()
@@ -136,13 +138,13 @@ class CatchingUp:
         grace_us = max(self._config.confirm_grace_us, 2 * slowest_round_trip_us(links))
         grace_over_us = grace_us + min((link.opened_us for link in links), default=0)
         is_dialling = self._peering.dialling and now_us < grace_over_us
-        pending = [link for link in links if not self._has_paid(link)]
+        pending = [link for link in links if not self._has_delivered(link)]
         has_timed_out = [self._check_timeout(link) for link in pending]
         has_everything = not pending or (all(has_timed_out) and len(pending) < len(links))
-        is_waiting = is_dialling or self._agreed_sums.is_awaited or self._joining.is_behind
+        is_waiting = is_dialling or self._trade_totals.is_awaited or self._state_sync.is_behind
         is_late = self._holds_due(self._outbox.clock.skew_us)
         if has_everything and self._has_own_log and not (is_waiting or is_late):
-            self._settling.settle()
+            self._apply_scheduler.apply_pending()
             if not self._replica.needs_settling:
                 self.is_done = True
                 self._outbox.emit(CaughtUp())
@@ -152,11 +154,11 @@ class CatchingUp:
             # Until the round trip is known, the pause doubles.
             pause_us = round_trip_us(link) or min(backlog.asked_us - link.opened_us, MAX_LAG_US)
             if (
-                not link.has_told
+                not link.has_sent_frontier
                 and now_us >= backlog.asked_us + self._config.tell_retry_us + pause_us
             ):
                 backlog.asked_us = now_us
-                self._anti_entropy.ask_for_all(link)
+                self._anti_entropy.request_heads(link)
         self._outbox.after("catch up", self._config.tell_retry_us)
 
     def restart(self) -> None:
@@ -185,12 +187,12 @@ class CatchingUp:
             return False
         return due_ms <= self._outbox.local_ms + (ahead_us - clock.correction_us) // 1_000
 
-    def took_something(self) -> None:
+    def schedule_check(self) -> None:
         """Schedule a check after entries or seals arrive, since they may complete the catch-up."""
         if not self.is_done:
             self._outbox.after("catch up", self._config.coalesce_us)
 
-    def brought(self, link: Link, size_bytes: int) -> None:
+    def on_delivered(self, link: Link, size_bytes: int) -> None:
         """Extend the link's deadline for delivering new bytes. If they reduce its backlog, extend
         the deadlines of all links, since they may share our bandwidth.
         """
@@ -211,9 +213,13 @@ class CatchingUp:
             self._backlogs[link].until_us = self._outbox.now_us + self._config.patience_us
         self._outbox.emit(FellBehind(reason))
 
-    def _has_paid(self, link: Link) -> bool:
+    def _has_delivered(self, link: Link) -> bool:
         """Return whether everything that the link had announced until a moment ago has arrived."""
-        if not link.has_told or self._backlogs[link].lengths is None or not self._is_drained(link):
+        if (
+            not link.has_sent_frontier
+            or self._backlogs[link].lengths is None
+            or not self._is_drained(link)
+        ):
             return False
         # Without queueing delay.
         if self._is_old(link, min(link.clock.round_trip_us, round_trip_us(link))):

@@ -22,7 +22,7 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from gossipbook.errors import BadSignature, ProtocolViolation, RemoteError
-from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.decoding import read_bytes, read_int, require
@@ -32,7 +32,7 @@ from gossipbook.gossip.flow_control import timeout_us
 from gossipbook.gossip.link import Link, PerLink
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.gossip.peering import Peering
-from gossipbook.gossip.write_queue import Saver
+from gossipbook.gossip.write_queue import WriteQueue
 from gossipbook.identity import PeerId
 from gossipbook.replica.checkpoint import (
     CHUNK_BYTES,
@@ -118,7 +118,7 @@ class _Replay(NamedTuple):
     progress_us: int
 
 
-class Joining:
+class StateSync:
     """Downloads and installs checkpoints, and serves ours to other peers."""
 
     def __init__(
@@ -128,8 +128,8 @@ class Joining:
         replica: Replica,
         config: GossipConfig,
         outbox: Outbox,
-        saver: Saver,
-        settling: Settling,
+        write_queue: WriteQueue,
+        apply_scheduler: ApplyScheduler,
         peering: Peering,
         fetching: Fetching,
         checkpoints: Checkpoints,
@@ -139,8 +139,8 @@ class Joining:
         self._replica = replica
         self._config = config
         self._outbox = outbox
-        self._saver = saver
-        self._settling = settling
+        self._write_queue = write_queue
+        self._apply_scheduler = apply_scheduler
         self._peering = peering
         self._fetching = fetching
         self._checkpoints = checkpoints
@@ -375,11 +375,11 @@ class Joining:
             download.add(link, chunk.place, chunk.data, self._outbox.now_us)
             self._request_chunks()
 
-    def go_on_if_ready(self) -> int | None:
+    def install_if_ready(self) -> int | None:
         """Install a checkpoint if one is complete and still needed. Return the previous length of
         our own log, or None if nothing was installed.
         """
-        if self._saver.own_token is not None:
+        if self._write_queue.own_token is not None:
             return None  # installing now would drop our own entry that is being written
         if self._checkpoints.repaired is not None:
             return self._install(self._checkpoints.repaired)
@@ -399,17 +399,17 @@ class Joining:
             return None
         if checkpoint.number > self._replica.sealed.number:
             # Apply all final entries first, so that they are reported.
-            self._settling.settle(at_once=True)
-        updates = self._replica.go_on_from(checkpoint, local_ms=self._outbox.local_ms)
+            self._apply_scheduler.apply_pending(at_once=True)
+        updates = self._replica.install_checkpoint(checkpoint, local_ms=self._outbox.local_ms)
         self._clear_trusted_if_reached()
         lag_ms = self._outbox.local_ms - self._replica.sealed.time_ms
         self._replay = _Replay(lag_ms, self._outbox.now_us)
         entries = [entry for log in self._replica.logs.values() for entry in log.entries]
         begin = self._replica.to_store(checkpoint)
-        self._saver.add_write(Write(entries, checkpoint=begin, is_anew=True))
-        self._saver.save()  # now, or this write would delete our next own entry
+        self._write_queue.add_write(Write(entries, checkpoint=begin, is_anew=True))
+        self._write_queue.save()  # now, or this write would delete our next own entry
         for update in updates:
             self._outbox.emit(update)
         self._fetching.pause(0)
-        self._settling.schedule()
+        self._apply_scheduler.schedule()
         return own_length

@@ -179,7 +179,7 @@ class _Download:
     parts: dict[int, bytes] = field(default_factory=dict)
 
 
-class AgreedSums:
+class TradeTotals:
     """Votes on the trade totals at the latest checkpoint, and adopts the certified ones."""
 
     def __init__(
@@ -213,7 +213,7 @@ class AgreedSums:
         self._lacking_since_us: int | None = None
         self._encoded: tuple[TradeSums, int, bytes, bytes] | None = None
         outbox.add_timer("sums", self._advance)
-        peering.when_lost.append(lambda link: self._links.pop(link.id, None))
+        peering.link_lost_callbacks.append(lambda link: self._links.pop(link.id, None))
 
     @property
     def is_awaited(self) -> bool:
@@ -235,7 +235,7 @@ class AgreedSums:
             self._recheck_us = RECHECK_US
             self._outbox.after("sums", 0)
 
-    def look(self) -> None:
+    def after_step(self) -> None:
         """Schedule a check if the totals are missing, or the certified checkpoints have changed.
         Runs after each step.
         """
@@ -380,7 +380,7 @@ class AgreedSums:
             and (unsigned := vote._replace(signature=b"")) not in self._votes.get(latest, ())
             and any(vote.witness in group for group in self._groups(latest))
         ]
-        if not new_votes or not self._peering.may_ask(link, 1 + len(new_votes) // 16):
+        if not new_votes or not self._peering.allow_request(link, 1 + len(new_votes) // 16):
             return
         if not all(vote.is_good(network_id) for _, vote in new_votes):
             raise BadSignature("it sent a vote on trade totals with an invalid signature")
@@ -446,10 +446,10 @@ class AgreedSums:
             )
         self._replica.adopt_sums(number, sums)
         self._required = None
-        for update in self._replica.late_sums():
+        for update in self._replica.take_totals_updates():
             self._outbox.emit(update)
         self._lacking_since_us = None
-        self._checkpoints.save_beginning()
+        self._checkpoints.save_oldest()
         self._outbox.after("sums", 0)  # a witness then votes for them too
 
     def _retained_checkpoint(self, number: int) -> Checkpoint | None:

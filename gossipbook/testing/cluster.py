@@ -25,9 +25,9 @@ from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Address
 from gossipbook.identity import Keypair, short
 from gossipbook.log.verification import Verifier
-from gossipbook.peer.open_peers import check_peer_counts, find_each_other
+from gossipbook.peer.open_peers import check_peer_counts, wait_until_linked
 from gossipbook.peer.peer import Peer, open_peer
-from gossipbook.peer_view import hold_equal_books
+from gossipbook.peer_view import have_equal_books
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.membership import Admit, MemberChange, Remove, Replace
@@ -338,7 +338,7 @@ class LiveCluster:
 
     def _has_converged(self) -> bool:
         peers = self.members
-        return self._has_recovered() and all(map(_is_idle, peers)) and hold_equal_books(peers)
+        return self._has_recovered() and all(map(_is_idle, peers)) and have_equal_books(peers)
 
     # ---------------------------------------------------------------- hosts
 
@@ -364,7 +364,7 @@ class LiveCluster:
         for host in hosts:
             await self._start(host, hosts[: host.index], alone=True)
         config = self._options.get("config") or GossipConfig()
-        await find_each_other(self.peers, config, behind_nat=self._dialable is not None)
+        await wait_until_linked(self.peers, config, behind_nat=self._dialable is not None)
         for host in hosts:
             host.start_program()
 

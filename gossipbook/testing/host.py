@@ -15,7 +15,7 @@ from typing import Any, TypeAlias
 import trio
 
 from gossipbook.errors import GossipbookError, PeerClosed, SubscriberLagged, UsageError
-from gossipbook.gossip.interface import DialRefused, PeerDown, PeerUp
+from gossipbook.gossip.events import DialRefused, PeerDown, PeerUp
 from gossipbook.identity import Keypair
 from gossipbook.peer.peer import Peer
 from gossipbook.testing.disk import Disk

@@ -42,7 +42,7 @@ class HostPort(NamedTuple):
         """Whether the host stands for all local addresses, or all IPv4 ones. A peer can listen at
         such an address, but cannot be dialled there.
         """
-        number = number_in(self.host)
+        number = parse_ip(self.host)
         return not self.host or (number is not None and number.is_unspecified)
 
 
@@ -56,7 +56,7 @@ def parse(text: object, *, port_zero: bool = False) -> HostPort:
     host, colon, port_text = text.rpartition(":")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
-        is_valid_host = isinstance(number_in(host), IPv6Address)
+        is_valid_host = isinstance(parse_ip(host), IPv6Address)
     else:
         is_valid_host = ":" not in host and not any(
             ord(char) < 33 or char.isspace() or char in "[]/@" for char in host
@@ -76,7 +76,7 @@ def parse(text: object, *, port_zero: bool = False) -> HostPort:
     return HostPort(host, port)
 
 
-def believed(claim: bytes, seen_host: str) -> bytes | None:
+def dial_address_of(claim: bytes, seen_host: str) -> bytes | None:
     """Return the dial address of a peer that advertises ``claim`` and connects from ``seen_host``.
 
     ``seen_host`` replaces a missing host (":7000"), and also a private host if the peer connects
@@ -110,7 +110,7 @@ def scope_of_host(host: str) -> str:
     """Return the kind of network to which a host is confined. Names count as public."""
     if is_loopback(host):
         return LOOPBACK
-    number = number_in(host.partition("%")[0])
+    number = parse_ip(host.partition("%")[0])
     if isinstance(number, IPv6Address):
         number = number.ipv4_mapped or number
     if number is None:
@@ -122,7 +122,7 @@ def source_of(host: str) -> str:
     """Return a host's key for rate limiting: its IPv4 address, or the /64 prefix of its IPv6
     address, since one user controls the other 64 bits.
     """
-    address = number_in(host.partition("%")[0])
+    address = parse_ip(host.partition("%")[0])
     if not isinstance(address, IPv6Address):
         return host
     if address.ipv4_mapped is not None:
@@ -130,7 +130,7 @@ def source_of(host: str) -> str:
     return str(IPv6Address(int(address) >> 64 << 64)) + "/64"
 
 
-def number_in(host: str) -> IPv4Address | IPv6Address | None:
+def parse_ip(host: str) -> IPv4Address | IPv6Address | None:
     """Return the host as an IP address, or None if it is a name."""
     try:
         return ip_address(host)
@@ -141,7 +141,7 @@ def number_in(host: str) -> IPv4Address | IPv6Address | None:
 def is_loopback(host: str) -> bool:
     """Return whether the host is a loopback address. Every legacy IPv4 notation counts as one."""
     host = host.rstrip(".")
-    address = number_in(host.partition("%")[0])
+    address = parse_ip(host.partition("%")[0])
     if address is None:
         return host.lower() == "localhost" or _LEGACY_IPV4.fullmatch(host) is not None
     if isinstance(address, IPv6Address) and address.ipv4_mapped is not None:

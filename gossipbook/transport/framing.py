@@ -29,7 +29,7 @@ class FrameReader:
         self._buffer = bytearray()
 
     @property
-    def is_inside(self) -> bool:
+    def has_buffered_bytes(self) -> bool:
         """Whether any bytes are buffered: a partial frame, or frames not yet returned."""
         return bool(self._buffer)
 

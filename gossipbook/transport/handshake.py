@@ -142,11 +142,11 @@ def refusal_in(frame: bytes, genesis: Genesis) -> RemoteError | None:
     return None
 
 
-def check_hello(hello: Hello, genesis: Genesis, *, is_welcome: bool) -> None:
-    """Check the network, versions and membership in a remote hello. ``is_welcome``: whether the
+def check_hello(hello: Hello, genesis: Genesis, *, is_admitted: bool) -> None:
+    """Check the network, versions and membership in a remote hello. ``is_admitted``: whether the
     local peer admits the sender. Raises WrongNetwork or ProtocolViolation.
     """
-    reason = _refusal_reason(hello, genesis, is_welcome=is_welcome)
+    reason = _refusal_reason(hello, genesis, is_admitted=is_admitted)
     if reason == WRONG_NETWORK:
         raise wrong_network(genesis, hello.network_id)
     if reason == NO_COMMON_VERSION:
@@ -160,19 +160,19 @@ def check_hello(hello: Hello, genesis: Genesis, *, is_welcome: bool) -> None:
         raise ProtocolViolation(f"{short(hello.peer_id)} is not a member of {genesis.name!r}")
 
 
-def refusal_of(hello: Hello, genesis: Genesis, *, is_welcome: bool) -> bytes | None:
+def refusal_of(hello: Hello, genesis: Genesis, *, is_admitted: bool) -> bytes | None:
     """Return the refusal frame to send if `check_hello` would raise, else None."""
-    reason = _refusal_reason(hello, genesis, is_welcome=is_welcome)
+    reason = _refusal_reason(hello, genesis, is_admitted=is_admitted)
     return None if reason is None else encode_refusal(reason, genesis.network_id)
 
 
-def _refusal_reason(hello: Hello, genesis: Genesis, *, is_welcome: bool) -> int | None:
+def _refusal_reason(hello: Hello, genesis: Genesis, *, is_admitted: bool) -> int | None:
     """Return the code of the reason to refuse a hello, or None if it is acceptable."""
     if hello.network_id != genesis.network_id:
         return WRONG_NETWORK
     if not {*hello.versions} & {*LINK_VERSIONS} and hello.tunnel_target is None:
         return NO_COMMON_VERSION
-    return None if is_welcome else NOT_A_MEMBER
+    return None if is_admitted else NOT_A_MEMBER
 
 
 def wrong_network(genesis: Genesis, other_id: bytes) -> WrongNetwork:

@@ -1,9 +1,10 @@
 """A seeded model of network links: whether and when each message arrives.
 
 `LinkModel` computes the arrival times in one direction of one link, in integer microseconds, from
-one 64-bit draw per message. `Chances` keeps a separate random stream for each direction, so that an
-extra message on one link does not affect the others. `Partition` defines which peers cannot reach
-each other. There is no queue: a sender that must bound the data in flight checks `busy_until_us`.
+one 64-bit draw per message. `RandomStreams` keeps a separate random stream for each direction, so
+that an extra message on one link does not affect the others. `Partition` defines which peers cannot
+reach each other. There is no queue: a sender that must bound the data in flight checks
+`busy_until_us`.
 
     send -- wait until the wire is free -- transmit (bandwidth) -- travel (latency) -- arrive
 
@@ -85,7 +86,7 @@ def link_between(links: Links, sender: object, receiver: object) -> Link:
     return link
 
 
-class Chance:
+class RandomStream:
     """A random generator of about 100 bytes; a `SeededRandom` takes 2,500, too many for one per
     link.
 
@@ -110,22 +111,22 @@ class Chance:
 _STATE_MASK: Final = (1 << 128) - 1
 
 
-class Chances:
+class RandomStreams:
     """Independent random streams, each determined by the seed and its name."""
 
     def __init__(self, random: SeededRandom) -> None:
         self._random = random
-        self._streams: dict[tuple[int | str | bytes, ...], Chance] = {}
+        self._streams: dict[tuple[int | str | bytes, ...], RandomStream] = {}
 
-    def of(self, *name: int | str | bytes) -> Chance:
+    def of(self, *name: int | str | bytes) -> RandomStream:
         """Return the stream with this name, such as (sender, receiver); created on first use."""
         stream = self._streams.get(name)
         if stream is None:
-            stream = self._streams[name] = Chance(self._random.child(repr(name)))
+            stream = self._streams[name] = RandomStream(self._random.child(repr(name)))
         return stream
 
 
-def trip_us(link: Link, random: SeededRandom | Chance) -> int:
+def trip_us(link: Link, random: SeededRandom | RandomStream) -> int:
     """Return a random one-way delay of the link, without sending a message."""
     trips_us = link._trips_us
     if len(trips_us) == 2:
@@ -170,7 +171,7 @@ NO_PARTITION: Final = Partition()
 class LinkModel:
     """The arrival times of messages in one direction of a link."""
 
-    def __init__(self, link: Link, random: SeededRandom | Chance) -> None:
+    def __init__(self, link: Link, random: SeededRandom | RandomStream) -> None:
         trips_us = link._trips_us
         low_us, high_us = trips_us[0], trips_us[-1]
         self._random: Final = random

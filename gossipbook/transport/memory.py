@@ -34,11 +34,11 @@ from gossipbook.transport.handshake import PROCESS_BYTES, Hello, check_hello
 from gossipbook.transport.interface import Leg, admits_members
 from gossipbook.transport.link_model import (
     NO_PARTITION,
-    Chances,
     Link,
     LinkModel,
     Links,
     Partition,
+    RandomStreams,
     checked_links,
     link_between,
     trip_us,
@@ -88,7 +88,7 @@ class MemoryNetwork:
     def __init__(self, *, seed: int = 0, link: Links | None = None) -> None:
         self.link = INSTANT if link is None else checked_links(link)
         self.counters = NetworkCounters()
-        self._chances = Chances(SeededRandom(seed))  # by sender and receiver
+        self._random_streams = RandomStreams(SeededRandom(seed))  # by sender and receiver
         self._endpoints: dict[Address, MemoryEndpoint] = {}
         self._partition = NO_PARTITION
         self._undialable: set[Address] = set()
@@ -232,7 +232,7 @@ class MemoryEndpoint:
     async def _shake_hands(self, address: Address) -> None:
         network = self._network
         link = network._link(self.address, address)
-        await trio.sleep(3 * trip_us(link, network._chances.of(self.address, address)) / 1e6)
+        await trio.sleep(3 * trip_us(link, network._random_streams.of(self.address, address)) / 1e6)
         if network.is_cut(self.address, address) or network.is_cut(address, self.address):
             await trio.sleep_forever()  # as if every packet were lost
 
@@ -245,9 +245,9 @@ class MemoryEndpoint:
         if target is None:
             raise Unreachable(f"nobody listens at {shown(address)!r}")
         welcome = self.admits(target._hello.peer_id, dialled=True)
-        check_hello(target._hello, self._genesis, is_welcome=welcome)
+        check_hello(target._hello, self._genesis, is_admitted=welcome)
         welcome = target.admits(self._hello.peer_id, dialled=False)
-        check_hello(self._hello, target._genesis, is_welcome=welcome)
+        check_hello(self._hello, target._genesis, is_admitted=welcome)
         return target
 
     async def accept(self) -> MemoryConnection:
@@ -396,7 +396,7 @@ class _Pipe:
         self._network = network
         self.sender = sender
         self.receiver = receiver
-        stream = network._chances.of(sender, receiver)
+        stream = network._random_streams.of(sender, receiver)
         self.model = LinkModel(network._link(sender, receiver), stream)
         self._arriving: list[tuple[int, int, bytes]] = []  # (time, serial, frame)
         self._serial = 0

@@ -45,7 +45,7 @@ from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.transport import handshake
 from gossipbook.transport.address import (
     HostPort,
-    believed,
+    dial_address_of,
     parse,
     scope_of,
     scope_of_host,
@@ -72,7 +72,7 @@ PORT_TRIES = 20
 """The number of attempts to find a port that is free at every listening address."""
 
 PIECE_BYTES = 65_536
-FRAME_PATIENCE_S = 10.0
+FRAME_TIMEOUT_S = 10.0
 """The timeout for receiving one frame, extended by a second for each `MIN_BYTES_PER_S` received."""
 MIN_BYTES_PER_S = 2_048
 
@@ -361,7 +361,7 @@ class TlsEndpoint:
             raise refusal
         theirs = handshake.decode_hello(answer)
         welcome = self.admits(theirs.peer_id, dialled=True)
-        handshake.check_hello(theirs, self._genesis, is_welcome=welcome)
+        handshake.check_hello(theirs, self._genesis, is_admitted=welcome)
         transcript = Transcript(tls.certificate, ours, answer)
         proof = handshake.decode_proof(await _next_frame(tls, reader))
         transcript.check(handshake.LISTENER, theirs.peer_id, proof)
@@ -375,10 +375,10 @@ class TlsEndpoint:
         theirs_frame = await _next_frame(tls, reader)
         theirs = handshake.decode_hello(theirs_frame)
         welcome = self.admits(theirs.peer_id, dialled=False)
-        refusal = handshake.refusal_of(theirs, self._genesis, is_welcome=welcome)
+        refusal = handshake.refusal_of(theirs, self._genesis, is_admitted=welcome)
         if refusal is not None:
             await _send_frames(tls, refusal)
-            handshake.check_hello(theirs, self._genesis, is_welcome=welcome)
+            handshake.check_hello(theirs, self._genesis, is_admitted=welcome)
         hello = self._hello(None)
         ours = (replace(hello, address=None) if host is None else hello).encode()
         transcript = Transcript(self._listener.certificate, theirs_frame, ours)
@@ -388,7 +388,7 @@ class TlsEndpoint:
         transcript.check(handshake.DIALLER, theirs.peer_id, proof)
         if host is None:
             return TlsConnection(self, tls, reader, theirs, None)
-        address = None if theirs.address is None else believed(theirs.address, host)
+        address = None if theirs.address is None else dial_address_of(theirs.address, host)
         return TlsConnection(self, tls, reader, theirs, address, source_of(host))
 
     def _hello(self, expected: PeerId | None) -> Hello:
@@ -423,7 +423,7 @@ class TlsConnection:
         self.process = self._remote_hello.process
         self.tunnel_target = self._remote_hello.tunnel_target
         self.scope = scope_of_host(self._tls.remote_host)
-        self._frame_budget_s = FRAME_PATIENCE_S  # time left for the unfinished frame
+        self._frame_budget_s = FRAME_TIMEOUT_S  # time left for the unfinished frame
 
     def __repr__(self) -> str:
         return f"<TlsConnection to {short(self.peer_id)}>"
@@ -465,7 +465,7 @@ class TlsConnection:
         """Wait for frames, and return at least one. More may be pending."""
         while not (frames := [] if self._closed else self._reader.all_frames()):
             self._reader.feed(await self._receive_some())
-        self._frame_budget_s = FRAME_PATIENCE_S  # restart for a partial frame that may be buffered
+        self._frame_budget_s = FRAME_TIMEOUT_S  # restart for a partial frame that may be buffered
         return frames
 
     async def _receive_some(self) -> bytes:
@@ -474,7 +474,7 @@ class TlsConnection:
             raise self._lost()
         self._is_receiving = True
         try:
-            inside = self._reader.is_inside
+            inside = self._reader.has_buffered_bytes
             data = await (self._receive_more() if inside else self._tls.receive_some())
         except LOST as error:
             raise self._lost() from error
@@ -493,7 +493,7 @@ class TlsConnection:
             data = await self._tls.receive_some()
             waited_s = trio.current_time() - started_s
             earned_s = len(data) / MIN_BYTES_PER_S
-            self._frame_budget_s = min(FRAME_PATIENCE_S, self._frame_budget_s - waited_s + earned_s)
+            self._frame_budget_s = min(FRAME_TIMEOUT_S, self._frame_budget_s - waited_s + earned_s)
             return data
         if trio.current_time() - scope.deadline > SUSPENDED_S:
             self._frame_budget_s = SUSPENDED_S  # this process was suspended; bytes may be waiting

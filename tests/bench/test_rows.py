@@ -210,7 +210,7 @@ def test_harnesses_import_moved_modules_from_a_released_package(tmp_path: Path) 
         archive.extractall(tmp_path)
     modules = [f"bench.worlds.{path.stem}" for path in WORLDS.glob("[a-z]*.py")]
     program = (
-        f"import {', '.join(modules)}, hostile.strangers, gossipbook as gb; print(gb.__file__)"
+        f"import {', '.join(modules)}, hostile.attackers, gossipbook as gb; print(gb.__file__)"
     )
     output = subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, text=True)
     assert Path(output.strip()).samefile(tmp_path / "gossipbook" / "__init__.py")

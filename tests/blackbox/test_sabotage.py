@@ -24,12 +24,12 @@ from gossipbook.peer.subscriptions import Subscription
 from gossipbook.replica import revising
 from gossipbook.replica.market_table import MarketTable
 from gossipbook.replica.missed_orders import MissedOrders
-from gossipbook.replica.pruned import Past
+from gossipbook.replica.pruned import PrunedHistory
 from gossipbook.replica.replica import Replica
 from gossipbook.signing.idempotency import OwnCalls
 from gossipbook.signing.own_log import OwnLog
 from gossipbook.sync.block_exchange import BlockExchange
-from gossipbook.sync.progress import CatchingUp
+from gossipbook.sync.progress import CatchUp
 from gossipbook.testing import (
     Absence,
     Begin,
@@ -104,7 +104,7 @@ def drop_trades_from_updates(patch):
 
 
 def skip_trades_without_a_signal(patch):
-    patch(Replica, "late_sums", lambda _: [])
+    patch(Replica, "take_totals_updates", lambda _: [])
 
 
 def count_nothing_in_positions(patch):
@@ -119,7 +119,7 @@ def lose_the_last_fill(patch):
 
 
 def catch_up_without_waiting(patch):
-    patch(CatchingUp, "_has_paid", lambda *_: True)
+    patch(CatchUp, "_has_delivered", lambda *_: True)
 
 
 def hide_own_orders(patch):
@@ -277,11 +277,11 @@ def report_too_short_gap(patch):
 
 
 def drop_missed_orders(patch):
-    patch(Past, "add_missed", lambda *_: None)
+    patch(PrunedHistory, "add_missed", lambda *_: None)
 
 
 def drop_recovered_orders_at_restart(patch):
-    statuses, beside = MissedOrders.statuses, Past.beside
+    statuses, beside = MissedOrders.statuses, PrunedHistory.beside
     recovered = set()
 
     def recording(self):
@@ -295,7 +295,7 @@ def drop_recovered_orders_at_restart(patch):
         return beside(stored, number, **options)
 
     patch(MissedOrders, "statuses", recording)
-    patch(Past, "beside", sabotaged)
+    patch(PrunedHistory, "beside", sabotaged)
 
 
 def ignore_missed_fills(patch):

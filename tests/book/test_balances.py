@@ -187,8 +187,8 @@ def test_resting_orders_expire_at_the_close_at_the_latest() -> None:
     desk.change(A, 3, expires_ms=20_000)
     expiries = [desk.engine.order((A, seq, 0)).expires for seq in range(4)]
     assert expiries == [time_at(ms) for ms in (9_000, 9_000, 8_000, 9_000)]
-    assert [len(desk.engine.ended(ms)) for ms in (8_999, 9_000)] == [1, 4]
-    assert desk.engine.next_end(9_000) is None
+    assert [len(desk.engine.expiry_events(ms)) for ms in (8_999, 9_000)] == [1, 4]
+    assert desk.engine.next_expiry(9_000) is None
 
 
 def test_self_trade_changes_no_funds_but_both_orders_must_be_covered() -> None:

@@ -29,8 +29,8 @@ def observed(engine: MatchingEngine, keys: list[Key], now_ms: int) -> list[objec
         engine.position,
         engine.totals,
         engine.is_timed,
-        engine.next_end(0),
-        engine.ended(now_ms + 5),
+        engine.next_expiry(0),
+        engine.expiry_events(now_ms + 5),
         engine.depth(20),
         engine.commands(),
         [engine.events(position) for position in range(engine.position)],
@@ -77,7 +77,7 @@ def test_reused_state_equals_the_state_rebuilt_from_the_bytes(
             old, expected = reused, rebuilt.carried()
             carried, reused = old.hand_over()
             old.retire()
-            model.forget()
+            model.prune()
             assert carried == expected
             rebuilt = MatchingEngine(market, begin=carried)
             assert observed(reused, keys, now_ms) == observed(rebuilt, keys, now_ms)

@@ -39,7 +39,7 @@ def test_engine_restored_from_snapshot_matches_reference_model(
     ):
         if place in places:
             engine = MatchingEngine(market(policy), begin=engine.carried())
-            model.forget()
+            model.prune()
         expected = model.apply(key, command, SIGNED_MS + place)
         engine.apply(key, command, SIGNED_MS + place)
         assert list(engine.events(engine.position - 1)) == expected

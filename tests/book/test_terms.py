@@ -125,7 +125,7 @@ class Comparison:
             assert carried == expected == self.engine.carried()
         else:
             self.engine = MatchingEngine(self.engine.market, begin=self.engine.carried())
-        self.model.forget()
+        self.model.prune()
         self.sealed_ms = self.now_ms
         self.compare_all()
 
@@ -158,7 +158,7 @@ class Comparison:
         assert not model.would_overdraw(new, ended_ms)
         self.engine, self.sealed_ms = MatchingEngine(new, begin=begin), self.now_ms
         model.revise(new, self.now_ms)
-        model.forget()
+        model.prune()
         if new.funds != old.funds:
             self.total = self.owned()
         self.compare_all()
@@ -176,7 +176,7 @@ class Comparison:
         )
         self.engine, self.sealed_ms = MatchingEngine(market, begin=begin), self.now_ms
         self.model.inherit(old, new)
-        self.model.forget()
+        self.model.prune()
         has_own_funds = new in self.members or new in (market.funds or ())
         self.members = [newcomer if key == old else key for key in self.members]
         if has_own_funds:

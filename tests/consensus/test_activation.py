@@ -119,8 +119,8 @@ def falsify_positions(peer: SimulatedPeer) -> None:
     past, number = peer.replica.past, peer.replica.checkpoints[-1].number
     sums = past.sums_at(number)
     swapped = dict(zip(sums.markets[0], reversed(sums.markets[0].values()), strict=True))
-    past.take_over(number, replace(sums, markets=(swapped, *sums.markets[1:])))
-    peer.running.checkpoints.save_beginning()
+    past.adopt(number, replace(sums, markets=(swapped, *sums.markets[1:])))
+    peer.running.checkpoints.save_oldest()
 
 
 def seconds_for_trades(cluster: LateCluster, count: int) -> float:
@@ -327,7 +327,7 @@ def test_link_that_repeats_one_part_cannot_stall_download_of_totals(
     assert isinstance(request, GetSums)
     cluster.run_for(0.2)
     cluster.lost_kinds = {"SumVotes"}
-    cluster.peers[adversary].running.agreed_sums._encode = lambda *_: (b"", b"")  # serves nothing
+    cluster.peers[adversary].running.trade_totals._encode = lambda *_: (b"", b"")  # serves nothing
     (link,) = [link for link, other in cluster.links_of(adversary) if other == newcomer.index]
     for _ in range(12):
         cluster.send_raw(adversary, link, encode_message(SumsPart(request.digest, 0, 2, b"x")))
@@ -345,7 +345,7 @@ def test_power_loss_around_the_upgrade_seal_loses_nothing(steps: int) -> None:
     cluster.lost_kinds = {"SumVotes"}
     falsify_positions(cluster.peers[3])
     cluster.request_upgrade(range(3))
-    voters = [peer.running.witnessing.sealing for peer in cluster.peers[:3]]
+    voters = [peer.running.consensus.voting for peer in cluster.peers[:3]]
     while not any(type(seal) is UpgradeSeal for voter in voters for seal in voter.seals.values()):
         cluster.step()
     for _ in range(steps):

@@ -96,11 +96,11 @@ def test_returning_witness_receives_backlog_of_votes_larger_than_one_frame() -> 
     cluster.crash(3)
     adversary = cluster.peers[2]
     adversary.correct = False
-    adversary.running.witnessing.sealing._proposal = lambda: None  # type: ignore[method-assign]
+    adversary.running.consensus.voting._proposal = lambda: None  # type: ignore[method-assign]
     trade(cluster, 5, at=[0, 1])
     cluster.run_for(800)
-    sealing = cluster.peers[0].running.witnessing.sealing
-    assert sum(map(len, sealing.votes[sealing.number].values())) > MAX_VOTES
+    voting = cluster.peers[0].running.consensus.voting
+    assert sum(map(len, voting.votes[voting.number].values())) > MAX_VOTES
     before = cluster.counters.message_bytes
     cluster.run_for(60)
     sent_bytes = cluster.counters.message_bytes - before

@@ -81,13 +81,13 @@ def test_expiry_stays_tentative_while_backdated_order_can_still_arrive() -> None
 def test_witnesses_reject_empty_seal_that_expires_no_order() -> None:
     cluster = quoting(60)
     cluster.run_for(1)
-    leader = cluster.peers[0].running.witnessing.sealing.leader(0)
+    leader = cluster.peers[0].running.consensus.voting.leader(0)
     (adversary,) = [peer for peer in cluster.peers if peer.peer_id == leader]
-    adversary.running.witnessing._next_seal.ends_order_by = lambda _: True  # type: ignore[method-assign]
-    adversary.running.witnessing._next_seal.next_end_due_ms = lambda: 0  # type: ignore[method-assign]
-    adversary.running.witnessing._advance()
+    adversary.running.consensus._next_seal.finalizes_expiry_by = lambda _: True  # type: ignore[method-assign]
+    adversary.running.consensus._next_seal.next_expiry_due_ms = lambda: 0  # type: ignore[method-assign]
+    adversary.running.consensus._advance()
     cluster.run_for(10)
-    assert adversary.running.witnessing.sealing.signed, "the leader proposed an empty seal"
+    assert adversary.running.consensus.voting.signed, "the leader proposed an empty seal"
     assert seals(cluster) == [1] * 5
 
 
@@ -108,6 +108,6 @@ def test_market_without_expiring_orders_sets_no_expiry_timers() -> None:
     cluster.run_for(10)
     assert seals(cluster) == [1] * 5
     outboxes = [peer.running._outbox for peer in cluster.peers]
-    assert {outbox.due_us(name) for outbox in outboxes for name in ("ends", "seal expiry")} == {
+    assert {outbox.due_us(name) for outbox in outboxes for name in ("expiry", "seal expiry")} == {
         None
     }

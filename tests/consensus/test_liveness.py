@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from gossipbook.consensus.voting import Sealing
+from gossipbook.consensus.voting import VotingState
 from gossipbook.identity import Keypair
 from gossipbook.log.entry import EntryId
 from gossipbook.log.seal import ACCEPT, NO_SEAL, SKIP, Seal, SealedLog, Vote
@@ -45,7 +45,7 @@ class ForkedHistory:
 def test_withheld_accept_vote_does_not_deadlock_consensus() -> None:
     histories = [ForkedHistory(True), ForkedHistory(True), ForkedHistory(False)]
     honest = [
-        Sealing(witness, history, VIEW_TIMEOUT_US)
+        VotingState(witness, history, VIEW_TIMEOUT_US)
         for witness, history in zip(WITNESSES, histories, strict=False)
     ]
     for voter in honest:
@@ -67,7 +67,7 @@ def test_withheld_accept_vote_does_not_deadlock_consensus() -> None:
     assert [voter.decided() is not None for voter in honest] == [True] * 3
 
 
-def exchange_votes(witnesses: list[Sealing], now_us: int) -> None:
+def exchange_votes(witnesses: list[VotingState], now_us: int) -> None:
     """Cast votes and deliver them to every witness, until no witness has a vote to cast."""
     while votes := [vote for voter in witnesses if (vote := voter.next_vote(now_us)) is not None]:
         for voter in witnesses:

@@ -1,4 +1,5 @@
-"""A model checker for consensus on one seal in a small network, run on the real ``Sealing`` class.
+"""A model checker for consensus on one seal in a small network, run on the real ``VotingState``
+class.
 
 A state consists of each witness's view and the votes that it has cast. Messages are not modelled:
 no rule depends on the absence of a vote, so a delayed, duplicated or lost message is a step taken
@@ -25,7 +26,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from gossipbook.consensus.voting import Sealing
+from gossipbook.consensus.voting import VotingState
 from gossipbook.continuation.last_word import LastWord, latest_final
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, Seal, SealId, Vote
@@ -119,9 +120,11 @@ def votes_of(name: PeerId, bits: int) -> list[Vote]:
     ]
 
 
-def voter_of(network: Network, witness: int, local: WitnessState, history: StubHistory) -> Sealing:
+def voter_of(
+    network: Network, witness: int, local: WitnessState, history: StubHistory
+) -> VotingState:
     """Return the real voting state that corresponds to a witness's model state."""
-    voter = Sealing(witness_ids(network.count)[witness], history, VIEW_TIMEOUT_US)
+    voter = VotingState(witness_ids(network.count)[witness], history, VIEW_TIMEOUT_US)
     voter.begin(NUMBER, witness_ids(network.count), network.quorum)
     voter.view, voter.since_us, voter.seals = local.view, 0, dict(SEALS)
     for vote in votes_of(voter.own_id, local.persisted):
@@ -389,9 +392,9 @@ def test_last_words_identify_final_seal(network: Network) -> None:
 
 
 def accepts_twice(patch: pytest.MonkeyPatch) -> None:
-    vote_in_view = Sealing._vote_in_view
+    vote_in_view = VotingState._vote_in_view
 
-    def vote(self: Sealing, now_us: int) -> tuple[int, SealId] | None:
+    def vote(self: VotingState, now_us: int) -> tuple[int, SealId] | None:
         vote = vote_in_view(self, now_us)
         if vote is None or vote[0] == SKIP:
             value = self._proposal()
@@ -399,51 +402,51 @@ def accepts_twice(patch: pytest.MonkeyPatch) -> None:
                 return ACCEPT, value
         return vote
 
-    patch.setattr(Sealing, "_vote_in_view", vote)
+    patch.setattr(VotingState, "_vote_in_view", vote)
 
 
 def skips_after_final(patch: pytest.MonkeyPatch) -> None:
-    vote_in_view = Sealing._vote_in_view
+    vote_in_view = VotingState._vote_in_view
 
-    def vote(self: Sealing, now_us: int) -> tuple[int, SealId] | None:
+    def vote(self: VotingState, now_us: int) -> tuple[int, SealId] | None:
         vote = vote_in_view(self, now_us)
         if vote is None and self._has_timed_out(now_us) and not self._has_signed(SKIP):
             return SKIP, NO_SEAL
         return vote
 
-    patch.setattr(Sealing, "_vote_in_view", vote)
+    patch.setattr(VotingState, "_vote_in_view", vote)
 
 
 def votes_final_after_skip(patch: pytest.MonkeyPatch) -> None:
-    has_signed = Sealing._has_signed
+    has_signed = VotingState._has_signed
     patch.setattr(
-        Sealing, "_has_signed", lambda self, kind: kind != SKIP and has_signed(self, kind)
+        VotingState, "_has_signed", lambda self, kind: kind != SKIP and has_signed(self, kind)
     )
 
 
 def allows_anything(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Sealing, "is_allowed", lambda self, view, value: True)
+    patch.setattr(VotingState, "is_allowed", lambda self, view, value: True)
     ignores_accepted_seal(patch)
 
 
 def ignores_accepted_seal(patch: pytest.MonkeyPatch) -> None:
-    def choice(self: Sealing) -> SealId | None:
+    def choice(self: VotingState) -> SealId | None:
         seal = self.history.draft()
         return seal.id if seal is not None and self.is_allowed(self.view, seal.id) else None
 
-    patch.setattr(Sealing, "_choice", choice)
+    patch.setattr(VotingState, "_choice", choice)
 
 
 def counts_only_first_votes(patch: pytest.MonkeyPatch) -> None:
-    count = Sealing.count
+    count = VotingState.count
 
-    def strict(self: Sealing, votes: Iterable[Vote]) -> list[Vote]:
+    def strict(self: VotingState, votes: Iterable[Vote]) -> list[Vote]:
         quorum, self.quorum = self.quorum, 1_000  # unreachable, so that no certificate forms
         new_votes = count(self, votes)
         self.quorum = quorum
         return new_votes
 
-    patch.setattr(Sealing, "count", strict)
+    patch.setattr(VotingState, "count", strict)
 
 
 def restart_without_votes(local: WitnessState) -> WitnessState:

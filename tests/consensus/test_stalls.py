@@ -5,7 +5,7 @@ import trio
 from support.co_op import announce_no_capabilities
 from support.homes import HOMES, group_of, key_of
 from support.scenario import cluster_of, events_of, limit
-from support.trio_peers import told_so_far, until
+from support.trio_peers import drain_events, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -46,11 +46,11 @@ async def test_witnesses_without_a_relay_are_unreachable_not_offline():
         async with server.events() as events:
             await server.submit(limit("buy", 1))
             await trio.sleep(8)
-            (stall,) = await told_so_far(events, gb.FinalityStalled)
+            (stall,) = await drain_events(events, gb.FinalityStalled)
         assert stall.cause == home.stall.cause == member.stall.cause == "unreachable"
         assert "--no-relay" in str(stall) and "are here" not in f"{stall} {member.stall}"
 
-        await group.lives.close("home4")
+        await group.tasks.close("home4")
         await trio.sleep(16)
         assert states(home, "absence") == [None, None, "unreachable", "unreachable", "offline"]
         assert states(member, "absence") == [None, *["indirect"] * 3, "unknown"]
@@ -100,7 +100,7 @@ async def test_stall_diagnosis_reports_slow_links_with_round_trip_time():
         await group.final_after("ann")
         group.network.set_link(gb.Link(latency=(0.6, 0.6)))
         await trio.sleep(10)
-        stall = ann.running.witnessing.attendance.diagnose()
+        stall = ann.running.consensus.witness_monitor.diagnose()
     assert "the links are slow: a round trip takes 1.2 s" in str(stall)
 
 

@@ -74,8 +74,8 @@ def test_view_timeout_shrinks_when_the_links_recover():
     cluster = cluster_of(4, witnesses=4)
     cluster.set_link(gb.Link(latency=(2, 2)))
     cluster.run_for(30)
-    sealing = cluster.peers[0].running.witnessing.sealing
-    leader = next(peer for peer in cluster.peers if peer.peer_id == sealing.leader(0))
+    voting = cluster.peers[0].running.consensus.voting
+    leader = next(peer for peer in cluster.peers if peer.peer_id == voting.leader(0))
     cluster.crash(leader.index)
     author = next(peer for peer in cluster.peers if peer is not leader)
     cluster.submit(author.index, limit("buy", 1))

@@ -22,14 +22,14 @@ def test_resent_votes_carry_seals_up_to_max_seal_bytes_in_total(
 ) -> None:
     cluster = cluster_of(4, witnesses=4)
     cluster.run_for(1)
-    engine = cluster.peers[0].running.witnessing
+    engine = cluster.peers[0].running.consensus
     link = next(iter(engine._peering.links.values()))
     sizes = 1_000, MAX_SEAL_BYTES - 1_000 + excess_bytes
     seals = [seal_of_size(size, time_ms=index) for index, size in enumerate(sizes)]
     votes = [Vote(1, view, ACCEPT, seal.id, link.peer_id) for view, seal in enumerate(seals)]
-    engine.sealing.seals.update({seal.id: seal for seal in seals})
+    engine.voting.seals.update({seal.id: seal for seal in seals})
     sent = []
-    monkeypatch.setattr(engine.sealing, "lacking", lambda _: votes)
+    monkeypatch.setattr(engine.voting, "lacking", lambda _: votes)
     monkeypatch.setattr(engine._outbox, "send", lambda _, message: sent.append(message))
     engine._send_votes(link)
     (message,) = sent

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from gossipbook.consensus.voting import MAX_VIEWS_AHEAD, Sealing
+from gossipbook.consensus.voting import MAX_VIEWS_AHEAD, VotingState
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, Seal, SealId, Vote
 
@@ -35,9 +35,9 @@ class Witness:
 
     def __init__(self, name: PeerId, *, drafts: Seal | None = X) -> None:
         self.history = History(drafts)
-        self.sealing = Sealing(name, self.history, VIEW_TIMEOUT_US)
-        self.sealing.begin(1, WITNESSES, 3)
-        self.sealing.seals = {seal.id: seal for seal in (X, Y, Z)}
+        self.voting = VotingState(name, self.history, VIEW_TIMEOUT_US)
+        self.voting.begin(1, WITNESSES, 3)
+        self.voting.seals = {seal.id: seal for seal in (X, Y, Z)}
 
     def receive(
         self, kind: int, value: Seal | None, *witnesses: PeerId, view: int = 0, number: int = 1
@@ -45,14 +45,14 @@ class Witness:
         """Deliver the same vote from each witness, and return how many were counted as new."""
         value_id = value.id if value else NO_SEAL
         return len(
-            self.sealing.count(Vote(number, view, kind, value_id, voter) for voter in witnesses)
+            self.voting.count(Vote(number, view, kind, value_id, voter) for voter in witnesses)
         )
 
     def votes(self, now_us: int = 0) -> list[tuple[int, int, SealId]]:
         """Cast all votes that are due, and return them as (view, kind, value)."""
         cast = []
-        while vote := self.sealing.next_vote(now_us):
-            self.sealing.count([vote])
+        while vote := self.voting.next_vote(now_us):
+            self.voting.count([vote])
             cast.append(vote[1:4])
         return cast
 
@@ -84,9 +84,9 @@ def test_accept_quorum_triggers_final_vote_and_final_quorum_decides() -> None:
     witness.receive(ACCEPT, X, B, C)
     assert witness.votes() == [accept(X), final(X)]
     witness.receive(FINAL, X, B)
-    assert witness.sealing.decided() is None
+    assert witness.voting.decided() is None
     witness.receive(FINAL, X, D)
-    value, certificate = witness.sealing.decided() or (None, ())
+    value, certificate = witness.voting.decided() or (None, ())
     assert value == X.id
     assert sorted(vote.witness for vote in certificate) == [A, B, D]
 
@@ -119,7 +119,7 @@ def test_value_is_allowed_only_if_earlier_views_accepted_it_or_were_skipped() ->
         witness = Witness(A)
         for view, kind, seal in certificates:
             witness.receive(kind, seal, B, C, D, view=view)
-        return witness.sealing.is_allowed(2, value.id)
+        return witness.voting.is_allowed(2, value.id)
 
     assert is_allowed(X, (0, SKIP, None), (1, SKIP, None))
     assert is_allowed(X, (0, ACCEPT, X), (1, SKIP, None))
@@ -152,17 +152,17 @@ def test_view_advances_on_skip_certificate_or_on_timeout_with_accept_certificate
     witness = Witness(A)
     witness.votes()
     witness.votes(VIEW_TIMEOUT_US)
-    assert witness.sealing.view == 0, "its own skip is not enough"
+    assert witness.voting.view == 0, "its own skip is not enough"
     witness.receive(SKIP, None, B, C)
     witness.votes(VIEW_TIMEOUT_US)
-    assert witness.sealing.view == 1
+    assert witness.voting.view == 1
 
     witness = Witness(A)
     witness.receive(ACCEPT, X, B, C, D)
     witness.votes()
-    assert witness.sealing.view == 0
+    assert witness.voting.view == 0
     witness.votes(VIEW_TIMEOUT_US)
-    assert witness.sealing.view == 1
+    assert witness.voting.view == 1
 
 
 def test_view_advances_with_accept_certificate_once_f_plus_1_vote_in_higher_view() -> None:
@@ -170,19 +170,19 @@ def test_view_advances_with_accept_certificate_once_f_plus_1_vote_in_higher_view
     witness.receive(ACCEPT, X, B, C, D)
     witness.receive(ACCEPT, X, C, view=1)
     assert witness.votes() == [final(X), accept(X)]
-    assert witness.sealing.view == 0, "C alone may be Byzantine"
+    assert witness.voting.view == 0, "C alone may be Byzantine"
     witness.receive(SKIP, None, D, view=1)
     assert witness.votes() == [accept(X, view=1)]
 
 
 def test_view_timeout_starts_with_pending_entries_and_backs_off_to_four_times() -> None:
     witness = Witness(A, drafts=None)
-    assert witness.votes(5_000) == [] and witness.sealing.late_at_us() is None
+    assert witness.votes(5_000) == [] and witness.voting.view_deadline_us() is None
     witness.history.drafted = X
     now_us, waits = 10_000, []
     witness.votes(now_us)
     for view in range(3):  # D leads view 2
-        late_us = witness.sealing.late_at_us()
+        late_us = witness.voting.view_deadline_us()
         assert late_us is not None
         waits.append(late_us - now_us)
         assert witness.votes(late_us - 1) == []
@@ -191,35 +191,35 @@ def test_view_timeout_starts_with_pending_entries_and_backs_off_to_four_times() 
         now_us = late_us
         witness.history.drafted = None  # nor does A propose in view 3
         witness.votes(now_us)
-    late_us = witness.sealing.late_at_us()
+    late_us = witness.voting.view_deadline_us()
     assert late_us is not None
     assert [*waits, late_us - now_us] == [600, 1_200, 2_400, 2_400]
 
 
 def test_view_timeout_stays_short_for_25_minutes_and_bounds_views_per_day() -> None:
-    sealing = Sealing(A, History(X), patience_us=600_000)
-    sealing.begin(1, WITNESSES, 3)
-    sealing.since_us = 0
+    voting = VotingState(A, History(X), view_timeout_us=600_000)
+    voting.begin(1, WITNESSES, 3)
+    voting.since_us = 0
     minutes = 0.0
     while minutes < 24 * 60:
-        late_us = sealing.late_at_us()
+        late_us = voting.view_deadline_us()
         assert late_us is not None
         assert minutes > 25 or late_us <= 2_400_000, "recovery from a short stall is fast"
         minutes += late_us / 60_000_000
-        sealing.view += 1
-    assert sealing.view < 7_000, "each view's votes take up space"
+        voting.view += 1
+    assert voting.view < 7_000, "each view's votes take up space"
 
 
 def test_sole_witness_waits_full_timeout_after_skipping_view() -> None:
     """Its votes count only once persisted, so skipping each view at once would never decide."""
-    sealing = Sealing(A, History(X), VIEW_TIMEOUT_US)
-    sealing.begin(1, [A], 1)
-    sealing.count([Vote(1, 0, SKIP, NO_SEAL, A)])
-    proposal = sealing.next_vote(0)
+    voting = VotingState(A, History(X), VIEW_TIMEOUT_US)
+    voting.begin(1, [A], 1)
+    voting.count([Vote(1, 0, SKIP, NO_SEAL, A)])
+    proposal = voting.next_vote(0)
     assert proposal[1:4] == accept(X, view=1)
-    assert sealing.next_vote(0) is None
-    sealing.count([proposal])
-    assert sealing.next_vote(0)[1:4] == final(X, view=1)
+    assert voting.next_vote(0) is None
+    voting.count([proposal])
+    assert voting.next_vote(0)[1:4] == final(X, view=1)
 
 
 def test_view_of_absent_leader_times_out_immediately_until_leader_votes_again() -> None:
@@ -228,12 +228,12 @@ def test_view_of_absent_leader_times_out_immediately_until_leader_votes_again() 
     witness.votes(VIEW_TIMEOUT_US)
     witness.receive(SKIP, None, C, D)
     witness.votes(VIEW_TIMEOUT_US)  # B did not propose in view 0
-    witness.sealing.begin(4, WITNESSES, 3)
-    assert witness.sealing.leader(1) == B
-    witness.sealing.view, witness.sealing.since_us = 1, 7
-    assert witness.sealing.late_at_us() == 7
+    witness.voting.begin(4, WITNESSES, 3)
+    assert witness.voting.leader(1) == B
+    witness.voting.view, witness.voting.since_us = 1, 7
+    assert witness.voting.view_deadline_us() == 7
     witness.receive(SKIP, None, B, number=4)
-    assert witness.sealing.late_at_us() == 7 + 2 * VIEW_TIMEOUT_US
+    assert witness.voting.view_deadline_us() == 7 + 2 * VIEW_TIMEOUT_US
 
 
 def test_outdated_proposal_is_skipped_immediately() -> None:
@@ -250,9 +250,9 @@ def test_equivocating_vote_counts_only_if_it_completes_certificate() -> None:
     assert witness.receive(ACCEPT, Y, D) == 0, "D equivocates"
     assert witness.receive(ACCEPT, Y, B) == 1
     assert witness.receive(ACCEPT, Y, C) == 1
-    assert witness.sealing.certified(0, ACCEPT) == []
+    assert witness.voting.certified(0, ACCEPT) == []
     assert witness.receive(ACCEPT, Y, D) == 1, "the vote completes a quorum"
-    assert witness.sealing.certified(0, ACCEPT) == [Y.id]
+    assert witness.voting.certified(0, ACCEPT) == [Y.id]
 
 
 def test_certificate_counts_even_from_far_higher_view() -> None:
@@ -261,7 +261,7 @@ def test_certificate_counts_even_from_far_higher_view() -> None:
     far = MAX_VIEWS_AHEAD + 12
     assert witness.receive(FINAL, X, B, C, view=far) == 0
     assert witness.receive(FINAL, X, B, C, D, view=far) == 3
-    value, _ = witness.sealing.decided() or (None, ())
+    value, _ = witness.voting.decided() or (None, ())
     assert value == X.id
 
 
@@ -272,20 +272,20 @@ def test_votes_from_non_witnesses_or_outside_view_and_seal_window_are_ignored() 
     assert witness.receive(ACCEPT, X, B, view=MAX_VIEWS_AHEAD + 1) == 0
     assert witness.receive(ACCEPT, X, B, number=2) == 1
     assert witness.receive(ACCEPT, X, B, number=3) == 0
-    witness.sealing.begin(2, WITNESSES, 3)
+    witness.voting.begin(2, WITNESSES, 3)
     assert witness.receive(ACCEPT, X, C, number=1) == 0
 
 
 def test_witness_abstains_on_seals_for_which_it_may_have_lost_votes() -> None:
     witness = Witness(B)
-    witness.sealing.votes_from = 2
+    witness.voting.votes_from = 2
     assert witness.votes() == []
-    witness.sealing.votes_from = 1
+    witness.voting.votes_from = 1
     assert witness.votes() == [accept(X)]
 
 
 def test_sole_witness_decides_alone() -> None:
     witness = Witness(A)
-    witness.sealing.begin(1, [A], 1)
+    witness.voting.begin(1, [A], 1)
     assert witness.votes() == [accept(X), final(X)]
-    assert witness.sealing.decided() is not None
+    assert witness.voting.decided() is not None

@@ -7,7 +7,7 @@ from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
 from gossipbook.genesis import EPOCH
-from gossipbook.gossip.interface import LAST_RESORT, can_recover
+from gossipbook.gossip.events import LAST_RESORT, can_recover
 
 
 def problems(cluster: gb.sim.Cluster, at: int) -> list[str | None]:

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from support.scenario import limit
 
 import gossipbook as gb
-from gossipbook.continuation.last_word import SAID, LastWord
+from gossipbook.continuation.last_word import LAST_WORD_SIGNED, LastWord
 from gossipbook.continuation.migration import continue_store, follow, last_word_in, replica_of
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.sim import Cluster
@@ -151,7 +151,7 @@ def test_non_witness_and_witness_without_its_votes_have_no_last_word(ended: Clus
     store.votes_from = 1_000
     with pytest.raises(UsageError, match="has lost its votes with an earlier store"):
         last_word_in(peer.network, store, peer.peer_id)
-    store.votes_from = SAID
+    store.votes_from = LAST_WORD_SIGNED
     assert last_word_in(peer.network, store, peer.peer_id)  # a last word can be repeated
 
 

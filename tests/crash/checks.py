@@ -28,7 +28,7 @@ from crash.journal import (
 
 from gossipbook.book.payload import decode_payload, encode_payload
 from gossipbook.identity import short
-from gossipbook.log.entry import NO_ENTRY, Entry, signature_is_good
+from gossipbook.log.entry import NO_ENTRY, Entry, signature_is_valid
 from gossipbook.log.seal import ACCEPT, STATE, Seal
 from gossipbook.replica.replica import Replica
 
@@ -159,7 +159,7 @@ def _chain_violations(log: Sequence[Entry]) -> list[str]:
     violations += [
         f"entry {entry.seq}: its signature is bad"
         for entry in newest
-        if not signature_is_good(entry.author, entry.id, entry.signature)
+        if not signature_is_valid(entry.author, entry.id, entry.signature)
     ]
     return violations
 

@@ -272,7 +272,7 @@ class Process:
         Does nothing if one of them was killed before it confirmed that it had never voted, because
         that peer needs the submitter in order to resume voting.
         """
-        if not all(peer.running.witnessing.sealing.may_vote for peer in others):
+        if not all(peer.running.consensus.voting.may_vote for peer in others):
             return
         witness = others[0]
         last_seal = witness.replica.sealed.number

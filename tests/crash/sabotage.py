@@ -87,8 +87,8 @@ SABOTAGES = (
     Sabotage(
         "sends an entry before it is persisted",
         "signing/signer.py",
-        "            self._saver.save_own(write)\n",
-        "            self._saver.save_own(write)\n"
+        "            self._write_queue.save_own(write)\n",
+        "            self._write_queue.save_own(write)\n"
         "            self._replica.add((batch.entry,), local_ms=self._outbox.local_ms)\n"
         "            self._relay.spread(self._own_id, PUSH_TO_ALL)\n"
         "            self._relay.push()\n",

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from gossipbook.gossip.divergence import MOST_REMEMBERED
+from gossipbook.gossip.divergence import MAX_AUDIT_RECORDS
 from gossipbook.gossip.forks import MAX_SEARCHES
 from gossipbook.gossip.interface import LinkId
 from gossipbook.gossip.requests import Requests
@@ -42,11 +42,11 @@ def check_state(protocol: GossipProtocol, *, bootstrap: int) -> None:
     check_timers(protocol)
     check_own(protocol)
     check_ledger(protocol)
-    at_most("audited cuts", len(protocol.divergences._audited), MOST_REMEMBERED)
+    at_most("audited cuts", len(protocol.divergences._audited), MAX_AUDIT_RECORDS)
     at_most(
         "peers whose divergence claims are deferred",
         len(protocol.divergences._not_before_us),
-        MOST_REMEMBERED,
+        MAX_AUDIT_RECORDS,
     )
 
 
@@ -81,7 +81,7 @@ def check_addresses(protocol: GossipProtocol, bootstrap: int) -> None:
     for peer_id, address in book._by_id.items():
         assert book._peers[address].peer_id == peer_id, "an address is indexed under the wrong peer"
     nameless = sum(known.peer_id is None for known in book._peers.values())
-    assert book._nameless_count == nameless
+    assert book._unidentified_count == nameless
     assert protocol.own_id not in book._by_id, "the peer is in its own address book"
 
 
@@ -105,7 +105,7 @@ def check_fetches(protocol: GossipProtocol) -> None:
     scheduled."""
     config, fetcher = protocol.config, protocol._fetching._requests
     loads = dict.fromkeys(fetcher._link_load, 0)
-    for ranges in fetcher.on_order.values():
+    for ranges in fetcher.in_flight.values():
         at_most("fetches of an author", len(ranges), config.fetches_per_author)
         for request in ranges:
             assert request.first < request.end
@@ -128,11 +128,11 @@ def check_wake(protocol: GossipProtocol, fetcher: Requests) -> None:
     """
     paused_until_us = protocol._fetching._paused_until_us
     at_most("a pause in fetching", paused_until_us - protocol.now_us, ANSWER_TIMEOUT_US)
-    if not (fetcher._due_us or fetcher.on_order) or protocol._peering.has_left:
+    if not (fetcher._due_us or fetcher.in_flight) or protocol._peering.has_left:
         return
     due = [*fetcher._due_us.values()]
     due += [
-        fetcher._deadline_us(request) for ranges in fetcher.on_order.values() for request in ranges
+        fetcher._deadline_us(request) for ranges in fetcher.in_flight.values() for request in ranges
     ]
     assert fetcher.wake_us is not None and fetcher.wake_us <= min(due), (
         "a fetch has no wake-up time"
@@ -181,7 +181,7 @@ def check_timers(protocol: GossipProtocol) -> None:
         announced_us = protocol._outbox._announced_us
         assert announced_us is not None and announced_us <= min(protocol._outbox._due_us.values())
     if protocol.replica.needs_settling and not protocol._peering.has_left:
-        assert "settle" in protocol._outbox._due_us, "pending entries have no apply timer"
+        assert "apply" in protocol._outbox._due_us, "pending entries have no apply timer"
     if protocol.replica.delivery.next_release_ms is not None and not protocol._peering.has_left:
         assert "release" in protocol._outbox._due_us, "held entries have no release timer"
 
@@ -189,11 +189,10 @@ def check_timers(protocol: GossipProtocol) -> None:
 def check_own(protocol: GossipProtocol) -> None:
     """Check that an own entry in flight has a write token, and that queued submits have a timer."""
     own = protocol.own
-    assert (own.in_flight is not None) == (protocol._saver.own_token is not None)
+    assert (own.in_flight is not None) == (protocol._write_queue.own_token is not None)
     if own.queued_count and own.in_flight is None and not protocol._peering.has_left:
         is_early = (
-            own.permission.is_confirmed
-            and own.permission.clock_error(protocol._outbox.now) is not None
+            own.guard.is_confirmed and own.guard.clock_error(protocol._outbox.now) is not None
         )
         waits_for = "ping" if is_early else "confirm"  # each ping rechecks the clock
         assert waits_for in protocol._outbox._due_us, "queued submits have no timer"

@@ -36,7 +36,7 @@ from gossipbook.protocol import messages
 from gossipbook.protocol.messages import Message
 from gossipbook.replica.checkpoint import Vouched
 from gossipbook.replica.cuts import Cut
-from gossipbook.replica.seal_builder import NextSeal
+from gossipbook.replica.seal_builder import SealBuilder
 from gossipbook.replica.trade_sums import TradeSums, digest_of
 from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.sync.trade_totals import GetSums, GetSumVotes, SumsPart, SumVote, SumVotes
@@ -180,7 +180,7 @@ class Grammar:
         """Draw a valid proposal for the next seal, or a seal with arbitrary heads."""
         replica = self.side.replica
         if self._coin() and replica.has_witnesses:
-            draft = NextSeal(replica).draft(self.side.protocol.local_ms, may_be_empty=True)
+            draft = SealBuilder(replica).draft(self.side.protocol.local_ms, may_be_empty=True)
             if draft is not None:
                 return draft
         heads = {head.author: head for head in self._some(self.head)}

@@ -211,7 +211,7 @@ class Side(PeerView):
     def running(self) -> GossipProtocol:
         return self.protocol
 
-    def _settled(self) -> Replica:
+    def _current_replica(self) -> Replica:
         self.settle()
         return self.protocol.replica
 
@@ -283,7 +283,7 @@ class Side(PeerView):
         """
         connected = [entry for entry in self.store.entries if entry.merge_key is not None]
         self.store.entries[:] = connected
-        self.store.forget(keep_entries)
+        self.store.roll_back(keep_entries)
 
     def leave_and_return(self) -> None:
         """Shut down gracefully, complete the pending writes, and restart."""
@@ -364,7 +364,7 @@ class Side(PeerView):
         own_id = self.keypair.peer_id
         ends = [entry.seq + 1 for entry in write.entries if entry.author == own_id]
         self.own_length = max(self.own_length, *ends, 0)
-        token = self.store.land()
+        token = self.store.complete_write()
         self.transaction = max(0, self.transaction - 1)
         self.give(interface.Persisted(token))
 

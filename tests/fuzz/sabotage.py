@@ -26,7 +26,7 @@ from gossipbook.errors import EncodingError, ProtocolViolation
 from gossipbook.gossip import fetching
 from gossipbook.gossip.address_book import AddressBook
 from gossipbook.gossip.anti_entropy import AntiEntropy
-from gossipbook.gossip.apply_scheduler import Settling
+from gossipbook.gossip.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.capabilities import Capability
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.forks import Forks
@@ -45,7 +45,7 @@ from gossipbook.protocol.messages import News
 from gossipbook.replica import checkpoint, market
 from gossipbook.replica.replica import Replica
 from gossipbook.signing.own_log import OwnLog
-from gossipbook.signing.signer import Signing
+from gossipbook.signing.signer import Signer
 from gossipbook.storage import tape
 from gossipbook.sync import block_exchange, state_sync
 from gossipbook.sync.local_blocks import LocalBlocks
@@ -71,7 +71,7 @@ def _nothing(*_: Any, **__: Any) -> None:
     """Do nothing, in place of a check or a required action."""
 
 
-def _send_before_persisting(original: Any, self: Signing) -> None:
+def _send_before_persisting(original: Any, self: Signer) -> None:
     original(self)
     if self.own.in_flight is not None:
         for link in self._peering.links.values():
@@ -90,7 +90,7 @@ def _raise(kind: type[Exception]) -> Callable[..., None]:
     return replacement
 
 
-def _fire_now(_: Any, self: Settling) -> None:
+def _fire_now(_: Any, self: ApplyScheduler) -> None:
     if self._replica.delivery.next_release_ms is not None:
         self._outbox.reset("release", self._outbox.now_us)
 
@@ -107,7 +107,7 @@ def _drop_stored_entries(
 
 def _no_anti_entropy(patch: MonkeyPatch) -> None:
     patch.setattr(AntiEntropy, "compare", _nothing)
-    patch.setattr(AntiEntropy, "ask_for_all", _nothing)  # which catching up would do instead
+    patch.setattr(AntiEntropy, "request_heads", _nothing)  # which catching up would do instead
 
 
 def _remember_proofs(original: Any, self: Forks, link: Any, message: Any, news: Any) -> None:
@@ -123,7 +123,7 @@ def _ask_any_link(original: Any, self: Any, id: bytes, fetch: Any, _: Any) -> No
 
 PROTOCOL: dict[str, tuple[Mutation, str]] = {
     "own entries are sent before they are persisted": (
-        wrapped(Signing, "_next_batch", _send_before_persisting),
+        wrapped(Signer, "_next_batch", _send_before_persisting),
         "before it is persisted",
     ),
     "signatures are not checked": (wrapped(Relay, "_check", _skip_verification), "never verified"),
@@ -131,7 +131,10 @@ PROTOCOL: dict[str, tuple[Mutation, str]] = {
         replaced(Fetching, "on_get_entries", _raise(ProtocolViolation)),
         "honest peer was dropped",
     ),
-    "a timer is always due": (wrapped(Settling, "schedule_release", _fire_now), "timers fired"),
+    "a timer is always due": (
+        wrapped(ApplyScheduler, "schedule_release", _fire_now),
+        "timers fired",
+    ),
     "unknown authors are accepted without limit": (
         replaced(Fetching, "_too_many_unknown", lambda *_: False),
         "unknown authors claimed over a link",
@@ -145,17 +148,20 @@ PROTOCOL: dict[str, tuple[Mutation, str]] = {
         "signed again|is lost",
     ),
     "closed links keep their requests": (
-        replaced(Requests, "forget_link", _nothing),
+        replaced(Requests, "remove_link", _nothing),
         "closed link",
     ),
     "voided entries stay in the books": (replaced(Replica, "_void", _nothing), "peer [AB]"),
     "new events are not emitted": (
         wrapped(market, "net_change", lambda original, old, new: (original(old, new)[0], ())),
-        "was never told so|reader has wrong events",
+        "emitted differently|reader has wrong events",
     ),
-    "pending entries are not applied": (replaced(Settling, "schedule", _nothing), "no apply timer"),
+    "pending entries are not applied": (
+        replaced(ApplyScheduler, "schedule", _nothing),
+        "no apply timer",
+    ),
     "queued submits are not rechecked": (
-        replaced(Signing, "check_may_sign", _nothing),
+        replaced(Signer, "check_may_sign", _nothing),
         "queued submits have no timer",
     ),
     "fetching pauses indefinitely": (
@@ -181,7 +187,7 @@ PROTOCOL: dict[str, tuple[Mutation, str]] = {
         "GetBlock.* to a link without the capability",
     ),
     "checkpoints are offered to 0.3": (
-        replaced(state_sync.Joining, "_is_extended", lambda *_: False),
+        replaced(state_sync.StateSync, "_is_extended", lambda *_: False),
         "Handovers.* to a link without the capability",
     ),
     "blocks are read without limit": (

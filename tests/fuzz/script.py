@@ -534,9 +534,7 @@ class Script:
         If a side may not sign, no seal can be expected, and the check is relaxed.
         """
         seals = {side.replica.sealed.id for side in self.harness.sides.values()}
-        if not all(
-            side.protocol.own.permission.is_confirmed for side in self.harness.sides.values()
-        ):
+        if not all(side.protocol.own.guard.is_confirmed for side in self.harness.sides.values()):
             return len(seals) == 1 or self.harness.genesis is not WITH_LEDGER  # roots depend on it
         oldest_ms = [
             (side.replica.oldest_unsealed_ms(), side.protocol.local_ms)

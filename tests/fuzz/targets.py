@@ -43,7 +43,7 @@ from gossipbook.log.entry import (
     Header,
     decode_run,
     encode_run,
-    pack_names,
+    pack_dependencies,
     restore_entry,
 )
 from gossipbook.log.fork import ForkProof, fork_seq
@@ -54,7 +54,7 @@ from gossipbook.replica.revising import revised
 from gossipbook.services.web.decoding import decode_body
 from gossipbook.services.web.requests import NewOrder
 from gossipbook.storage.tape import TapeReader, TapeSeal, write_tape
-from gossipbook.transport.address import MAX_ADDRESS_BYTES, believed, parse
+from gossipbook.transport.address import MAX_ADDRESS_BYTES, dial_address_of, parse
 from gossipbook.transport.framing import HEAD_BYTES, FrameReader, framed
 from gossipbook.transport.handshake import (
     Hello,
@@ -205,7 +205,7 @@ def row(data: bytes) -> None:
     draws = Draws(data)
     seq = draws.below(3) if draws.below(4) else draws.bits(64)
     prev = EntryId(draws.bits(256).to_bytes(32, "big")) if draws.below(2) else NO_ENTRY
-    named = pack_names([(PeerId(draws.take(32)), draws.below(3))] if draws.below(2) else [])
+    named = pack_dependencies([(PeerId(draws.take(32)), draws.below(3))] if draws.below(2) else [])
     hlc, kind, names, payload_, signature = (
         _invalid_field(draws) if draws.below(8) == 1 else right
         for right in (draws.bits(63), 0, named, draws.take(draws.below(100)), bytes(64))
@@ -216,7 +216,7 @@ def row(data: bytes) -> None:
         return
     (again,) = decode_run(encode_run([entry]), NETWORK)
     assert (again.id, again.signature) == (entry.id, entry.signature)
-    assert (again.hlc, pack_names(again.names), again.payload) == (hlc, names, payload_)
+    assert (again.hlc, pack_dependencies(again.names), again.payload) == (hlc, names, payload_)
 
 
 def _invalid_field(draws: Draws) -> object:
@@ -288,10 +288,10 @@ def handshake(data: bytes) -> None:
 def _check_admission(hello: Hello) -> None:
     """Check that a hello produces a refusal frame exactly if ``check_hello`` rejects it."""
     for network in (GENESIS, script.MEMBERS_ONLY):
-        is_welcome = network.is_member(hello.peer_id)
-        refusal = refusal_of(hello, network, is_welcome=is_welcome)
+        is_admitted = network.is_member(hello.peer_id)
+        refusal = refusal_of(hello, network, is_admitted=is_admitted)
         try:
-            check_hello(hello, network, is_welcome=is_welcome)
+            check_hello(hello, network, is_admitted=is_admitted)
         except RemoteError:
             assert refusal is not None, "rejected without a refusal frame"
             assert refusal_in(refusal, ANOTHER_NETWORK) is not None
@@ -340,20 +340,20 @@ def _frames_of(
         except RemoteError:
             return frames, True
         assert len(reader._buffer) < HEAD_BYTES + limit_bytes, "more than a frame is held"
-        assert reader.is_inside == bool(reader._buffer)
+        assert reader.has_buffered_bytes == bool(reader._buffer)
     return frames, False
 
 
 def address(data: bytes) -> None:
     """Check that an accepted address claim is dialable, canonical, and accepted again unchanged."""
     seen = ("198.51.100.7", "127.0.0.1", "2001:db8::7", "fe80::1%eth0")[len(data) % 4]
-    found = believed(data, seen)
+    found = dial_address_of(data, seen)
     if found is None:
         return
     named = parse(found.decode())
     assert not named.is_wildcard and 1 <= named.port <= 65_535
     assert str(named).encode() == found, "one address, written in two ways"
-    assert believed(found, seen) == found, "normalization is not idempotent"
+    assert dial_address_of(found, seen) == found, "normalization is not idempotent"
     assert len(found) <= MAX_ADDRESS_BYTES, "an address is too long for a message"
 
 

@@ -34,7 +34,7 @@ def test_learn_adds_other_peers_but_not_own_id() -> None:
 
 def test_gossiped_address_does_not_replace_verified_address() -> None:
     book = new_book()
-    book.reached(A, b"a")
+    book.record_success(A, b"a")
     book.learn(A, b"elsewhere")
     book.learn(B, b"a")
     assert book.address_of(A) == b"a" and book.address_of(B) is None and len(book) == 1
@@ -42,13 +42,13 @@ def test_gossiped_address_does_not_replace_verified_address() -> None:
 
 def test_gossiped_address_replaces_address_that_failed() -> None:
     book = new_book(b"named")
-    book.reached(A, b"a")
-    book.reached(B, b"named")
+    book.record_success(A, b"a")
+    book.record_success(B, b"named")
     book.learn(A, b"a2")
     book.learn(B, b"b2")
     assert (book.address_of(A), book.address_of(B)) == (b"a", b"named")
-    book.failed(b"a", 0)
-    book.failed(b"named", 0)
+    book.record_failure(b"a", 0)
+    book.record_failure(b"named", 0)
     book.learn(A, b"a2")
     book.learn(B, b"b2")
     assert (book.address_of(A), book.address_of(B)) == (b"a2", b"b2")
@@ -57,25 +57,25 @@ def test_gossiped_address_replaces_address_that_failed() -> None:
 
 def test_linked_peer_can_update_own_address_but_not_claim_another_peers() -> None:
     book = new_book(b"named")
-    book.reached(A, b"a")
-    book.reached(B, b"named")
-    book.failed(b"a", 0)
-    book.claimed(A, b"a")
+    book.record_success(A, b"a")
+    book.record_success(B, b"named")
+    book.record_failure(b"a", 0)
+    book.record_advertised(A, b"a")
     assert (A, b"a") in book.sample(9, leave_out=C), "a claim shows that the peer is alive"
-    book.claimed(A, b"a2")
+    book.record_advertised(A, b"a2")
     assert book.address_of(A) == b"a2" and addresses(book) == [b"named", b"a2"]
-    book.claimed(B, b"a2")
+    book.record_advertised(B, b"a2")
     assert (book.address_of(A), book.address_of(B)) == (b"a2", b"named")
-    book.claimed(B, b"b2")
+    book.record_advertised(B, b"b2")
     assert book.address_of(B) == b"b2" and addresses(book) == [b"named", b"a2", b"b2"]
 
 
 def test_successful_dial_reassigns_address_to_authenticated_peer() -> None:
     book = new_book()
     book.learn(A, b"a")
-    book.reached(B, b"a")
+    book.record_success(B, b"a")
     assert book.address_of(B) == b"a" and book.address_of(A) is None
-    book.reached(B, b"b")  # B has moved
+    book.record_success(B, b"b")  # B has moved
     assert book.address_of(B) == b"b" and addresses(book) == [b"b"]
 
 
@@ -87,7 +87,7 @@ def test_unreachable_peer_is_redialled_with_backoff_then_evicted() -> None:
         book.learn(other, b"other %d" % number)
     now_us, pauses = 0, []
     while len(book) > len(others):
-        book.failed(b"a", now_us)
+        book.record_failure(b"a", now_us)
         due_us = book.next_due_us(set(others), set())
         if due_us is not None:
             pauses.append(due_us - now_us)
@@ -104,7 +104,7 @@ def test_last_remaining_addresses_are_never_evicted() -> None:
     book = new_book()
     book.learn(A, b"a")
     for _ in range(100):
-        book.failed(b"a", 0)
+        book.record_failure(b"a", 0)
     assert book.address_of(A) == b"a"
     assert book.next_due_us(set(), set()) is not None
 
@@ -113,9 +113,9 @@ def test_stable_link_resets_failure_count() -> None:
     book = new_book()
     book.learn(A, b"a")
     for _ in range(10):
-        book.failed(b"a", 0)
-        book.reached(A, b"a")
-        book.stood(A)
+        book.record_failure(b"a", 0)
+        book.record_success(A, b"a")
+        book.reset_backoff(A)
     assert len(book) == 1
 
 
@@ -124,9 +124,9 @@ def test_peer_that_drops_every_link_is_redialled_with_backoff() -> None:
     book.add_bootstrap(b"full")
     now_us, dials = 0, 0
     while now_us < 600_000_000:
-        book.reached(A, b"full")
+        book.record_success(A, b"full")
         assert (A, b"full") in book.sample(9, leave_out=C), "the address is still shared"
-        book.failed(b"full", now_us)
+        book.record_failure(b"full", now_us)
         dials += 1
         now_us = book.next_due_us(set(), set()) or 0
     assert dials < 40
@@ -135,28 +135,28 @@ def test_peer_that_drops_every_link_is_redialled_with_backoff() -> None:
 def test_bootstrap_address_is_never_evicted() -> None:
     book = new_book(b"seed")
     for _ in range(100):
-        book.failed(b"seed", 0)
+        book.record_failure(b"seed", 0)
     assert addresses(book) == [b"seed"]
-    book.reached(A, b"seed")
-    book.left(A, 0)
+    book.record_success(A, b"seed")
+    book.record_goodbye(A, 0)
     assert addresses(book) == [b"seed"]
 
 
 def test_peer_is_evicted_after_goodbye() -> None:
     book = AddressBook(OWN, GossipConfig(link_target=1), SeededRandom(1))
-    book.reached(A, b"a")
-    book.reached(B, b"b")
-    book.left(A, 0)
-    book.left(C, 0)
+    book.record_success(A, b"a")
+    book.record_success(B, b"b")
+    book.record_goodbye(A, 0)
+    book.record_goodbye(C, 0)
     assert len(book) == 1 and book.address_of(A) is None
-    book.left(B, 0)
+    book.record_goodbye(B, 0)
     assert book.next_due_us(set(), set()) is not None, "the last address is retained"
     assert book.sample(9, leave_out=C) == []
 
 
 def test_own_address_is_removed_even_if_given_as_bootstrap() -> None:
     book = new_book(b"me", b"seed")
-    book.forget_own(b"me")
+    book.remove_own_address(b"me")
     assert (book.peer_count, addresses(book)) == (1, [b"seed"])
 
 
@@ -167,7 +167,7 @@ def test_candidates_exclude_linked_dialling_banned_and_backed_off_peers() -> Non
     book.ban(C, 0)
     assert [candidate.address for candidate in book.candidates({A}, {b"b"}, 10)] == [b"seed"]
     assert book.is_banned(C, CONFIG.ban_us - 1) and not book.is_banned(C, CONFIG.ban_us)
-    book.failed(b"b", 10)
+    book.record_failure(b"b", 10)
     assert b"b" not in addresses(book, 10)
     assert addresses(book, CONFIG.ban_us) == [b"seed", b"a", b"b", b"c"]
 
@@ -183,10 +183,10 @@ def test_book_stays_bounded_and_consistent_under_random_operations(
         if operation == 0:
             book.learn(peer_id, address)
         elif operation == 1:
-            book.reached(peer_id, address)
+            book.record_success(peer_id, address)
             reached += 1
         elif operation == 2:
-            book.failed(address, 0)
+            book.record_failure(address, 0)
         else:
             book.ban(peer_id, 0)
     assert len(book) <= CONFIG.address_book_limit + reached
@@ -201,7 +201,7 @@ def test_sample_excludes_failing_peers_and_recipient() -> None:
     book = new_book(b"seed")
     book.learn(A, b"a")
     book.learn(B, b"b")
-    book.failed(b"b", 0)
+    book.record_failure(b"b", 0)
     book.learn(C, b"c")
     assert sorted(book.sample(9, leave_out=C)) == [(A, b"a")]
     assert len(book.sample(1, leave_out=OWN)) == 1
@@ -211,9 +211,9 @@ def test_needed_peer_is_redialled_every_second_and_never_evicted() -> None:
     config = GossipConfig(link_target=1, forget_after_failures=3)
     book = AddressBook(OWN, config, SeededRandom(1))
     for peer_id in (A, B):
-        book.reached(peer_id, peer_id[:1])
+        book.record_success(peer_id, peer_id[:1])
     now_us = 0
     for _ in range(100):
-        book.failed(B[:1], now_us, needed=[B])
+        book.record_failure(B[:1], now_us, needed=[B])
         now_us += 1_000_000
         assert B[:1] in addresses(book, now_us)

@@ -1,14 +1,14 @@
 """Peer addresses: redial rates, and the network scopes within which addresses are shared."""
 
 import pytest
-from support.by_hand import Peer, key, of, said
+from support.protocol_driver import Peer, key, outputs_of, sent_messages
 
 from gossipbook.gossip.address_book import AddressBook
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Dial, DialFailed, Learn, LinkUp, TimerFired
 from gossipbook.protocol.messages import Peers, Ping
 from gossipbook.randomness import SeededRandom
-from gossipbook.transport.address import believed, scope_of
+from gossipbook.transport.address import dial_address_of, scope_of
 
 OWN, WITNESS = key(1).peer_id, key(2).peer_id
 HOUR_US = 3_600_000_000
@@ -31,7 +31,7 @@ def dials_in_an_hour(book, now_us):
     """Return the number of dials to the missing witness in an hour, if each fails immediately."""
     count, until_us = 0, now_us + HOUR_US
     while (now_us := max(now_us, book.next_due_us(set(), set()))) < until_us:
-        book.failed(b"there", now_us, needed={WITNESS})
+        book.record_failure(b"there", now_us, needed={WITNESS})
         if not book.may_answer(WITNESS):
             book.retry(WITNESS)  # triggered by each `Seeking` message from the witness
         count += 1
@@ -48,7 +48,7 @@ def test_witness_address_that_never_worked_backs_off():
 
 def test_witness_address_that_once_worked_keeps_short_retries():
     book = AddressBook(OWN, GossipConfig(), SeededRandom(1))
-    book.reached(WITNESS, b"there")
+    book.record_success(WITNESS, b"there")
     assert dials_in_an_hour(book, 0) > 3_600
 
 
@@ -57,14 +57,14 @@ def test_many_dead_addresses_cause_about_one_dial_per_minute():
     peer.link(1, 2, b"server", dialled=True)
     outputs = []
     for number in range(3, 103):
-        outputs += peer.give(Learn(b"home %d" % number, key(number).peer_id))
+        outputs += peer.handle(Learn(b"home %d" % number, key(number).peer_id))
     dialled_s = []
     for second in range(900):
-        while dials := of(outputs, Dial):
+        while dials := outputs_of(outputs, Dial):
             dialled_s += [second] * len(dials)
-            outputs = [out for dial in dials for out in peer.give(DialFailed(dial.address))]
+            outputs = [out for dial in dials for out in peer.handle(DialFailed(dial.address))]
         peer.now_us += 1_000_000
-        outputs = peer.hear(1, Ping(1, 0)) + peer.give(TimerFired())
+        outputs = peer.receive(1, Ping(1, 0)) + peer.handle(TimerFired())
     assert 5 <= sum(second >= 300 for second in dialled_s) <= 12
 
 
@@ -74,8 +74,8 @@ def test_scope_of_classifies_non_public_addresses():
 
 
 def test_private_address_claimed_from_public_ip_maps_to_that_ip():
-    assert believed(b"192.168.1.2:7000", "203.0.113.9") == b"203.0.113.9:7000"
-    assert believed(b"192.168.1.2:7000", "192.168.1.2") == b"192.168.1.2:7000"
+    assert dial_address_of(b"192.168.1.2:7000", "203.0.113.9") == b"203.0.113.9:7000"
+    assert dial_address_of(b"192.168.1.2:7000", "192.168.1.2") == b"192.168.1.2:7000"
 
 
 def scoped_peer():
@@ -97,14 +97,16 @@ scopes = pytest.mark.parametrize("scope", ["", *sorted({*NON_PUBLIC.values()})])
 def test_address_is_sent_only_within_its_scope(scope):
     peer = scoped_peer()
     for peer_id, address in ALL_PEERS:
-        peer.give(Learn(address, peer_id))
-    (sent,) = said(peer.give(LinkUp(1, WITNESS, None, dialled=False, scope=scope)), Peers)
+        peer.handle(Learn(address, peer_id))
+    (sent,) = sent_messages(
+        peer.handle(LinkUp(1, WITNESS, None, dialled=False, scope=scope)), Peers
+    )
     assert {address for _, address in sent.peers} == in_scope(scope)
 
 
 @scopes
 def test_address_from_outside_its_scope_is_ignored(scope):
     peer = scoped_peer()
-    peer.give(LinkUp(1, WITNESS, None, dialled=False, scope=scope))
-    peer.hear(1, Peers(tuple(ALL_PEERS)))
-    assert {*peer.protocol.address_book.named.values()} == in_scope(scope)
+    peer.handle(LinkUp(1, WITNESS, None, dialled=False, scope=scope))
+    peer.receive(1, Peers(tuple(ALL_PEERS)))
+    assert {*peer.protocol.address_book.addresses_by_peer.values()} == in_scope(scope)

@@ -8,7 +8,8 @@ from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh, sel
 
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.divergence import Divergences
-from gossipbook.gossip.interface import Divergence, Emit
+from gossipbook.gossip.events import Divergence
+from gossipbook.gossip.interface import Emit
 from gossipbook.gossip.outbox import Outbox
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import Instant

@@ -6,7 +6,7 @@ import pytest
 from support.trio_peers import keypair
 
 from gossipbook.gossip.config import GossipConfig
-from gossipbook.gossip.duplicate_key import RETURN_US, KeyUse
+from gossipbook.gossip.duplicate_key import RETURN_US, DuplicateKeys
 from gossipbook.gossip.link import Link
 
 CONFIG, PEER = GossipConfig(), keypair(1).peer_id
@@ -17,11 +17,11 @@ def link(process: bytes, *, opened_us: int = 0) -> Link:
 
 
 def test_first_process_owns_key_on_all_of_its_links() -> None:
-    use, first, second = KeyUse(), link(b"1"), link(b"2")
+    use, first, second = DuplicateKeys(), link(b"1"), link(b"2")
     for new_link in (first, second, link(b"1")):
-        use.linked(new_link)
+        use.on_link_up(new_link)
     assert use.has_key(first, 0) and use.has_key(link(b"1"), 0)
-    assert not use.has_key(second, 0) and not use.answered(second)
+    assert not use.has_key(second, 0) and not use.on_pong(second)
 
 
 @pytest.mark.parametrize(
@@ -31,30 +31,30 @@ def test_first_process_owns_key_on_all_of_its_links() -> None:
 def test_second_process_owns_key_once_first_is_gone(
     is_alive: bool, sent_goodbye: bool, after_us: int
 ) -> None:
-    use, first, second = KeyUse(), link(b"1"), link(b"2")
-    use.linked(first)
-    use.linked(second)
+    use, first, second = DuplicateKeys(), link(b"1"), link(b"2")
+    use.on_link_up(first)
+    use.on_link_up(second)
     if is_alive:
-        assert use.answered(first)
-    use.lost(first, second, for_good=sent_goodbye)
+        assert use.on_pong(first)
+    use.on_link_lost(first, second, is_permanent=sent_goodbye)
     if after_us:
         assert not use.has_key(second, after_us - 1)
     assert use.has_key(second, after_us)
 
 
 def test_live_process_retains_key_across_brief_disconnect() -> None:
-    use, first, second = KeyUse(), link(b"1"), link(b"2")
-    use.linked(first)
-    use.linked(second)
-    use.answered(first)
-    use.lost(first, second, for_good=False)
+    use, first, second = DuplicateKeys(), link(b"1"), link(b"2")
+    use.on_link_up(first)
+    use.on_link_up(second)
+    use.on_pong(first)
+    use.on_link_lost(first, second, is_permanent=False)
     assert not use.has_key(second, RETURN_US - 1)
     again = link(b"1", opened_us=RETURN_US - 1)
-    use.linked(again)
+    use.on_link_up(again)
     assert use.has_key(again, 2 * RETURN_US) and not use.has_key(second, 2 * RETURN_US)
 
 
 def test_links_without_process_id_count_as_one_process() -> None:
-    use = KeyUse()
-    use.linked(link(b""))
+    use = DuplicateKeys()
+    use.on_link_up(link(b""))
     assert use.has_key(link(b""), 0)

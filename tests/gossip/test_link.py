@@ -51,6 +51,6 @@ def test_bulk_transfer_extends_silence_timeout_until_later_ping_is_answered() ->
     link.expect_bulk(20)
     link.trips.sent(2, 30)
     for token in (1, 2):
-        link.trips.answered(token, 40)
+        link.trips.on_pong(token, 40)
         allowances_us.append(link.transfer_us)
     assert allowances_us == [0, 8_000_000, 0]

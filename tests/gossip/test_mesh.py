@@ -116,8 +116,8 @@ def test_lost_push_is_fetched_after_a_hint_even_without_a_seal():
 
 def test_proposal_makes_witnesses_fetch_what_only_the_leader_holds():
     cluster = witnesses(4, link=NEAR, config=gb.GossipConfig(compare_us=60_000_000))
-    sealing = cluster.peers[0].running.witnessing.sealing
-    (leader,) = [peer for peer in cluster.peers if peer.peer_id == sealing.leader(0)]
+    voting = cluster.peers[0].running.consensus.voting
+    (leader,) = [peer for peer in cluster.peers if peer.peer_id == voting.leader(0)]
     is_push = bytes([KINDS.index(News), 2])  # `News` with the flag "complete", which replies lack
     leader.outgoing = lambda frame: frame[1:3] != is_push
     receipt = cluster.submit(leader.index, limit())

@@ -31,7 +31,7 @@ class Harness:
             have=lambda author: self.lengths[author],
             claims=lambda author: list(self.claimed[author].items()),
             next_missing=lambda _, seq: seq,
-            patience_us=lambda *_: CONFIG.fetch_timeout_us,
+            timeout_us=lambda *_: CONFIG.fetch_timeout_us,
         )
         new = [(link, *request) for link, ranges in asks.items() for request in ranges]
         self.requests += new
@@ -82,7 +82,7 @@ def test_requests_of_closed_link_move_to_another_link() -> None:
     harness.claimed[A] = {1: 5}
     harness.fetcher.want(A, 0)
     harness.plan(0)
-    harness.fetcher.forget_link(1, 7)
+    harness.fetcher.remove_link(1, 7)
     harness.claimed[A] = {2: 5}
     assert harness.plan(7) == [(2, A, 0, 5)]
 
@@ -131,7 +131,7 @@ def test_requests_respect_claims_and_limits_and_eventually_fetch_everything(
             requests = harness.requests.pop(data.draw(st.integers(0, len(harness.requests) - 1)))
             answer(harness, requests, now_us)
         elif action == 3:
-            fetcher.forget_link(link, now_us)
+            fetcher.remove_link(link, now_us)
             harness.requests = [request for request in harness.requests if request[0] != link]
         for author, link in fetcher.expired(now_us):
             harness.requests = [

@@ -1,9 +1,9 @@
 """Attackers for tests of a live peer: raw TLS connections, and floods built on them.
 
-``knocking`` leaves each step of the handshake to the caller, and ``intruding`` completes it.
-``answering`` and ``relaying`` provide addresses for a peer to dial. A flood runs at full speed
-until it is cancelled. Attackers have only their own keys and sockets, the frames that they receive,
-and the library.
+``tls_connection`` leaves each step of the handshake to the caller, and ``authenticated_connection``
+completes it. ``serving`` and ``relaying`` provide addresses for a peer to dial. A flood runs at
+full speed until it is cancelled. Attackers have only their own keys and sockets, the frames that
+they receive, and the library.
 
 ``bench/worlds/attacked.py`` also uses this file, and its scenarios refer to the floods by name.
 """
@@ -86,7 +86,7 @@ class Target:
         return trio.SocketStream(sock)
 
 
-async def hung_up(stream: trio.abc.ReceiveStream) -> bytes:
+async def read_until_closed(stream: trio.abc.ReceiveStream) -> bytes:
     """Read until the remote end closes the connection, and return the bytes received."""
     received = bytearray()
     with suppress(*BROKEN):
@@ -107,7 +107,7 @@ class Attacker:
         """The frame of the peer's hello."""
         self._reader = FrameReader(MAX_FRAME_BYTES)
 
-    async def say(self, *messages: Message | bytes) -> None:
+    async def send(self, *messages: Message | bytes) -> None:
         """Send messages or raw frames. Raises one of ``BROKEN`` if the peer has disconnected."""
         frames = [
             message if isinstance(message, bytes) else encode_message(message)
@@ -115,7 +115,7 @@ class Attacker:
         ]
         await self.stream.send_all(framed(frames))
 
-    async def hear(self) -> bytes:
+    async def receive(self) -> bytes:
         """Return the next frame. Raises ConnectionLost if the peer has disconnected."""
         while (frame := self._reader.next_frame()) is None:
             data = b""
@@ -126,11 +126,11 @@ class Attacker:
             self._reader.feed(data)
         return frame
 
-    async def say_hello(self) -> bytes:
+    async def exchange_hellos(self) -> bytes:
         """Send the hello, receive the peer's hello, and return the peer's proof frame."""
-        await self.say(self.hello)
-        self.answer = await self.hear()
-        return await self.hear()
+        await self.send(self.hello)
+        self.answer = await self.receive()
+        return await self.receive()
 
     def proof(self, role: bytes = DIALLER) -> bytes:
         """Return the proof frame for the current handshake transcript."""
@@ -140,8 +140,8 @@ class Attacker:
 
     async def prove(self) -> None:
         """Complete the handshake, as an honest dialler does."""
-        await self.say_hello()
-        await self.say(self.proof())
+        await self.exchange_hellos()
+        await self.send(self.proof())
 
 
 def hello_of(target: Target) -> bytes:
@@ -152,7 +152,7 @@ def hello_of(target: Target) -> bytes:
 
 
 @asynccontextmanager
-async def knocking(
+async def tls_connection(
     target: Target, *, source: str = "127.0.0.1", context: ssl.SSLContext | None = None
 ) -> AsyncIterator[Attacker]:
     """Open a TLS connection without sending any frame. Raises one of ``BROKEN``."""
@@ -166,15 +166,17 @@ async def knocking(
 
 
 @asynccontextmanager
-async def intruding(target: Target, *, source: str = "127.0.0.1") -> AsyncIterator[Attacker]:
+async def authenticated_connection(
+    target: Target, *, source: str = "127.0.0.1"
+) -> AsyncIterator[Attacker]:
     """Open a connection, and authenticate with the attacker's key."""
-    async with knocking(target, source=source) as attacker:
+    async with tls_connection(target, source=source) as attacker:
         await attacker.prove()
         yield attacker
 
 
 @asynccontextmanager
-async def answering(
+async def serving(
     serve: Callable[[trio.abc.Stream], Awaitable[object]], *, tls: bool = True
 ) -> AsyncIterator[str]:
     """Yield a listening address at which ``serve`` handles each connection, after the TLS handshake
@@ -203,7 +205,7 @@ async def relaying(target: Target) -> AsyncIterator[str]:
     """
 
     async def serve(near: trio.abc.Stream) -> None:
-        async with knocking(target) as far, trio.open_nursery() as nursery:
+        async with tls_connection(target) as far, trio.open_nursery() as nursery:
             nursery.start_soon(forward, near, far.stream, nursery.cancel_scope)
             await forward(far.stream, near, nursery.cancel_scope)
 
@@ -215,7 +217,7 @@ async def relaying(target: Target) -> AsyncIterator[str]:
                 await sink.send_all(data)
         scope.cancel()
 
-    async with answering(serve) as address:
+    async with serving(serve) as address:
         yield address
 
 
@@ -235,7 +237,7 @@ async def handshake_and_hang_up(target: Target, *, sources: int = 1) -> None:
     """Complete TLS handshakes, and then disconnect."""
 
     async def visit(source: str) -> None:
-        async with knocking(target, source=source):
+        async with tls_connection(target, source=source):
             pass
 
     await _repeat(visit, sources)
@@ -245,8 +247,8 @@ async def hello_and_hang_up(target: Target, *, sources: int = 1) -> None:
     """Send valid hellos, which make the peer sign, and disconnect without a proof."""
 
     async def visit(source: str) -> None:
-        async with knocking(target, source=source) as attacker:
-            await attacker.say_hello()
+        async with tls_connection(target, source=source) as attacker:
+            await attacker.exchange_hellos()
 
     await _repeat(visit, sources)
 
@@ -255,7 +257,7 @@ async def prove_and_hang_up(target: Target, *, sources: int = 1) -> None:
     """Complete the handshake with a new key each time, and then disconnect."""
 
     async def visit(source: str) -> None:
-        async with intruding(target.under(gb.Keypair.generate()), source=source):
+        async with authenticated_connection(target.under(gb.Keypair.generate()), source=source):
             pass
 
     await _repeat(visit, sources)
@@ -266,7 +268,7 @@ async def stand_idle(target: Target, *, sources: int = 1, count: int = 1_000) ->
 
     async def visit(source: str) -> None:
         async with await target.reach(source) as stream:
-            await hung_up(stream)
+            await read_until_closed(stream)
         await trio.sleep(PAUSE_S)
 
     await _repeat(visit, sources, count // sources)
@@ -396,11 +398,14 @@ async def flood(
     while True:
         under = target.under(gb.Keypair.generate()) if new_keys else target
         try:
-            async with intruding(under, source=source) as attacker, trio.open_nursery() as nursery:
+            async with (
+                authenticated_connection(under, source=source) as attacker,
+                trio.open_nursery() as nursery,
+            ):
                 if listens:
-                    nursery.start_soon(hung_up, attacker.stream)
+                    nursery.start_soon(read_until_closed, attacker.stream)
                 while True:
-                    await attacker.say(*itertools.islice(messages, at_once))
+                    await attacker.send(*itertools.islice(messages, at_once))
                     await trio.sleep(pause_s)
         except* (*BROKEN, ConnectionLost):
             pass

@@ -21,7 +21,14 @@ from typing import Any
 import pytest
 import trio
 from hostile import attackers
-from hostile.attackers import BROKEN, Target, hung_up, intruding, knocking, relaying
+from hostile.attackers import (
+    BROKEN,
+    Target,
+    authenticated_connection,
+    read_until_closed,
+    relaying,
+    tls_connection,
+)
 from support.trio_peers import keypair, until
 from support.virtual_time import real_time
 
@@ -87,7 +94,7 @@ class Attacked:
         with trio.fail_after(TIMEOUT_S):
             while key.peer_id not in self.peer.peers():
                 with suppress(*BROKEN, ConnectionLost):
-                    async with intruding(self.target.under(key), source=source):
+                    async with authenticated_connection(self.target.under(key), source=source):
                         await trio.sleep(0.2)
                         return
 
@@ -145,10 +152,10 @@ async def test_outsider_gets_refusal_with_reason_and_no_signature(
     attacked: Attack, genesis: gb.Genesis, code: int, reason: str
 ) -> None:
     async with attacked(CLOSED) as victim:
-        async with knocking(Target(victim.target.address, genesis, MALLORY)) as attacker:
-            await attacker.say(attacker.hello)
-            assert await attacker.hear() == encode_refusal(code, CLOSED.network_id)
-            assert await hung_up(attacker.stream) == b""
+        async with tls_connection(Target(victim.target.address, genesis, MALLORY)) as attacker:
+            await attacker.send(attacker.hello)
+            assert await attacker.receive() == encode_refusal(code, CLOSED.network_id)
+            assert await read_until_closed(attacker.stream) == b""
         await victim.logged(f"127.0.0.1: .*{reason}")
 
 
@@ -157,8 +164,10 @@ async def test_both_sides_reject_relayed_handshake(attacked: Attack) -> None:
         async with gb.TlsTransport().open(OPEN, NEWCOMER) as endpoint:
             with trio.fail_after(TIMEOUT_S), pytest.raises(BadSignature, match="man in the middle"):
                 await endpoint.dial(address.encode(), victim.peer.peer_id)
-        async with intruding(Target(address, OPEN, NEWCOMER)) as careless:  # skips the proof check
-            assert await hung_up(careless.stream) == b""
+        async with authenticated_connection(
+            Target(address, OPEN, NEWCOMER)
+        ) as careless:  # skips the proof check
+            assert await read_until_closed(careless.stream) == b""
         await victim.logged(
             f"127.0.0.1: invalid handshake signature for {NEWCOMER.peer_id.hex()[:8]}"
         )
@@ -167,18 +176,18 @@ async def test_both_sides_reject_relayed_handshake(attacked: Attack) -> None:
 async def test_replayed_handshake_is_rejected(attacked: Attack) -> None:
     """The certificate and the dialler's nonce are the same, but the listener's nonce is new."""
     async with attacked() as victim:
-        async with knocking(victim.target.under(NEWCOMER)) as honest:
-            await honest.say_hello()
+        async with tls_connection(victim.target.under(NEWCOMER)) as honest:
+            await honest.exchange_hellos()
             hello, proof = honest.hello, honest.proof()
-            await honest.say(proof)
+            await honest.send(proof)
             await until(
                 lambda: NEWCOMER.peer_id in victim.peer.peers(), "the original handshake succeeds"
             )
-        async with knocking(victim.target) as attacker:
+        async with tls_connection(victim.target) as attacker:
             attacker.hello = hello
-            await attacker.say_hello()
-            await attacker.say(proof)
-            assert await hung_up(attacker.stream) == b""
+            await attacker.exchange_hellos()
+            await attacker.send(proof)
+            assert await read_until_closed(attacker.stream) == b""
         await victim.logged("127.0.0.1: invalid handshake signature for")
 
 
@@ -187,7 +196,7 @@ async def test_dialler_without_tls_1_3_is_refused(attacked: Attack) -> None:
     context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1_2
     async with attacked() as victim:
         with pytest.raises(trio.BrokenResourceError):
-            async with knocking(victim.target, context=context):
+            async with tls_connection(victim.target, context=context):
                 pass
         await victim.logged("127.0.0.1: the client disconnected before authenticating")
 
@@ -196,11 +205,11 @@ async def test_dialler_without_tls_1_3_is_refused(attacked: Attack) -> None:
 async def test_oversized_frame_before_authentication_is_refused(
     attacked: Attack, comes_late: bool
 ) -> None:
-    async with attacked() as victim, knocking(victim.target) as attacker:
+    async with attacked() as victim, tls_connection(victim.target) as attacker:
         if comes_late:
-            await attacker.say_hello()
+            await attacker.exchange_hellos()
         await attacker.stream.send_all((1_025).to_bytes(4, "big"))
-        assert await hung_up(attacker.stream) == b"", "no reply is sent"
+        assert await read_until_closed(attacker.stream) == b"", "no reply is sent"
         await victim.logged("127.0.0.1: a frame of 1,025 bytes where 1,024 are allowed")
 
 
@@ -213,14 +222,14 @@ async def test_stalled_handshake_times_out(
     async with attacked() as victim:
         with trio.fail_after(TIMEOUT_S):
             if stage == "a hello":
-                async with knocking(victim.target) as attacker:
-                    await attacker.say_hello()
-                    await hung_up(attacker.stream)
+                async with tls_connection(victim.target) as attacker:
+                    await attacker.exchange_hellos()
+                    await read_until_closed(attacker.stream)
             else:
                 async with await victim.target.reach() as stream:
                     if stage == "one byte at a time":
                         await _drip(stream, b"\x16\x03\x01\x02\x00" + bytes(512))
-                    await hung_up(stream)
+                    await read_until_closed(stream)
         await victim.logged("127.0.0.1: the handshake timed out after")
 
 
@@ -256,18 +265,18 @@ async def test_oversized_frame_closes_link_and_bans_sender(attacked: Attack) -> 
             f"{NAME} is no longer linked: {NAME} broke a rule: a frame of 262,145 bytes",
             f"no link to {NAME}: it broke a rule a short while ago",
         ):
-            async with intruding(victim.target) as mallory:
+            async with authenticated_connection(victim.target) as mallory:
                 with suppress(*BROKEN):
                     await mallory.stream.send_all((262_145).to_bytes(4, "big"))
-                await hung_up(mallory.stream)
+                await read_until_closed(mallory.stream)
             await victim.logged(reason)
 
 
 async def test_slowly_sent_frame_closes_link(
     attacked: Attack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tls, "FRAME_PATIENCE_S", SHORT_S)
-    async with attacked() as victim, intruding(victim.target) as mallory:
+    monkeypatch.setattr(tls, "FRAME_TIMEOUT_S", SHORT_S)
+    async with attacked() as victim, authenticated_connection(victim.target) as mallory:
         with trio.fail_after(TIMEOUT_S):
             await mallory.stream.send_all((200_000).to_bytes(4, "big"))
             await _drip(mallory.stream, bytes(100))
@@ -281,9 +290,11 @@ async def test_violations_reduce_connection_rate_limit_of_source(
     async with attacked() as victim:
         for _ in range(20):  # an honest source may connect this often
             with suppress(*BROKEN, ConnectionLost):
-                async with intruding(victim.target.under(gb.Keypair.generate())) as attacker:
-                    await attacker.say(frame)
-                    await hung_up(attacker.stream)
+                async with authenticated_connection(
+                    victim.target.under(gb.Keypair.generate())
+                ) as attacker:
+                    await attacker.send(frame)
+                    await read_until_closed(attacker.stream)
         await victim.logged("127.0.0.1: connection rate limit exceeded")
 
 

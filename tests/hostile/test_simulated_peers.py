@@ -72,21 +72,21 @@ class Harness:
             ByzantinePeer(self.cluster, BYZANTINE),
             ByzantinePeer(self.cluster, NON_WITNESS),
         )
-        self.witnessing = self.victim.running.witnessing
+        self.consensus = self.victim.running.consensus
         self.network_id = self.cluster.genesis.network_id
 
     def vote(
         self, by: int, value: bytes, *, kind: int = ACCEPT, view: int = 0, ahead: int = 0
     ) -> Vote:
         """Return a signed vote on the next seal, or on the seal ``ahead`` numbers later."""
-        keypair, number = self.cluster.peers[by].keypair, self.witnessing.sealing.number
+        keypair, number = self.cluster.peers[by].keypair, self.consensus.voting.number
         vote = Vote(number + ahead, view, kind, SealId(value), keypair.peer_id)
         return vote.signed_by(keypair, self.network_id)
 
     def seal(self, logs: Iterable[int], *, later_ms: int = 0) -> Seal:
         """Return a seal with the next number that covers nonexistent logs."""
         now_ms = (self.cluster.epoch_us + self.cluster.now_us) // 1_000
-        parent, number = self.victim.replica.sealed.id, self.witnessing.sealing.number
+        parent, number = self.victim.replica.sealed.id, self.consensus.voting.number
         heads = [
             SealedLog(gb.PeerId(log.to_bytes(32, "big")), 1, EntryId(b"x" * 32)) for log in logs
         ]
@@ -154,7 +154,7 @@ def test_vote_of_former_witness_does_not_count_towards_quorum() -> None:
     harness = Harness()
     harness.cluster.equivocate(BYZANTINE)
     harness.cluster.run_for(10)
-    assert len(harness.witnessing.witnesses) == 3 == harness.witnessing.quorum
+    assert len(harness.consensus.witnesses) == 3 == harness.consensus.quorum
     harness.non_witness.send(seal_of(harness, [0, 1, BYZANTINE]))
     harness.cluster.run_for(0.5)
     assert harness.cluster.peers[NON_WITNESS].peer_id not in harness.victim.peers()
@@ -187,13 +187,13 @@ def test_seal_without_matching_vote_is_not_retained() -> None:
         Votes((harness.vote(BYZANTINE, far.id),), (far.encode(), unnamed.encode()))
     )
     harness.cluster.run_for(0.5)
-    assert not harness.witnessing.sealing.seals
+    assert not harness.consensus.voting.seals
     harness.check_honest_peers_unaffected()
 
 
 def test_leader_that_proposes_invented_logs_is_skipped() -> None:
     harness = Harness()
-    while harness.witnessing.sealing.leader(0) != harness.cluster.peers[BYZANTINE].peer_id:
+    while harness.consensus.voting.leader(0) != harness.cluster.peers[BYZANTINE].peer_id:
         harness.cluster.submit(0, limit())
         harness.cluster.run_for(2)
     seal = harness.seal([7])
@@ -245,7 +245,7 @@ def test_vote_flood_uses_bounded_memory() -> None:
         harness.byzantine.send(Votes(tuple(votes)))
     harness.cluster.run_for(0.5)
     assert harness.victim.statistics().gossip.throttled_requests > 0, "CPU time is bounded too"
-    tallies = harness.witnessing.sealing.votes.values()
+    tallies = harness.consensus.voting.votes.values()
     assert 0 < sum(len(tally) for tally in tallies) <= 2 * (MAX_VIEWS_AHEAD + 1)
     harness.check_honest_peers_unaffected()
 
@@ -259,7 +259,7 @@ def test_large_invented_seals_do_not_disconnect_correct_witnesses() -> None:
         for other in (0, 1, 2):
             harness.byzantine.send(Votes((vote,), (seal.encode(),)), to=other)
     harness.cluster.run_for(0.5)
-    assert len(harness.witnessing.sealing.seals) == MAX_VIEWS_AHEAD + 1
+    assert len(harness.consensus.voting.seals) == MAX_VIEWS_AHEAD + 1
     harness.check_honest_peers_unaffected()
 
 

@@ -105,7 +105,7 @@ def test_proofs_and_entries_in_any_order_give_the_same_fork(
         if isinstance(arrival, Entry):
             log.offer(fresh(arrival))
         else:
-            log.convict(arrival)
+            log.apply_fork_proof(arrival)
     assert log.forked_at == naive_k(known)
 
 
@@ -246,7 +246,7 @@ def test_closed_log_ends_at_sealed_length_and_accepts_nothing() -> None:
     earlier = trunk.branch(1).write(buy(8), hlc=at(1))
     for entry in (*trunk.entries, other, earlier):
         assert log.offer(entry).duplicate
-    assert log.convict(proof).duplicate
+    assert log.apply_fork_proof(proof).duplicate
     assert log.entries == trunk.entries[:2] and log.forked_at == 4
 
 
@@ -272,7 +272,7 @@ def test_pruned_log_handles_new_entries_like_complete_log(
     arrivals: list[Entry], head: Entry
 ) -> None:
     whole, pruned = sealed_log(), sealed_log()
-    pruned.forget_before(3)
+    pruned.prune_before(3)
     joined = new_log(TestAuthor(1), has_witnesses=True, begin=whole.begin_at(3))
 
     def answers(log: AuthorLog) -> list[object]:
@@ -297,14 +297,14 @@ def test_pruned_log_handles_new_entries_like_complete_log(
     if run is not None:
         for log in (whole, pruned, joined):
             log.seal(log.run_to(head.seq + 1, head.id) or [])
-            log.forget_before(head.seq)
+            log.prune_before(head.seq)
         assert answers(pruned) == answers(joined) == answers(whole)
         assert whole.first == pruned.first == joined.first == head.seq
 
 
 def test_pruned_log_keeps_length_and_last_pruned_id() -> None:
     log = sealed_log(5)
-    log.forget_before(4)
+    log.prune_before(4)
     assert (log.first, log.length, [entry.seq for entry in log.entries]) == (4, 5, [4])
     assert [log.id_at(seq) for seq in range(6)] == [
         *[None] * 3,
@@ -314,15 +314,15 @@ def test_pruned_log_keeps_length_and_last_pruned_id() -> None:
     ]
     assert log.begin_at(4) == LogBegin(4, UNIVERSE[3].id, at(30))
     assert log.begin_at(5) == LogBegin(5, UNIVERSE[4].id, at(40))
-    log.forget_before(5)
+    log.prune_before(5)
     assert (log.first, log.length, log.head_id) == (5, 5, UNIVERSE[4].id)
-    log.forget_before(2)
+    log.prune_before(2)
     assert log.first == 5, "pruning is irreversible"
 
 
 def test_between_returns_unpruned_part_of_range() -> None:
     log = sealed_log(6)
-    log.forget_before(3)
+    log.prune_before(3)
     seqs = {
         (first, end): [entry.seq for entry in log.between(first, end)]
         for first, end in [(0, 2), (0, 3), (0, 5), (3, 4), (4, 99), (6, 9)]
@@ -334,17 +334,17 @@ def test_only_sealed_entries_can_be_pruned() -> None:
     log = sealed_log()
     log.offer(fresh(UNIVERSE[3]))
     with pytest.raises(AssertionError, match="only sealed entries"):
-        log.forget_before(4)
+        log.prune_before(4)
 
 
 def test_fork_in_pruned_history_voids_only_unsealed_entries() -> None:
     log = sealed_log(4)
-    log.forget_before(3)
+    log.prune_before(3)
     for entry in UNIVERSE[4:6]:
         log.offer(fresh(entry))
     other = chain(8).branch(1).write(buy(7), hlc=at(1))
     proof = prove_fork(GENESIS.network_id, signed_header(UNIVERSE[1]), signed_header(other))
     assert proof is not None and proof.seq == 1
-    assert [entry.seq for entry in log.convict(proof).voided] == [4, 5]
+    assert [entry.seq for entry in log.apply_fork_proof(proof).voided] == [4, 5]
     assert (log.length, log.forked_at, log.head_id) == (4, 1, UNIVERSE[3].id)
     assert log.run_to(6, UNIVERSE[5].id) is not None, "a seal may still cover them"

@@ -77,7 +77,7 @@ def local_times(clock: NetworkClock, *readings: tuple[float, float]) -> list[flo
     """Return the local clock's seconds for each (monotonic, wall) reading."""
     times = []
     for monotonic_s, wall_s in readings:
-        clock.look(Instant(round(monotonic_s * 1e6), round(wall_s * 1e6)))
+        clock.detect_jump(Instant(round(monotonic_s * 1e6), round(wall_s * 1e6)))
         times.append(clock.local_ms(round(wall_s * 1e6)) / 1e3)
     return times
 
@@ -95,16 +95,20 @@ def test_small_steps_and_drift_are_followed_immediately() -> None:
 
 def test_clock_jump_awaits_confirmation_only_if_peers_are_linked() -> None:
     clock = NetworkClock()
-    assert local_times(clock, (0, 0), (1, 3_601)) == [0, 1] and not clock.is_in_doubt
-    clock.believe_jump()
+    assert local_times(clock, (0, 0), (1, 3_601)) == [0, 1] and not clock.is_jump_unconfirmed
+    clock.accept_jump()
     clock.update([0])
-    assert local_times(clock, (2, 3_602), (3, 7_203)) == [3_602, 3_603] and clock.is_in_doubt
-    assert (clock.jump_us, clock.judge_us) == (3_600_000_000, 5_000_000)
-    clock.is_in_doubt = False
-    assert local_times(clock, (4, 7_204.5)) == [3_604] and not clock.is_in_doubt, "the same jump"
-    assert local_times(clock, (5, 9_000)) == [3_605] and clock.is_in_doubt, "another one"
-    clock.believe_jump()
-    assert local_times(clock, (6, 9_001)) == [9_001] and not clock.is_in_doubt
+    assert (
+        local_times(clock, (2, 3_602), (3, 7_203)) == [3_602, 3_603] and clock.is_jump_unconfirmed
+    )
+    assert (clock.jump_us, clock.jump_deadline_us) == (3_600_000_000, 5_000_000)
+    clock.is_jump_unconfirmed = False
+    assert local_times(clock, (4, 7_204.5)) == [3_604] and not clock.is_jump_unconfirmed, (
+        "the same jump"
+    )
+    assert local_times(clock, (5, 9_000)) == [3_605] and clock.is_jump_unconfirmed, "another one"
+    clock.accept_jump()
+    assert local_times(clock, (6, 9_001)) == [9_001] and not clock.is_jump_unconfirmed
 
 
 def test_local_time_is_the_wall_clock_plus_the_median() -> None:

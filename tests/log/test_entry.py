@@ -21,7 +21,7 @@ from gossipbook.log.entry import (
     SignedHeader,
     decode_run,
     encode_run,
-    signature_is_good,
+    signature_is_valid,
     signed_header,
 )
 
@@ -68,8 +68,8 @@ def test_signature_covers_the_tagged_id() -> None:
     entry = chain(1)[0]
     keypair = Keypair.from_seed(bytes([1]) * 32)
     assert entry.signature == keypair.sign(b"gossipbook/1 entry signature\0" + entry.id)
-    assert signature_is_good(entry.author, entry.id, entry.signature)
-    assert not signature_is_good(entry.author, NO_ENTRY, entry.signature)
+    assert signature_is_valid(entry.author, entry.id, entry.signature)
+    assert not signature_is_valid(entry.author, NO_ENTRY, entry.signature)
 
 
 def test_largest_header_fits_size_limit() -> None:
@@ -211,5 +211,5 @@ def test_run_with_changed_byte_fails_decoding_or_verification(at: int, change: i
         entries = decode_run(bytes(data), NETWORK)
     except RemoteError:
         return
-    good = [signature_is_good(entry.author, entry.id, entry.signature) for entry in entries]
+    good = [signature_is_valid(entry.author, entry.id, entry.signature) for entry in entries]
     assert not all(good)

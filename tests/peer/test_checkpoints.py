@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trio
 from support.scenario import limit
-from support.trio_peers import keypair, linked_peers, told_so_far
+from support.trio_peers import drain_events, keypair, linked_peers
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -107,7 +107,7 @@ async def test_history_after_state_sync_starts_with_carried_orders() -> None:
         async with opening(2, network) as bob:
             await gb.wait_until_equal([alice, bob])
             async with bob.subscribe("ONE") as updates:
-                (first,) = await told_so_far(updates)
+                (first,) = await drain_events(updates)
             carried = [event for event in first.events if isinstance(event, gb.Carried)]
             assert carried and first.events[: len(carried)] == tuple(carried)
             assert {(event.side, event.price, event.quantity) for event in carried} == {

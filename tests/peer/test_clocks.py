@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack
 import pytest
 import trio
 from support.scenario import limit
-from support.trio_peers import at_address, told_so_far
+from support.trio_peers import at_address, drain_events
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -61,12 +61,12 @@ async def test_new_peer_with_a_skewed_clock_emits_clock_skew_and_is_not_caught_u
             await trio.sleep(10)
             is_seen = late.order(offer.order_id) is not None
             assert is_seen == late.caught_up == (off_s > 0)
-            (skew,) = await told_so_far(events, gb.ClockSkew)
+            (skew,) = await drain_events(events, gb.ClockSkew)
             assert skew.beyond_bound and skew.offset_us == pytest.approx(-off_s * 1e6, abs=1e5)
             clock.off_s = 0
             await trio.sleep(4)
             assert late.caught_up and late.order(offer.order_id) is not None
-            (skew,) = await told_so_far(events, gb.ClockSkew)
+            (skew,) = await drain_events(events, gb.ClockSkew)
             assert not skew.beyond_bound
 
 

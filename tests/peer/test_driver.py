@@ -18,13 +18,13 @@ import trio
 from reference.authors import TestAuthor, fresh
 from support.scenario import GENESIS, limit
 from support.trio_peers import (
-    Stranger,
+    RawConnection,
     all_linked,
     at_address,
+    drain_events,
     keypair,
     linked_peers,
-    stranger,
-    told_so_far,
+    raw_connection,
     until,
 )
 from support.virtual_time import real_time, virtual_time
@@ -88,11 +88,11 @@ async def test_protocol_violation_closes_only_the_offending_link(offence: str) -
     network = gb.MemoryNetwork()
     async with linked_peers(2, network=network) as (alice, bob), alice.events() as events:
         async with (
-            stranger(network, 7, dial="0") as byzantine,
-            stranger(network, 8, dial="0") as good,
+            raw_connection(network, 7, dial="0") as byzantine,
+            raw_connection(network, 8, dial="0") as good,
         ):
             await until(lambda: len(alice.peers()) == 3, "both are linked")
-            await byzantine.say(GARBAGE[offence])
+            await byzantine.send(GARBAGE[offence])
             await until(lambda: byzantine.hung_up, "the Byzantine peer is disconnected", within_s=1)
             await trio.sleep(1)
             assert alice.peers() == sorted([bob.peer_id, keypair(8).peer_id])
@@ -102,7 +102,7 @@ async def test_protocol_violation_closes_only_the_offending_link(offence: str) -
         with trio.fail_after(5):
             await gb.wait_until_equal([alice, bob])
         assert bob.entry_count == 1
-        downs = await told_so_far(events, gb.PeerDown)
+        downs = await drain_events(events, gb.PeerDown)
         (event,) = [down for down in downs if down.peer_id == keypair(7).peer_id]
         assert "broke a rule" in event.reason
 
@@ -129,11 +129,11 @@ class WatchedVerifier(gb.Verifier):
         return super().check(batch)
 
 
-async def send_log(remote: Stranger, log: TestAuthor, *sizes: int) -> None:
+async def send_log(remote: RawConnection, log: TestAuthor, *sizes: int) -> None:
     """Send an author's log in batches of these sizes."""
     start = 0
     for size in sizes:
-        await remote.say(news_of([fresh(entry) for entry in log.entries[start : start + size]]))
+        await remote.send(news_of([fresh(entry) for entry in log.entries[start : start + size]]))
         start += size
 
 
@@ -143,7 +143,7 @@ async def test_large_batches_are_verified_in_a_thread_and_small_ones_inline() ->
     few = BULK_SIGNATURES - 1
     async with (
         linked_peers(1, network=network, verifier=verifier) as (alice,),
-        stranger(network, 7, dial="0") as sender,
+        raw_connection(network, 7, dial="0") as sender,
     ):
         await send_log(sender, author(9, few + BULK_SIGNATURES + 40), few, BULK_SIGNATURES, 40)
         await until(lambda: alice.entry_count == few + BULK_SIGNATURES + 40, "all are admitted")
@@ -158,7 +158,7 @@ async def test_peer_submits_and_closes_while_a_batch_is_being_verified() -> None
     verifier.slowness_s = 0.8
     async with (
         linked_peers(1, network=network, verifier=verifier) as (alice,),
-        stranger(network, 7, dial="0") as sender,
+        raw_connection(network, 7, dial="0") as sender,
     ):
         await send_log(sender, author(9, 50), 50)
         await until(lambda: verifier.batches != [], "the check has begun")
@@ -178,11 +178,11 @@ async def test_forged_entry_in_a_batch_disconnects_only_its_sender() -> None:
     mixed = [forged(entry) if entry.seq == 30 else fresh(entry) for entry in honest.entries]
     async with linked_peers(3, network=network) as peers:
         alice, _, carol = peers
-        async with stranger(network, 7, dial="0") as byzantine:
-            await byzantine.say(news_of(mixed))
+        async with raw_connection(network, 7, dial="0") as byzantine:
+            await byzantine.send(news_of(mixed))
             await until(lambda: byzantine.hung_up, "the Byzantine peer is disconnected")
             assert alice.entry_count == 30, "entries before the forged one are accepted"
-            async with stranger(network, 8, dial="2") as sender:
+            async with raw_connection(network, 8, dial="2") as sender:
                 await send_log(sender, honest, 60)
                 await until(lambda: carol.entry_count == 60, "carol has it all")
                 assert not sender.hung_up
@@ -198,10 +198,10 @@ async def test_forged_entry_in_a_batch_disconnects_only_its_sender() -> None:
 
 
 @asynccontextmanager
-async def stuck_reader(network: gb.MemoryNetwork, *, dial: str) -> AsyncIterator[Stranger]:
+async def stuck_reader(network: gb.MemoryNetwork, *, dial: str) -> AsyncIterator[RawConnection]:
     """Yield a remote peer that never reads, but sends a ping every second."""
     async with (
-        stranger(network, 7, dial=dial, listens=False) as stuck,
+        raw_connection(network, 7, dial=dial, listens=False) as stuck,
         trio.open_nursery() as nursery,
     ):
         await send_large_entries(stuck)
@@ -210,7 +210,7 @@ async def stuck_reader(network: gb.MemoryNetwork, *, dial: str) -> AsyncIterator
         nursery.cancel_scope.cancel()
 
 
-async def send_large_entries(remote: Stranger) -> None:
+async def send_large_entries(remote: RawConnection) -> None:
     """Send two entries of 60 kB, which the remote peer can then request repeatedly."""
     log = TestAuthor(7, GENESIS)
     for step in range(2):
@@ -218,16 +218,16 @@ async def send_large_entries(remote: Stranger) -> None:
     await send_log(remote, log, 2)
 
 
-async def send_pings(remote: Stranger) -> None:
+async def send_pings(remote: RawConnection) -> None:
     for token in range(1, 10_000):
-        await remote.say(Ping(token, 0))
+        await remote.send(Ping(token, 0))
         await trio.sleep(1)
 
 
-async def ask_for_bytes(remote: Stranger, size_bytes: int) -> None:
+async def ask_for_bytes(remote: RawConnection, size_bytes: int) -> None:
     """Request entries until the peer has about this many bytes to send to ``remote``."""
     for _ in range(-(-size_bytes // 120_000)):
-        await remote.say(GetEntries(((keypair(7).peer_id, 0, 2),)))
+        await remote.send(GetEntries(((keypair(7).peer_id, 0, 2),)))
         await trio.sleep(0.02)
 
 
@@ -274,7 +274,7 @@ async def test_stuck_reader_loses_pushes_then_its_link_without_blocking_others()
             await until(lambda: alice.peers() == [bob.peer_id], "the link is closed")
             nursery.cancel_scope.cancel()
         assert network.counters.message_bytes < UNREAD_LIMIT_BYTES + 2 * GIVE_UP_ABOVE_BYTES
-        down, *_ = await told_so_far(events, gb.PeerDown)
+        down, *_ = await drain_events(events, gb.PeerDown)
         assert down.peer_id == keypair(7).peer_id and "it has not read the last" in down.reason
         assert alice.statistics().gossip.refused_messages == 0
 
@@ -290,13 +290,13 @@ async def test_reader_that_resumes_receives_the_queued_frames() -> None:
         receipt = await alice.submit(limit())
         async with trio.open_nursery() as nursery:
             nursery.start_soon(reader._listen)
-            await until(lambda: len(reader.heard_of(Pong)) > 0, "all of it has come")
-            await reader.say(AllHeads((Head(alice.peer_id, 1, EntryId(receipt.entry_id), None),)))
+            await until(lambda: len(reader.received_of(Pong)) > 0, "all of it has come")
+            await reader.send(AllHeads((Head(alice.peer_id, 1, EntryId(receipt.entry_id), None),)))
             await until(lambda: receipt.seen_by() == 1, "its acknowledgement arrives")
             nursery.cancel_scope.cancel()
-        answers = [news for news in reader.heard_of(News) if news.reply]
+        answers = [news for news in reader.received_of(News) if news.reply]
         assert sum(len(run) for news in answers for run in news.runs) > UNREAD_LIMIT_BYTES
-        pushed = [news for news in reader.heard_of(News) if not news.reply and news.runs]
+        pushed = [news for news in reader.received_of(News) if not news.reply and news.runs]
         assert len(pushed) == 1, "the queued push of alice's entry"
 
 
@@ -318,7 +318,7 @@ async def test_closing_waits_a_bounded_time_to_send_goodbye_to_a_slow_reader(
         trio.open_nursery() as nursery,
     ):
         async with linked_peers(1, network=network) as (alice,):
-            slow = Stranger(await endpoint.dial(b"0", None))
+            slow = RawConnection(await endpoint.dial(b"0", None))
             await send_large_entries(slow)
             await until(lambda: alice.entry_count == 2, "the large entries are here")
             await ask_for_bytes(slow, UNREAD_LIMIT_BYTES + 200_000)
@@ -328,7 +328,7 @@ async def test_closing_waits_a_bounded_time_to_send_goodbye_to_a_slow_reader(
             min(reads_after_s, FAREWELL_S), abs=0.02
         )
         nursery.cancel_scope.deadline = trio.current_time() + 1
-    assert reads_after_s == inf or isinstance(slow.heard[-1], Goodbye)
+    assert reads_after_s == inf or isinstance(slow.received[-1], Goodbye)
 
 
 async def test_unanswered_dial_is_retried_without_leaking_tasks() -> None:

@@ -9,12 +9,12 @@ import pytest
 import trio
 from support.programs import run_python
 from support.scenario import GENESIS, limit
-from support.trio_peers import at_address, keypair, linked_peers, stranger, until
+from support.trio_peers import at_address, keypair, linked_peers, raw_connection, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.common.logs import JsonLines
-from gossipbook.gossip.interface import ClockSkew, DialRefused, Divergence, ForkProven, PeerUp
+from gossipbook.gossip.events import ClockSkew, DialRefused, Divergence, ForkProven, PeerUp
 from gossipbook.identity import short
 from gossipbook.peer.event_log import LINES_AT_ONCE, LINES_PER_S, EventLog
 
@@ -89,18 +89,18 @@ async def test_refused_connections_are_logged_at_a_limited_rate(
 ) -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(1, network=network):
-        async with stranger(network, 9, dial="0") as offender:
-            await offender.say(b"\xff garbage")
+        async with raw_connection(network, 9, dial="0") as offender:
+            await offender.send(b"\xff garbage")
             await until(lambda: offender.hung_up, "it lost its link")
         began_s = trio.current_time()
         for _ in range(1_000):
-            async with stranger(network, 9, dial="0") as banned:
+            async with raw_connection(network, 9, dial="0") as banned:
                 await until(lambda banned=banned: banned.hung_up, "it is banned")
         took_s = trio.current_time() - began_s
         written = len(records_of(lines, "links"))
         assert LINES_AT_ONCE < written < LINES_AT_ONCE + 2 * (took_s + 1) * LINES_PER_S < 500
         await trio.sleep(30)
-        async with stranger(network, 10, dial="0"):
+        async with raw_connection(network, 10, dial="0"):
             await trio.sleep(0.1)
     up, down, refused, *others = messages(records_of(lines, "links"))
     offender_id = short(keypair(9).peer_id)

@@ -69,7 +69,7 @@ async def test_fills_span_checkpoints_and_raise_once_pruned() -> None:
         assert lots(peer.fills("ONE", 5)) == expected[-5:]
         assert lots(peer.fills("ONE", since=2)) == expected[2:]
         assert lots(peer.fills("ONE", since=before)) == [99, 99]
-        while not peer.replica.market("ONE").forgotten_count:
+        while not peer.replica.market("ONE").pruned_count:
             await peer.submit(limit("sell", 20))
             await trio.sleep(0.5)
         with pytest.raises(gb.HistoryForgotten, match="omit since="):

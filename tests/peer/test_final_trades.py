@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 import trio
 from support.scenario import limit
-from support.trio_peers import keypair, linked_peers, told_so_far, until
+from support.trio_peers import drain_events, keypair, linked_peers, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -38,13 +38,13 @@ async def test_losing_and_regaining_a_quorum_emits_stalled_and_resumed() -> None
         with trio.move_on_after(20):
             await alice.wait_until_final(receipt)
         assert not alice.is_final(receipt)
-        (stalled,) = await told_so_far(events, gb.FinalityStalled)
+        (stalled,) = await drain_events(events, gb.FinalityStalled)
         assert (stalled.present, stalled.needed) == (2, 3)
         assert alice.finality is not None and alice.finality.stalled
         network.heal()
         with trio.fail_after(60):
             await alice.wait_until_final(receipt)
-        assert len(await told_so_far(events, gb.FinalityResumed)) == 1
+        assert len(await drain_events(events, gb.FinalityResumed)) == 1
 
 
 async def test_wait_until_final_raises_peer_closed_when_the_peer_closes() -> None:

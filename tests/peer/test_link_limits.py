@@ -3,11 +3,11 @@
 import pytest
 import trio
 from support.homes import group_of
-from support.trio_peers import told_so_far, until
+from support.trio_peers import drain_events, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.gossip.interface import DialRefused
+from gossipbook.gossip.events import DialRefused
 
 pytestmark = virtual_time
 
@@ -39,11 +39,11 @@ async def test_member_refused_by_a_full_server_gets_the_reason_and_links_later()
         late = await group.start("home4", "server")
         async with late.events() as events:
             await trio.sleep(5)
-            (refusal,) = await told_so_far(events, DialRefused)
+            (refusal,) = await drain_events(events, DialRefused)
         assert "no room" in refusal.reason and "--max-links" in refusal.reason
         assert len(group["server"].links()) == 4
         assert late.statistics().gossip.links_lost <= 4, "it backs off"
-        await group.lives.close("home0")
+        await group.tasks.close("home0")
         await until(lambda: "home4" in group.links("server"), "it enters", within_s=60)
 
 

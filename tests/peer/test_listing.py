@@ -8,7 +8,7 @@ import pytest
 import trio
 from released.users_store import PickledStore
 from support.scenario import limit
-from support.trio_peers import keypair, linked_peers, told_so_far, until
+from support.trio_peers import drain_events, keypair, linked_peers, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -48,7 +48,7 @@ async def test_listing_does_not_interrupt_trading_or_subscriptions() -> None:
                 bots.start_soon(trade, peer)
             await trio.sleep(3)
             await list_market(peers, SOL)
-        (continued,) = await told_so_far(events, gb.NetworkContinued)
+        (continued,) = await drain_events(events, gb.NetworkContinued)
         await trio.sleep(1)
         assert continued.genesis == peers[4].genesis != CLUB
         assert peers[0].genesis.markets == (TEA, SOL) and peers[0].names == CLUB.names
@@ -98,7 +98,7 @@ async def test_listing_keeps_network_id_links_and_cursor() -> None:
         assert (genesis.network_id, genesis.encode()) == (CLUB.network_id, CLUB.encode())
         assert genesis.continues is None
         assert len(peers[4].fills("TEA", since=cursor)) == 2
-        assert not await told_so_far(events, gb.PeerDown)
+        assert not await drain_events(events, gb.PeerDown)
 
 
 ALONE = gb.Genesis("club", [TEA], witnesses=IDS[:1])
@@ -122,7 +122,7 @@ async def test_newcomer_trades_at_once_in_a_market_that_its_file_announces(
             assert new.position(market.symbol).quantity == 0 and new.orders() == []
             result = await new.place(gb.LimitOrder(market.symbol, "buy", price="0.25", quantity=1))
             assert witness.order(result.order.order_id) == result.order
-            assert not await told_so_far(events, gb.NetworkContinued)
+            assert not await drain_events(events, gb.NetworkContinued)
 
 
 async def test_nothing_is_signed_for_a_market_that_only_the_file_announces() -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 import trio
-from support.readers import ends_in
+from support.readers import expired_orders_in
 from support.scenario import limit
 from support.trio_peers import keypair, linked_peers, until
 from support.virtual_time import virtual_time
@@ -75,20 +75,20 @@ async def test_resumed_subscription_delivers_each_expiry_once() -> None:
 
         order_ids = [(await peer.submit(quote(ttl_s))).order_id for ttl_s in (1, 1.2, 6)]
         await read()
-        assert position == 3 and ends_in(events) == []
+        assert position == 3 and expired_orders_in(events) == []
         await trio.sleep(4)
         await read()
-        assert ends_in(events) == order_ids[:2]
+        assert expired_orders_in(events) == order_ids[:2]
         await read()
         await trio.sleep(5)
         await read()
         await read()
-        assert ends_in(events) == order_ids
+        assert expired_orders_in(events) == order_ids
         await peer.submit(limit())
         await trio.sleep(1)
         await read()
         assert position == 4 and tuple(events) == peer.history("ONE").final
-        assert ends_in(events) == order_ids
+        assert expired_orders_in(events) == order_ids
 
 
 @pytest.mark.parametrize("options", [{}, {"aggregate": Depth()}], ids=["updates", "aggregate"])

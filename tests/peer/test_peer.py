@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trio
 from support.scenario import GENESIS, limit
-from support.trio_peers import all_linked, at_address, keypair, linked_peers, told_so_far, until
+from support.trio_peers import all_linked, at_address, drain_events, keypair, linked_peers, until
 from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
@@ -234,7 +234,7 @@ async def test_orderly_close_sends_the_last_order_and_stops_redials() -> None:
         await until(lambda: alice.peer_id not in bob.peers() + carol.peers(), "both are unlinked")
         assert bob.order(receipt.order_id) is not None
         connections = network.counters.connections
-        assert await told_so_far(events, gb.PeerDown) == [gb.PeerDown(alice.peer_id, "it left")]
+        assert await drain_events(events, gb.PeerDown) == [gb.PeerDown(alice.peer_id, "it left")]
         async with network.transport("a").open(GENESIS, keypair(7)) as lurker:
             with trio.move_on_after(25):
                 await lurker.accept()
@@ -254,7 +254,7 @@ async def test_aborted_peer_sends_no_goodbye_and_is_redialled() -> None:
                 raise BodyFailed
         assert (alice.peers(), alice.statistics().links) == ([], 0)
         await until(lambda: bob.peers() == [], "bob notices")
-        (down,) = await told_so_far(events, gb.PeerDown)
+        (down,) = await drain_events(events, gb.PeerDown)
         assert (down.peer_id, down.reason) == (ALICE, "the connection closed")
         async with at_address(network, 1, "a") as alice:
             await until(lambda: alice.peers() == [BOB], "bob has dialled again")
@@ -266,14 +266,14 @@ async def test_aborted_peer_sends_no_goodbye_and_is_redialled() -> None:
 async def test_partition_and_heal_emit_peer_down_and_peer_up() -> None:
     network = gb.MemoryNetwork()
     async with linked_peers(2, network=network) as (alice, bob), alice.events() as events:
-        assert await told_so_far(events, gb.PeerUp) == [gb.PeerUp(BOB)], "the existing link"
+        assert await drain_events(events, gb.PeerUp) == [gb.PeerUp(BOB)], "the existing link"
         network.partition(["1"])
         await until(lambda: alice.peers() == bob.peers() == [], "the link is closed")
-        (down,) = await told_so_far(events, gb.PeerDown)
+        (down,) = await drain_events(events, gb.PeerDown)
         assert down == gb.PeerDown(BOB, "it has been silent for too long")
         network.heal()
         await until(lambda: all_linked([alice, bob]), "linked again", within_s=60)
-        assert await told_so_far(events, gb.PeerUp) == [gb.PeerUp(BOB)]
+        assert await drain_events(events, gb.PeerUp) == [gb.PeerUp(BOB)]
 
 
 async def test_dial_refused_is_emitted_once_until_a_dial_to_that_address_succeeds() -> None:
@@ -285,9 +285,9 @@ async def test_dial_refused_is_emitted_once_until_a_dial_to_that_address_succeed
                 await trio.sleep(70)
                 assert alice.peers() == ([BOB] if genesis is GENESIS else [])
                 async with alice.events() as late, there.events() as remote_events:
-                    first = (await told_so_far(late))[0]
-                    assert genesis is GENESIS or await told_so_far(remote_events) == []
-        received = await told_so_far(events)
+                    first = (await drain_events(late))[0]
+                    assert genesis is GENESIS or await drain_events(remote_events) == []
+        received = await drain_events(events)
         linked = [gb.PeerUp, gb.CaughtUp, gb.PeerDown, gb.FellBehind]
         assert [type(event) for event in received] == [gb.DialRefused, *linked, gb.DialRefused]
         assert received[0] == received[-1] == first, (
@@ -307,7 +307,7 @@ async def test_link_to_a_non_member_is_refused_in_both_directions() -> None:
         alice.events() as events,
     ):
         await trio.sleep(5)
-        (refused,) = await told_so_far(events, gb.DialRefused)
+        (refused,) = await drain_events(events, gb.DialRefused)
         assert refused == gb.DialRefused("b", f"{CAROL.hex()[:8]} is not a member of 'club'")
         with pytest.raises(gb.ProtocolViolation, match="not a member"):
             await outsider.dial(b"a", None)

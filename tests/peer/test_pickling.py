@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import Any
 
 import trio
-from support.trio_peers import keypair, linked_peers, told_so_far
+from support.trio_peers import drain_events, keypair, linked_peers
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -54,7 +54,7 @@ async def test_all_values_returned_by_a_peer_can_be_pickled_and_copied() -> None
             seals=list(alice.final_seals),
             links=alice.links(),
             statistics=alice.statistics(),
-            events=await told_so_far(events),
+            events=await drain_events(events),
             market_data=[aggregate.feed(history) for aggregate in aggregates],
         )
         for aggregate in aggregates:  # an unpickled aggregate resumes with the same state

@@ -183,7 +183,7 @@ async def test_slow_reader_gets_subscriber_lagged_and_others_miss_nothing() -> N
         async with peer.subscribe(buffer=2) as updates:
             task_status.started()
             async for update in updates:
-                quick.take(update)
+                quick.apply(update)
 
     async with trio.open_nursery() as nursery, gb.open_peer(GENESIS, keypair(1)) as peer:
         await nursery.start(follow, peer)

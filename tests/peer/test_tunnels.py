@@ -77,7 +77,7 @@ async def test_tunnel_moves_to_a_direct_link_when_a_port_opens():
         await trio.sleep(60)
         group.network.set_dialable("home2", True)
         await until(lambda: group.links("home1")["home2"] is None, "direct", within_s=900)
-        await group.lives.crash("server")
+        await group.tasks.crash("server")
         assert await group.final_after("home1") < 0.5
 
 
@@ -86,7 +86,7 @@ async def test_tunnel_moves_to_another_relay_when_its_relay_crashes():
         await start_all(group, ["a", "b"], PAIR)
         await trio.sleep(10)
         relay = group.links("home1")["home2"]
-        await group.lives.crash(relay)
+        await group.tasks.crash(relay)
         assert await group.final_after("home1") < 3
         assert {relay, group.links("home1")["home2"]} == {"a", "b"}
 

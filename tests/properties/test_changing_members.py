@@ -10,7 +10,7 @@ import pytest
 from support.repetition import repeated
 from support.scenario import trade
 from support.store_checks import VotesAgree
-from support.witness_stories import play_changing_story
+from support.witness_scenarios import play_changing_scenario
 
 import gossipbook as gb
 from gossipbook.consensus.messages import Seals
@@ -37,7 +37,7 @@ OPEN = gb.Genesis("open", MARKETS, witnesses=FIRST, checkpoint_every=60)
 def test_peers_converge_under_membership_changes_and_byzantine_witnesses(first: int) -> None:
     tally: Counter[str] = Counter()
     for number in range(first, first + SCENARIOS):
-        tally += play_changing_story(number)
+        tally += play_changing_scenario(number)
     for kind in ("checkpoints", "joined", "crashes", "partitions"):
         assert tally[kind] > 0, f"no {kind} in {tally}"
     assert tally["Admit"] + tally["Remove"] + tally["Replace"] > 0, (
@@ -47,7 +47,7 @@ def test_peers_converge_under_membership_changes_and_byzantine_witnesses(first: 
 
 def test_last_joiner_of_a_scenario_gets_the_address_of_a_member() -> None:
     # Regression: with this seed, all addresses known to the joiner were of departed non-members.
-    assert play_changing_story(5_708_833_984_773)["joined"]
+    assert play_changing_scenario(5_708_833_984_773)["joined"]
 
 
 @pytest.mark.long
@@ -84,7 +84,7 @@ def test_trusted_checkpoint_defeats_long_range_attack_by_former_witnesses() -> N
     unprotected.correct = False
     known = cluster.peers[0].checkpoint
     assert known is not None
-    protected.running._joining.trusted = parse_checkpoint(known)
+    protected.running._state_sync.trusted = parse_checkpoint(known)
     cluster.partition(
         {*former, unprotected.index, protected.index}
     )  # they connect to the attackers first
@@ -183,8 +183,8 @@ def test_witness_that_lost_its_votes_does_not_treat_its_old_admission_as_new() -
     cluster.heal()
     cluster.run_for(3)
     assert admitted.peer_id in admitted.membership.witnesses
-    sealing = admitted.running.witnessing.sealing
-    assert sealing.number < sealing.votes_from
+    voting = admitted.running.consensus.voting
+    assert voting.number < voting.votes_from
 
 
 def test_votes_for_false_checkpoint_roots_do_not_evict_the_valid_vote() -> None:
@@ -222,7 +222,7 @@ def test_obsolete_checkpoint_download_does_not_block_fetching_entries() -> None:
     for _ in range(20):
         cluster.run_for(0.5)
         FalseStates(cluster, 3)._send_false(false_claim)
-    assert late.running._joining._download is not None
+    assert late.running._state_sync._download is not None
     withheld.remove(Seals)
     cluster.run_for(5)
     assert late.replica.sealed.number >= number

@@ -12,7 +12,7 @@ from dataclasses import replace
 import pytest
 from support.repetition import repeated
 from support.scenario import trade
-from support.schedules import play_and_check, play_drawn, what_bit
+from support.schedules import count_fault_effects, play_and_check, play_drawn
 
 import gossipbook as gb
 from gossipbook.genesis import Genesis
@@ -32,7 +32,7 @@ def test_peers_converge_under_faults_regardless_of_pruning(shard: int) -> None:
 
     def play(schedule: Schedule, cluster_seed: int) -> None:
         run = play_and_check(with_pauses(schedule), GENESIS, cluster_seed, witnesses=4)
-        effects.update(what_bit(run))
+        effects.update(count_fault_effects(run))
         peers = run.cluster.correct_peers
         effects["checkpoints"] += len(peers[0].running.checkpoints.vouched) - 1
         effects["pruned"] += any(peer.replica.checkpoints[0].number > 0 for peer in peers)

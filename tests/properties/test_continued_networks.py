@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 from support.last_words import play_with_last_words
-from support.listing_stories import play_listing_scenario
+from support.listing_scenarios import play_listing_scenario
 from support.repetition import repeated
 
 

@@ -9,7 +9,13 @@ from collections import Counter
 
 import pytest
 from support.repetition import repeated
-from support.schedules import check_shape, missing_effects, play_and_check, play_drawn, what_bit
+from support.schedules import (
+    check_shape,
+    count_fault_effects,
+    missing_effects,
+    play_and_check,
+    play_drawn,
+)
 
 from gossipbook.sim.strategies import Schedule, make_genesis
 
@@ -32,7 +38,7 @@ def test_fault_schedules_converge_to_the_reference_books(witnesses: int, shard: 
     def play(schedule: Schedule, cluster_seed: int) -> None:
         check_shape(schedule)
         run = play_and_check(schedule, GENESIS, cluster_seed, witnesses=witnesses)
-        effects.update(what_bit(run))
+        effects.update(count_fault_effects(run))
 
     play_drawn(play, draws=shard, count=SCHEDULES_PER_SHARD)
     assert effects["schedules"] >= SCHEDULES_PER_SHARD

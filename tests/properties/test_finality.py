@@ -10,8 +10,8 @@ from collections import Counter
 import pytest
 from support.repetition import repeated
 from support.scenario import cluster_of, trade
-from support.schedules import play_and_check, play_drawn, what_bit
-from support.witness_stories import play_store_loss_scenario, play_story
+from support.schedules import count_fault_effects, play_and_check, play_drawn
+from support.witness_scenarios import play_scenario, play_store_loss_scenario
 
 from gossipbook.sim.checkers import check_all
 from gossipbook.sim.strategies import Schedule, make_genesis
@@ -25,7 +25,7 @@ SCENARIOS = 5
 def test_seals_agree_and_entries_finalize_with_byzantine_witnesses(first: int) -> None:
     tally: Counter[str] = Counter()
     for number in range(first, first + SCENARIOS):
-        tally += play_story(number)
+        tally += play_scenario(number)
     assert tally["seals"] > 2 * SCENARIOS
     for kind in ("crashes", "partitions"):
         assert tally[kind] > 0, f"no {kind} in {tally}"
@@ -42,7 +42,9 @@ def test_seals_agree_and_entries_finalize_after_any_faults() -> None:
     tally: Counter[str] = Counter()
 
     def play(schedule: Schedule, cluster_seed: int) -> None:
-        tally.update(what_bit(play_and_check(schedule, GENESIS, cluster_seed, witnesses=4)))
+        tally.update(
+            count_fault_effects(play_and_check(schedule, GENESIS, cluster_seed, witnesses=4))
+        )
 
     play_drawn(play, draws=13, count=16)
     assert tally["seals"] > 12 and tally["forks proven"] and tally["crashes"], tally
@@ -60,7 +62,7 @@ def test_witness_with_lost_store_votes_again_when_the_quorum_needs_every_witness
     cluster.restart(0, "lost")
     trade(cluster, 10, at=[1, 2])
     cluster.run_for(3)
-    assert [len(peer.running.witnessing.witnesses) for peer in cluster.correct_peers] == [3] * 4
+    assert [len(peer.running.consensus.witnesses) for peer in cluster.correct_peers] == [3] * 4
     assert all(peer.replica.oldest_unsealed_ms() is None for peer in cluster.correct_peers)
     cluster.run_until_converged(10)
     check_all(cluster)

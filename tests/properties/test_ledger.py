@@ -1,6 +1,6 @@
 """Under faults and market changes, every peer's ledger and positions equal an independent replay.
 
-``support/ledger_stories.py`` has the schedules, and a command that runs thousands of them.
+``support/ledger_scenarios.py`` has the schedules, and a command that runs thousands of them.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from unittest.mock import ANY
 
 import pytest
 from support.late_activation import RollingUpgrade
-from support.ledger_stories import play_ledger_scenario
+from support.ledger_scenarios import play_ledger_scenario
 from support.scenario import limit
 
 import gossipbook as gb
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, Placement, in_units
-from gossipbook.consensus.engine import Witnessing
+from gossipbook.consensus.engine import ConsensusEngine
 from gossipbook.log.seal import Seal, UpgradeSeal
 from gossipbook.replica.market_table import MarketTable
 from gossipbook.replica.trade_sums import TradeSums
@@ -77,13 +77,17 @@ def test_one_seal_lists_a_market_and_removes_an_author_with_an_unsealed_order_in
 
 # ==================================================================== mutation tests
 
-MIGHT_PROPOSE, PRUNE, RESOLVE = Witnessing.might_propose, Checkpoints.prune, MarketTable._resolve
+MIGHT_PROPOSE, PRUNE, RESOLVE = (
+    ConsensusEngine.might_propose,
+    Checkpoints.prune,
+    MarketTable._resolve,
+)
 
 
-def accept_second_upgrade(witnessing: Witnessing, seal: Seal) -> bool:
-    if isinstance(seal, UpgradeSeal) and witnessing._replica.is_upgraded:
-        return (seal.sums_since, seal.sums_digest) == witnessing._activation._totals_digest()
-    return MIGHT_PROPOSE(witnessing, seal)
+def accept_second_upgrade(consensus: ConsensusEngine, seal: Seal) -> bool:
+    if isinstance(seal, UpgradeSeal) and consensus._replica.is_upgraded:
+        return (seal.sums_since, seal.sums_digest) == consensus._activation._totals_digest()
+    return MIGHT_PROPOSE(consensus, seal)
 
 
 def skip_unknown_revisions(table: MarketTable, decoded: Any) -> Any:
@@ -121,7 +125,7 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
         13,
     ),
     "a second upgrade seal is accepted": (
-        "consensus.engine.Witnessing.might_propose",
+        "consensus.engine.ConsensusEngine.might_propose",
         accept_second_upgrade,
         8,
     ),
@@ -130,7 +134,7 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
         do_nothing,
         4,
     ),
-    "there is no backfill": ("sync.backfill.Backfill.look", do_nothing, 2),
+    "there is no backfill": ("sync.backfill.Backfill.after_step", do_nothing, 2),
     "missed orders get no fills": ("replica.missed_orders.MissedOrders._add_fill", do_nothing, 8),
 }
 """For each mutation: the patch target, its replacement, and a seed that detects it. If a protocol

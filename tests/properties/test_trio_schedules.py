@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import run_state_machine_as_test
 from reference.replay import replay_of
 from support.schedules import forked_log_lengths, valid_receipts
-from support.trio_world import TrioHarness, play_on_trio
+from support.trio_harness import TrioHarness, play_on_trio
 
 import gossipbook as gb
 from gossipbook.sim.strategies import (

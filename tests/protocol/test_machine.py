@@ -2,11 +2,12 @@
 
 import pytest
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh
-from support.by_hand import CONFIG, Peer, key, of, said
+from support.protocol_driver import CONFIG, Peer, key, outputs_of, sent_messages
 
 from gossipbook.book.payload import encode_payload
 from gossipbook.encoding import encode
 from gossipbook.gossip.config import GossipConfig
+from gossipbook.gossip.events import PeerUp
 from gossipbook.gossip.fetching import MAX_OBJECTIONS
 from gossipbook.gossip.interface import (
     Dial,
@@ -17,7 +18,6 @@ from gossipbook.gossip.interface import (
     LinkId,
     LinkUp,
     Output,
-    PeerUp,
     Persist,
     Persisted,
     Received,
@@ -66,9 +66,9 @@ def forged(entry: Entry) -> Entry:
 def test_new_link_is_sent_our_head_of_its_log() -> None:
     peer = Peer()
     outputs = peer.link(1, 2, b"two", dialled=True)
-    (head,) = said(outputs, YourHead)
+    (head,) = sent_messages(outputs, YourHead)
     assert isinstance(head, YourHead) and head.head == Head(key(2).peer_id, 0, head.head.head_id)
-    assert [emit.event for emit in of(outputs, Emit)] == [PeerUp(key(2).peer_id)]
+    assert [emit.event for emit in outputs_of(outputs, Emit)] == [PeerUp(key(2).peer_id)]
 
 
 def test_address_claimed_by_inbound_link_does_not_displace_its_owner() -> None:
@@ -84,42 +84,42 @@ def test_address_claimed_by_inbound_link_does_not_displace_its_owner() -> None:
 
 def test_dialling_own_address_backs_off() -> None:
     peer = Peer(b"me")
-    assert [dial.address for dial in of(peer.outputs, Dial)] == [b"me"]
-    refused = peer.give(LinkUp(1, key(1).peer_id, b"me", dialled=True))
-    assert [drop.link for drop in of(refused, DropLink)] == [1]
-    dials = of(peer.wait(2_000_000), Dial)
+    assert [dial.address for dial in outputs_of(peer.outputs, Dial)] == [b"me"]
+    refused = peer.handle(LinkUp(1, key(1).peer_id, b"me", dialled=True))
+    assert [drop.link for drop in outputs_of(refused, DropLink)] == [1]
+    dials = outputs_of(peer.wait(2_000_000), Dial)
     assert len(dials) <= 1
 
 
 def test_second_link_to_same_peer_replaces_first_without_redial() -> None:
     peer = Peer(b"two", b"two again")
     peer.link(1, 2, b"two", dialled=True)
-    outputs = peer.give(LinkUp(2, key(2).peer_id, b"two again", dialled=True))
-    assert [drop.link for drop in of(outputs, DropLink)] == [1]  # the older link
-    assert not of(peer.wait(3_000_000), Dial)
+    outputs = peer.handle(LinkUp(2, key(2).peer_id, b"two again", dialled=True))
+    assert [drop.link for drop in outputs_of(outputs, DropLink)] == [1]  # the older link
+    assert not outputs_of(peer.wait(3_000_000), Dial)
 
 
 def test_peer_still_dials_outbound_links_when_inbound_links_are_full() -> None:
     peer = Peer()
     for number in range(2, 18):
-        peer.give(LinkUp(number, key(number).peer_id, None, dialled=False))
+        peer.handle(LinkUp(number, key(number).peer_id, None, dialled=False))
     assert len(peer.protocol.links) == 16
-    dials = of(peer.give(Learn(b"known to me")), Dial)
+    dials = outputs_of(peer.handle(Learn(b"known to me")), Dial)
     assert [dial.address for dial in dials] == [b"known to me"]
-    outputs = peer.give(LinkUp(99, key(99).peer_id, b"known to me", dialled=True))
-    assert not of(outputs, DropLink)
+    outputs = peer.handle(LinkUp(99, key(99).peer_id, b"known to me", dialled=True))
+    assert not outputs_of(outputs, DropLink)
 
 
 def test_full_peer_occasionally_drops_one_link_after_refusing_others() -> None:
     peer = Peer(config=GossipConfig(crowd_limit=16))
     for number in range(2, 18):
-        peer.give(LinkUp(number, key(number).peer_id, None, dialled=False))
-    assert of(peer.give(LinkUp(98, key(98).peer_id, None, dialled=False)), DropLink)
+        peer.handle(LinkUp(number, key(number).peer_id, None, dialled=False))
+    assert outputs_of(peer.handle(LinkUp(98, key(98).peer_id, None, dialled=False)), DropLink)
     dropped: list[Output] = []
     for _ in range(50):
         for number in range(2, 18):
-            peer.hear(number, Ping(1, 0))
-        dropped += of(peer.wait(1_000_000), DropLink)
+            peer.receive(number, Ping(1, 0))
+        dropped += outputs_of(peer.wait(1_000_000), DropLink)
     assert [drop.reason for drop in dropped if isinstance(drop, DropLink)] == [
         "making room for another peer"
     ]
@@ -130,7 +130,7 @@ def keep_alive(peer: Peer, link: LinkId, seconds: int) -> list[Output]:
     outputs: list[Output] = []
     for token in range(2 * seconds):
         outputs += peer.wait(500_000)
-        outputs += peer.hear(link, Ping(token, 0))
+        outputs += peer.receive(link, Ping(token, 0))
     return outputs
 
 
@@ -138,9 +138,9 @@ def keep_alive(peer: Peer, link: LinkId, seconds: int) -> list[Output]:
 def test_silent_link_is_dropped_within_five_seconds() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=False)
-    assert not of(keep_alive(peer, 1, 60), DropLink)
-    assert not of(peer.wait(3_000_000), DropLink)
-    (drop,) = of(peer.wait(2_000_000), DropLink)
+    assert not outputs_of(keep_alive(peer, 1, 60), DropLink)
+    assert not outputs_of(peer.wait(3_000_000), DropLink)
+    (drop,) = outputs_of(peer.wait(2_000_000), DropLink)
     assert isinstance(drop, DropLink) and drop.reason == "it has been silent for too long"
 
 
@@ -150,12 +150,12 @@ def test_peer_does_not_drop_live_links_after_being_suspended() -> None:
     peer.link(1, 2, b"two", dialled=False)
     keep_alive(peer, 1, 60)
     peer.now_us += 60_000_000
-    outputs = peer.give(TimerFired())
-    outputs += peer.hear(1, Ping(1_000, 0))
-    assert not of(outputs + keep_alive(peer, 1, 5), DropLink)
+    outputs = peer.handle(TimerFired())
+    outputs += peer.receive(1, Ping(1_000, 0))
+    assert not outputs_of(outputs + keep_alive(peer, 1, 5), DropLink)
     peer.now_us += 60_000_000
-    peer.give(TimerFired())
-    assert of(peer.wait(2_000_000), DropLink), "a link that stays silent is dropped"
+    peer.handle(TimerFired())
+    assert outputs_of(peer.wait(2_000_000), DropLink), "a link that stays silent is dropped"
 
 
 def test_own_entry_is_pushed_as_soon_as_it_is_persisted() -> None:
@@ -163,19 +163,19 @@ def test_own_entry_is_pushed_as_soon_as_it_is_persisted() -> None:
     peer.link(1, 2, b"two", dialled=True)
     author = TestAuthor(9)
     entry = author.write(hlc=at(10))
-    verify = of(peer.hear(1, News((encode_run([entry]),))), Verify)[0]
+    verify = outputs_of(peer.receive(1, News((encode_run([entry]),))), Verify)[0]
     assert isinstance(verify, Verify)
     peer.link(2, 3, b"three", dialled=True)
-    outputs = peer.give(Verified(verify.token, list(Verifier().check(verify.entries))))
-    assert said(outputs, News, link=2)  # a push round with another author's entry
-    outputs = peer.give(Submit(1, (buy(5),)))
-    assert not said(outputs, News)
-    others, persist = of(outputs, Persist)  # earlier entries are persisted first
+    outputs = peer.handle(Verified(verify.token, list(Verifier().check(verify.entries))))
+    assert sent_messages(outputs, News, link=2)  # a push round with another author's entry
+    outputs = peer.handle(Submit(1, (buy(5),)))
+    assert not sent_messages(outputs, News)
+    others, persist = outputs_of(outputs, Persist)  # earlier entries are persisted first
     assert isinstance(others, Persist) and [written.id for written in others.write.entries] == [
         entry.id
     ]
-    assert isinstance(persist, Persist) and not said(peer.wait(5_000), News)
-    pushed = said(peer.give(Persisted(persist.token)), News)
+    assert isinstance(persist, Persist) and not sent_messages(peer.wait(5_000), News)
+    pushed = sent_messages(peer.handle(Persisted(persist.token)), News)
     assert len(pushed) == 2  # immediately, although a push round has just been sent
 
 
@@ -202,10 +202,10 @@ def test_relayed_entries_are_batched_by_minimum_frame_gap() -> None:
     frames = 0
     for number in range(20):
         entry = author.write(hlc=at(10 + number))
-        verify = of(peer.hear(1, News((encode_run([entry]),))), Verify)[0]
+        verify = outputs_of(peer.receive(1, News((encode_run([entry]),))), Verify)[0]
         assert isinstance(verify, Verify)
-        outputs = peer.give(Verified(verify.token, list(Verifier().check(verify.entries))))
-        frames += len(said(outputs + peer.wait(2_000), News, link=2))
+        outputs = peer.handle(Verified(verify.token, list(Verifier().check(verify.entries))))
+        frames += len(sent_messages(outputs + peer.wait(2_000), News, link=2))
     assert frames <= 40_000 // CONFIG.frame_gap_us + 1
 
 
@@ -214,29 +214,29 @@ def test_own_entries_are_batched_while_timers_fire_late() -> None:
     peer.link(1, 2, b"two", dialled=True)
 
     def submit() -> list[Message]:
-        persist = of(peer.give(Submit(1, (buy(5),))), Persist)[-1]
+        persist = outputs_of(peer.handle(Submit(1, (buy(5),))), Persist)[-1]
         assert isinstance(persist, Persist)
-        return said(peer.give(Persisted(persist.token)), News)
+        return sent_messages(peer.handle(Persisted(persist.token)), News)
 
     def wake_late(late_us: int) -> list[Message]:
         peer.now_us += CONFIG.coalesce_us + late_us
-        return said(peer.give(TimerFired()), News)
+        return sent_messages(peer.handle(TimerFired()), News)
 
     peer.wait(100_000)
     assert submit(), "after a pause, an entry is sent immediately"
     assert not submit()
     assert wake_late(3_000)
     assert not submit()
-    assert not said(peer.wait(CONFIG.coalesce_us), News)
+    assert not sent_messages(peer.wait(CONFIG.coalesce_us), News)
     assert not submit()
-    (gathered,) = said(peer.wait(CONFIG.gather_factor * 3_000), News)
+    (gathered,) = sent_messages(peer.wait(CONFIG.gather_factor * 3_000), News)
     assert isinstance(gathered, News)
     assert [len(decode_run(run, GENESIS.network_id)) for run in gathered.runs] == [2]
     assert submit(), "timers fire on time again"
     assert not submit()
     assert wake_late(CONFIG.gather_limit_us)
     assert not submit()
-    assert said(peer.give(Leave()), News), "leaving flushes the batch"
+    assert sent_messages(peer.handle(Leave()), News), "leaving flushes the batch"
 
 
 def test_entry_is_refetched_after_forged_copy_fails_verification() -> None:
@@ -244,12 +244,14 @@ def test_entry_is_refetched_after_forged_copy_fails_verification() -> None:
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"three", dialled=True)
     real = TestAuthor(9).write(hlc=at(10))
-    (verify,) = of(peer.hear(1, News((encode_run([forged(real)]),))), Verify)
+    (verify,) = outputs_of(peer.receive(1, News((encode_run([forged(real)]),))), Verify)
     assert isinstance(verify, Verify)
-    assert not of(peer.hear(2, News((encode_run([real]),))), Verify)  # treated as a duplicate
-    outputs = peer.give(Verified(verify.token, [None]))
-    assert [drop.link for drop in of(outputs, DropLink)] == [1]
-    assert said(outputs, GetEntries, link=2) == [GetEntries(((real.author, 0, 1),))]
+    assert not outputs_of(
+        peer.receive(2, News((encode_run([real]),))), Verify
+    )  # treated as a duplicate
+    outputs = peer.handle(Verified(verify.token, [None]))
+    assert [drop.link for drop in outputs_of(outputs, DropLink)] == [1]
+    assert sent_messages(outputs, GetEntries, link=2) == [GetEntries(((real.author, 0, 1),))]
 
 
 def test_fetch_moves_to_another_link_at_once_when_claim_is_retracted() -> None:
@@ -259,21 +261,21 @@ def test_fetch_moves_to_another_link_at_once_when_claim_is_retracted() -> None:
     entries = [TestAuthor(9).write(hlc=at(10))]
     author = entries[0].author
     for link in (1, 2):
-        peer.hear(link, News((), (Head(author, 1, entries[0].id),)))
+        peer.receive(link, News((), (Head(author, 1, entries[0].id),)))
     outputs = peer.wait(100_000)
-    asked = [link for link in (1, 2) if said(outputs, GetEntries, link)]
+    asked = [link for link in (1, 2) if sent_messages(outputs, GetEntries, link)]
     assert len(asked) == 1
     nothing = Head(author, 0, NO_ENTRY)
-    outputs = peer.hear(asked[0], News((), (nothing,), reply=True)) + peer.wait(2_000)
-    assert said(outputs, GetEntries, 3 - asked[0]) == [GetEntries(((author, 0, 1),))]
+    outputs = peer.receive(asked[0], News((), (nothing,), reply=True)) + peer.wait(2_000)
+    assert sent_messages(outputs, GetEntries, 3 - asked[0]) == [GetEntries(((author, 0, 1),))]
 
 
 def test_only_earliest_timer_is_requested() -> None:
     peer = Peer()
-    (first,) = of(peer.outputs, SetTimer)
+    (first,) = outputs_of(peer.outputs, SetTimer)
     assert isinstance(first, SetTimer)
     outputs = peer.link(1, 2, b"two", dialled=True) + peer.submit(5)
-    announced = [output.at_us for output in of(outputs, SetTimer)]  # type: ignore[union-attr]
+    announced = [output.at_us for output in outputs_of(outputs, SetTimer)]  # type: ignore[union-attr]
     assert announced == sorted(announced, reverse=True)
     assert all(at_us >= peer.now_us for at_us in announced)
 
@@ -281,12 +283,14 @@ def test_only_earliest_timer_is_requested() -> None:
 def test_banned_peer_is_refused_until_ban_expires() -> None:
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
-    outputs = peer.give(Received(1, b"\xff"))
-    assert [drop.link for drop in of(outputs, DropLink)] == [1]
+    outputs = peer.handle(Received(1, b"\xff"))
+    assert [drop.link for drop in outputs_of(outputs, DropLink)] == [1]
     again = peer.link(2, 2, b"two", dialled=False)
-    assert [drop.reason for drop in of(again, DropLink)] == ["it broke a rule a short while ago"]
+    assert [drop.reason for drop in outputs_of(again, DropLink)] == [
+        "it broke a rule a short while ago"
+    ]
     peer.now_us += CONFIG.ban_us + 1
-    assert not of(peer.link(3, 2, b"two", dialled=False), DropLink)
+    assert not outputs_of(peer.link(3, 2, b"two", dialled=False), DropLink)
 
 
 # ------------------------------------------------------------------ edge cases and Byzantine peers
@@ -294,10 +298,10 @@ def test_banned_peer_is_refused_until_ban_expires() -> None:
 
 def deliver(peer: Peer, link: LinkId, message: News) -> list[Output]:
     """Deliver entries, verify their signatures immediately, and return the outputs."""
-    outputs = peer.hear(link, message)
-    for verify in of(outputs, Verify):
+    outputs = peer.receive(link, message)
+    for verify in outputs_of(outputs, Verify):
         assert isinstance(verify, Verify)
-        outputs += peer.give(Verified(verify.token, list(Verifier().check(verify.entries))))
+        outputs += peer.handle(Verified(verify.token, list(Verifier().check(verify.entries))))
     return outputs
 
 
@@ -307,7 +311,7 @@ def own_entries(count: int) -> list[Entry]:
 
 
 def dropped(outputs: list[Output]) -> list[LinkId]:
-    return [drop.link for drop in of(outputs, DropLink)]  # type: ignore[union-attr]
+    return [drop.link for drop in outputs_of(outputs, DropLink)]  # type: ignore[union-attr]
 
 
 def test_entry_run_beyond_max_seq_drops_link() -> None:
@@ -315,7 +319,7 @@ def test_entry_run_beyond_max_seq_drops_link() -> None:
     peer.link(1, 2, b"two", dialled=True)
     fields = (1, 0, b"\x80", bytes(64))
     run = encode([key(2).peer_id, MAX_SEQ, b"x" * 32, *fields, *fields])
-    assert dropped(peer.hear(1, News((run,)))) == [1]
+    assert dropped(peer.receive(1, News((run,)))) == [1]
 
 
 def test_valid_fork_proof_is_applied_even_if_invalid_one_follows() -> None:
@@ -328,11 +332,11 @@ def test_valid_fork_proof_is_applied_even_if_invalid_one_follows() -> None:
     good = prove_fork(GENESIS.network_id, *conflicting_headers(1))
     first, second = conflicting_headers(3)
     bad = prove_fork(GENESIS.network_id, SignedHeader(first.header, b"x" * 64), second)
-    outputs = peer.hear(1, ForkProofs((good.encode(), bad.encode())))
+    outputs = peer.receive(1, ForkProofs((good.encode(), bad.encode())))
     assert dropped(outputs) == [1]
     assert peer.protocol.replica.head(key(1).peer_id).forked_at == 0
-    assert peer.protocol.own.permission.is_forked
-    assert not of(peer.give(Submit(1, (buy(5),))), Persist)
+    assert peer.protocol.own.guard.is_forked
+    assert not outputs_of(peer.handle(Submit(1, (buy(5),))), Persist)
 
 
 def test_own_head_stays_unconfirmed_while_any_link_claims_longer_log() -> None:
@@ -340,16 +344,17 @@ def test_own_head_stays_unconfirmed_while_any_link_claims_longer_log() -> None:
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"three", dialled=True)
     entries = own_entries(30)
-    peer.hear(2, YourHead(Head(key(1).peer_id, 30, entries[-1].id)))
-    peer.hear(1, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))
-    peer.give(Submit(1, (buy(5),)))
+    peer.receive(2, YourHead(Head(key(1).peer_id, 30, entries[-1].id)))
+    peer.receive(1, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))
+    peer.handle(Submit(1, (buy(5),)))
     assert not any(
-        persist.write.entries for persist in of(peer.wait(2 * CONFIG.confirm_grace_us), Persist)
+        persist.write.entries
+        for persist in outputs_of(peer.wait(2 * CONFIG.confirm_grace_us), Persist)
     )
-    peer.hear(2, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))  # the claim cannot be retracted
-    assert not of(peer.wait(100_000), Persist)
+    peer.receive(2, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))  # the claim cannot be retracted
+    assert not outputs_of(peer.wait(100_000), Persist)
     outputs = deliver(peer, 2, News((encode_run(entries),), reply=True))
-    written = [persist for persist in of(outputs, Persist) if isinstance(persist, Persist)]
+    written = [persist for persist in outputs_of(outputs, Persist) if isinstance(persist, Persist)]
     assert written and written[-1].write.entries[-1].seq == 30
 
 
@@ -359,8 +364,8 @@ def test_fetched_authors_stop_counting_towards_unknown_authors_limit() -> None:
     entries = [TestAuthor(20 + number).write(hlc=at(10)) for number in range(16)]
     for first in range(0, 16, 4):
         batch = entries[first : first + 4]
-        peer.hear(1, News((), tuple(Head(entry.author, 1, entry.id) for entry in batch)))
-        wanted = said(peer.wait(300_000), GetEntries)
+        peer.receive(1, News((), tuple(Head(entry.author, 1, entry.id) for entry in batch)))
+        wanted = sent_messages(peer.wait(300_000), GetEntries)
         assert {span[0] for want in wanted for span in want.ranges} == {
             entry.author for entry in batch
         }  # type: ignore[attr-defined]
@@ -372,13 +377,13 @@ def test_fetched_authors_stop_counting_towards_unknown_authors_limit() -> None:
 def test_banned_address_does_not_cause_busy_timer_loop() -> None:
     peer = Peer()
     outputs = peer.outputs + peer.link(1, 2, b"two", dialled=False)
-    outputs += peer.give(Received(1, b"\xff"))
+    outputs += peer.handle(Received(1, b"\xff"))
     until_us, fired = peer.now_us + 10_000_000, 0
-    while announced := of(outputs, SetTimer):
+    while announced := outputs_of(outputs, SetTimer):
         peer.now_us = max(peer.now_us, announced[-1].at_us)  # type: ignore[union-attr]
         if peer.now_us > until_us or fired > 500:
             break
-        outputs = peer.give(TimerFired())
+        outputs = peer.handle(TimerFired())
         fired += 1
     assert peer.now_us > until_us and 0 < fired < 200
 
@@ -411,7 +416,7 @@ def test_own_entry_is_never_dated_before_network_start() -> None:
     peer.now_us = 1_000_000
     early = Instant(peer.now_us, START_MS * 1_000 - 500_000)
     outputs = peer.protocol.handle(Submit(1, (buy(5),)), early)
-    (persist,) = of(outputs, Persist)
+    (persist,) = outputs_of(outputs, Persist)
     assert isinstance(persist, Persist) and persist.write.entries[0].hlc >= at(0)
     peer.protocol.handle(Persisted(persist.token), early)
     assert peer.protocol.replica.head(key(1).peer_id).length == 1
@@ -423,8 +428,10 @@ def test_reply_with_partly_duplicate_entries_completes_request() -> None:
     peer.link(2, 3, b"three", dialled=True)
     author = TestAuthor(9)
     entries = [author.write(hlc=at(10 + number)) for number in range(12)]
-    peer.hear(1, News((), (Head(author.author, 12, entries[-1].id),)))
-    assert said(peer.wait(100_000), GetEntries, 1) == [GetEntries(((author.author, 0, 12),))]
+    peer.receive(1, News((), (Head(author.author, 12, entries[-1].id),)))
+    assert sent_messages(peer.wait(100_000), GetEntries, 1) == [
+        GetEntries(((author.author, 0, 12),))
+    ]
     deliver(peer, 2, News((encode_run(entries[:5]),)))
     deliver(peer, 1, News((encode_run(entries),), reply=True))
     peer.wait(CONFIG.fetch_timeout_us + 100_000)
@@ -435,12 +442,12 @@ def test_reply_with_partly_duplicate_entries_completes_request() -> None:
 def test_unsolicited_pongs_do_not_adjust_clock() -> None:
     peer = Peer()
     outputs = peer.link(1, 2, b"two", dialled=True)
-    (token,) = [ping.token for ping in said(outputs, Ping)]  # type: ignore[attr-defined]
-    peer.hear(1, Pong(token, peer.now().wall_us))
+    (token,) = [ping.token for ping in sent_messages(outputs, Ping)]  # type: ignore[attr-defined]
+    peer.receive(1, Pong(token, peer.now().wall_us))
     before = peer.protocol.clock.correction_us
     for number in range(1, 20):
         false_us = peer.now().wall_us + (number % 2 + 1) * 1_000_000_000
-        assert not of(peer.hear(1, Pong(0, false_us)), Emit)
+        assert not outputs_of(peer.receive(1, Pong(0, false_us)), Emit)
     assert peer.protocol.clock.correction_us == before
 
 
@@ -448,26 +455,26 @@ def test_link_that_replies_with_claim_but_no_entries_is_not_asked_again_at_once(
     peer = Peer()
     peer.link(1, 2, b"two", dialled=True)
     claim = Head(key(77).peer_id, 1_000, EntryId(b"q" * 32))
-    peer.hear(1, News((), (claim,)))
+    peer.receive(1, News((), (claim,)))
     asked = 0
     for _ in range(1_000):
         peer.now_us += 1_000
-        wants = said(peer.give(TimerFired()), GetEntries)
+        wants = sent_messages(peer.handle(TimerFired()), GetEntries)
         asked += len(wants)
         if wants:
-            peer.hear(1, News((), (claim,), reply=True))
+            peer.receive(1, News((), (claim,), reply=True))
     assert 0 < asked <= 1_000_000 // CONFIG.pull_us
 
 
 def test_link_that_claims_our_entries_but_never_sends_them_is_dropped() -> None:
     peer = Peer(alone=False)
     peer.link(1, 2, b"two", dialled=True)
-    peer.hear(1, YourHead(Head(key(1).peer_id, 5, EntryId(b"x" * 32))))
+    peer.receive(1, YourHead(Head(key(1).peer_id, 5, EntryId(b"x" * 32))))
     drops: list[Output] = []
     for second in range(30):
         assert not drops or second > MAX_OBJECTIONS  # ignoring a true claim could fork our log
-        drops += of(peer.wait(1_000_000), DropLink)
-        peer.hear(1, Ping(second, START_MS * 1_000))
+        drops += outputs_of(peer.wait(1_000_000), DropLink)
+        peer.receive(1, Ping(second, START_MS * 1_000))
     assert [drop.violation for drop in drops if isinstance(drop, DropLink)] == [True]
 
 
@@ -479,9 +486,9 @@ def test_byzantine_link_cannot_monopolize_fork_search() -> None:
     entries = [author.write(hlc=at(10 + number)) for number in range(8)]
     deliver(peer, 1, News((encode_run(entries),)))
     false_head, other = (Head(author.author, 8, EntryId(letter * 32)) for letter in (b"l", b"h"))
-    assert said(peer.hear(1, News((), (false_head,))), GetIds, 1)
-    assert said(peer.hear(2, AllHeads((other,))), GetIds, 2)
-    again = [said(peer.hear(1, News((), (false_head,))), GetIds) for _ in range(20)]
+    assert sent_messages(peer.receive(1, News((), (false_head,))), GetIds, 1)
+    assert sent_messages(peer.receive(2, AllHeads((other,))), GetIds, 2)
+    again = [sent_messages(peer.receive(1, News((), (false_head,))), GetIds) for _ in range(20)]
     assert not any(again)  # the Byzantine link gets no second search
 
 
@@ -494,8 +501,8 @@ def test_heads_are_occasionally_exchanged_if_frontiers_differ_but_cuts_agree() -
     for _ in range(20):
         peer.now_us += 1_000_000
         cuts = peer.protocol.replica.cuts.recent(local_ms=peer.protocol.local_ms, count=16)
-        outputs = peer.hear(1, Compare(b"z" * 32, 2, 0, 0, 0, 0, tuple(cuts)))
-        exchanged.append(bool(said(outputs, AllHeads)))
+        outputs = peer.receive(1, Compare(b"z" * 32, 2, 0, 0, 0, 0, tuple(cuts)))
+        exchanged.append(bool(sent_messages(outputs, AllHeads)))
     assert any(exchanged) and not all(exchanged)
 
 
@@ -503,24 +510,28 @@ def test_heads_are_occasionally_exchanged_if_frontiers_differ_but_cuts_agree() -
 
 
 def link_up(peer: Peer, link: LinkId, number: int, process: bytes) -> list[Output]:
-    return peer.give(LinkUp(link, key(number).peer_id, None, dialled=False, process=process))
+    return peer.handle(LinkUp(link, key(number).peer_id, None, dialled=False, process=process))
 
 
 def test_second_process_with_same_key_gets_key_in_use_once_first_answers_ping() -> None:
     peer = Peer()
-    (ping,) = said(link_up(peer, 1, 2, b"first"), Ping)
+    (ping,) = sent_messages(link_up(peer, 1, 2, b"first"), Ping)
     outputs = link_up(peer, 2, 2, b"second")
-    assert not said(outputs, YourHead) and not of(outputs, DropLink) and not of(outputs, Emit)
+    assert (
+        not sent_messages(outputs, YourHead)
+        and not outputs_of(outputs, DropLink)
+        and not outputs_of(outputs, Emit)
+    )
     assert isinstance(ping, Ping)
-    assert not said(peer.hear(1, Pong(ping.token, 0)), KeyInUse), (
+    assert not sent_messages(peer.receive(1, Pong(ping.token, 0)), KeyInUse), (
         "that ping predates the second link"
     )
-    (ping,) = said(outputs, Ping, 1)
+    (ping,) = sent_messages(outputs, Ping, 1)
     assert isinstance(ping, Ping)
-    assert said(peer.hear(1, Pong(ping.token, 0)), KeyInUse, 2)
-    assert not said(peer.hear(2, GetIds(key(2).peer_id, (0, 1))), YourHead)
-    assert not of(peer.hear(1, Goodbye()), Emit), "the key still has a link"
-    assert said(peer.hear(2, GetIds(key(2).peer_id, (0, 1))), YourHead, 2)
+    assert sent_messages(peer.receive(1, Pong(ping.token, 0)), KeyInUse, 2)
+    assert not sent_messages(peer.receive(2, GetIds(key(2).peer_id, (0, 1))), YourHead)
+    assert not outputs_of(peer.receive(1, Goodbye()), Emit), "the key still has a link"
+    assert sent_messages(peer.receive(2, GetIds(key(2).peer_id, (0, 1))), YourHead, 2)
 
 
 def test_third_process_with_same_key_replaces_second() -> None:
@@ -535,7 +546,7 @@ def test_reconnecting_process_replaces_its_own_link() -> None:
     link_up(peer, 1, 2, b"first")
     link_up(peer, 2, 2, b"second")
     outputs = link_up(peer, 3, 2, b"first")
-    assert dropped(outputs) == [1] and said(outputs, YourHead, 3)
+    assert dropped(outputs) == [1] and sent_messages(outputs, YourHead, 3)
     assert dropped(link_up(peer, 4, 2, b"second")) == [2]
     assert set(peer.protocol._peering.links) == {3, 4}
 
@@ -546,8 +557,8 @@ def test_signing_needs_more_confirming_links_than_key_in_use_reports(confirming:
     nothing = YourHead(Head(key(1).peer_id, 0, NO_ENTRY))
     for link in range(1, 4):
         peer.link(link, link + 1, b"", dialled=False)
-        peer.hear(link, nothing if link <= confirming else KeyInUse())
-    peer.give(Submit(1, (buy(1),)))
+        peer.receive(link, nothing if link <= confirming else KeyInUse())
+    peer.handle(Submit(1, (buy(1),)))
     outputs = peer.wait(CONFIG.confirm_grace_us)
     signed = [output for output in outputs if isinstance(output, Persist) and output.write.signed]
     assert len(signed) == (confirming == 2)
@@ -558,15 +569,15 @@ def test_signing_needs_more_confirming_links_than_key_in_use_reports(confirming:
 def test_key_in_use_revokes_head_confirmation_only_before_first_signature() -> None:
     peer = Peer(alone=False)
     peer.link(1, 2, b"", dialled=False)
-    peer.hear(1, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))
+    peer.receive(1, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))
     peer.wait(CONFIG.confirm_grace_us)
-    assert peer.protocol.own.permission.is_confirmed
+    assert peer.protocol.own.guard.is_confirmed
     peer.link(2, 3, b"", dialled=False)
-    peer.hear(2, KeyInUse())
-    assert not peer.protocol.own.permission.is_confirmed
-    peer.hear(2, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))  # the other process has exited
+    peer.receive(2, KeyInUse())
+    assert not peer.protocol.own.guard.is_confirmed
+    peer.receive(2, YourHead(Head(key(1).peer_id, 0, NO_ENTRY)))  # the other process has exited
     peer.wait(CONFIG.confirm_grace_us)
     peer.submit(1)
     peer.link(3, 4, b"", dialled=False)
-    peer.hear(3, KeyInUse())
-    assert peer.protocol.own.permission.is_confirmed
+    peer.receive(3, KeyInUse())
+    assert peer.protocol.own.guard.is_confirmed

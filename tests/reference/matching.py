@@ -87,7 +87,7 @@ class NaiveMarket:
         self.retired: set[bytes] = set()  # keys that were replaced
         self.draws_on: dict[bytes, bytes] = {}  # by replacement key: whose endowment it has
 
-    def forget(self) -> None:
+    def prune(self) -> None:
         """Drop the statuses of closed orders, as a checkpoint does."""
         resting = {order.key for order in self.resting}
         self.statuses = {key: status for key, status in self.statuses.items() if key in resting}

@@ -49,9 +49,9 @@ class RevisedMarket(NaiveMarket):
     def all_statuses(self) -> dict[Key, OrderStatus]:
         return self._pruned | self.statuses
 
-    def forget(self) -> None:
+    def prune(self) -> None:
         self._pruned |= self.statuses
-        super().forget()
+        super().prune()
 
     def fits(self, market: Market) -> bool:
         """Return whether every resting order can be expressed in these units."""
@@ -213,7 +213,7 @@ class NaiveListings:
     def on_checkpoint(self) -> None:
         """Before the upgrade, a checkpoint carries neither approvals nor trades."""
         for market in self.markets.values():
-            market.forget()
+            market.prune()
             if not self.is_upgraded:
                 market.ledger_first = market.trades
         if not self.is_upgraded:

@@ -14,7 +14,7 @@ import pytest
 from released.contents import contents, described, differences, placed
 from released.stores import CONTINUED_STORES, RELEASES, STORES, Released, command, load_store, named
 from released.write import LONG, READ_AT_S, limit
-from support.trio_peers import told_so_far
+from support.trio_peers import drain_events
 from support.virtual_time import run_in_virtual_time
 
 import gossipbook as gb
@@ -80,7 +80,7 @@ def test_peer_resumes_trading_and_persists_the_result(released: Released) -> Non
         async with released.opening(READ_AT_S + DAY_S) as peer:
             if peer.genesis.witnesses:
                 async with peer.subscribe("BTC-USD", since=final_position) as updates:
-                    first, *others = await told_so_far(updates)
+                    first, *others = await drain_events(updates)
                     assert first.final == () and first.final_position == final_position
                     events = [event for other in others for event in other.final]
                     assert all(getattr(event, "reason", "") == "expired" for event in events)

@@ -23,7 +23,7 @@ from released.readout import readout, resume
 from released.surface import one_line_each
 from released.users_aggregates import Turnover, Volume
 from released.write import CLUB, IDS, LONG, MARKETS, OPEN, Desk, limit, run, write_packed
-from support.trio_peers import told_so_far
+from support.trio_peers import drain_events
 
 import gossipbook as gb
 from gossipbook.market_data import Aggregate, Candles, Depth, Positions, Windows
@@ -117,7 +117,7 @@ async def record(scratch: Path) -> Recording:
         await desk.all_kinds(alice, bob)
 
         results = await results_of(alice)
-        return Recording(results, await told_so_far(stream), alice.history(MARKET))
+        return Recording(results, await drain_events(stream), alice.history(MARKET))
 
 
 async def results_of(peer: gb.Peer) -> dict[str, Any]:

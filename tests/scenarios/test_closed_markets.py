@@ -22,8 +22,8 @@ def test_closed_market_is_not_polled_for_expiries(monkeypatch: pytest.MonkeyPatc
     order("OPEN")
     assert [peer.replica.market("CLOSED").engine.resting_count for peer in cluster.peers] == [1, 1]
     polls: list[object] = []
-    monkeypatch.setattr(MarketReplica, "end_orders", lambda market, **_: polls.append(market))
-    monkeypatch.setattr(MatchingEngine, "next_end", lambda engine, _: polls.append(engine))
+    monkeypatch.setattr(MarketReplica, "expire_orders", lambda market, **_: polls.append(market))
+    monkeypatch.setattr(MatchingEngine, "next_expiry", lambda engine, _: polls.append(engine))
     order("OPEN")
     assert polls == []
     assert cluster.peers[1].replica.market("OPEN").final_count == 2

@@ -6,7 +6,7 @@ import pytest
 from reference.replay import replay_of
 from support.late_activation import RollingUpgrade
 from support.ledger_checks import check_against_replay
-from support.readers import FinalOrders, Readers, ends_in
+from support.readers import FinalOrders, Readers, expired_orders_in
 from support.scenario import events_of
 from support.web_readers import WebReaders
 
@@ -91,7 +91,7 @@ def test_readers_get_each_final_event_once_across_halt_close_and_reopening(pause
     cluster.run_for(1 + pause_s)
     relist(cluster, "0.5", clear="closes")
     trade(cluster)
-    assert ends_in(readers.final["X"]) == [halted, closed]
+    assert expired_orders_in(readers.final["X"]) == [halted, closed]
     trades = [event for event in readers.final["X"] if isinstance(event, gb.Trade)]
     assert len(trades) == 3 and trades == cluster.peers[0].ledger("X")
     assert len(cluster.peers[BUYER].fills("X", final=True, since=0)) == 3

@@ -89,7 +89,7 @@ def situation_of(peer: gb.Peer) -> str:
     if not pending:
         return "answered" if OURS in prices_at(peer) else "outside"
     if own.is_queued(pending[-1]):
-        return "queued" if own.permission.is_confirmed else "unconfirmed"
+        return "queued" if own.guard.is_confirmed else "unconfirmed"
     return "in flight"
 
 
@@ -128,7 +128,7 @@ async def cancel_submit_at_every_step(
                 where=partial(situation_of, harness.alice),
             )
             await check_submit(harness, attempt, others)
-        if not attempt.struck:
+        if not attempt.was_interrupted:
             assert not attempt.cancelled
             break
         outcomes.setdefault(attempt.situation, set()).add(outcome_of(attempt))
@@ -221,7 +221,7 @@ async def test_cancelling_one_queued_submit_does_not_affect_the_others() -> None
     situations = set()
     for step_count in itertools.count():
         attempt = await cancel_one_of_many(step_count)
-        if not attempt.struck:
+        if not attempt.was_interrupted:
             break
         situations.add(attempt.situation)
     assert situations >= {"queued", "in flight"}
@@ -277,7 +277,7 @@ async def read_updates(peer: gb.Peer) -> None:
     ledger = Ledger()
     async with peer.subscribe() as updates:
         for _ in range(4):  # two snapshots, and two updates
-            ledger.take(await anext(updates))
+            ledger.apply(await anext(updates))
 
 
 async def read_events(peer: gb.Peer) -> None:
@@ -293,7 +293,7 @@ async def follow(
     async with peer.subscribe() as updates:
         task_status.started()
         async for update in updates:
-            ledger.take(update)
+            ledger.apply(update)
 
 
 async def submit_two(peer: gb.Peer) -> None:
@@ -336,7 +336,7 @@ async def test_cancelled_reader_leaks_no_subscription(
     situations = set()
     for step_count in itertools.count():
         attempt = await cancel_a_reader(step_count, read, has_other_reader=has_other_reader)
-        if not attempt.struck:
+        if not attempt.was_interrupted:
             break
         situations.add(attempt.situation)
     assert len(situations) >= 4, "cancelled at several of its own checkpoints"
@@ -421,7 +421,7 @@ async def test_cancelled_peer_releases_its_store_and_address(kind: str, tmp_path
         attempt = await cancel_peer_run(
             step_count, store if kind == "memory" else SqliteStore(path)
         )
-        if not attempt.struck:
+        if not attempt.was_interrupted:
             break
         stages[attempt.situation] += 1
     assert set(stages) == {"opening", "open", "submitted", "closing"}

@@ -7,9 +7,9 @@ from gossipbook.errors import ClockError, IdentityForked, OwnHeadUnconfirmed, Wr
 from gossipbook.gossip.config import GossipConfig
 from gossipbook.gossip.interface import Submit
 from gossipbook.log.clock import Instant, NetworkClock, hlc_milliseconds
-from gossipbook.log.entry import NO_ENTRY, signature_is_good
+from gossipbook.log.entry import NO_ENTRY, signature_is_valid
 from gossipbook.replica.replica import Replica
-from gossipbook.signing.guard import Permission, Standing
+from gossipbook.signing.guard import KeyState, SigningGuard
 from gossipbook.signing.own_log import InFlight, OwnLog
 
 NOW = Instant(1_000_000, START_MS * 1_000 + 5_000_000)
@@ -23,9 +23,9 @@ class Harness:
         self.author = TestAuthor(1)
         self.replica = Replica(GENESIS)
         self.clock = NetworkClock()
-        standing = Standing.CONFIRMED if confirmed else Standing.UNCONFIRMED
-        permission = Permission(self.author.author, self.replica, self.clock, standing)
-        self.own = OwnLog(self.author.keypair, self.replica, self.clock, GossipConfig(), permission)
+        standing = KeyState.CONFIRMED if confirmed else KeyState.UNCONFIRMED
+        guard = SigningGuard(self.author.author, self.replica, self.clock, standing)
+        self.own = OwnLog(self.author.keypair, self.replica, self.clock, GossipConfig(), guard)
 
     def take(self, now: Instant = NOW) -> InFlight:
         batch, refused = self.own.take_batch(now)
@@ -33,7 +33,7 @@ class Harness:
         return batch
 
     def commit(self) -> None:
-        self.replica.add([self.own.landed().entry], local_ms=NOW_MS)
+        self.replica.add([self.own.on_persisted().entry], local_ms=NOW_MS)
 
 
 def test_queued_submits_share_one_entry() -> None:
@@ -44,7 +44,7 @@ def test_queued_submits_share_one_entry() -> None:
     assert batch.submits == [(1, 0), (2, 2)]
     assert decode_payload(batch.entry.payload, 2) == (buy(1), buy(2), buy(3))
     assert (batch.entry.seq, batch.entry.prev) == (0, NO_ENTRY)
-    assert signature_is_good(batch.entry.author, batch.entry.id, batch.entry.signature)
+    assert signature_is_valid(batch.entry.author, batch.entry.id, batch.entry.signature)
     assert hlc_milliseconds(batch.entry.hlc) == NOW_MS
     assert harness.own.queued_count == 0
 
@@ -100,10 +100,10 @@ def test_nothing_is_signed_before_own_head_is_confirmed() -> None:
     assert harness.own.next_deadline_us() == deadline_us
     assert harness.own.expired(deadline_us - 1) == []
     assert harness.own.expired(deadline_us) == [1]
-    obstacle = harness.own.permission.obstacle(["nobody answers at x:1"])
+    obstacle = harness.own.guard.obstacle(["nobody answers at x:1"])
     assert type(obstacle) is OwnHeadUnconfirmed and "nobody answers at x:1" in str(obstacle)
-    harness.own.permission.confirm()
-    assert harness.own.permission.obstacle([]) is None
+    harness.own.guard.confirm()
+    assert harness.own.guard.obstacle([]) is None
     assert harness.own.next_deadline_us() is None
     assert [token for token, _ in harness.take().submits] == [2]
 
@@ -144,10 +144,10 @@ def test_clock_error_identifies_future_dated_entry_and_retry_time() -> None:
     ahead_ms = NOW_MS + 7_200_000
     for author, name in ((TestAuthor(1), "entry 0 of this key"), (TestAuthor(2), "entry 0 of ")):
         harness = Harness()
-        assert harness.own.permission.clock_error(ahead) is None
+        assert harness.own.guard.clock_error(ahead) is None
         harness.replica.add([author.write(hlc=at(7_205_000))], local_ms=ahead_ms)
-        assert harness.own.permission.clock_error(ahead) is None
-        error = harness.own.permission.clock_error(NOW)
+        assert harness.own.guard.clock_error(ahead) is None
+        error = harness.own.guard.clock_error(NOW)
         assert isinstance(error, ClockError) and str(error).startswith(name)
         assert "dated 2026-01-01 02:00:05 UTC, and it is 2026-01-01 00:00:05 UTC" in str(error)
         assert "The key is good: submit again at that time" in str(error)
@@ -156,7 +156,7 @@ def test_clock_error_identifies_future_dated_entry_and_retry_time() -> None:
 def test_clock_error_before_network_start_gives_start_time() -> None:
     harness = Harness()
     for early_ms, may_sign in ((500, True), (501, False), (3_600_000, False)):
-        error = harness.own.permission.clock_error(Instant(0, (START_MS - early_ms) * 1_000))
+        error = harness.own.guard.clock_error(Instant(0, (START_MS - early_ms) * 1_000))
         assert (error is None) == may_sign
     assert "begins at 2026-01-01 00:00:00 UTC, and it is 2025-12-31 23:00:00 UTC" in str(error)
 
@@ -178,10 +178,10 @@ def test_submit_waits_for_clock_only_if_it_catches_up_within_timeout() -> None:
 def test_nothing_is_signed_while_clock_jump_is_unconfirmed() -> None:
     harness = Harness()
     harness.clock.update([0])
-    harness.clock.look(NOW)
+    harness.clock.detect_jump(NOW)
     harness.own.submit(Submit(1, (buy(1),)), NOW.monotonic_us)
     jumped = NOW._replace(wall_us=NOW.wall_us + 7_200_000_000)
-    harness.clock.look(jumped)
+    harness.clock.detect_jump(jumped)
     assert harness.own.take_batch(jumped) == (None, [])
     late = jumped._replace(monotonic_us=NOW.monotonic_us + GossipConfig().confirm_timeout_us)
     batch, ((_, error),) = harness.own.take_batch(late)
@@ -199,27 +199,27 @@ def test_entry_is_dated_after_all_applied_entries() -> None:
 
 def test_own_entries_from_elsewhere_block_signing_only_after_first_local_write() -> None:
     harness = Harness()
-    harness.own.permission.saw_entries_elsewhere()
-    assert not harness.own.permission.is_forked and harness.own.permission.obstacle([]) is None
+    harness.own.guard.on_own_entries()
+    assert not harness.own.guard.is_forked and harness.own.guard.obstacle([]) is None
     harness.own.submit(Submit(1, (buy(1),)), 0)
     harness.take()
-    harness.own.permission.saw_entries_elsewhere()
-    assert not harness.own.permission.is_forked, "the write may still be rolled back"
-    harness.own.landed()
-    harness.own.permission.saw_entries_elsewhere()
-    assert not harness.own.permission.is_forked, "no fork is proven, so the key is usable"
+    harness.own.guard.on_own_entries()
+    assert not harness.own.guard.is_forked, "the write may still be rolled back"
+    harness.own.on_persisted()
+    harness.own.guard.on_own_entries()
+    assert not harness.own.guard.is_forked, "no fork is proven, so the key is usable"
     for _ in range(2):
-        error = harness.own.permission.obstacle([])
+        error = harness.own.guard.obstacle([])
         assert type(error) is OwnHeadUnconfirmed and "stop one of the two" in str(error)
         harness.own.submit(Submit(2, (buy(1),)), 0)
         batch, ((_, error),) = harness.own.take_batch(NOW)
         assert batch is None and type(error) is OwnHeadUnconfirmed
-        harness.own.permission.confirm()  # no link can rule out that the other process still runs
+        harness.own.guard.confirm()  # no link can rule out that the other process still runs
 
 
 def test_forked_identity_refuses_every_submit() -> None:
     harness = Harness()
-    harness.own.permission._standing = Standing.FORKED
+    harness.own.guard._key_state = KeyState.FORKED
     for token in (1, 2):
         harness.own.submit(Submit(token, (buy(1),)), 0)
     batch, refused = harness.own.take_batch(NOW)

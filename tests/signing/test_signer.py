@@ -263,7 +263,7 @@ def test_received_own_entries_are_persisted_before_next_signed_entry() -> None:
     peer = Peer(StoredState(own_log(3), own_length=3), bootstrap=[b"x:1"])
     peer.handle(LinkUp(1, OTHER_PEER[0], None, False))
     peer.receive(*own_log(5)[3:])
-    peer.protocol.own.permission.confirm()
+    peer.protocol.own.guard.confirm()
     assert signed(peer.submit(1)) == [3, 4, 5]
     peer.check_disk()
 

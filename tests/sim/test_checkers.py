@@ -139,9 +139,9 @@ def test_check_replay_detects_a_command_that_is_in_no_log(cluster: gb.sim.Cluste
 def test_check_bounds_detects_exceeded_limits(cluster: gb.sim.Cluster) -> None:
     protocol = cluster.peers[1].running
     author = cluster.peers[0].peer_id
-    protocol._fetching._requests.on_order[author] = [Range(1, 0, 1, 0)] * 5
+    protocol._fetching._requests.in_flight[author] = [Range(1, 0, 1, 0)] * 5
     assert_fails(check_bounds, cluster, "peer 1: fetches of .*: 5, where at most 4 are allowed")
-    del protocol._fetching._requests.on_order[author]
+    del protocol._fetching._requests.in_flight[author]
     link = protocol.links[0]
     protocol._relay.verifying_bytes[link] = 1 << 30
     assert_fails(check_bounds, cluster, "bytes being verified")

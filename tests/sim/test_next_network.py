@@ -6,7 +6,7 @@ import pytest
 from support.scenario import limit
 
 import gossipbook as gb
-from gossipbook.continuation.last_word import SAID
+from gossipbook.continuation.last_word import LAST_WORD_SIGNED
 from gossipbook.sim import Cluster
 from gossipbook.sim.checkers import check_equal
 
@@ -76,8 +76,8 @@ def test_witness_never_votes_after_its_last_word_even_after_a_witness_set_change
         cluster.approve(index, gb.Admit(cluster.peers[5].peer_id))
     cluster.run_for(20)
     assert len(cluster.peers[1].replica.sealed.membership.witnesses) == 6
-    assert not cluster.peers[1].running.witnessing.sealing.may_vote
-    assert cluster.peers[1].store.votes_from == SAID
+    assert not cluster.peers[1].running.consensus.sealing.may_vote
+    assert cluster.peers[1].store.votes_from == LAST_WORD_SIGNED
 
 
 def test_witness_that_lost_its_store_votes_again_if_the_quorum_is_unanimous() -> None:

@@ -196,7 +196,7 @@ class StoreSuite:
             stored = await load_from(place)
             check_entries(stored, expected)
             assert by_id(stored.proofs) == by_id(proofs)
-            if not attempt.struck:
+            if not attempt.was_interrupted:
                 break
         assert cancelled > 0
 
@@ -270,7 +270,7 @@ class StoreSuite:
                 attempt = await cancelled_after(step_count, partial(ledger.put, blocks))
                 assert attempt.error is None
                 assert await held(ledger, blocks) == ([] if attempt.cancelled else blocks)
-                if not attempt.struck:
+                if not attempt.was_interrupted:
                     break
         assert step_count > 0
 

@@ -7,7 +7,7 @@ from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.storage.member_names import remembered_names, save_names
+from gossipbook.storage.member_names import load_member_names, save_names
 
 ALICE, BOB, CAROL = (keypair(number).peer_id for number in (1, 2, 3))
 
@@ -25,20 +25,20 @@ async def test_cached_names_are_updated_and_survive_unnamed_genesis(tmp_path: Pa
     await open_once(store, {"alice": ALICE, "bob": BOB})
     await open_once(store, {"alice": ALICE, "robert": BOB})
     await open_once(store, [ALICE, BOB])
-    assert remembered_names(store) == {ALICE: "alice", BOB: "robert"}
+    assert load_member_names(store) == {ALICE: "alice", BOB: "robert"}
 
 
 def test_former_member_keeps_its_name_until_another_key_takes_it(tmp_path: Path) -> None:
     store = tmp_path / "me.db"
     save_names(store, {ALICE: "alice", BOB: "bob"})
     save_names(store, {CAROL: "Bob"})
-    assert remembered_names(store) == {ALICE: "alice", CAROL: "Bob"}
+    assert load_member_names(store) == {ALICE: "alice", CAROL: "Bob"}
 
 
 def test_corrupt_and_cut_off_lines_are_ignored(tmp_path: Path) -> None:
     lines = f"{ALICE.hex()} alice\n{BOB.hex()} b\xffb\n{CAROL.hex()} car"
     (tmp_path / "me.db.members").write_text(lines, "latin-1")
-    assert remembered_names(tmp_path / "me.db") == {ALICE: "alice"}
+    assert load_member_names(tmp_path / "me.db") == {ALICE: "alice"}
 
 
 @virtual_time

@@ -22,7 +22,7 @@ T = TypeVar("T")
 class Attempt(Generic[T]):
     """One run of an operation under ``cancelled_after``."""
 
-    struck: bool
+    was_interrupted: bool
     """Whether the cancellation arrived before the operation finished."""
     cancelled: bool
     """Whether the operation raised ``Cancelled``."""
@@ -87,6 +87,6 @@ class _StepCanceller(trio.abc.Instrument):
 
     def cancel_if_due(self) -> None:
         if self._steps_left == 0:
-            self._attempt.struck = True
+            self._attempt.was_interrupted = True
             self._attempt.situation = self._where()
             self._scope.cancel()

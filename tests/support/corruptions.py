@@ -68,7 +68,7 @@ DETECTED: dict[str, Corruption] = {
 
 REPLACED: dict[str, Corruption] = {
     "states": lambda engine: engine._states.pop(_last(engine).key),
-    "expiries": lambda engine: engine._ends.clear(),
+    "expiries": lambda engine: engine._expiries.clear(),
 }
 """Corruptions of lookup tables, which the next engine rebuilds."""
 

@@ -4,7 +4,7 @@ from contextlib import asynccontextmanager
 
 import trio
 from support.scenario import limit
-from support.trio_peers import Lives, until
+from support.trio_peers import PeerTasks, until
 
 import gossipbook as gb
 from gossipbook.merkle import hash_bytes
@@ -27,12 +27,12 @@ class Group:
             members=[key_of(name).peer_id for name in members],
             witnesses=[key_of(name).peer_id for name in witnesses],
         )
-        self.lives = Lives(nursery)
+        self.tasks = PeerTasks(nursery)
         self._names = {key_of(name).peer_id: name for name in members}
         self._seed = seed
 
     def __getitem__(self, name):
-        return self.lives.running[name]
+        return self.tasks.running[name]
 
     async def start(self, name, *bootstrap, **options):
         transport = self.network.transport(name, dialable=not name.startswith("home"))
@@ -41,10 +41,10 @@ class Group:
             key_of(name),
             transport=transport,
             bootstrap=bootstrap,
-            seed=self._seed + len(self.lives.running),
+            seed=self._seed + len(self.tasks.running),
             **options,
         )
-        return await self.lives.begin(name, opening)
+        return await self.tasks.begin(name, opening)
 
     def links(self, name):
         """Return the relay of each link of this peer, by name; None for a direct link."""

@@ -6,11 +6,11 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from support.witness_stories import STEPS, ChangingScenario, WitnessScenario
+from support.witness_scenarios import STEPS, ChangingScenario, WitnessScenario
 
-from gossipbook.continuation.last_word import LastWord, words_needed
+from gossipbook.continuation.last_word import LastWord, last_words_needed
 from gossipbook.continuation.migration import last_word_in, replica_of
-from gossipbook.continuation.state import end_by_words
+from gossipbook.continuation.state import end_by_last_words
 from gossipbook.errors import UsageError
 from gossipbook.identity import short
 from gossipbook.randomness import SeededRandom
@@ -87,7 +87,7 @@ class ReportedSeals:
             maker = candidates.pop()
             replica = replica_of(cluster.genesis, maker.store, maker.peer_id)
             try:
-                end = end_by_words(replica, maker.store, [words[peer.index] for peer in group])
+                end = end_by_last_words(replica, maker.store, [words[peer.index] for peer in group])
                 break
             except UsageError as error:
                 errors[maker] = str(error)
@@ -114,5 +114,6 @@ def _intersects_every_quorum(group: list[SimulatedPeer], deciders: list[Membersh
     """Return whether the group intersects every quorum of each membership."""
     keys = {peer.peer_id for peer in group}
     return all(
-        len(keys & set(membership.witnesses)) >= words_needed(membership) for membership in deciders
+        len(keys & set(membership.witnesses)) >= last_words_needed(membership)
+        for membership in deciders
     )

@@ -54,15 +54,15 @@ class RollingUpgrade(Cluster):
             self._count_recoveries(peer)
 
     def _count_recoveries(self, peer: SimulatedPeer) -> None:
-        replica, sums = peer.replica, peer.running.agreed_sums
-        go_on_from, obtain, lacked = replica.go_on_from, sums.obtain, set()
+        replica, sums = peer.replica, peer.running.trade_totals
+        install_checkpoint, obtain, lacked = replica.install_checkpoint, sums.obtain, set()
 
         def counted_install(checkpoint: Any, **kwargs: Any) -> Any:
             if checkpoint.number <= replica.sealed.number:
-                return go_on_from(checkpoint, **kwargs)
+                return install_checkpoint(checkpoint, **kwargs)
             self.tally["state syncs"] += 1
             extension, counts = checkpoint.extension, _final_trade_counts(replica)
-            updates = go_on_from(checkpoint, **kwargs)
+            updates = install_checkpoint(checkpoint, **kwargs)
             self._note_lost_positions(replica.sealed.membership)
             ledgers = zip(extension.ledgers, counts, strict=False) if extension else ()
             if extension is None or any(count < ledger.first for ledger, count in ledgers):
@@ -76,7 +76,7 @@ class RollingUpgrade(Cluster):
                 self.tally["upgrade seals met without the positions"] += 1
             return has_sums
 
-        replica.go_on_from, sums.obtain = counted_install, counted_obtain
+        replica.install_checkpoint, sums.obtain = counted_install, counted_obtain
 
     def _note_lost_positions(self, membership: Any) -> None:
         witnesses = [peer for peer in self.correct_peers if peer.peer_id in membership.witnesses]

@@ -19,7 +19,7 @@ class Ledger:
         self.update_count = 0
         self.busted_count = 0
 
-    def take(self, update: gb.Update) -> None:
+    def apply(self, update: gb.Update) -> None:
         """Apply the next update. The first update of each market is a snapshot of its history."""
         known = self.events.get(update.market)
         if known is None:

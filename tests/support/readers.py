@@ -160,7 +160,7 @@ class Readers(AtEachPeer):
         replica = peer.replica.market(market)
         for stopped in list(self._stopped):
             symbol, position, count = stopped
-            if symbol != market or not replica.has_come_to(position):
+            if symbol != market or not replica.has_reached(position):
                 continue
             self._stopped.remove(stopped)
             try:
@@ -222,7 +222,7 @@ class FinalOrders:
             assert self._closed.setdefault(order_id, status) == status, "conflicting final statuses"
 
 
-def ends_in(events: Iterable[Event]) -> list[OrderId]:
+def expired_orders_in(events: Iterable[Event]) -> list[OrderId]:
     """Return the order id of each expiry event, including duplicates."""
     return [
         event.order_id

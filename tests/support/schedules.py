@@ -120,7 +120,7 @@ def check_final(run: ScheduleRun, *, within_s: int = 10) -> None:
         and peer.correct
         and not peer.rolled_back
         # A disk that was full until the crash has lost state too.
-        and peer.running.witnessing.sealing.votes_from == 1
+        and peer.running.consensus.voting.votes_from == 1
     ]
     if len(witnesses) - len(intact) > (len(witnesses) - 1) // 3:
         return
@@ -184,7 +184,7 @@ def _common_suffixes(
     first: SimulatedPeer, other: SimulatedPeer, symbol: str, left: list[Any], right: list[Any]
 ) -> tuple[list[Any], list[Any]]:
     """Return the suffixes of the two lists that neither peer has pruned."""
-    if not any(peer.replica.market(symbol).forgotten_count for peer in (first, other)):
+    if not any(peer.replica.market(symbol).pruned_count for peer in (first, other)):
         return left, right
     return _newest(left, right[-len(left) :]), _newest(right, left[-len(right) :])
 
@@ -210,7 +210,7 @@ def _check_receipts(run: ScheduleRun, peers: list[SimulatedPeer], due_ms: int) -
             entry.id: entry for log in peer.replica.logs.values() for entry in log.entries
         }
         has_pruned = any(
-            peer.replica.market(market.symbol).forgotten_count for market in run.genesis.markets
+            peer.replica.market(market.symbol).pruned_count for market in run.genesis.markets
         )
         commands = {
             record.command_id
@@ -351,7 +351,7 @@ def _check_fork_proofs(run: ScheduleRun, peers: list[SimulatedPeer]) -> None:
             )
 
 
-def what_bit(run: ScheduleRun) -> Counter[str]:
+def count_fault_effects(run: ScheduleRun) -> Counter[str]:
     """Return how often each kind of fault took effect in a run."""
     counters = run.cluster.counters
     return Counter(

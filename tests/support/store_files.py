@@ -44,12 +44,12 @@ def folder_in_memory() -> Iterator[Path]:
 EMPTY_WRITE = Write()
 
 
-def encoded(sealing: Write | StoredState) -> list[bytes]:
+def encoded(voting: Write | StoredState) -> list[bytes]:
     """Return the encoded side-branch entries, seals and votes of a write or a loaded store."""
     return [
-        *[encode_run([entry]) for entry in sealing.asides],
-        *[seal.encode() for seal in sealing.seals],
-        *[pack_votes([vote]) for vote in sealing.votes],
+        *[encode_run([entry]) for entry in voting.asides],
+        *[seal.encode() for seal in voting.seals],
+        *[pack_votes([vote]) for vote in voting.votes],
     ]
 
 
@@ -61,7 +61,7 @@ class Contents:
     proofs: frozenset[bytes] = frozenset()
     peers: frozenset[tuple[PeerId, bytes]] = frozenset()
     clock_high_water: int = 0
-    sealing: frozenset[bytes] = frozenset()
+    voting: frozenset[bytes] = frozenset()
     """Encoded seals, votes, and side-branch entries."""
     vouched: frozenset[bytes] = frozenset()
 
@@ -71,7 +71,7 @@ class Contents:
         proofs: Iterable[ForkProof] = (),
         clock_high_water: int = 0,
         peers: Iterable[tuple[PeerId, bytes]] = (),
-        sealing: Write | StoredState = EMPTY_WRITE,
+        voting: Write | StoredState = EMPTY_WRITE,
     ) -> Contents:
         """Return the contents after these items have been written too."""
         logs = dict(self.logs)
@@ -83,8 +83,8 @@ class Contents:
             proofs=self.proofs | {proof.encode() for proof in proofs},
             peers=frozenset({**dict(self.peers), **dict(peers)}.items()),
             clock_high_water=max(self.clock_high_water, clock_high_water),
-            sealing=self.sealing | frozenset(encoded(sealing)),
-            vouched=self.vouched | {certificate.encode() for certificate in sealing.vouched},
+            voting=self.voting | frozenset(encoded(voting)),
+            vouched=self.vouched | {certificate.encode() for certificate in voting.vouched},
         )
 
     def length(self, author: PeerId = OWNER) -> int:
@@ -96,7 +96,7 @@ class Contents:
             all(log == whole.logs.get(author, ())[: len(log)] for author, log in self.logs.items())
             and self.proofs <= whole.proofs
             and self.peers <= whole.peers
-            and self.sealing <= whole.sealing
+            and self.voting <= whole.voting
             and self.vouched <= whole.vouched
         )
 
@@ -109,7 +109,7 @@ def contents_of(loaded: StoredState) -> Contents:
     peers = loaded.peers.items()
     found = NOTHING.after(loaded.entries, loaded.proofs, loaded.clock_high_water, peers, loaded)
     if not loaded.damage:
-        assert len(found.sealing) == len(encoded(loaded)), "a seal or a vote was loaded twice"
+        assert len(found.voting) == len(encoded(loaded)), "a seal or a vote was loaded twice"
         assert len(found.proofs) == len(loaded.proofs), f"a proof was loaded twice: {loaded.proofs}"
         assert len(found.vouched) == len(loaded.vouched), (
             "a checkpoint certificate was loaded twice"
@@ -132,17 +132,17 @@ class FilledStore:
         proofs: Sequence[ForkProof] = (),
         clock_high_water: int = 0,
         peers: Sequence[tuple[PeerId, bytes]] = (),
-        sealing: Write = EMPTY_WRITE,
+        voting: Write = EMPTY_WRITE,
     ) -> None:
         self.file.append(
-            sealing._replace(
+            voting._replace(
                 entries=entries,
                 proofs=proofs,
                 clock_high_water=clock_high_water,
                 peers=dict(peers),
             )
         )
-        after = self.states[-1].after(entries, proofs, clock_high_water, peers, sealing)
+        after = self.states[-1].after(entries, proofs, clock_high_water, peers, voting)
         self.states.append(after)
 
     def found_after(self, path: Path) -> Path:
@@ -172,7 +172,7 @@ def proof_against(number: int) -> ForkProof:
     return proof
 
 
-def sealing_of(number: int) -> Write:
+def consensus_write_of(number: int) -> Write:
     """Return a write with this seal, two votes for it, and a side-branch entry that it covers."""
     author, other = TestAuthor(1), TestAuthor(2)
     aside = author.write(hlc=at(number))
@@ -186,7 +186,7 @@ def sealing_of(number: int) -> Write:
     return Write(asides=[aside], seals=[seal], votes=votes)
 
 
-SEALING = sealing_of(1)
+CONSENSUS_WRITE = consensus_write_of(1)
 
 
 def certificate_by(number: int, *voters: TestAuthor) -> Vouched:
@@ -196,7 +196,7 @@ def certificate_by(number: int, *voters: TestAuthor) -> Vouched:
     return Vouched(number, (OWNER,), bytes([number]) * 32, votes)
 
 
-VOUCHED = [certificate_by(1), certificate_by(2, TestAuthor(1), TestAuthor(2))]
+CERTIFICATES = [certificate_by(1), certificate_by(2, TestAuthor(1), TestAuthor(2))]
 
 
 def checkpoint_after(number: int, *logs: Sequence[Entry]) -> Checkpoint:
@@ -224,7 +224,7 @@ def filled(path: Path) -> Contents:
         store.commit([log[step] for log in logs], clock_high_water=at(step))
     proofs = [proof_against(8), proof_against(9)]
     store.commit((), proofs, at(9), [peer_at(6, "six:7000"), peer_at(7, "seven:7000")])
-    store.commit(sealing=SEALING._replace(vouched=VOUCHED))
+    store.commit(voting=CONSENSUS_WRITE._replace(vouched=CERTIFICATES))
     return store.close()
 
 

@@ -14,7 +14,7 @@ from typing import Any
 
 import trio
 from support.scenario import GENESIS, limit
-from support.trio_peers import Lives, keypair
+from support.trio_peers import PeerTasks, keypair
 
 import gossipbook as gb
 from gossipbook.storage.sqlite.store import OpenSqliteStore
@@ -42,7 +42,7 @@ class SlowStore(gb.SqliteStore):
             yield opened
 
 
-class StoredPeers(Lives):
+class StoredPeers(PeerTasks):
     """Peers by name, which is also the address. "alice 2" has alice's key, but its own store."""
 
     def __init__(self, folder: Path, nursery: trio.Nursery, *, seed: int = 0) -> None:

@@ -88,7 +88,7 @@ class _PeerTask:
     ended: trio.Event = field(default_factory=trio.Event)
 
 
-class Lives:
+class PeerTasks:
     """Peers that each run in their own task, so that they can be stopped individually."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
@@ -129,7 +129,7 @@ class Lives:
             task.ended.set()
 
 
-async def told_so_far(events: gb.Subscription[gb.PeerEvent], kind: type = object) -> list[Any]:
+async def drain_events(events: gb.Subscription[gb.PeerEvent], kind: type = object) -> list[Any]:
     """Drain the subscription's queued events, and return those of this kind."""
     matching: list[Any] = []
     with trio.move_on_after(POLL_S / 10):
@@ -143,46 +143,46 @@ def all_linked(peers: list[gb.Peer]) -> bool:
 
 
 @dataclass(eq=False)
-class Stranger:
+class RawConnection:
     """The test's end of a raw connection to a peer. It records all received messages."""
 
     connection: Connection
-    heard: list[Message] = field(default_factory=list)
+    received: list[Message] = field(default_factory=list)
     hung_up: bool = False
     """Whether the peer has closed the connection."""
 
-    async def say(self, *messages: Message | bytes) -> None:
+    async def send(self, *messages: Message | bytes) -> None:
         """Send messages or raw frames."""
         frames = [item if isinstance(item, bytes) else encode_message(item) for item in messages]
         await self.connection.send(frames)
 
-    def heard_of(self, kind: type[Message]) -> list[Any]:
-        return [message for message in self.heard if isinstance(message, kind)]
+    def received_of(self, kind: type[Message]) -> list[Any]:
+        return [message for message in self.received if isinstance(message, kind)]
 
     async def _listen(self) -> None:
         try:
             while True:
                 for frame in await self.connection.receive():
-                    self.heard.append(decode_message(frame, max_size=len(frame)))
+                    self.received.append(decode_message(frame, max_size=len(frame)))
         except ConnectionLost:
             self.hung_up = True
 
 
 @asynccontextmanager
-async def stranger(
+async def raw_connection(
     network: gb.MemoryNetwork,
     number: int,
     *,
     dial: str,
     genesis: gb.Genesis = GENESIS,
     listens: bool = True,
-) -> AsyncIterator[Stranger]:
+) -> AsyncIterator[RawConnection]:
     """Open a raw connection with ``keypair(number)`` to the peer at ``dial``.
 
     With ``listens=False``, nothing is read from the connection.
     """
     async with network.transport(f"stranger {number}").open(genesis, keypair(number)) as endpoint:
-        remote = Stranger(await endpoint.dial(dial.encode(), None))
+        remote = RawConnection(await endpoint.dial(dial.encode(), None))
         async with trio.open_nursery() as nursery:
             if listens:
                 nursery.start_soon(remote._listen)

@@ -24,7 +24,7 @@ def download_of(checkpoint, before=None):
 def link_of(number, round_trip_us=100_000):
     link = Link(number, bytes([number]) * 32, None, True, 0, GossipConfig())
     link.trips.sent(0, -round_trip_us - 1)
-    link.trips.answered(0, -1)
+    link.trips.on_pong(0, -1)
     return link
 
 
@@ -68,7 +68,7 @@ def test_request_is_repeated_on_its_link_only_after_a_later_pong():
     assert download.plan([link], 0) == [(link, 0)]
     assert download.plan([link], 60_000_000) == []
     link.trips.sent(1, 60_000_000)
-    link.trips.answered(1, 60_100_000)
+    link.trips.on_pong(1, 60_100_000)
     assert download.plan([link], 60_100_000) == [(link, 0)]
 
 

@@ -118,7 +118,10 @@ def test_new_peer_installs_certified_checkpoint() -> None:
         (Handovers(CONTENTS, (FIRST, SIGNED_BY_NON_WITNESS)), "without a quorum's signatures"),
         (Handovers(CONTENTS, (LATEST._replace(votes=STATE_VOTES[:1]),)), "without a quorum's"),
         (Handovers(CONTENTS, (LATEST._replace(contents_hash=bytes(32)),)), "without a quorum's"),
-        (Handovers(CONTENTS[:-1] + b"?", (FIRST, LATEST)), "not those of the signed checkpoint"),
+        (
+            Handovers(CONTENTS[:-1] + b"?", (FIRST, LATEST)),
+            "does not match the certified checkpoint",
+        ),
     ],
 )
 def test_uncertified_checkpoint_drops_link(reply: Handovers, reason: str) -> None:
@@ -132,7 +135,7 @@ def test_chunk_with_wrong_hash_drops_link() -> None:
     newcomer = Newcomer()
     newcomer.receive(HAS_PRUNED_SEAL_1, Handovers(CONTENTS, (FIRST, LATEST)), CHUNKS[0])
     newcomer.receive(Chunk(1, 1, CHECKPOINT.parts[0]))
-    assert "a false part of checkpoint 1" in newcomer.drop_reason and newcomer.seal_number == 0
+    assert "an invalid chunk of checkpoint 1" in newcomer.drop_reason and newcomer.seal_number == 0
 
 
 def test_trusted_checkpoint_needs_no_certificate() -> None:
@@ -148,7 +151,10 @@ def test_peer_with_trusted_checkpoint_rejects_other_checkpoints() -> None:
     assert not another.receive(Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
     assert another.seal_number == 0 and not another.drop_reason
     another.receive(Handovers(CONTENTS, (LATEST,)), *CHUNKS)
-    assert "another checkpoint 1 than we trust" in another.drop_reason and another.seal_number == 0
+    assert (
+        "checkpoint 1 differs from the trusted one" in another.drop_reason
+        and another.seal_number == 0
+    )
     later = Newcomer(trusted=(7, bytes(32)))
     assert later.receive(HAS_PRUNED_SEAL_1) == [GetHandovers(7)]
     assert not later.receive(Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
@@ -236,7 +242,7 @@ def test_forged_chunk_drops_sender_and_is_fetched_from_another_peer() -> None:
     newcomer = cluster.peers[cluster.join()]
     cluster.run_for(3)
     links_lost: list[gb.PeerDown] = events_of(cluster, NEWCOMER, gb.PeerDown)  # type: ignore[assignment]
-    dropped = {event.peer_id for event in links_lost if "a false part" in event.reason}
+    dropped = {event.peer_id for event in links_lost if "an invalid chunk" in event.reason}
     assert dropped and dropped <= {cluster.peers[adversary].peer_id for adversary in (1, 2)}
     cluster.run_until_converged(10)
     assert newcomer.caught_up

@@ -273,7 +273,7 @@ def test_peer_keeps_asking_all_links_for_missing_votes_on_totals() -> None:
     cluster = HoldingCluster(8, seed=0)
     unblocked: set[int] = set()
     cluster.holds = lambda message: (
-        isinstance(message, SumVotes) and cluster._hearing_from not in unblocked
+        isinstance(message, SumVotes) and cluster._last_sender not in unblocked
     )
     trade(cluster, 40, at=range(8))
     cluster.run_for(15)

@@ -7,7 +7,7 @@ import pytest
 import trio
 from released.users_store import PickledStore
 from support.scenario import GENESIS, limit
-from support.trio_peers import keypair, told_so_far
+from support.trio_peers import drain_events, keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -71,7 +71,7 @@ async def test_leave_notifies_other_peers_and_crash_does_not(stop, reason, notic
         await trio.sleep(1.5)
         assert (cluster.peers[1].peers() == []) == noticed_at_once
         await trio.sleep(10)
-        (down,) = await told_so_far(events, gb.PeerDown)
+        (down,) = await drain_events(events, gb.PeerDown)
         assert reason in down.reason
 
 

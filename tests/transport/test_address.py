@@ -7,7 +7,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import gossipbook as gb
-from gossipbook.transport.address import MAX_ADDRESS_BYTES, HostPort, believed, parse, source_of
+from gossipbook.transport.address import (
+    MAX_ADDRESS_BYTES,
+    HostPort,
+    dial_address_of,
+    parse,
+    source_of,
+)
 
 
 @pytest.mark.parametrize(
@@ -97,12 +103,12 @@ def test_is_wildcard_matches_only_unspecified_hosts() -> None:
 def test_dial_address_depends_on_claim_and_observed_host(
     claim: bytes, seen: str, expected: bytes | None
 ) -> None:
-    assert believed(claim, seen) == expected
+    assert dial_address_of(claim, seen) == expected
 
 
 @given(st.binary(max_size=MAX_ADDRESS_BYTES))
 def test_arbitrary_claim_never_yields_wildcard_address(claim: bytes) -> None:
-    answer = believed(claim, "203.0.113.5")
+    answer = dial_address_of(claim, "203.0.113.5")
     if answer is not None:
         assert not parse(answer.decode()).is_wildcard
 

@@ -36,7 +36,7 @@ def test_frames_round_trip_for_any_chunking(
         else:
             received += reader.all_frames()
     assert received == frames
-    assert not reader.is_inside
+    assert not reader.has_buffered_bytes
     assert reader.next_frame() is None
     assert reader.all_frames() == []
 
@@ -46,9 +46,9 @@ def test_reader_reports_buffered_bytes_until_frame_is_returned() -> None:
     inside = []
     for byte in framed([b"abc"]):
         reader.feed(bytes([byte]))
-        inside.append((reader.is_inside, reader.all_frames()))
+        inside.append((reader.has_buffered_bytes, reader.all_frames()))
     assert inside == [(True, [])] * 6 + [(True, [b"abc"])]
-    assert not reader.is_inside
+    assert not reader.has_buffered_bytes
 
 
 def test_frame_of_maximum_size_is_accepted() -> None:

@@ -124,8 +124,8 @@ def test_malformed_hello_is_rejected(frame: bytes) -> None:
 def test_member_of_same_network_is_admitted() -> None:
     for genesis, key in ((OPEN, MALLORY), (CLOSED, ALICE), (CLOSED, BOB)):
         hello = Hello(genesis.network_id, key.peer_id, NONCE)
-        check_hello(hello, genesis, is_welcome=genesis.is_member(hello.peer_id))
-        assert refusal_of(hello, genesis, is_welcome=genesis.is_member(hello.peer_id)) is None
+        check_hello(hello, genesis, is_admitted=genesis.is_member(hello.peer_id))
+        assert refusal_of(hello, genesis, is_admitted=genesis.is_member(hello.peer_id)) is None
 
 
 @pytest.mark.parametrize(
@@ -161,16 +161,16 @@ def test_inadmissible_hello_gets_refusal_with_reason(
     hello: Hello, reason: int, error: type[RemoteError], match: str
 ) -> None:
     with pytest.raises(error, match=match):
-        check_hello(hello, CLOSED, is_welcome=CLOSED.is_member(hello.peer_id))
-    assert refusal_of(hello, CLOSED, is_welcome=CLOSED.is_member(hello.peer_id)) == encode_refusal(
+        check_hello(hello, CLOSED, is_admitted=CLOSED.is_member(hello.peer_id))
+    assert refusal_of(hello, CLOSED, is_admitted=CLOSED.is_member(hello.peer_id)) == encode_refusal(
         reason, CLOSED.network_id
     )
 
 
 def test_one_common_version_is_enough() -> None:
     hello = Hello(CLOSED.network_id, ALICE.peer_id, NONCE, versions=(5, 4))
-    check_hello(hello, CLOSED, is_welcome=CLOSED.is_member(hello.peer_id))
-    assert refusal_of(hello, CLOSED, is_welcome=CLOSED.is_member(hello.peer_id)) is None
+    check_hello(hello, CLOSED, is_admitted=CLOSED.is_member(hello.peer_id))
+    assert refusal_of(hello, CLOSED, is_admitted=CLOSED.is_member(hello.peer_id)) is None
 
 
 # ==================================================================== refusals

@@ -12,10 +12,10 @@ from gossipbook.errors import UsageError
 from gossipbook.randomness import SeededRandom
 from gossipbook.transport.link_model import (
     NO_PARTITION,
-    Chances,
     Link,
     LinkModel,
     Partition,
+    RandomStreams,
     trip_us,
 )
 
@@ -133,7 +133,7 @@ def test_same_seed_gives_same_arrivals_after_minimum_delay(seed, messages) -> No
 
 
 def test_named_random_streams_are_independent() -> None:
-    streams, alone = Chances(SeededRandom(1)), Chances(SeededRandom(1))
+    streams, alone = RandomStreams(SeededRandom(1)), RandomStreams(SeededRandom(1))
     draws = []
     for _ in range(5):
         streams.of(2, 1).bits(64)
@@ -142,12 +142,12 @@ def test_named_random_streams_are_independent() -> None:
     assert draws == [alone.of(1, 2).bits(64) for _ in range(5)]
     names = [(1, 2), (2, 1), (1, "2"), (1, b"2"), (12,), (1, 2, 3)]
     assert len({streams.of(*name).bits(64) for name in names}) == len(names)
-    assert Chances(SeededRandom(2)).of(1, 2).bits(64) != draws[0]
+    assert RandomStreams(SeededRandom(2)).of(1, 2).bits(64) != draws[0]
 
 
 def test_draws_are_uniform_within_and_across_streams() -> None:
     """A link model reads four numbers of 16 bits from each draw."""
-    streams = Chances(SeededRandom(1))
+    streams = RandomStreams(SeededRandom(1))
     along = [streams.of("one").bits(64) for _ in range(8_000)]
     across = [streams.of(sender, 0).bits(64) for sender in range(8_000)]
     for draws in (along, across):

@@ -10,7 +10,14 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 import trio
-from hostile.strangers import Target, answering, hello_of, hung_up, intruding, knocking
+from hostile.attackers import (
+    Target,
+    authenticated_connection,
+    hello_of,
+    read_until_closed,
+    serving,
+    tls_connection,
+)
 from support.loopback import loopback_only
 from support.trio_peers import keypair, until
 from support.virtual_time import real_time
@@ -197,7 +204,7 @@ async def test_tls_sessions_are_never_resumed() -> None:
     context = dialler_context()
     async with make().open(GENESIS, keypair(2)) as listener:
         for _ in range(2):
-            async with knocking(target_of(listener), context=context) as knock:
+            async with tls_connection(target_of(listener), context=context) as knock:
                 await knock.prove()
                 await listener.accept()
                 assert not knock.stream.session_reused
@@ -220,7 +227,7 @@ async def test_non_tls_listener_is_unreachable(answer: bytes) -> None:
         await stream.receive_some()
         await stream.aclose()
 
-    async with answering(serve, tls=False) as address:
+    async with serving(serve, tls=False) as address:
         with pytest.raises(Unreachable, match="closed the connection during the handshake"):
             await _dial(address)
 
@@ -230,7 +237,7 @@ async def test_silent_listener_times_out_as_unreachable(
     speaks_tls: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tls, "HANDSHAKE_S", 0.2)
-    async with answering(hung_up, tls=speaks_tls) as address:
+    async with serving(read_until_closed, tls=speaks_tls) as address:
         with pytest.raises(Unreachable, match="did not complete the handshake within"):
             await _dial(address)
 
@@ -260,9 +267,9 @@ async def test_invalid_handshake_raises_remote_error_before_dialler_signs(
     async def serve(stream: trio.abc.Stream) -> None:
         received.append(await stream.receive_some())
         await stream.send_all(framed(frames))
-        received.append(await hung_up(stream))
+        received.append(await read_until_closed(stream))
 
-    async with answering(serve) as address:
+    async with serving(serve) as address:
         with pytest.raises(RemoteError, match=match):
             await _dial(address, genesis)
         await until(lambda: len(received) == 2, "the dialler hung up")
@@ -285,7 +292,7 @@ async def test_maximum_frame_arrives_and_oversized_frame_is_a_violation(
         nursery.start_soon(pair.near.send, [bytes(MAX_FRAME_BYTES)])
         (frame,) = await receive_frames(pair.far, 1)
     assert len(frame) == MAX_FRAME_BYTES
-    async with intruding(target_of(pair.listener)) as intruder:
+    async with authenticated_connection(target_of(pair.listener)) as intruder:
         far = await pair.listener.accept()
         await intruder.stream.send_all((MAX_FRAME_BYTES + 1).to_bytes(4, "big"))
         with (
@@ -298,11 +305,11 @@ async def test_maximum_frame_arrives_and_oversized_frame_is_a_violation(
 async def test_first_frames_may_arrive_together_with_last_proof() -> None:
     async with (
         make().open(GENESIS, keypair(2)) as listener,
-        knocking(target_of(listener)) as knock,
+        tls_connection(target_of(listener)) as knock,
     ):
-        await knock.say_hello()
+        await knock.exchange_hellos()
         long = bytes(50_000)  # longer than any frame of a handshake
-        await knock.say(knock.proof(), b"first", long)
+        await knock.send(knock.proof(), b"first", long)
         with trio.fail_after(TIMEOUT_S):
             far = await listener.accept()
         assert await receive_frames(far, 2) == [b"first", long]
@@ -311,11 +318,11 @@ async def test_first_frames_may_arrive_together_with_last_proof() -> None:
 async def test_frame_above_minimum_rate_may_exceed_frame_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(tls, "FRAME_PATIENCE_S", 0.2)
+    monkeypatch.setattr(tls, "FRAME_TIMEOUT_S", 0.2)
     monkeypatch.setattr(tls, "MIN_BYTES_PER_S", 1_000)
     async with (
         make().open(GENESIS, keypair(2)) as listener,
-        intruding(target_of(listener)) as slow,
+        authenticated_connection(target_of(listener)) as slow,
         trio.open_nursery() as nursery,
     ):
         far = await listener.accept()
@@ -334,10 +341,10 @@ async def test_byte_noticed_after_frame_deadline_is_a_violation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The event loop was busy, so it sees the byte and the expired deadline together."""
-    monkeypatch.setattr(tls, "FRAME_PATIENCE_S", 0.1)
+    monkeypatch.setattr(tls, "FRAME_TIMEOUT_S", 0.1)
     async with (
         make().open(GENESIS, keypair(2)) as listener,
-        intruding(target_of(listener)) as slow,
+        authenticated_connection(target_of(listener)) as slow,
         trio.open_nursery() as nursery,
     ):
         far = await listener.accept()
@@ -354,7 +361,7 @@ async def test_byte_noticed_after_frame_deadline_is_a_violation(
 
 
 async def test_idle_time_between_frames_does_not_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tls, "FRAME_PATIENCE_S", 0.05)
+    monkeypatch.setattr(tls, "FRAME_TIMEOUT_S", 0.05)
     async with pair_of(make) as pair:
         for frame in (b"one", b"two"):
             with trio.move_on_after(0.15) as waiting:
@@ -449,8 +456,8 @@ async def test_closing_endpoint_drops_unauthenticated_connections() -> None:
                     await trio.sleep_forever()
 
         scope = await nursery.start(listen)
-        async with knocking(targets[0]) as knock:
-            await knock.say_hello()
+        async with tls_connection(targets[0]) as knock:
+            await knock.exchange_hellos()
             scope.cancel()
             with trio.fail_after(TIMEOUT_S), pytest.raises(ConnectionLost):
-                await knock.hear()
+                await knock.receive()

@@ -20,7 +20,7 @@ from unittest.mock import patch
 
 import trio
 from e2e.machines import source_of
-from support.trio_peers import Lives, keypair, until
+from support.trio_peers import PeerTasks, keypair, until
 
 import gossipbook as gb
 import gossipbook.errors
@@ -77,7 +77,7 @@ class MixedNetwork:
         self.events = defaultdict[str, list[Any]](list)
         self.traded: list[Fill] = []
         """The trades that ``trade`` has caused, derived from its orders."""
-        self._lives = Lives(nursery)
+        self._lives = PeerTasks(nursery)
 
     def __getitem__(self, name: str) -> Any:
         return self._lives.running[name]

@@ -5,7 +5,7 @@ import json
 import click
 
 import gossipbook as gb
-from gossipbook.cli.common.output import STYLES, Line, printable, say
+from gossipbook.cli.common.output import STYLES, Line, print_lines, printable
 from gossipbook.cli.prompt.control_socket import exchange
 
 
@@ -31,6 +31,8 @@ def ask(store: str, command: tuple[str, ...], as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(reply if error else reply["fields"]))
     elif not error:
-        say(Line(text, tone if tone in STYLES else "plain") for text, tone in reply["lines"])
+        print_lines(
+            Line(text, tone if tone in STYLES else "plain") for text, tone in reply["lines"]
+        )
     if error:
         raise click.ClickException(printable(error))

@@ -13,7 +13,7 @@ from typing import Any, NoReturn
 import click
 
 import gossipbook as gb
-from gossipbook.cli.common.output import say, table
+from gossipbook.cli.common.output import print_lines, table
 from gossipbook.cli.common.progress import progress_bar
 from gossipbook.cli.common.start_failure import report_start_failure
 from gossipbook.cli.demo.live_market import LiveMarket, refuse_scenario_options
@@ -257,7 +257,7 @@ def demo(
         refuse_simulator_options()
     elif keep is not None:
         raise click.UsageError("--keep is for stores on disk; add --processes 5")
-    end_signals_in_good_order()
+    install_signal_handlers()
     try:
         if page is not None:
             markets = markets if is_given("markets") else PAGE_MARKETS
@@ -440,7 +440,7 @@ def keep_pace(cluster: gb.sim.Cluster, watch: Callable[[], None]) -> None:
     cluster.on_step(wait)
 
 
-def end_signals_in_good_order() -> None:
+def install_signal_handlers() -> None:
     for number in TERMINATION_SIGNALS:
         if signal.getsignal(number) == signal.SIG_DFL:  # nohup, for example, ignores SIGHUP
             signal.signal(number, interrupt_on_signal)
@@ -480,9 +480,9 @@ def conclude(command: str, result: dict[str, Any], as_json: bool) -> int:
             if key not in ("ok", "failure", "peers") and value is not None
         ]
         click.echo()
-        say(table(heads, rows))
+        print_lines(table(heads, rows))
         click.echo()
-        say(table(("measured", "value"), measured))
+        print_lines(table(("measured", "value"), measured))
         click.echo()
     if result["failure"]:
         click.echo(f"gossipbook {command}: FAILED: {result['failure']}", err=True)

@@ -6,7 +6,7 @@ import click
 
 import gossipbook as gb
 from gossipbook.cli.common.genesis_toml import read_toml
-from gossipbook.cli.common.output import printable, say, table
+from gossipbook.cli.common.output import print_lines, printable, table
 from gossipbook.cli.common.terms import describe_markets
 from gossipbook.genesis import time_at
 
@@ -95,11 +95,11 @@ def show_network(network: gb.Genesis) -> None:
         (market.symbol, f"{market.tick_size:f}", f"{market.lot_size:f}", market.self_trade)
         for market in network.markets
     ]
-    say(table(("market", "tick size", "lot size", "self-trade"), rows))
+    print_lines(table(("market", "tick size", "lot size", "self-trade"), rows))
     if terms := describe_markets(network):
         click.echo()
-        say(terms)
+        print_lines(terms)
     if network.members is not None:
         click.echo()
         members = [(network.names.get(peer_id, ""), peer_id.hex()) for peer_id in network.members]
-        say(table(("member", "id"), members))
+        print_lines(table(("member", "id"), members))

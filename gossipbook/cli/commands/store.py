@@ -7,7 +7,7 @@ from functools import partial
 import click
 
 import gossipbook as gb
-from gossipbook.cli.common.output import say
+from gossipbook.cli.common.output import print_lines
 from gossipbook.cli.common.progress import progress
 from gossipbook.cli.common.store_report import (
     beginning_fields,
@@ -91,7 +91,7 @@ def members(store: str, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps({"store": store, **fields}))
     else:
-        say(lines)
+        print_lines(lines)
 
 
 # ---------------------------------------------------------------- tapes

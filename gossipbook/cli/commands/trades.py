@@ -30,7 +30,7 @@ from gossipbook.cli.prompt.names import read_names
 from gossipbook.errors import ConnectionLost
 from gossipbook.genesis import time_at
 from gossipbook.ledger.query import Query, Snapshot
-from gossipbook.storage.member_names import remembered_names, renamed
+from gossipbook.storage.member_names import load_member_names, renamed
 from gossipbook.storage.sqlite.files import absolute
 
 _FORMULA_START = re.compile(r"""(^|;)(?="*[=+\-@])""")  # some locales split cells at semicolons
@@ -146,7 +146,7 @@ def _as_text(symbol: str) -> str:
 
 def _names(store: str, network: str | None) -> dict[gb.PeerId, str]:
     """Return the member names; those assigned at the prompt override the network file's."""
-    names = remembered_names(absolute(Path(store)))
+    names = load_member_names(absolute(Path(store)))
     if network is not None:
         names = renamed(names, gb.Genesis.load(network).names)
     return renamed(names, read_names(store))

@@ -17,7 +17,7 @@ from gossipbook.services.json_fields import (
     exact,
     number_of,
     order_fields,
-    own_part,
+    own_order_in,
     trade_fields,
 )
 
@@ -98,9 +98,9 @@ class Names:
         own = order_id.author == self._peer.peer_id
         return ("#" if own else f"{self.peer(order_id.author)}/") + number_of(order_id)
 
-    def own_part(self, trade: gb.Trade) -> tuple[gb.OrderId, gb.Side] | None:
+    def own_order_in(self, trade: gb.Trade) -> tuple[gb.OrderId, gb.Side] | None:
         """Return our order in a trade (the taker if both are ours) and its side, or None."""
-        return own_part(trade, self._peer.peer_id)
+        return own_order_in(trade, self._peer.peer_id)
 
     def describe_order(self, order_id: gb.OrderId) -> tuple[Line, Fields]:
         """Return an order's state as a line and as JSON fields."""
@@ -121,7 +121,7 @@ class Names:
 
     def describe_trade(self, trade: gb.Trade) -> tuple[Line, Fields]:
         """Describe a trade from our side, if we took part: "#3 bought 40 at 49.90 from alice"."""
-        own, side = self.own_part(trade) or (trade.taker, None)
+        own, side = self.own_order_in(trade) or (trade.taker, None)
         other = trade.maker if own == trade.taker else trade.taker
         verb, preposition = ("sold", "to") if side == "sell" else ("bought", "from")
         counterparty = f"{preposition} {self.peer(other.author)}"
@@ -162,7 +162,7 @@ def printable(text: str) -> str:
     )
 
 
-def say(lines: Iterable[Line]) -> None:
+def print_lines(lines: Iterable[Line]) -> None:
     """Print lines with control characters escaped, in colour if stdout is a terminal."""
     for text, tone in lines:
         line = click.style(printable(text), **STYLES[tone])

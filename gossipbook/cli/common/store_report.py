@@ -8,7 +8,7 @@ import click
 
 import gossipbook as gb
 from gossipbook.book.snapshot import decode_market
-from gossipbook.cli.common.output import say, table
+from gossipbook.cli.common.output import print_lines, table
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.services.json_fields import pick
 from gossipbook.storage.audit import is_complete
@@ -110,7 +110,7 @@ def show_audit(report: dict[str, Any], ledger_lines: Iterable[str]) -> None:
         author = head["author"][:8] + (" (own)" if head["author"] == own else "")
         forked = "" if head["forked_at"] is None else f"forked at {head['forked_at']}"
         rows.append((author, head["entries"], head["head"][:16], forked))
-    say(table(("author", "entries", "head", ""), rows))
+    print_lines(table(("author", "entries", "head", ""), rows))
     show_markets(report["markets"])
     click.echo(f"frontier root  {report['frontier_root']}")
     click.echo(f"book root      {report['book_root']}")
@@ -139,5 +139,5 @@ def show_beginning(begins_with: dict[str, Any] | None) -> None:
 def show_markets(markets: list[dict[str, Any]]) -> None:
     click.echo()
     rows = [{**market, "root": market["root"][:16]}.values() for market in markets]
-    say(table([*markets[0]], rows))
+    print_lines(table([*markets[0]], rows))
     click.echo()

@@ -20,7 +20,7 @@ from gossipbook.cli.demo.recorder import LEVELS, Recorder
 from gossipbook.cli.demo.scenario import FaultEvent, Scenario, join_words
 from gossipbook.sim.faults import Crash, Equivocate, Fault, Join, Partition
 
-MAX_NAMES = 3
+MAX_DEPENDENCIES = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +142,7 @@ def make_chapters(
     chapters = [Chapter(0.0, "trading", title, text, affected[0])]
     for event in scenario.fault_events:
         who = join_words([names[index] for index in event.affected])
-        if len(event.affected) > MAX_NAMES:
+        if len(event.affected) > MAX_DEPENDENCIES:
             who = f"{len(event.affected)} traders"
         label, title, text = CAPTIONS[type(event.fault), event.is_end](event, recorder, who)
         title = title[0].upper() + title[1:]

@@ -69,7 +69,7 @@ class PeerProcess:
                 process_group=0,  # only the parent receives Ctrl-C, and stops its children
             )
 
-    def tell(self, line: str) -> None:
+    def send_line(self, line: str) -> None:
         assert self.process.stdin is not None
         with suppress(BrokenPipeError):  # reported when the response is read
             self.process.stdin.write(f"{line}\n".encode())
@@ -77,7 +77,7 @@ class PeerProcess:
 
     def ask(self, line: str) -> dict[str, Any]:
         """Send a command and return the response. Raises UsageError if the command is refused."""
-        self.tell(line)
+        self.send_line(line)
         assert self.process.stdout is not None
         line = self.process.stdout.readline().decode()
         if not line:
@@ -341,7 +341,7 @@ class Processes:
     def submit_nowait(self, index: int, command: gb.Command) -> None:
         """Send a command without reading the response. The process must be killed next."""
         self.peers[index].read_news()
-        self.peers[index].tell(as_line(command))
+        self.peers[index].send_line(as_line(command))
 
     def partition(self, group: Sequence[int], *, one_way: bool = False) -> None:
         self.partitioned = frozenset(group)

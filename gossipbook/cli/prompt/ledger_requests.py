@@ -45,7 +45,7 @@ async def answer_request(peer: gb.Peer, line: str) -> Fields:
 
 def snapshots_of(peer: PeerView) -> list[Snapshot]:
     """Return every market's ledger at the latest seal. Raises NoFinality and UsageError."""
-    replica = peer._settled()
+    replica = peer._current_replica()
     if not replica.has_witnesses:
         raise gb.NoFinality(
             f"{peer.genesis.name!r} has no witnesses, so no trade is final and there is no ledger; "

@@ -27,7 +27,7 @@ from prompt_toolkit.shortcuts import CompleteStyle
 from prompt_toolkit.styles import Style
 
 import gossipbook as gb
-from gossipbook.cli.common.output import Line, say
+from gossipbook.cli.common.output import Line, print_lines
 from gossipbook.cli.prompt.session import Session
 
 REFRESH_S = 0.5
@@ -38,16 +38,18 @@ RESTORE_TIMEOUT_S = 1.0  # how long cancellation waits for the terminal to be re
 async def run_at_terminal(peer: gb.Peer, startup_messages: Sequence[str], store: str) -> None:
     """Print the peer id and the startup messages, then run commands until the user exits."""
     with patch_stdout(raw=True):  # output appears above the line that is being typed
-        session = Session(peer, store, lambda notice: say([notice.line]))
-        say((await session.answer("whoami")).lines)
-        say([Line(f"store    {store}: {peer.entry_count:,} entries"), *map(Line, startup_messages)])
-        say(Line(f"DAMAGED: {damage}", "loud") for damage in peer.damage)
-        say([Line("`help` lists the commands", "dim")])
+        session = Session(peer, store, lambda notice: print_lines([notice.line]))
+        print_lines((await session.answer("whoami")).lines)
+        print_lines(
+            [Line(f"store    {store}: {peer.entry_count:,} entries"), *map(Line, startup_messages)]
+        )
+        print_lines(Line(f"DAMAGED: {damage}", "loud") for damage in peer.damage)
+        print_lines([Line("`help` lists the commands", "dim")])
         async with trio.open_nursery() as nursery:
             nursery.start_soon(session.news.watch)
             await LineEditor(session, f"{store}.history").run()
             nursery.cancel_scope.cancel()
-        say([Line("disconnecting", "dim")])
+        print_lines([Line("disconnecting", "dim")])
 
 
 class LineEditor(Completer):
@@ -90,7 +92,9 @@ class LineEditor(Completer):
                     keeps_running = False
                 except KeyboardInterrupt:
                     keeps_running, interrupted = not interrupted, True
-                    say([Line("press Ctrl-C again, or Ctrl-D, to exit", "dim")] * keeps_running)
+                    print_lines(
+                        [Line("press Ctrl-C again, or Ctrl-D, to exit", "dim")] * keeps_running
+                    )
             nursery.cancel_scope.cancel()
 
     async def _execute(self, line: str) -> bool:
@@ -99,11 +103,11 @@ class LineEditor(Completer):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._interrupt, interrupts, nursery.cancel_scope)
                 try:
-                    say((await self._session.answer(line)).lines)
+                    print_lines((await self._session.answer(line)).lines)
                 except click.exceptions.Exit:
                     return False
                 except gb.GossipbookError as error:
-                    say([Line(str(error), "bad")])
+                    print_lines([Line(str(error), "bad")])
                 finally:
                     nursery.cancel_scope.cancel()
         return True
@@ -111,7 +115,7 @@ class LineEditor(Completer):
     async def _interrupt(self, interrupts: AsyncIterator[int], command: trio.CancelScope) -> None:
         async for _ in interrupts:
             command.cancel()
-            say([Line("interrupted", "bad")])
+            print_lines([Line("interrupted", "bad")])
 
     async def _read(self) -> str:
         """Return the next line. Raises KeyboardInterrupt for Ctrl-C, and EOFError for Ctrl-D."""

@@ -12,7 +12,7 @@ import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names, Tone, table
 from gossipbook.cli.common.terms import changes_terms, describe_changes, with_names
 from gossipbook.encoding import encode
-from gossipbook.gossip.interface import LAST_RESORT, can_recover, is_merely_unlinked
+from gossipbook.gossip.events import LAST_RESORT, can_recover, is_merely_unlinked
 from gossipbook.identity import is_valid_peer_id
 from gossipbook.merkle import hash_bytes
 from gossipbook.peer_view import PeerView

@@ -18,7 +18,7 @@ import click
 import trio
 
 import gossipbook as gb
-from gossipbook.cli.common.output import Answer, printable, say
+from gossipbook.cli.common.output import Answer, print_lines, printable
 from gossipbook.cli.prompt.session import Session
 
 MAX_LINE_BYTES = 65_536
@@ -72,7 +72,7 @@ class Pipe:
                     print(printable(f"line {number}: {error}"), file=sys.stderr, flush=True)
                     answer = Answer([], {"error": str(error)})
                 if not self.as_json:
-                    say(answer.lines)
+                    print_lines(answer.lines)
                 elif answer.fields:
                     print(json.dumps({"line": number, **answer.fields}), flush=True)
             except click.exceptions.Exit:

@@ -22,7 +22,7 @@ from gossipbook.book.events import REASONS
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import BY_NAME
 from gossipbook.book.payload import to_instructions
-from gossipbook.cli.common.output import printable, say, table
+from gossipbook.cli.common.output import print_lines, printable, table
 from gossipbook.cli.common.progress import progress
 from gossipbook.cli.replay import cases
 from gossipbook.cli.replay.lobster import find_layout, read_messages
@@ -73,7 +73,9 @@ def replay_cases(paths: tuple[str, ...], *, peers: int | None, seed: int, as_jso
         all_passed = all_passed and not mismatched
     if as_json:
         return all_passed
-    say(table(("file", "cases", "commands", "met", "mismatched", "skipped", "seconds"), rows))
+    print_lines(
+        table(("file", "cases", "commands", "met", "mismatched", "skipped", "seconds"), rows)
+    )
     how = "through one engine"
     if peers is not None:
         how = f"through {peers} gossiping peers on lossy links (seed {seed}), all roots equal"

@@ -21,7 +21,7 @@ from gossipbook.cli.common.store_report import (
     show_markets,
 )
 from gossipbook.identity import short
-from gossipbook.log.entry import signature_is_good
+from gossipbook.log.entry import signature_is_valid
 from gossipbook.services.json_fields import exact, pick
 from gossipbook.storage.sqlite.files import connect
 from gossipbook.storage.tape import TapeReader, TapeSeal, is_tape
@@ -67,7 +67,7 @@ def replay_tape(
                     )
                 markets.seal(entry)
                 continue
-            if check_signatures and not signature_is_good(entry.author, entry.id, entry.signature):
+            if check_signatures and not signature_is_valid(entry.author, entry.id, entry.signature):
                 name = f"{short(entry.author)}:{entry.seq}"
                 raise gb.StoreError(f"{path}: {name} has a bad signature")
             markets.apply(entry)
@@ -134,7 +134,7 @@ def _temporary_database() -> Literal["", ":memory:"]:
 
 
 class _ClosedOrders:
-    """The closed orders of a market, in a temporary database: the `PastOrders` of a tape."""
+    """The closed orders of a market, in a temporary database: the `ClosedOrderStore` of a tape."""
 
     def __init__(self, database: sqlite3.Connection, market: int) -> None:
         self._database = database

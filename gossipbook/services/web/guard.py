@@ -24,7 +24,7 @@ from gossipbook.errors import UsageError
 from gossipbook.services.web.errors import error_response
 from gossipbook.services.web.static import page_files
 from gossipbook.services.web.tokens import CHALLENGE, STREAM_PATH, has_token
-from gossipbook.transport.address import number_in
+from gossipbook.transport.address import parse_ip
 
 HEADERS = {
     "content-security-policy": "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; "
@@ -61,7 +61,7 @@ class Access:
     def allows_host(self, header: str) -> bool:
         name = header if header.endswith("]") else header.rpartition(":")[0] or header
         name = name.strip("[]").lower()
-        return name == "localhost" or name in self.hosts or number_in(name) is not None
+        return name == "localhost" or name in self.hosts or parse_ip(name) is not None
 
 
 class Guard:
@@ -118,7 +118,7 @@ class Guard:
 
 def parse_host(text: str) -> str:
     """Return a host name as browsers send it. Raises UsageError."""
-    if (address := number_in(text.strip("[]"))) is not None:
+    if (address := parse_ip(text.strip("[]"))) is not None:
         return str(address)
     with suppress(UnicodeError):
         if re.fullmatch(r"[a-z0-9_][a-z0-9_.-]*", name := text.encode("idna").decode().lower()):

@@ -10,7 +10,7 @@ from typing import TypeAlias
 import trio
 
 from gossipbook.genesis import Market
-from gossipbook.gossip.interface import NetworkContinued, PeerUp, is_merely_unlinked
+from gossipbook.gossip.events import NetworkContinued, PeerUp, is_merely_unlinked
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.peer import Peer
 from gossipbook.services.json_fields import (

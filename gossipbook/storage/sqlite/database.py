@@ -19,13 +19,13 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
-from gossipbook.continuation.last_word import SAID_AND_LOST
+from gossipbook.continuation.last_word import LAST_WORD_SIGNED_VOTES_LOST
 from gossipbook.errors import StoreError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import (
     Entry,
-    pack_names,
+    pack_dependencies,
 )
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.stored import NEVER, StoredState, Write
@@ -127,7 +127,7 @@ class LogFile:
         if loaded.damage and loaded.checkpoint is None:
             loaded = self._read_from_base() or loaded
         if loaded.damage:
-            loaded.votes_from = SAID_AND_LOST if loaded.votes_from > NEVER else NEVER
+            loaded.votes_from = LAST_WORD_SIGNED_VOTES_LOST if loaded.votes_from > NEVER else NEVER
         self._meta = MetaRow(
             loaded.clock_high_water, loaded.own_length, loaded.own_suspect, loaded.votes_from
         )
@@ -259,7 +259,13 @@ class LogFile:
                 f"{entry!r} does not continue the log on disk, which has {author.length} entries"
             )
             author.length, author.head = entry.seq + 1, entry.id
-            columns = author.number, entry.seq, entry.hlc, entry.kind, pack_names(entry.names)
+            columns = (
+                author.number,
+                entry.seq,
+                entry.hlc,
+                entry.kind,
+                pack_dependencies(entry.names),
+            )
             rows.append((*columns, entry.payload, entry.signature, entry_checksum(entry)))
         insert("INSERT INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?)", rows)
         insert(

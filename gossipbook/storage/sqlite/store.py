@@ -31,7 +31,7 @@ from typing import Literal
 
 import trio
 
-from gossipbook.continuation.migration import follow, is_same_market
+from gossipbook.continuation.migration import follow, is_same_lineage
 from gossipbook.errors import StoreError, UsageError, WriteRolledBack, WriteUndecided
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
@@ -123,7 +123,7 @@ class OpenSqliteStore:
             self.stored = self._file.load()
         except OtherNetwork as error:
             self.close()
-            if error.held is None or not is_same_market(error.held, self.genesis):
+            if error.held is None or not is_same_lineage(error.held, self.genesis):
                 raise
             damage = self._reconcile_network(error.held)
             self.open()

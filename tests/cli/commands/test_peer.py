@@ -316,7 +316,7 @@ def test_signal_before_end_of_input_sets_exit_status(
 def test_peer_exits_when_stdout_is_closed(files: Files) -> None:
     with process(files, "alice", 1) as alice:
         alice.process.stdout.close()
-        alice.tell("help\nbuy 1 50")
+        alice.send_line("help\nbuy 1 50")
         assert alice.process.wait(SOON_S) == 1
 
 

@@ -7,21 +7,21 @@ from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.cli.common.output import Line, Names, printable, say
+from gossipbook.cli.common.output import Line, Names, print_lines, printable
 
 
 def test_output_is_coloured_only_at_a_terminal(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lines = [Line("plain"), Line("BUSTED", "loud")]
-    say(lines)
+    print_lines(lines)
     assert capsys.readouterr().out == "plain\nBUSTED\n"
     monkeypatch.setattr("sys.stdout.isatty", lambda: True, raising=False)
-    say(lines)
+    print_lines(lines)
     plain, loud = capsys.readouterr().out.splitlines()
     assert plain == "plain" and loud.startswith("\x1b[") and "BUSTED" in loud
     monkeypatch.setenv("NO_COLOR", "1")
-    say(lines)
+    print_lines(lines)
     assert capsys.readouterr().out == "plain\nBUSTED\n"
 
 
@@ -30,7 +30,7 @@ def test_control_characters_are_written_as_escapes(
     text: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert printable(text).isprintable() and "\\" in printable(text)
-    say([Line(text, "bad")])
+    print_lines([Line(text, "bad")])
     assert capsys.readouterr().out == printable(text) + "\n"
 
 

@@ -13,7 +13,7 @@ from support.trio_peers import keypair
 from support.virtual_time import real_time
 
 import gossipbook as gb
-from gossipbook.cli.commands.demo import end_signals_in_good_order
+from gossipbook.cli.commands.demo import install_signal_handlers
 from gossipbook.cli.common.signals import receive_signals, wait_for_end
 from gossipbook.cli.demo.processes import PeerProcess
 
@@ -56,7 +56,7 @@ async def test_handlers_are_restored_if_no_signal_arrived(leaked: list[int]) -> 
 def test_demo_ignores_repeats_while_it_cleans_up() -> None:
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_DFL)
-    end_signals_in_good_order()
+    install_signal_handlers()
     with pytest.raises(KeyboardInterrupt):
         signal.raise_signal(signal.SIGTERM)
     assert signal.getsignal(signal.SIGTERM) == signal.getsignal(signal.SIGHUP) == signal.SIG_IGN

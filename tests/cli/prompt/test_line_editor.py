@@ -60,7 +60,9 @@ async def open_terminal(history: Path = Path(os.devnull)) -> AsyncIterator[Termi
     with (
         create_pipe_input() as keyboard,
         create_app_session(keyboard, DummyOutput()),
-        patch.object(line_editor, "say", lambda lines: shown.extend(line.text for line in lines)),
+        patch.object(
+            line_editor, "print_lines", lambda lines: shown.extend(line.text for line in lines)
+        ),
         patch.object(line_editor, "RESTORE_TIMEOUT_S", 60.0),  # the machine may be busy
     ):
         async with gb.open_peer(GENESIS, keypair(1)) as peer, trio.open_nursery() as nursery:

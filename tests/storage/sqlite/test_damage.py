@@ -32,12 +32,13 @@ import pytest
 from reference.authors import GENESIS, TestAuthor, at
 from support.repetition import repeated
 from support.store_files import (
+    CONSENSUS_WRITE,
     OWNER,
     PAGE_BYTES,
-    SEALING,
     Contents,
     FilledStore,
     checkpoint_after,
+    consensus_write_of,
     contents_of,
     encoded,
     filled,
@@ -45,7 +46,6 @@ from support.store_files import (
     opened,
     peer_at,
     proof_against,
-    sealing_of,
     tamper,
     written_by,
 )
@@ -131,7 +131,7 @@ def original(fill: Callable[[], Commits], checkpointed: bool) -> Original:
                 proofs.append(proof_against(30 + step // 3))
                 store.commit((), proofs[-1:], at(step))
             if step == len(commits) // 2:
-                store.commit((), (), at(step), sealing=SEALING)
+                store.commit((), (), at(step), sealing=CONSENSUS_WRITE)
                 store.file.make_durable()
         if checkpointed:
             store.file.make_durable()
@@ -345,7 +345,7 @@ def write_back(source: Original, file: LogFile, found: Contents) -> Contents:
     new = [source.next_own, *written_by(50, 1)]
     proofs = [*source.proofs, proof_against(51)]
     peers = [*source.whole.peers, peer_at(52)]
-    more = Write.merged([SEALING, sealing_of(2)])
+    more = Write.merged([CONSENSUS_WRITE, consensus_write_of(2)])
     write = Write([*missing, *new], proofs, at(2_000), dict(peers), signed=True)
     try:
         file.append(write._replace(asides=more.asides, seals=more.seals, votes=more.votes))
@@ -416,7 +416,7 @@ def with_checkpoint(path: Path, *, keep_all: bool) -> bytes:
     filled(path)
     with closing(LogFile(path, GENESIS, OWNER, keep_all=keep_all)) as file:
         file.load()
-        file.append(sealing_of(2)._replace(votes_from=1))
+        file.append(consensus_write_of(2)._replace(votes_from=1))
         file.append(Write(checkpoint=checkpoint_after(1, written_by(1, 3), written_by(2, 4))))
     return path.read_bytes()
 
@@ -446,7 +446,7 @@ def unreported_changes(path: Path, content: bytes, bits: Iterable[tuple[int, int
 
 def before_live_sealing(content: bytes, count: int) -> list[int]:
     """Return the offsets of the last bytes before the data of each live row of ``sealing``."""
-    starts = [content.rindex(data) for data in encoded(sealing_of(2))]
+    starts = [content.rindex(data) for data in encoded(consensus_write_of(2))]
     return [offset for start in starts for offset in range(start - count, start)]
 
 
@@ -471,7 +471,7 @@ def test_pruning_keeps_a_vote_whose_number_is_corrupt(tmp_path: Path) -> None:
     filled(path)
     with closing(LogFile(path, GENESIS, OWNER)) as file:
         file.load()
-        file.append(sealing_of(3))
+        file.append(consensus_write_of(3))
         file._connection.execute("UPDATE sealing SET number = 1 WHERE kind = 2 AND number = 3")
         file.append(Write(checkpoint=checkpoint_after(1)))
     assert "a vote or a seal" in opened(path).damage[0]

@@ -22,14 +22,15 @@ import pytest
 from blake3 import blake3
 from reference.authors import GENESIS, TestAuthor, at
 from support.store_files import (
+    CERTIFICATES,
+    CONSENSUS_WRITE,
     NOTHING,
     OWNER,
     PAGE_BYTES,
-    SEALING,
-    VOUCHED,
     Contents,
     FilledStore,
     checkpoint_after,
+    consensus_write_of,
     contents_of,
     filled,
     folder_in_memory,
@@ -38,7 +39,6 @@ from support.store_files import (
     peer_at,
     proof_against,
     root_page,
-    sealing_of,
     tamper,
     written_by,
 )
@@ -124,8 +124,8 @@ def with_checksum(*values: object) -> tuple[object, ...]:
 
 
 def test_rows_match_documented_format(path: Path, full: Contents) -> None:
-    entry, proof, vouched = written_by(2, 4)[3], proof_against(8), VOUCHED[1].encode()
-    (seal,) = SEALING.seals
+    entry, proof, vouched = written_by(2, 4)[3], proof_against(8), CERTIFICATES[1].encode()
+    (seal,) = CONSENSUS_WRITE.seals
     (*_, entry_sum) = with_checksum(entry.id, entry.signature)
     rows = {
         "entries WHERE author = 2 AND seq = 3": (
@@ -143,7 +143,7 @@ def test_rows_match_documented_format(path: Path, full: Contents) -> None:
         for where, row in rows.items():
             assert connection.execute(f"SELECT * FROM {where}").fetchall() == [row], where
         assert connection.execute("SELECT id, number FROM sealing WHERE kind = 0").fetchall() == [
-            (SEALING.asides[0].id, 1)
+            (CONSENSUS_WRITE.asides[0].id, 1)
         ]
     header = path.read_bytes()[:100]
     assert header[68:72] == b"gbs1" and header[60:64] == bytes([0, 0, 0, 7])
@@ -607,7 +607,7 @@ def test_own_log_stays_suspect_until_next_signed_write(path: Path, full: Content
 
 CHECKPOINT = checkpoint_after(1, written_by(1, 3), written_by(2, 5))
 """A checkpoint that covers three own entries, all of the second log, and none of the third."""
-LATER = sealing_of(2)
+LATER = consensus_write_of(2)
 
 
 @pytest.fixture

@@ -359,7 +359,7 @@ async def test_cancelled_open_releases_the_lock(place: Place, path: Path) -> Non
         assert attempt.error is None
         cancelled += attempt.cancelled
         assert len((await load_from(place)).entries) == 15
-        if not attempt.struck:
+        if not attempt.was_interrupted:
             break
     assert cancelled > 0
 

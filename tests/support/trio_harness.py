@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import trio
-from support.trio_peers import Lives
+from support.trio_peers import PeerTasks
 from trio.testing import MockClock
 
 import gossipbook as gb
@@ -62,7 +62,7 @@ class TrioHarness:
         """The number of submits that were signed later than in the simulator."""
         self.refused = 0
         self.receipts: list[gb.Receipt] = []
-        self._tasks = Lives(nursery)
+        self._tasks = PeerTasks(nursery)
         self._nursery = nursery
         self._seed = seed * 1_000
         self._now_s = 0.0

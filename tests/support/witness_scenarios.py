@@ -35,7 +35,7 @@ FINAL_AFTER_S = 20
 """The deadline for finality after convergence. Recovery from a lost store takes longest."""
 
 
-def play_story(seed: int) -> Counter[str]:
+def play_scenario(seed: int) -> Counter[str]:
     """Run one scenario, and return event counts. Raise AssertionError if an invariant fails."""
     scenario = WitnessScenario(seed)
     for _ in range(scenario.random.between(*STEPS)):
@@ -166,8 +166,9 @@ class WitnessScenario:
                 self.cluster.restart(index)
 
 
-def play_changing_story(seed: int) -> Counter[str]:
-    """Like ``play_story``, but with frequent checkpoints, and changes of members and witnesses."""
+def play_changing_scenario(seed: int) -> Counter[str]:
+    """Like ``play_scenario``, but with frequent checkpoints, and changes of members and
+    witnesses."""
     scenario = ChangingScenario(seed)
     for _ in range(scenario.random.between(*STEPS)):
         scenario.step()

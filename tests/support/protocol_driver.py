@@ -54,7 +54,7 @@ class Peer:
     def now(self) -> Instant:
         return Instant(self.now_us, START_MS * 1_000 + self.now_us)
 
-    def give(self, event: Input) -> list[Output]:
+    def handle(self, event: Input) -> list[Output]:
         outputs = self.protocol.handle(event, self.now())
         if isinstance(event, TimerFired):
             timers = [output for output in outputs if isinstance(output, SetTimer)]
@@ -64,10 +64,10 @@ class Peer:
         return outputs
 
     def link(self, link: LinkId, number: int, address: bytes, *, dialled: bool) -> list[Output]:
-        return self.give(LinkUp(link, key(number).peer_id, address, dialled))
+        return self.handle(LinkUp(link, key(number).peer_id, address, dialled))
 
-    def hear(self, link: LinkId, message: Message) -> list[Output]:
-        return self.give(Received(link, encode_message(message)))
+    def receive(self, link: LinkId, message: Message) -> list[Output]:
+        return self.handle(Received(link, encode_message(message)))
 
     def wait(self, delay_us: int) -> list[Output]:
         """Advance the clock by ``delay_us``, firing the timer every millisecond."""
@@ -75,20 +75,20 @@ class Peer:
         outputs: list[Output] = []
         while self.now_us < until_us:
             self.now_us = min(self.now_us + 1_000, until_us)
-            outputs += self.give(TimerFired())
+            outputs += self.handle(TimerFired())
         return outputs
 
     def submit(self, price: int) -> list[Output]:
-        outputs = self.give(Submit(price, (buy(price),)))
+        outputs = self.handle(Submit(price, (buy(price),)))
         *_, token = [output.token for output in outputs if isinstance(output, Persist)]
-        return self.give(Persisted(token))
+        return self.handle(Persisted(token))
 
 
-def of(outputs: list[Output], kind: type) -> list[Output]:
+def outputs_of(outputs: list[Output], kind: type) -> list[Output]:
     return [output for output in outputs if isinstance(output, kind)]
 
 
-def said(outputs: list[Output], kind: type, link: LinkId | None = None) -> list[Message]:
+def sent_messages(outputs: list[Output], kind: type, link: LinkId | None = None) -> list[Message]:
     messages = [
         decode_message(output.data, max_size=FRAME_BYTES)
         for output in outputs

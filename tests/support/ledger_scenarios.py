@@ -3,7 +3,7 @@
 Witnesses list and revise markets while members change, peers fail or stay offline past pruning, and
 some are Byzantine. Half of the networks begin without the upgrade seal. To run many::
 
-    PYTHONPATH=tests python -m support.ledger_stories 2000
+    PYTHONPATH=tests python -m support.ledger_scenarios 2000
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from reference.replay import Replay, replay_of
 from reference.revisions import LARGEST, POLICIES
 from support.late_activation import RollingUpgrade
 from support.ledger_checks import check_against_replay, check_own_orders, missing_blocks
-from support.witness_stories import ChangingScenario
+from support.witness_scenarios import ChangingScenario
 
 import gossipbook as gb
 from gossipbook.sim.adversaries import (
