@@ -438,7 +438,7 @@ def _is_caught_up(peer: Peer) -> bool:
     """Return whether a peer has caught up. One that can never sign again counts as caught up: it
     never reports that itself, but its books converge.
     """
-    never_signs = peer.running.own.permission.refusal() is not None
+    never_signs = peer.running.own.guard.refusal() is not None
     return peer.caught_up or never_signs
 
 

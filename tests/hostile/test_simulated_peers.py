@@ -129,7 +129,7 @@ OFFENCES: dict[str, Callable[[Harness], Message | bytes]] = {
     "a YourHead about another peer": lambda harness: YourHead(
         Head(harness.cluster.peers[1].peer_id, 1, EntryId(b"x" * 32))
     ),
-    "a vote that its witness did not sign": lambda harness: Votes(
+    "a vote with an invalid signature": lambda harness: Votes(
         (harness.vote(BYZANTINE, b"v" * 32)._replace(witness=harness.cluster.peers[1].peer_id),)
     ),
     "a seal without a quorum's votes": lambda harness: seal_of(

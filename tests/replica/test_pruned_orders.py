@@ -74,7 +74,7 @@ def is_refused(cluster: Cluster, commands: gb.Command | list[gb.Command]) -> boo
     try:
         cluster.submit(BOT, commands, 7)
     except gb.UsageError as error:
-        assert "stands for other commands" in str(error)
+        assert "already used for different commands" in str(error)
         return True
     assert bot.replica.head(bot.peer_id).length == length, "a retry was signed again"
     return False
