@@ -189,6 +189,7 @@ class Receipt:
     _seen_by: Callable[[int], int] = field(repr=False, compare=False)
 
     def seen_by(self) -> int:
+        """Return the number of linked peers that are known to have the entry."""
         return self._seen_by(self.command_id.seq)
 
     def __reduce__(self) -> tuple[type["Receipt"], tuple[object, ...]]:

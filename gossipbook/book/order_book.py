@@ -225,18 +225,22 @@ class Book:
 
     @cached_property
     def bids(self) -> tuple[PriceLevel, ...]:
+        """The price levels of the buy side, best first."""
         return self._levels(BUY)
 
     @cached_property
     def asks(self) -> tuple[PriceLevel, ...]:
+        """The price levels of the sell side, best first."""
         return self._levels(SELL)
 
     @property
     def best_bid(self) -> PriceLevel | None:
+        """The highest bid, or None if there are no bids."""
         return self.bids[0] if self.bids else None
 
     @property
     def best_ask(self) -> PriceLevel | None:
+        """The lowest ask, or None if there are no asks."""
         return self.asks[0] if self.asks else None
 
     def depth(self, n: int) -> tuple[tuple[PriceLevel, ...], tuple[PriceLevel, ...]]:
@@ -245,6 +249,7 @@ class Book:
 
     @cached_property
     def orders(self) -> tuple[BookOrder, ...]:
+        """Every resting order, bids before asks, in queue order."""
         market = self._market
         return tuple(
             [
@@ -262,6 +267,7 @@ class Book:
 
     @cached_property
     def root(self) -> bytes:
+        """The 32-byte Merkle root of this book."""
         return self._root()
 
     def __eq__(self, other: object) -> bool:

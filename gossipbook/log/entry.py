@@ -353,7 +353,8 @@ def unpack_dependencies(data: bytes, author: PeerId) -> tuple[Name, ...]:
         return ()
     if len(data) % _DEPENDENCY.size or len(data) > MAX_DEPENDENCIES * _DEPENDENCY.size:
         raise InvalidEntry(
-            f"an entry may have up to {MAX_DEPENDENCIES} dependencies of {_DEPENDENCY.size} bytes each"
+            f"an entry may have up to {MAX_DEPENDENCIES} dependencies "
+            f"of {_DEPENDENCY.size} bytes each"
         )
     names = tuple((PeerId(other), length) for other, length in _DEPENDENCY.iter_unpack(data))
     authors = [other for other, _ in names]

@@ -1,5 +1,5 @@
 """The protocol of one peer, as a state machine without I/O.
 
-``machine.py`` wires up the components of gossip, signing, sync and consensus, and dispatches each
-input to them. ``messages.py`` assigns the message numbers.
+``wiring.py`` constructs the components of gossip, signing, sync and consensus, ``machine.py``
+dispatches each input to them, and ``messages.py`` assigns the message numbers.
 """

@@ -286,7 +286,7 @@ async def test_subscription_streams_the_changes_of_an_aggregate() -> None:
             await peer.submit(gb.LimitOrder("TEA", "buy", price=9, quantity=2))
             (candle,) = await anext(candles)
             assert candle[1:] == (10, 12, 9, 9, 5)
-        with pytest.raises(gb.UsageError, match="name the market"):
+        with pytest.raises(gb.UsageError, match="pass a market"):
             async with peer.subscribe(aggregate=Depth()):  # type: ignore[call-overload]
                 pass
 

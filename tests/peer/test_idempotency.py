@@ -34,7 +34,9 @@ async def test_client_id_cannot_be_reused_for_other_commands() -> None:
     async with gb.open_peer(SEALED, keypair(1)) as peer:
         await peer.submit(limit("buy", 50), client_id=1)
         for other in (limit("buy", 51), [limit("buy", 50)] * 2):
-            with pytest.raises(gb.UsageError, match="client_id=1 already used for different commands"):
+            with pytest.raises(
+                gb.UsageError, match="client_id=1 was already used for different commands"
+            ):
                 await peer.submit(other, client_id=1)
         assert len(peer.orders()) == 1
 
@@ -78,7 +80,7 @@ async def test_checkpoint_retains_the_latest_call_and_calls_with_resting_orders(
         assert [receipt.order_id for receipt in known] == [receipt.order_id for receipt in first]
         assert (await peer.submit(latest, client_id=9)).command_id == last.command_id
         for client_id in (1, 3, 8):
-            with pytest.raises(gb.ClientIdTooOld, match="begins after 9"):
+            with pytest.raises(gb.ClientIdTooOld, match="only ids after 9"):
                 await peer.submit(alone, client_id=client_id)
         with pytest.raises(gb.UsageError, match="already used for different commands"):
             await peer.submit(alone, client_id=2)
@@ -97,7 +99,9 @@ async def test_client_id_cannot_be_reused_in_another_market_after_a_checkpoint(p
         first = await peer.submit(limit("buy", price), client_id=1)
         await trade_until_pruned(peer, first.command_id.seq)
         elsewhere = gb.LimitOrder("TWO", "buy", price=price, quantity=1)
-        with pytest.raises(gb.UsageError, match="client_id=1 already used for different commands"):
+        with pytest.raises(
+            gb.UsageError, match="client_id=1 was already used for different commands"
+        ):
             await peer.submit(elsewhere, client_id=1)
         assert (await peer.submit(limit("buy", price), client_id=1)).order_id == first.order_id
 

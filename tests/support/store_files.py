@@ -44,12 +44,12 @@ def folder_in_memory() -> Iterator[Path]:
 EMPTY_WRITE = Write()
 
 
-def encoded(voting: Write | StoredState) -> list[bytes]:
+def encoded(sealing: Write | StoredState) -> list[bytes]:
     """Return the encoded side-branch entries, seals and votes of a write or a loaded store."""
     return [
-        *[encode_run([entry]) for entry in voting.asides],
-        *[seal.encode() for seal in voting.seals],
-        *[pack_votes([vote]) for vote in voting.votes],
+        *[encode_run([entry]) for entry in sealing.asides],
+        *[seal.encode() for seal in sealing.seals],
+        *[pack_votes([vote]) for vote in sealing.votes],
     ]
 
 
@@ -61,7 +61,7 @@ class Contents:
     proofs: frozenset[bytes] = frozenset()
     peers: frozenset[tuple[PeerId, bytes]] = frozenset()
     clock_high_water: int = 0
-    voting: frozenset[bytes] = frozenset()
+    sealing: frozenset[bytes] = frozenset()
     """Encoded seals, votes, and side-branch entries."""
     vouched: frozenset[bytes] = frozenset()
 
@@ -71,7 +71,7 @@ class Contents:
         proofs: Iterable[ForkProof] = (),
         clock_high_water: int = 0,
         peers: Iterable[tuple[PeerId, bytes]] = (),
-        voting: Write | StoredState = EMPTY_WRITE,
+        sealing: Write | StoredState = EMPTY_WRITE,
     ) -> Contents:
         """Return the contents after these items have been written too."""
         logs = dict(self.logs)
@@ -83,8 +83,8 @@ class Contents:
             proofs=self.proofs | {proof.encode() for proof in proofs},
             peers=frozenset({**dict(self.peers), **dict(peers)}.items()),
             clock_high_water=max(self.clock_high_water, clock_high_water),
-            voting=self.voting | frozenset(encoded(voting)),
-            vouched=self.vouched | {certificate.encode() for certificate in voting.vouched},
+            sealing=self.sealing | frozenset(encoded(sealing)),
+            vouched=self.vouched | {certificate.encode() for certificate in sealing.vouched},
         )
 
     def length(self, author: PeerId = OWNER) -> int:
@@ -96,7 +96,7 @@ class Contents:
             all(log == whole.logs.get(author, ())[: len(log)] for author, log in self.logs.items())
             and self.proofs <= whole.proofs
             and self.peers <= whole.peers
-            and self.voting <= whole.voting
+            and self.sealing <= whole.sealing
             and self.vouched <= whole.vouched
         )
 
@@ -109,7 +109,7 @@ def contents_of(loaded: StoredState) -> Contents:
     peers = loaded.peers.items()
     found = NOTHING.after(loaded.entries, loaded.proofs, loaded.clock_high_water, peers, loaded)
     if not loaded.damage:
-        assert len(found.voting) == len(encoded(loaded)), "a seal or a vote was loaded twice"
+        assert len(found.sealing) == len(encoded(loaded)), "a seal or a vote was loaded twice"
         assert len(found.proofs) == len(loaded.proofs), f"a proof was loaded twice: {loaded.proofs}"
         assert len(found.vouched) == len(loaded.vouched), (
             "a checkpoint certificate was loaded twice"
@@ -132,17 +132,17 @@ class FilledStore:
         proofs: Sequence[ForkProof] = (),
         clock_high_water: int = 0,
         peers: Sequence[tuple[PeerId, bytes]] = (),
-        voting: Write = EMPTY_WRITE,
+        sealing: Write = EMPTY_WRITE,
     ) -> None:
         self.file.append(
-            voting._replace(
+            sealing._replace(
                 entries=entries,
                 proofs=proofs,
                 clock_high_water=clock_high_water,
                 peers=dict(peers),
             )
         )
-        after = self.states[-1].after(entries, proofs, clock_high_water, peers, voting)
+        after = self.states[-1].after(entries, proofs, clock_high_water, peers, sealing)
         self.states.append(after)
 
     def found_after(self, path: Path) -> Path:
@@ -224,7 +224,7 @@ def filled(path: Path) -> Contents:
         store.commit([log[step] for log in logs], clock_high_water=at(step))
     proofs = [proof_against(8), proof_against(9)]
     store.commit((), proofs, at(9), [peer_at(6, "six:7000"), peer_at(7, "seven:7000")])
-    store.commit(voting=CONSENSUS_WRITE._replace(vouched=CERTIFICATES))
+    store.commit(sealing=CONSENSUS_WRITE._replace(vouched=CERTIFICATES))
     return store.close()
 
 

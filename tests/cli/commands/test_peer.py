@@ -92,7 +92,7 @@ def files(tmp_path: Path) -> Files:
         (["--log-file", "no/such/folder/log"], "cannot be written"),
         (["--keep", "some"], "'some' is not one of 'recent', 'all'"),
         (["--keep-trades", "90"], "'90' is not a duration; write 30s, 10m, 2h or 1d"),
-        (["--checkpoint", "latest"], "checkpoint='latest'; give what another peer's `checkpoint`"),
+        (["--checkpoint", "latest"], "checkpoint='latest': give the `checkpoint` of another peer"),
         (["--log-level", "loud"], "'loud' is not one of 'debug', 'info', 'warning', 'error'"),
     ],
 )

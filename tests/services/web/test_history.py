@@ -168,7 +168,7 @@ async def test_unavailable_history_gives_status_410_or_503(
 ) -> None:
     async with gb.open_peers(CO_OP, 1, witnesses=1) as (peer,), api_of(peer) as api:
         after_upgrade = peer.replica.queries.ledger("TEA")._replace(first=7, first_position=20)
-        monkeypatch.setattr(peer.replica, "ledger", lambda symbol: after_upgrade)
+        monkeypatch.setattr(peer.replica.queries, "ledger", lambda symbol: after_upgrade)
         reply = await api.request(f"{FILLS}&since=6")
         assert reply.error == (410, "HistoryForgotten") and "since=7" in reply.json["message"]
         assert await api.ok("GET /api/ledger?market=TEA") == {"trades": [], "next": 7, "first": 7}
