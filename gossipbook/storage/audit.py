@@ -10,19 +10,23 @@ from gossipbook.replica.checkpoint import Vouched, proven
 from gossipbook.storage.offline_peer import StoredPeer
 
 Progress: TypeAlias = Callable[[Sequence[Entry]], Iterable[Entry]]
-"""Iterates over the entries to verify, and may display its progress."""
+"""A wrapper around the entries to verify that may display a progress bar while it yields them."""
 
 
 class StoreAudit(NamedTuple):
-    """The findings in a store, apart from its ledger."""
+    """The result of auditing a store. The ledger is audited separately."""
 
     problems: list[str]
     on_trust: bool
-    """Whether nothing in the store proves the witnesses of its first checkpoint."""
+    """Whether the store's first checkpoint was accepted on trust: no chain of signatures leads from
+    the genesis to its witness set.
+    """
 
 
 def audit_store(peer: StoredPeer, *, progress: Progress = iter) -> StoreAudit:
-    """Verify all signatures, and report the invalid ones with the corruption found on loading."""
+    """Verify all signatures in the store. The result lists the invalid ones, and the corruption
+    that was found when the store was loaded.
+    """
     unsigned, on_trust = _check_checkpoints(peer)
     problems = [*peer.loaded.damage, *_bad_signatures(peer, progress), *unsigned]
     for part in peer.before_gaps:
@@ -58,7 +62,8 @@ def _bad_signatures(peer: StoredPeer, progress: Progress) -> list[str]:
 def _check_checkpoints(peer: StoredPeer) -> tuple[list[str], bool]:
     """Return the problems with the checkpoints, and whether the first was accepted on trust.
 
-    That happens with ``open_peer(checkpoint=...)``: nothing in the store proves its witness set.
+    A checkpoint given to ``open_peer(checkpoint=...)`` is accepted on trust: nothing in the store
+    proves its witness set.
     """
     genesis, known = peer.genesis, sorted(peer.loaded.vouched)
     chain = proven([Vouched.first(genesis), *known], genesis)

@@ -100,8 +100,10 @@ def continue_network(
 
 
 def _after_last_word(genesis: Genesis, stored: StoredState, owner: PeerId) -> int:
-    """Return the ``votes_from`` value that ends the owner's voting. Lost votes stay marked as lost,
-    so that a retry after a crash does not count a last word of the owner.
+    """Return the ``votes_from`` value that marks the store's owner as retired from voting.
+
+    If the owner has lost its votes, the value records that too, so that a retry after a crash does
+    not derive a last word from incomplete votes.
     """
     try:
         last_word_in(genesis, stored, owner)
@@ -113,7 +115,9 @@ def _after_last_word(genesis: Genesis, stored: StoredState, owner: PeerId) -> in
 def _is_already_continued(
     genesis: Genesis, stored: StoredState, terms: Genesis | None, words: Sequence[LastWord]
 ) -> bool:
-    """Return whether the store is already in the network that these terms and words create."""
+    """Return whether the store has already switched to the network that these terms and last words
+    would create.
+    """
     before = genesis.continues
     if before is None:
         return False
@@ -126,14 +130,15 @@ def _is_already_continued(
 
 
 def _write_temporary(genesis: Genesis, path: Path) -> Path:
-    """Write the network file under a temporary name, and return that path. Raises UsageError if
-    ``path`` holds another network.
+    """Write the network file under a temporary name, and return that path. Raises UsageError if the
+    file at ``path`` describes another network.
     """
     if path.exists():
         existing = Genesis.load(path)
         if existing.network_id != genesis.network_id:
             raise UsageError(
-                f"{os.fspath(path)!r} has another network; name another file, or move that one away"
+                f"{os.fspath(path)!r} describes another network; name another file, or move that "
+                "one away"
             )
         genesis = existing  # keeps the members' names
     temporary = Path(f"{path}.new")

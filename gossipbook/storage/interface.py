@@ -21,16 +21,18 @@ from gossipbook.replica.stored import StoredState, Write
 
 @runtime_checkable
 class LedgerStore(Protocol):
-    """The blocks of a peer's ledger, by hash. Several tasks may call it at once. The peer verifies
-    what it reads, and fetches lost blocks from other peers."""
+    """Storage for the blocks of a peer's ledger, keyed by hash. Several tasks may call it at once.
+    The peer verifies what it reads, and fetches lost blocks from other peers.
+    """
 
     async def get(self, id: bytes) -> bytes | None:
         """Return the data of the block with this id, or None. Raises StoreError."""
 
     async def put(self, blocks: Sequence[LedgerBlock], *, drop_before_ms: int = 0) -> None:
         """Add or overwrite these blocks, and delete those whose ``time_ms`` is below
-        ``drop_before_ms``. The blocks survive a crash once this returns. Raises StoreError, and is
-        then called again."""
+        ``drop_before_ms``. The blocks survive a crash once this returns. Raises StoreError, after
+        which the peer retries the call.
+        """
 
 
 class OpenStore(Protocol):
@@ -67,4 +69,4 @@ class Store(Protocol):
     """Storage for one peer's logs. Only one peer at a time may have it open."""
 
     def open(self, genesis: Genesis, peer_id: PeerId) -> AbstractAsyncContextManager[OpenStore]:
-        """Open the store for the duration of the block. Raises StoreError."""
+        """Open the store for the duration of the ``async with`` block. Raises StoreError."""

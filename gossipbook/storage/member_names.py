@@ -20,8 +20,8 @@ log = logging.getLogger("gossipbook.storage")
 
 
 def save_names(store: Path, names: Mapping[PeerId, str]) -> None:
-    """Add names to the store's name cache. The caller holds the store's lock. A failure is only
-    logged.
+    """Add members' names to the store's name cache. The caller must hold the store's lock. A
+    failure to write is logged, not raised.
     """
     known = load_member_names(store)
     if (merged := renamed(known, names)) == known:
@@ -38,7 +38,9 @@ def save_names(store: Path, names: Mapping[PeerId, str]) -> None:
 
 
 def load_member_names(store: Path) -> dict[PeerId, str]:
-    """Return the cached names by key, skipping corrupt lines; empty if the file is unreadable."""
+    """Return the cached member names by public key, skipping corrupt lines; empty if the file is
+    unreadable.
+    """
     try:
         text = _path(store).read_text("ascii", errors="replace")
     except OSError:
@@ -47,7 +49,9 @@ def load_member_names(store: Path) -> dict[PeerId, str]:
 
 
 def renamed(old: Mapping[PeerId, str], new: Mapping[PeerId, str]) -> dict[PeerId, str]:
-    """Merge two name tables. An old name is dropped if the new table reuses its key or its name."""
+    """Merge two tables of member names. An old name is dropped if the new table reuses its key or
+    its name.
+    """
     taken = {name.lower() for name in new.values()}
     return {**{key: name for key, name in old.items() if name.lower() not in taken}, **new}
 

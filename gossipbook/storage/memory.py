@@ -52,8 +52,8 @@ class MemoryStore:
 
     @asynccontextmanager
     async def open(self, genesis: Genesis, peer_id: PeerId) -> AsyncIterator[OpenMemoryStore]:
-        """Open the store for one peer for the duration of the block, in its original network or in
-        a continuation of it. Raises StoreError.
+        """Open the store for one peer for the duration of the ``async with`` block. ``genesis`` is
+        the store's original network or a continuation of it. Raises StoreError.
         """
         if self._open:
             raise StoreError(f"{self!r} is in use by another peer; give each peer its own store")
@@ -98,7 +98,7 @@ class OpenMemoryStore:
         self._store._kept.add(write)
 
     async def go_on(self, genesis: Genesis, write: Write) -> None:
-        """Switch to the next network, replacing the logs with its initial write."""
+        """Switch to the continued network ``genesis``, replacing the stored logs with ``write``."""
         await self._wait_for_disk()
         self._store._begin(genesis, write)
         self.stored = self._store._kept.copy()

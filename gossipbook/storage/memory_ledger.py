@@ -7,7 +7,7 @@ import trio
 from gossipbook.ledger.tree import LedgerBlock
 
 MAX_BYTES = 64 << 20
-"""The default capacity: about two million trades."""
+"""The default capacity of an in-memory ledger: about two million trades."""
 
 
 class MemoryLedger:

@@ -43,11 +43,16 @@ class StoredPeer(PeerView):
         self._peer_id = peer_id
         self.loaded = loaded
         self.archive_damage: list[str] = []
-        """The problems in ``loaded.damage`` that concern the archive, which a peer never reads."""
+        """The problems in ``loaded.damage`` that concern only archived rows, which a running peer
+        never reads.
+        """
         self.unread_entries = 0
-        """The number of archived entries before the checkpoint with which ``loaded`` begins."""
+        """The number of archived entries that were not loaded, because they precede the checkpoint
+        at which ``loaded`` starts.
+        """
         self.before_gaps: list[StoredPeer] = []
-        """The parts of the archive that end at a gap, oldest first."""
+        """The earlier segments of the archive, which gaps separate from ``loaded``; oldest first.
+        """
 
     @property
     def peer_id(self) -> PeerId:
@@ -73,8 +78,8 @@ class StoredPeer(PeerView):
 
     @property
     def finality(self) -> Finality | None:
-        """The finality of the stored history, with no witness connected; None in a network without
-        witnesses.
+        """The finality status of the stored history, as if no witness were connected; None in a
+        network without witnesses.
         """
         if not self.genesis.witnesses:
             return None
@@ -115,13 +120,15 @@ class StoredPeer(PeerView):
 
 @dataclass(frozen=True, slots=True)
 class StoredLedger:
-    """A stopped peer with its recent history, and its ledger file. The store is locked."""
+    """A stopped peer's recent history and ledger file, usable while its store is locked."""
 
     peer: StoredPeer
     file: LedgerFile
 
     def load(self, reference: Reference) -> bytes | None:
-        """Return a verified block; None if it is absent or corrupt. Raises StoreError."""
+        """Return a ledger block after verifying its hash; None if it is absent or corrupt. Raises
+        StoreError.
+        """
         if (unwritten_block := self.peer.replica.unwritten.get(reference.id)) is not None:
             return unwritten_block.data
         data = self.file.get(reference.id)
@@ -139,8 +146,9 @@ def read_store(path: str | Path) -> StoredPeer:
 
 @contextmanager
 def open_whole_store(path: str | Path) -> Iterator[tuple[StoredPeer, StoredLedger]]:
-    """Lock a store for the block, and yield its peer, archive included, and its ledger. Changes
-    nothing, and raises as ``read_store``."""
+    """Lock a store for the ``with`` block, and yield its peer, including the archived history, and
+    its ledger. The store is not modified. Raises the same errors as ``read_store``.
+    """
     path = _existing(path)
     with _opened_copy(path) as (file, genesis), _ledger_file(path) as blocks:
         recent = StoredPeer(genesis, file.peer_id, file.read())
@@ -149,8 +157,9 @@ def open_whole_store(path: str | Path) -> Iterator[tuple[StoredPeer, StoredLedge
 
 @contextmanager
 def open_ledger(path: str | Path) -> Iterator[StoredLedger]:
-    """Lock a store for the block, and yield its ledger, without replaying an archive. Changes
-    nothing, and raises as ``read_store``."""
+    """Lock a store for the ``with`` block, and yield its ledger, without replaying an archive. The
+    store is not modified. Raises the same errors as ``read_store``.
+    """
     path = _existing(path)
     with _opened_unchanged(path) as (file, genesis), _ledger_file(path) as blocks:
         yield StoredLedger(StoredPeer(genesis, file.peer_id, file.read()), blocks)
@@ -163,7 +172,9 @@ def _existing(path: str | Path) -> Path:
 
 
 def _with_archive(recent: StoredPeer, file: LogFile, path: Path) -> StoredPeer:
-    """Return the peer with as much of its archive as connects to its recent history."""
+    """Return the stopped peer with its recent history extended back through the archive, as far as
+    there is no gap.
+    """
     beginning, archive = recent.loaded.checkpoint, file.survey()
     if beginning is None:
         return recent
@@ -216,7 +227,9 @@ def _starts(peer: StoredPeer, path: Path, oldest_seal: int | None) -> list[Check
 
 
 def _first_checkpoint(genesis: Genesis, path: Path) -> Checkpoint | None:
-    """Recompute the first checkpoint of a continued network that has no base file for it."""
+    """Recompute a continued network's first checkpoint from a copy of the previous network's store.
+    Return None if there is no such copy.
+    """
     assert genesis.continues is not None
     for copy in reversed(earlier_copies(path, genesis.first_seal)):
         with suppress(StoreError), _opened_copy(copy) as (file, before):
@@ -226,7 +239,7 @@ def _first_checkpoint(genesis: Genesis, path: Path) -> Checkpoint | None:
 
 
 def _sealed_part(peer: StoredPeer) -> StoredPeer:
-    """Return the peer as it was at the latest seal that can be replayed."""
+    """Return a copy of the stopped peer with only the entries that its replayable seals cover."""
     logs, loaded = peer.replica.logs, peer.loaded
 
     def sealed(entries: list[Entry]) -> list[Entry]:
@@ -293,8 +306,8 @@ def _ledger_file(store: Path) -> Iterator[LedgerFile]:
 
 
 def _temporary_folder(fallback: Path) -> TemporaryDirectory[str]:
-    """Create a temporary folder, in ``fallback`` if the system has no place for one, as in some
-    containers.
+    """Create a temporary folder, under ``fallback`` if the system has no temporary directory, as in
+    some containers.
     """
     try:
         return TemporaryDirectory(prefix="gossipbook-")

@@ -53,7 +53,9 @@ _BEFORE_ALL: MergeKey = (0, PeerId(b""), 0)
 
 
 class TapeEnd(NamedTuple):
-    """The recorder's number of entries, and the root of all books after the last one."""
+    """The last frame of a tape: the number of entries, and the Merkle root of the recording peer's
+    books after the last entry.
+    """
 
     entries: int
     book_root: bytes
@@ -106,7 +108,7 @@ class TapeSeal(NamedTuple):
     witnesses: tuple[PeerId, ...]
     quorum: int
     closed: tuple[PeerId, ...]
-    """The authors whose logs this seal closes."""
+    """The authors whose logs this seal closes to further entries."""
     has_new_witnesses: bool
     membership: Membership
     """The members and witnesses after this seal."""
@@ -151,8 +153,8 @@ class TapeReader:
         self.is_sealed = True
         """Whether a seal covers the entry that was just read. Once False, it stays so."""
         self.has_estate: Callable[[PeerId], bool] = lambda _: False
-        """Whether a key has funds that a replacement key would inherit. The code that matches the
-        entries sets this callback; it does not affect who may write or vote.
+        """A callback that returns whether a key has funds that a replacement key would inherit. The
+        code that replays the entries sets it; it does not affect who may write or vote.
         """
 
     def entries(self) -> Iterator[Entry]:

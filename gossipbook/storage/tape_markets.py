@@ -1,4 +1,6 @@
-"""Tape replay: matches a tape's entries as a peer would, in bounded memory."""
+"""Tape replay: runs a tape's entries through the matching engine as a peer would, in bounded
+memory.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -43,7 +45,7 @@ class TapeMarkets:
         tape.has_estate = lambda key: any(market.has_own_endowment(key) for market in self.markets)
 
     def apply(self, entry: Entry) -> None:
-        """Match the entry that the tape has just yielded."""
+        """Apply the entry that was just read from the tape to the order books."""
         commands = self._table.commands_in(entry)
         if self._tape.is_sealed:
             self._length += max(1, sum(len(keyed) for _, keyed in commands))
@@ -71,7 +73,7 @@ class TapeMarkets:
                 self._checkpoint()
 
     def finish(self) -> list[MarketDigest]:
-        """Deliver the last trades, and return the digest of each market."""
+        """Pass the remaining trades to ``on_trades``, and return the digest of each market."""
         return [market.finish() for market in self.markets]
 
     @property
@@ -84,7 +86,7 @@ class TapeMarkets:
         return 0 if finals is None else self.markets[index].totals.trades - finals[index]
 
     def _deliver(self, index: int, trades: list[Trade]) -> None:
-        """Pass a batch, which ends with the market's latest trade, to ``on_trades``."""
+        """Pass a batch of one market's most recent trades to ``on_trades``."""
         assert self._on_trades is not None
         left_out = self._tentative_in(index) if self._final_only else 0
         self._on_trades(trades[: max(0, len(trades) - left_out)])

@@ -98,7 +98,9 @@ def dial_address_of(claim: bytes, seen_host: str) -> bytes | None:
 
 @lru_cache(maxsize=4_096)
 def scope_of(address: bytes) -> str:
-    """Return the scope of "HOST:PORT". An invalid address counts as public."""
+    """Return the scope of "HOST:PORT": the kind of network from which it is reachable. An invalid
+    address counts as public.
+    """
     try:
         parsed = parse(address.decode())
     except (UsageError, UnicodeDecodeError):
@@ -107,7 +109,9 @@ def scope_of(address: bytes) -> str:
 
 
 def scope_of_host(host: str) -> str:
-    """Return the kind of network to which a host is confined. Names count as public."""
+    """Return the kind of network from which a host is reachable, such as loopback or a private
+    range. Host names count as public.
+    """
     if is_loopback(host):
         return LOOPBACK
     number = parse_ip(host.partition("%")[0])

@@ -18,17 +18,24 @@ from gossipbook.util.limits import TokenBucket, drop_oldest
 MAX_UNAUTHENTICATED = 128
 MAX_UNAUTHENTICATED_PER_SOURCE = 32
 CONNECTIONS_PER_S = 10
-"""The sustained rate per source. A handshake costs about 1 ms of CPU time; in an open network any
-key can authenticate and send one large invalid frame, which costs about 50 ms.
+"""The sustained rate of incoming connections allowed per source address. A handshake costs about 1
+ms of CPU time; in an open network any key can authenticate and send one large invalid frame, which
+costs about 50 ms.
 """
 CONNECTION_BURST = 60
 TOTAL_CONNECTIONS_PER_S = 100
 TOTAL_CONNECTION_BURST = 300
-"""The limits for all sources together: an attacker with many addresses gets a tenth of a CPU."""
+"""The connection rate and burst size for all source addresses together. They limit the handshakes
+of an attacker with many addresses to a tenth of a CPU.
+"""
 VIOLATION_PENALTY = 10
-"""The number of connections deducted from a source's budget for each protocol violation."""
+"""The number of connections deducted from a source address's rate limit budget for each protocol
+violation.
+"""
 MAX_SOURCES = 4_096
-"""The number of sources whose rate is tracked; the least recently seen one is evicted."""
+"""The maximum number of source addresses whose connection rate is tracked; the least recently seen
+one is evicted.
+"""
 
 
 @dataclass(eq=False, slots=True)
@@ -40,7 +47,7 @@ class Unauthenticated:
 
 
 class Admission:
-    """The unauthenticated connections of one endpoint."""
+    """The limits on the number and rate of one endpoint's unauthenticated connections."""
 
     def __init__(self) -> None:
         self._open: dict[str, dict[Unauthenticated, None]] = {}  # by source, oldest first
@@ -70,7 +77,7 @@ class Admission:
         return rate
 
     def add(self, source: str, close: Callable[[], None]) -> Unauthenticated:
-        """Register an unauthenticated connection. At the limit, close an older one."""
+        """Register an unauthenticated connection. If there are too many, close an older one."""
         connection = Unauthenticated(source, close)
         if len(self._open.get(source, ())) >= MAX_UNAUTHENTICATED_PER_SOURCE:
             self._close_oldest(source)

@@ -23,7 +23,7 @@ _LIFETIME = timedelta(days=3_650)
 
 
 class ListenerContext(NamedTuple):
-    """A listener's context, and its certificate (DER)."""
+    """A listener's TLS context, and its certificate in DER encoding."""
 
     context: ssl.SSLContext
     certificate: bytes

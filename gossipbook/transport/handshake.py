@@ -44,7 +44,9 @@ PROCESS_BYTES: Final = 8
 """The length of the nonce prefix that is the same in all hellos of one process."""
 MAX_VERSIONS: Final = 16
 LEG: Final = (1_000,)
-"""The ``versions`` of a hello that requests a tunnel to the ``expected`` peer instead of a link."""
+"""The special ``versions`` value with which a hello asks a relay for a tunnel to the ``expected``
+peer, instead of a link.
+"""
 
 DIALLER: Final = b"\x00"
 LISTENER: Final = b"\x01"
@@ -71,7 +73,9 @@ class Hello:
 
     @property
     def process(self) -> bytes:
-        """The process id in the nonce, which distinguishes two processes with the same key."""
+        """The nonce prefix that identifies the sender's process, and so distinguishes two processes
+        with the same key.
+        """
         return self.nonce[:PROCESS_BYTES]
 
     @property
@@ -124,8 +128,8 @@ def encode_refusal(reason: int, network_id: bytes) -> bytes:
 
 
 def refusal_in(frame: bytes, genesis: Genesis) -> RemoteError | None:
-    """Return the error that a refusal frame stands for, or None for any other frame. The sender is
-    unauthenticated.
+    """Return the error that a refusal frame stands for, or None for any other frame. The sender of
+    a refusal is not authenticated.
     """
     match _fields(frame):
         case [2, int(reason), bytes(network_id)] if len(network_id) == 32:
@@ -180,8 +184,8 @@ def wrong_network(genesis: Genesis, other_id: bytes) -> WrongNetwork:
     return WrongNetwork(
         f"the peer at the other end is in network {other_id.hex()[:16]}, this one in "
         f"{genesis.name!r} ({genesis.network_id.hex()[:16]}): open both with the same genesis. If "
-        "the network was continued, `network FILE` at the prompt of a peer that trades writes the "
-        "current network file"
+        "the network was continued, get the current network file by typing `network FILE` at the "
+        "prompt of a peer that has switched to it"
     )
 
 

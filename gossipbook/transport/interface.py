@@ -37,14 +37,14 @@ class Connection(Protocol):
         """The dial address that the remote peer advertises, or None."""
 
     def send_now(self, frames: Sequence[bytes]) -> bool:
-        """Send frames without blocking, and return whether there is room for more.
+        """Send frames without blocking, and return whether the send buffer has room for more.
 
         After False, call ``send`` next, with or without frames: it waits for room, or raises
         ConnectionLost. Do not call this while another task is in ``send``.
         """
 
     async def send(self, frames: Sequence[bytes]) -> None:
-        """Send frames in order, and return when there is room for more.
+        """Send frames in order, and return when the send buffer has room for more.
 
         Blocks while the remote peer is slow to read (backpressure). Raises ConnectionLost. Only one
         task may call it at a time.
@@ -109,8 +109,8 @@ class Endpoint(Protocol):
 
 
 class Leg(Protocol):
-    """The relay's side of one half of a tunnel: the connection of the authenticated witness
-    ``peer_id``, which wants to reach ``target``.
+    """One half of a tunnel, as the relay sees it: the connection from the authenticated witness
+    ``peer_id``, which wants to reach the witness ``target``.
     """
 
     @property
@@ -120,21 +120,25 @@ class Leg(Protocol):
     def target(self) -> PeerId: ...
 
     def begin(self, other: "Leg") -> None:
-        """Notify this leg's witness that the other witness has connected."""
+        """Notify the witness on this half of the tunnel that the other witness has connected."""
 
     async def receive(self) -> Sequence[bytes]:
-        """Return the next opaque data to forward to the other leg. Raises ConnectionLost."""
+        """Return the next opaque data to forward to the other half of the tunnel. Raises
+        ConnectionLost.
+        """
 
     async def send(self, pieces: Sequence[bytes]) -> None:
-        """Forward data from the other leg, waiting for room. Raises ConnectionLost."""
+        """Forward data from the other half of the tunnel, waiting for buffer space. Raises
+        ConnectionLost.
+        """
 
     def close(self) -> None:
-        """Close the leg. Idempotent."""
+        """Close this half of the tunnel. Idempotent."""
 
 
 @runtime_checkable
 class TunnelEndpoint(Protocol):
-    """The optional members of an endpoint that lets witnesses connect through a relay."""
+    """The optional methods with which an endpoint lets witnesses connect through a relay."""
 
     async def open_tunnel(self, address: Address, relay: PeerId, target: PeerId) -> Connection:
         """Dial the relay, and wait until ``target`` has done the same. The connection is
@@ -143,7 +147,9 @@ class TunnelEndpoint(Protocol):
         """
 
     async def accept_leg(self) -> Leg:
-        """Return the next leg that a member has opened here. The caller closes it."""
+        """Wait for a member to request a tunnel through this peer, and return its half of the
+        tunnel. The caller must close it.
+        """
 
 
 class Transport(Protocol):
@@ -158,7 +164,7 @@ class Transport(Protocol):
         """
 
     def open(self, genesis: Genesis, keypair: Keypair) -> AbstractAsyncContextManager[Endpoint]:
-        """Listen for the duration of the block. Leaving the block closes every connection.
+        """Listen for the duration of the ``async with`` block. Leaving it closes every connection.
 
         Raises UsageError if the address is not available.
         """

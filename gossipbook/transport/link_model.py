@@ -87,8 +87,8 @@ def link_between(links: Links, sender: object, receiver: object) -> Link:
 
 
 class RandomStream:
-    """A random generator of about 100 bytes; a `SeededRandom` takes 2,500, too many for one per
-    link.
+    """A compact random generator, for one per link: it takes about 100 bytes of memory, where a
+    `SeededRandom` takes 2,500.
 
     It is Lehmer's generator with a 128-bit state, whose top bits are the output.
     """
@@ -186,12 +186,13 @@ class LinkModel:
         self._bytes_per_s: Final = None if link.bandwidth is None else max(1, round(link.bandwidth))
         self._last_arrival_us = 0
         self.busy_until_us = 0
-        """The time at which the wire is free again; never in the future with unlimited bandwidth.
+        """The time at which all messages sent so far have been transmitted; never in the future
+        with unlimited bandwidth.
         """
 
     def successor(self, link: Link) -> "LinkModel":
-        """Return this direction's model for a new link. Messages in flight stay ahead of later
-        ones.
+        """Return the model that replaces this one when the link's quality changes. Messages in
+        flight stay ahead of later ones.
         """
         model = LinkModel(link, self._random)
         model._last_arrival_us = self._last_arrival_us
@@ -234,15 +235,17 @@ _LONGEST_S: Final = 1_000_000
 
 
 def _parts_per_65536(probability: float) -> int:
-    """Scale a probability to 65,536 and round it. Only exactly 0 and 1 give 0 and 65,536."""
+    """Convert a probability to a rounded count out of 65,536. Only exactly 0 maps to 0, and only
+    exactly 1 to 65,536.
+    """
     if probability in (0, 1):
         return int(probability) * 65_536
     return min(max(round(probability * 65_536), 1), 65_535)
 
 
 def _times(latency: object) -> tuple[float, ...]:
-    """Validate a latency: a range of two times, or more measured times, which are returned sorted.
-    Raises UsageError.
+    """Validate a latency, which is a (minimum, maximum) pair or three or more measured delays, and
+    return the delays in ascending order. Raises UsageError.
     """
     given = tuple(latency) if isinstance(latency, Iterable) else ()
     times = [time for time in map(_number, given) if time is not None]

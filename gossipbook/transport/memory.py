@@ -184,8 +184,9 @@ class MemoryTransport:
 
     @asynccontextmanager
     async def open(self, genesis: Genesis, keypair: Keypair) -> AsyncIterator[MemoryEndpoint]:
-        """Accept connections until the end of the block. Raises UsageError if the address is in
-        use."""
+        """Accept connections for the duration of the ``async with`` block. Raises UsageError if the
+        address is in use.
+        """
         endpoints, address = self.network._endpoints, self._encoded
         if address in endpoints:
             raise UsageError(
@@ -257,8 +258,8 @@ class MemoryEndpoint:
     async def open_tunnel(
         self, address: Address, relay: PeerId, target: PeerId
     ) -> MemoryConnection:
-        """Wait at the relay for ``target``. The handshake with it takes three one-way delays on
-        each hop.
+        """Wait at the relay until ``target`` connects too, and return the tunnel. The handshake
+        takes three one-way delays on each hop.
         """
         there = await self._reach(address)
         if there._peer_id != relay or there._legs.statistics().current_buffer_used >= ACCEPT_LIMIT:
@@ -279,7 +280,7 @@ class MemoryEndpoint:
         return near
 
     async def accept_leg(self) -> Leg:
-        """Return the next leg of a tunnel through this peer."""
+        """Wait for a request for a tunnel through this peer, and return that half of the tunnel."""
         return await self._accepting_legs.receive()
 
     def close(self) -> None:
@@ -316,7 +317,7 @@ class MemoryConnection:
         return f"<MemoryConnection to {short(self.peer_id)}>"
 
     def send_now(self, frames: Sequence[bytes]) -> bool:
-        """Send frames without waiting, and return whether there is room for more."""
+        """Send frames without waiting, and return whether the send buffer has room for more."""
         if self._closed:
             return False
         for frame in frames:
@@ -405,7 +406,7 @@ class _Pipe:
         self._abandoned = False  # the reader has closed
         self._reader = trio.lowlevel.ParkingLot()
         self.writers = trio.lowlevel.ParkingLot()
-        """The senders that wait for room."""
+        """The sending tasks that are blocked until the reader frees buffer space."""
         network._pipes.add(self)
 
     def put(self, frame: bytes) -> bool:
@@ -430,7 +431,7 @@ class _Pipe:
 
     @property
     def is_full(self) -> bool:
-        """Whether the unread bytes exceed the limit, so that the sender must wait."""
+        """Whether the unread bytes exceed ``UNREAD_LIMIT_BYTES``, so that the sender must wait."""
         return self._unread_bytes > UNREAD_LIMIT_BYTES and not self._abandoned
 
     async def take(self) -> list[bytes]:

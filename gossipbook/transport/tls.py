@@ -62,7 +62,9 @@ from gossipbook.transport.tls_stream import TlsStream
 from gossipbook.util.descriptors import close_on_fork
 
 HANDSHAKE_S = 15.0
-"""The timeout from the TCP connection to the last proof, which takes 2.5 round trips."""
+"""The timeout for the TLS and authentication handshakes together, which take 2.5 round trips after
+the TCP connection is made.
+"""
 
 ACCEPT_LIMIT = 64
 """The number of authenticated connections that may be queued for ``accept``."""
@@ -77,7 +79,9 @@ FRAME_TIMEOUT_S = 10.0
 MIN_BYTES_PER_S = 2_048
 
 SUSPENDED_S = 1.0
-"""A deadline that is noticed this late means that this process was suspended, not the link slow."""
+"""If a frame deadline is noticed at least this late, the delay is attributed to a suspension of
+this process, not to a slow link.
+"""
 
 LINGER_S = 0.25
 """How long closing waits for the remote side to close, so that the last frames are delivered."""
@@ -118,7 +122,9 @@ class TlsTransport:
 
     @asynccontextmanager
     async def open(self, genesis: Genesis, keypair: Keypair) -> AsyncIterator[TlsEndpoint]:
-        """Listen for the duration of the block. Raises UsageError if the address is unavailable."""
+        """Listen for the duration of the ``async with`` block. Raises UsageError if the address is
+        unavailable.
+        """
         listeners = [] if self.listen is None else await _listen(self.listen)
         endpoint = TlsEndpoint(genesis, keypair, self._advertised_address(listeners))
         failure: BaseException | None = None
@@ -275,7 +281,7 @@ class TlsEndpoint:
                 tls.close()
 
     async def accept_leg(self) -> Leg:
-        """Return the next authenticated leg of a tunnel through this peer."""
+        """Return the authenticated half of the next tunnel that is requested through this peer."""
         return await self._accepting_legs.receive()
 
     # ---------------------------------------------------------------- closing
@@ -429,12 +435,14 @@ class TlsConnection:
         return f"<TlsConnection to {short(self.peer_id)}>"
 
     def detach(self) -> TlsStream:
-        """Give up this connection before its first frame, and return its stream."""
+        """Release the connection's stream for use in a tunnel, and return it. No frame may have
+        been sent yet.
+        """
         self._endpoint.unregister(self)
         return self._tls
 
     def send_now(self, frames: Sequence[bytes]) -> bool:
-        """Send frames without waiting, and return whether there is room for more."""
+        """Send frames without waiting, and return whether the send buffer has room for more."""
         if self._closed or self._is_broken:
             return False
         try:
@@ -451,7 +459,7 @@ class TlsConnection:
                 await self._flush()
 
     async def _flush(self) -> None:
-        """Wait until there is room for more."""
+        """Wait until the buffered data has been written to the socket."""
         await trio.lowlevel.checkpoint()
         if self._closed or self._is_broken:
             raise self._lost()
@@ -485,8 +493,8 @@ class TlsConnection:
         return data
 
     async def _receive_more(self) -> bytes:
-        """Return the next bytes of a partial frame within its time budget, which each received byte
-        extends.
+        """Return the next bytes of a partly received frame, or raise if they arrive too slowly.
+        Each received byte extends the deadline.
         """
         started_s = trio.current_time()
         with trio.move_on_after(max(0.0, self._frame_budget_s)) as scope:
@@ -510,7 +518,9 @@ class TlsConnection:
         return ConnectionLost("the connection broke, or the other end closed")
 
     def penalize(self) -> None:
-        """Temporarily lower the remote host's connection rate, if the connection is incoming."""
+        """Temporarily lower the connection rate allowed from the remote host, if it dialled this
+        connection.
+        """
         if self._source is not None:
             self._endpoint.admission.penalize(self._source, trio.current_time())
 

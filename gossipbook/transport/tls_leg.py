@@ -13,7 +13,9 @@ from gossipbook.transport.tls_stream import RECEIVE_BYTES, TlsStream
 from gossipbook.util.descriptors import close_on_fork
 
 BEGIN: Final = b"\x01"
-"""The only byte that the relay itself sends. All later bytes come from the other witness."""
+"""The byte with which the relay signals that the other witness has connected. All later bytes come
+from that witness.
+"""
 
 _LOST = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
 
@@ -29,7 +31,7 @@ class TlsLeg:
         close_on_fork(self._socket)
 
     def begin(self, other: Leg) -> None:
-        """Let the witness start its handshake with the other."""
+        """Signal to this witness that it can start its handshake with the other witness."""
         with suppress(OSError):  # the buffer is empty, so this fails only if the witness is gone
             self._socket.send(BEGIN)
 
@@ -38,14 +40,14 @@ class TlsLeg:
         with suppress(*_LOST):
             if data := await self._stream.receive_some(RECEIVE_BYTES):
                 return [data]
-        raise ConnectionLost("the witness has closed its leg")
+        raise ConnectionLost("the witness has closed its end of the tunnel")
 
     async def send(self, pieces: Sequence[bytes]) -> None:
         """Send bytes, and wait while the witness is slow to read. Raises ConnectionLost."""
         try:
             await self._stream.send_all(b"".join(pieces))
         except _LOST as error:
-            raise ConnectionLost("the witness has closed its leg") from error
+            raise ConnectionLost("the witness has closed its end of the tunnel") from error
 
     def close(self) -> None:
         """Close the socket, and wake the tasks that use it."""

@@ -45,7 +45,7 @@ class Tally:
     stored: int
     """Orders that a retry found in the log: the peer was killed between the write and the reply."""
     lost: int
-    """Orders that only the retry placed."""
+    """Orders whose first ``submit`` call was lost, so that the retry placed them."""
     too_old: int
     """Orders whose outcome was unknown at the retry, because their client id had been pruned."""
     rolled_back: int
@@ -92,7 +92,9 @@ def check_finality(replica: Replica, observations: Observations) -> list[str]:
 
 
 def _conflicting_votes(voted: Iterable[Voted]) -> list[str]:
-    """Return the conflicts: two votes of one kind in a view, or both "final" and "skip"."""
+    """Return a witness's conflicting votes: two of one kind in a view, or both a "final" and a
+    "skip" vote.
+    """
     first_votes: dict[tuple[int, int, str], Voted] = {}
     violations = []
     for vote in dict.fromkeys(voted):

@@ -11,7 +11,7 @@ without the submitter. The submitter's votes are then recorded too.
 The scenarios::
 
     trade     several tasks submit at full speed, in real time, until the process is killed
-    script    a fixed sequence of submits, in virtual time, so that disk calls can be numbered
+    script    fixed ``submit`` calls, in virtual time, so that disk calls can be numbered
               (both first retry the calls that the previous process left unanswered)
     show      the witness replicates the submitter's log, and then the process is killed
     check     only the initial check
@@ -50,7 +50,7 @@ WITNESS = gb.Keypair.from_seed(b"\2" * 32)
 THIRD = gb.Keypair.from_seed(b"\3" * 32)
 
 CHECKPOINT_EVERY = 10
-"""The checkpoint interval in commands, for runs with checkpoints."""
+"""The number of commands between checkpoints, in the runs that have them."""
 
 TRADERS = 4
 
@@ -131,7 +131,7 @@ class Process:
         self._write_result(log, damage, history_begins=history_begins, chunks=chunks)
 
     def _arm(self) -> None:
-        """Set up the faults of this task, and a limit on virtual time."""
+        """Arm the task's disk faults, and set a limit on virtual time."""
         trace = self.folder / "trace" if self.task.trace else None
         self.disk.arm(self.store_path.parent, self.task.fault, trace=trace)
         if self.task.file_limit_bytes:
@@ -229,7 +229,7 @@ class Process:
         _limit_files(resource.RLIM_INFINITY)
 
     def _error_problems(self, error: gb.StoreError) -> Iterator[str]:
-        """Yield what is wrong with an error that ``submit`` raised."""
+        """Yield the ways in which an error raised by ``submit`` differs from the expected one."""
         text = str(error)
         if not self.has_failed:
             yield "the disk never failed"
@@ -297,8 +297,8 @@ class Process:
             await trio.sleep(self.random.uniform(0, 0.02))
 
     async def _run_script(self, trader: Trader, witness: gb.Peer) -> None:
-        """Submit waves of three concurrent calls. A lasting fault is healed after ``heal_after``
-        refused waves.
+        """Make rounds ("waves") of three concurrent ``submit`` calls. A persistent disk fault is
+        removed after ``heal_after`` rounds with a refused call.
         """
         refused_waves = 0
         for _ in range(self.task.waves):

@@ -37,5 +37,5 @@ def server(library: Path) -> Iterator[ForkServer]:
 
 @pytest.fixture(scope="session")
 def runner(server: ForkServer, folder: Path) -> ScriptRunner:
-    """The runner for scripted faults."""
+    """The ``ScriptRunner`` that injects faults into the deterministic scripts."""
     return ScriptRunner(server, folder)

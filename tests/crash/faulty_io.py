@@ -37,7 +37,7 @@ BROKEN = errno.EIO
 
 @dataclass(frozen=True)
 class Fault:
-    """An action to inject at call number ``at``, counting only calls of these ``kinds``.
+    """A fault to inject at disk call number ``at``, counting only calls of these ``kinds``.
 
     With ``lasting``, the action also applies to all later calls, until the disk is healed.
     """
@@ -114,10 +114,10 @@ class FaultyDisk:
 
     @property
     def call_count(self) -> int:
-        """The number of calls counted since ``arm``."""
+        """The number of modifying disk calls since ``arm``."""
         return int(self._library.faulty_io_count())
 
     @property
     def failure_count(self) -> int:
-        """The number of calls that failed with an injected error."""
+        """The number of disk calls that failed with an injected error."""
         return int(self._library.faulty_io_failures())

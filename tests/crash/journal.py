@@ -56,7 +56,7 @@ class Observations:
     """The parsed contents of the journal."""
 
     tried: dict[int, list[str]]
-    """The orders of each call, by its id."""
+    """The orders of each attempted ``submit`` call, by client id."""
     acknowledged: Sequence[Acknowledged]
     refused: dict[str, str]
     """The outcome of each refused order: ROLLED_BACK, UNDECIDED or WITHDRAWN."""
@@ -65,7 +65,7 @@ class Observations:
     seen: Sequence[tuple[int, str]]
     """The (seq, entry id) of each entry that another peer received, in order of arrival."""
     written: dict[str, str]
-    """Each received entry by id, encoded as a run of one entry."""
+    """The entries that other peers received, by id, each in its wire encoding."""
     voted: Sequence[Voted]
     sealed: Sequence[tuple[int, str]]
     """The (number, encoded seal) of each final seal."""
@@ -73,7 +73,7 @@ class Observations:
 
     @property
     def unanswered(self) -> dict[int, list[str]]:
-        """The orders of the calls whose outcome is unknown, by client id."""
+        """The orders of the ``submit`` calls whose outcome is unknown, by client id."""
         answered = {ack.order for ack in self.acknowledged} | self.repeated.keys()
         answered |= {order for order, outcome in self.refused.items() if outcome != UNDECIDED}
         return {call: orders for call, orders in self.tried.items() if orders[0] not in answered}

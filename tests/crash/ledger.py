@@ -50,7 +50,9 @@ RETENTION = timedelta(seconds=1.5 * PROCESS_S)
 """A retention period that covers the trades of this process and the previous one."""
 
 BATCH = 3
-"""The trades per wave. Every second wave fills a block, so some trades are not yet in a block."""
+"""The number of trades per batch. Every second batch fills a ledger block, so some trades are not
+yet in a block.
+"""
 
 BACKFILL_S = 2.0
 
@@ -92,7 +94,7 @@ class LedgerProcess(Process):
         return await stack.enter_async_context(opening)
 
     def _continue(self) -> gb.Genesis:
-        """Run `continue` until it has succeeded once."""
+        """Retry ``continue_network`` until it has succeeded once, and return the new genesis."""
         file, done = self.store_path.with_name("next.network"), self.folder / "has-continued"
         terms = SOLE.changed(markets=[*SOLE.markets, gb.Market("RUM")])
         while not done.exists():
@@ -131,7 +133,9 @@ class LedgerProcess(Process):
         return member
 
     async def _pause(self, seconds: float) -> None:
-        """Let the peer write and prune. If the disk has failed, die or recover."""
+        """Sleep while the peer writes and prunes. If the disk has failed, kill the process or heal
+        the disk, as the task specifies.
+        """
         await trio.sleep(seconds)
         if self.has_failed and not self.disk_works:
             self._die_after("failure")
@@ -179,7 +183,9 @@ class LedgerProcess(Process):
             self.journal.violation("blocks outlast the retention period")
 
     def _acknowledged_batches(self) -> list[tuple[int, int]]:
-        """Return the process and the first trade of each batch that a submit has acknowledged."""
+        """Return the process number and the first trade of each batch that ``submit`` has
+        acknowledged.
+        """
         lines: list[str] = []
         with suppress(FileNotFoundError):
             lines = (self.folder / "acknowledged").read_text().splitlines()

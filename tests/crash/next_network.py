@@ -52,8 +52,8 @@ BOUGHT = 7
 
 
 def prepare_others(folder: Path, scenario: str) -> None:
-    """Perform the other operators' steps, and record the expected output of the submitter's command
-    by running it on a copy of the store. A kill must not change that output.
+    """Perform the steps of the other peers' operators. Also run the submitter's command on a copy
+    of its store, and record the output that the real run must produce despite kills.
     """
     copy = Path(shutil.copytree(folder / "disk", folder / "copy")) / "peer.db"
     if scenario == "continuing":
@@ -81,11 +81,13 @@ def run(fields: dict[str, Any]) -> int:
 
 
 class Operator(Process):
-    """One run of the submitter, preceded by its operator's commands."""
+    """One run of the submitting peer, preceded by the commands that its operator would run."""
 
     @property
     def _last_word_marker(self) -> Path:
-        """A file created after the last word was printed. It holds the number of earlier votes."""
+        """The path of the file that is created once the witness's last word has been printed. It
+        holds the number of votes cast until then.
+        """
         return self.folder / "last-word-printed"
 
     async def run(self) -> None:
@@ -154,7 +156,7 @@ class Operator(Process):
         die()
 
     async def _trade(self, trader: Trader, submitter: gb.Peer, others: Sequence[gb.Peer]) -> None:
-        """Submit resting orders while the witnesses perform the scenario's change."""
+        """Submit resting orders while the witnesses make the scenario's change to the network."""
         is_listing = self.task.scenario == "listing"
         for peer in others if is_listing else ():
             await until(lambda: peer.can_submit, "the witness may sign")  # noqa: B023
@@ -238,8 +240,9 @@ def orders_in(
 
 
 def _signed_twice(observations: Observations, networks: Iterable[bytes]) -> Iterator[str]:
-    """Yield a violation for each seq signed twice in one network. Entry ids depend on the
-    network."""
+    """Yield a violation for each sequence number that was signed twice in one network. Networks are
+    told apart by entry ids, which depend on the network id.
+    """
     signed = dict[tuple[bytes, int], str]()
     for seq, entry_id in dict.fromkeys(observations.seen):
         written = bytes.fromhex(observations.written[entry_id])

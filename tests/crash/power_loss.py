@@ -32,7 +32,9 @@ _HEAD = struct.Struct("=BBHqq")
 
 
 class Record(NamedTuple):
-    """One traced disk call. DEATH in ``kind`` marks the call at which the process was killed."""
+    """One traced disk call. The DEATH flag in ``kind`` marks the call at which the process was
+    killed.
+    """
 
     kind: int
     succeeded: bool
@@ -109,7 +111,8 @@ class Disk:
             path.name: CachedFile.synced(path.read_bytes()) for path in folder.iterdir()
         }
         self._undo: list[dict[str, CachedFile | None]] = []
-        """For each unlink or rename that is not yet durable, the files previously under its names.
+        """For each unlink or rename that is not yet durable, what the affected file names referred
+        to before it.
         """
 
     def apply_trace(self, trace: bytes) -> None:
@@ -128,8 +131,8 @@ class Disk:
     def lose_power(self, *, kept: float | None = None) -> int:
         """Rewrite the folder as after a power loss, and return the number of sectors lost.
 
-        ``kept`` is the probability that an unsynced sector survives. By default it is drawn: 0 or 1
-        in a quarter of the calls each, and 0.5 otherwise.
+        ``kept`` is the probability that an unsynced sector survives. By default it is chosen at
+        random: 0 or 1 with a probability of a quarter each, and otherwise 0.5.
         """
         probability = self._random.choice((0.0, 0.5, 0.5, 1.0)) if kept is None else kept
         for names in reversed(self._undo[self._random.randint(0, len(self._undo)) :]):

@@ -29,7 +29,9 @@ class Sabotage:
     old: str
     new: str
     selects: Callable[[Case, Record], bool]
-    """Selects the cases that can expose the bug, given a case and the disk call of its fault."""
+    """A predicate that selects the test cases that can expose the bug, given a case and the disk
+    call at which its fault is injected.
+    """
     violation: str
     """A substring of the expected violation message."""
     script: str = "starting"

@@ -27,7 +27,7 @@ def scratch(where: Path | None = None) -> Iterator[Path]:
 
 @contextmanager
 def keeping_evidence(folder: Path) -> Iterator[None]:
-    """Copy the failing trial's files into ``folder`` if the block raises Violation."""
+    """Copy the failing trial's files into ``folder`` if the ``with`` block raises Violation."""
     try:
         yield
     except Violation as violation:

@@ -5,9 +5,9 @@ A script is a deterministic process (``child``), so the calls that modify its fi
 process is killed at the call, or the call fails and the process continues, is killed later, or
 loses power. A process on a healthy disk then checks all invariants. The scripts::
 
-    starting       a new store, thirty submits, and a clean shutdown
+    starting       a new store, thirty submissions, and a clean shutdown
     recovering     a store is reopened after a kill
-    checkpointing  enough submits that SQLite moves its write-ahead log into the main file
+    checkpointing  enough submissions that SQLite moves its write-ahead log into the main file
     repairing      a corrupt store is opened, moved aside and rewritten
     pruning        a witness signs checkpoints, and prunes the history before them
     returning      a witness that was offline installs a checkpoint from the others
@@ -51,7 +51,7 @@ FAILURES = (
 
 @dataclass(frozen=True)
 class Case:
-    """A fault in a script, and the kills or power loss that follow it."""
+    """One test case: a disk fault in a script, and the kills or power loss that follow it."""
 
     script: str
     fault: Fault
@@ -70,7 +70,7 @@ class Case:
 
 @dataclass
 class Script:
-    """A script, and the disk calls that it makes without faults."""
+    """A deterministic workload, and the disk calls that it makes when no fault is injected."""
 
     name: str
     waves: int
@@ -78,22 +78,24 @@ class Script:
     corrupted: bool = False
     checkpoint_every: int = 0
     scenario: str = "script"
-    """See ``child``, ``next_network`` and ``ledger``."""
+    """The name of a scenario in the module ``child``, ``next_network`` or ``ledger``."""
     calls: Sequence[Record] = ()
     places: Sequence[int] = ()
-    """The numbers of the calls at which to inject faults, counted from 1."""
+    """The numbers of the disk calls at which to inject faults, counted from 1."""
 
     def cases(self) -> Iterator[Case]:
         yield from self.kills()
         yield from self.failures()
 
     def call_of(self, case: Case) -> Record:
-        """Return the call at which the case's fault is injected."""
+        """Return the disk call at which the case's fault is injected."""
         kinds = case.fault.kinds
         return [call for call in self.calls if call.kind & kinds][case.fault.at - 1]
 
     def kills(self) -> Iterator[Case]:
-        """Yield a kill before, during and after every call, with and without a power loss."""
+        """Yield the cases that kill the process before, during and after every disk call, with and
+        without a power loss.
+        """
         for at in self.places:
             for action in KILLS:
                 if action != "kill-inside" or self.calls[at - 1].kind == WRITE:
@@ -104,8 +106,8 @@ class Script:
                 yield Case(self.name, Fault("kill-before", at), shown=True, power_loss=True)
 
     def failures(self) -> Iterator[Case]:
-        """Yield a transient and a lasting failure of every call. The ``next_network`` scenarios are
-        tested with kills only.
+        """Yield the cases in which each disk call fails, once or persistently. The ``next_network``
+        scenarios are tested with kills only.
         """
         for at in () if self.scenario in next_network.SCENARIOS else self.places:
             for failure in FAILURES:
@@ -152,7 +154,7 @@ class ScriptRunner:
         return script
 
     def play(self, case: Case) -> Counts:
-        """Run a case, check the recovered store, and return the counts. Raises Violation."""
+        """Run a case, check the recovered store, and return the statistics. Raises Violation."""
         script = self.script(case.script)
         trial = self._trial(script)
         trial.start(
@@ -286,8 +288,9 @@ def _checkpoint(calls: Sequence[Record]) -> range:
 
 
 def _ledger_calls(calls: Sequence[Record]) -> list[int]:
-    """Return the calls that change the ledger's files, the syncs of the folder that follow them,
-    and the store's next sync, which commits what the ledger has allowed it to prune."""
+    """Return the numbers of the disk calls that change the ledger's files, and of the syncs that
+    follow them: those of the folder, and the store's next one, which commits the pruning.
+    """
     places, follows_ledger = [], False
     for at, call in enumerate(calls, 1):
         if call.name.startswith("peer.db.ledger"):

@@ -38,7 +38,7 @@ class Progress:
     """The resumable state of a soak."""
 
     path: Path
-    """The state file."""
+    """The path of the file in which the progress is saved."""
     next_seed: int = field(default_factory=lambda: 1_000 + randbits(40))
     """The next trial's seed. CI uses the seeds from 0 up, so a soak starts at a random one."""
     scripts: Counter[str] = field(default_factory=Counter)

@@ -10,7 +10,7 @@ from crash.checks import Tally
 from crash.faulty_io import Fault
 
 FINISHED, VIOLATED = 0, 3
-"""Exit codes."""
+"""The exit codes of a child process."""
 
 
 @dataclass(frozen=True)
@@ -27,12 +27,14 @@ class Task:
     trade_s: float = 1.0
     """The duration of the ``trade`` scenario, unless the process is killed earlier."""
     waves: int = 10
-    """The number of waves in a script, with three submits each."""
+    """The number of rounds in a script, each with three concurrent ``submit`` calls."""
     heal_after: int = 3
-    """The number of refused waves after which a lasting fault is healed."""
+    """The number of rounds with a refused ``submit`` call after which a persistent disk fault is
+    removed.
+    """
     die_after: str = ""
-    """When to kill the process. "failure": after the first wave with a failed disk call.
-    "recovery": after the disk is healed and the peer has had time to recover.
+    """When to kill the process. "failure": after the first round of ``submit`` calls in which a
+    disk call failed. "recovery": after the disk is healed and the peer has had time to recover.
     """
     file_limit_bytes: int = 0
     """The maximum size of any file of the process until the disk is healed, or 0 for no limit."""

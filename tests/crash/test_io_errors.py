@@ -1,8 +1,8 @@
-"""Tests with a full or failing disk: submits fail with a clear error, and no acknowledged order is
-lost.
+"""Tests with a full or failing disk: ``submit`` fails with a clear error, and no acknowledged order
+is lost.
 
 This file selects the faults. The child processes (``child``) check that each error gives the file
-and the remedy, that reads keep working, and that submits succeed once the disk is healed.
+and the remedy, that reads keep working, and that ``submit`` succeeds once the disk is healed.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from support.repetition import repeated
         ("joining", 41),
     ],
 )
-def test_io_error_at_any_call_loses_no_acknowledged_order(
+def test_io_error_at_any_disk_call_loses_no_acknowledged_order(
     runner: ScriptRunner, script: str, every: int, share: int, tmp_path: Path
 ) -> None:
     counts = Counts()
@@ -51,7 +51,9 @@ def test_io_error_at_any_call_loses_no_acknowledged_order(
 def test_peer_recovers_from_full_disk_without_restart(
     server: ForkServer, folder: Path, tmp_path: Path, at: int
 ) -> None:
-    """The disk fills up at a write during trading, and stays full for three waves."""
+    """The disk fills up at a write during trading, and stays full for three rounds of ``submit``
+    calls.
+    """
     with keeping_evidence(tmp_path):
         trial = Trial(server, folder / f"full-{at}", seed=1)
         fault = Fault("fail-short", 100 + at, NO_SPACE, lasting=True, kinds=WRITE)
@@ -84,7 +86,7 @@ def test_peer_recovers_after_unwritten_history_was_pruned_from_memory(
 
 @pytest.mark.long
 @pytest.mark.parametrize(("kinds", "first"), [(SYNC, 16), (SYNC | READ, 46)])
-def test_submits_fail_and_reads_work_while_write_outcome_is_undecided(
+def test_submit_fails_and_reads_work_while_write_outcome_is_undecided(
     server: ForkServer, folder: Path, tmp_path: Path, kinds: int, first: int
 ) -> None:
     """Every sync fails from some point on, and optionally every read. Whether the pending commit
@@ -104,7 +106,7 @@ def test_submits_fail_and_reads_work_while_write_outcome_is_undecided(
 
 
 @pytest.mark.long
-def test_writes_after_failed_sync_do_not_depend_on_its_data(
+def test_later_writes_do_not_depend_on_data_dropped_by_a_failed_sync(
     server: ForkServer, runner: ScriptRunner, folder: Path, tmp_path: Path
 ) -> None:
     """A later sync does not persist the data that a failed sync dropped. After recovery, a witness

@@ -84,7 +84,7 @@ def test_killed_witness_keeps_its_entries_and_casts_no_conflicting_vote(
         ("last-word", 17),
     ],
 )
-def test_acknowledged_orders_survive_kill_at_any_call(
+def test_acknowledged_orders_survive_kill_at_any_disk_call(
     runner: ScriptRunner, script: str, every: int, share: int, tmp_path: Path
 ) -> None:
     counts = Counts()
@@ -118,7 +118,9 @@ def test_unsynced_entries_are_never_sent_to_peers(
 
 @pytest.mark.long
 def test_store_creation_is_atomic(runner: ScriptRunner, tmp_path: Path) -> None:
-    """After a kill at any call before the store's final rename, the next start recreates it."""
+    """After a kill at any disk call before the new store is renamed into place, the next start
+    creates the store again.
+    """
     script = runner.script("starting")
     made = next(at for at, call in enumerate(script.calls, 1) if call.name == "peer.db.new-wal")
     counts = Counts()

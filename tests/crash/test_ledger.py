@@ -39,7 +39,7 @@ def test_no_trade_is_lost_by_a_power_loss_at_any_sync_or_rename(
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_no_trade_is_lost_by_a_kill_or_a_failing_call(
+def test_no_trade_is_lost_by_a_kill_or_a_failing_disk_call(
     runner: ScriptRunner, name: str, tmp_path: Path
 ) -> None:
     script, counts = runner.script(name), Counts()

@@ -28,7 +28,7 @@ import gossipbook as gb
 from gossipbook.book.payload import decode_payload, encode_payload, to_instructions, user_command
 
 SHORT_TIMEOUT_S = 0.005
-"""The timeout after which one submit in ten is cancelled."""
+"""The short timeout that one ``submit`` call in ten is given, so that it may be cancelled."""
 
 
 class Trader:
@@ -41,7 +41,9 @@ class Trader:
         random: Random,
         error_problems: Callable[[gb.StoreError], Iterable[str]],
     ) -> None:
-        """``error_problems`` yields what is wrong with an error that ``submit`` raised."""
+        """``error_problems`` checks an error that ``submit`` raised, and yields a message for each
+        way in which it is not the expected error.
+        """
         self._peer = peer
         self._journal = journal
         self._random = random
@@ -53,7 +55,9 @@ class Trader:
         self.refused_count = 0
 
     async def repeat(self) -> None:
-        """Retry every call that was interrupted by a kill, or whose outcome was undecided."""
+        """Retry every ``submit`` call that was interrupted by a kill, or whose outcome was
+        undecided.
+        """
         for client_id, names in self._journal.read().unanswered.items():
             length = self._peer.replica.head(self._peer.peer_id).length
             try:
@@ -114,7 +118,7 @@ class Trader:
         return gb.LimitOrder("AAA", "buy", price=1, quantity=next(self._serial))
 
     def read(self) -> None:
-        """Check that the books and the acknowledged orders are readable, whatever the disk does."""
+        """Check that the books and acknowledged orders are readable, even while the disk fails."""
         assert len(self._peer.root) == 32
         for market in self._peer.genesis.markets:
             self._peer.book(market.symbol)

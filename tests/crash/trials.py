@@ -26,7 +26,9 @@ from crash.tasks import FINISHED, VIOLATED, Result, Task
 KILLED = -9
 
 LONGEST_TRADE_S = 0.35
-"""The latest time of a random kill. Opening the store takes the first few tens of milliseconds."""
+"""The maximum time that a process runs before a random kill. Opening the store takes the first few
+tens of milliseconds.
+"""
 
 
 class Violation(AssertionError):
@@ -43,10 +45,10 @@ class Counts:
     """Statistics over any number of trials."""
 
     kills: Counter[str] = field(default_factory=Counter)
-    """The kills by location: at a random time, or at which disk call."""
+    """The number of kills by where they occurred: at a random time, or at a kind of disk call."""
     events: Counter[str] = field(default_factory=Counter)
     orders: Counter[str] = field(default_factory=Counter)
-    """The orders by outcome, keyed by the fields of ``checks.Tally``."""
+    """The number of orders by outcome, keyed by the fields of ``checks.Tally``."""
 
     @property
     def kill_count(self) -> int:

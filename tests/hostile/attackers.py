@@ -55,7 +55,7 @@ BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, OSError, ssl.SSLEr
 
 RECEIVE_BYTES = 65_536
 RUN_ENTRIES = 64
-"""The number of entries in each run of a flood."""
+"""The number of consecutive entries that a flood sends in one message."""
 PAUSE_S = 0.05
 """The delay before an attacker reconnects after the peer has closed the connection."""
 
@@ -302,7 +302,7 @@ async def forge_as_strangers(target: Target, *, sources: int = 1) -> None:
 
 
 async def forge_as_member(target: Target) -> None:
-    """Send forged entries under one key, in runs short enough for the peer to verify inline."""
+    """Send forged entries under one key, in batches small enough for the peer to verify inline."""
     await flood(target, _forged(target, 8))
 
 
@@ -313,7 +313,7 @@ async def write_entries(target: Target, *, commands: int = 1) -> None:
 
 
 async def say_known_entries(target: Target) -> None:
-    """Send the same 4,096 valid entries repeatedly, split into different runs each time."""
+    """Send the same 4,096 valid entries repeatedly, split into different batches each time."""
     author = Author(target)
     entries = [author.write() for _ in range(4_096)]
 
@@ -343,8 +343,9 @@ async def claim_heads(target: Target) -> None:
 
 
 async def claim_heads_as_news(target: Target) -> None:
-    """Send ``News`` with the maximum number of heads. The number of ``News`` is not
-    rate-limited."""
+    """Send ``News`` messages with the maximum number of log heads. This message type is not
+    rate-limited.
+    """
     head = Head(target.keypair.peer_id, 1, EntryId(bytes(range(32))))
     await flood(target, itertools.repeat(encode_message(News((), (head,) * MAX_HEADS))))
 
@@ -391,8 +392,8 @@ async def flood(
     at_once: int = 1,
     pause_s: float = 0,
 ) -> None:
-    """Send ``messages``, reconnecting whenever the peer disconnects. Replies are read if
-    ``listens``.
+    """Send ``messages``, reconnecting whenever the peer disconnects. Replies are read only if
+    ``listens`` is true.
     """
     messages = iter(messages)
     while True:
@@ -441,12 +442,12 @@ class Author:
         return entry
 
     def run(self, count: int) -> bytes:
-        """Sign the next ``count`` entries, and return them as an encoded run."""
+        """Sign the next ``count`` entries, and return them encoded as one batch."""
         return encode_run([self.write() for _ in range(count)])
 
 
 def _forged(target: Target, count: int) -> Iterator[Message]:
-    """Yield endless ``News`` with forged signatures, and different entry ids each time."""
+    """Yield endless ``News`` messages with forged signatures, and different entry ids each time."""
     author = Author(target)
     entries = [author.write() for _ in range(count)]
     for number in itertools.count(1):

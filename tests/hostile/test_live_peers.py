@@ -1,9 +1,9 @@
 """Attacks on a live peer over TLS: a peer that violates the protocol is disconnected, and the
 reason is logged.
 
-In every test, two honest peers are linked, and the one under attack submits continuously. At the
-end, every submit must have been answered, the honest link must have stayed up, and the books must
-be equal. No exception may have reached the peers' nursery or a log.
+In every test, two honest peers are linked, and the one under attack submits orders continuously. At
+the end, every ``submit`` call must have returned, the honest link must have stayed up, and the
+books must be equal. No exception may have reached the peers' nursery or a log.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ NAME = MALLORY.peer_id.hex()[:8]
 
 TIMEOUT_S = 20
 SHORT_S = 0.3
-"""The shortened value of a timeout that a test waits for."""
+"""The value to which a test shortens a timeout that it wants to see expire."""
 
 
 @dataclass
@@ -85,7 +85,7 @@ class Attacked:
             await trio.sleep(0.01)
 
     async def wait_for_submits(self) -> None:
-        """Wait until three more submits have been answered."""
+        """Wait until three more ``submit`` calls of the attacked peer have returned."""
         wanted = self.submits + 3
         await until(lambda: self.submits >= wanted, "submits", within_s=TIMEOUT_S)
 
@@ -148,7 +148,7 @@ def _peer(genesis: gb.Genesis, number: int, *bootstrap: Any) -> Any:
         (ELSEWHERE, WRONG_NETWORK, f"in network {ELSEWHERE.network_id.hex()[:16]}"),
     ],
 )
-async def test_outsider_gets_refusal_with_reason_and_no_signature(
+async def test_non_member_gets_refusal_with_reason_and_no_handshake_signature(
     attacked: Attack, genesis: gb.Genesis, code: int, reason: str
 ) -> None:
     async with attacked(CLOSED) as victim:
@@ -310,7 +310,7 @@ async def test_violations_reduce_connection_rate_limit_of_source(
         (attackers.forge_as_member, f"no link to {NAME}: it broke a rule a short while ago"),
     ],
 )
-async def test_flood_blocks_neither_submits_nor_new_peers(
+async def test_flood_blocks_neither_order_submission_nor_new_peers(
     attacked: Attack, flood: Callable[[Target], Any], reason: str
 ) -> None:
     async with attacked() as victim, trio.open_nursery() as nursery:
@@ -322,7 +322,7 @@ async def test_flood_blocks_neither_submits_nor_new_peers(
 
 
 @pytest.mark.long
-async def test_valid_entries_at_full_speed_are_accepted_and_do_not_block_submits(
+async def test_flood_of_valid_entries_is_accepted_and_does_not_block_order_submission(
     attacked: Attack,
 ) -> None:
     async with attacked() as victim, trio.open_nursery() as nursery:

@@ -45,7 +45,9 @@ async def replay(data, random):
 
 
 @pytest.mark.parametrize("tamper", [drop, delay, flip, replay])
-async def test_final_trades_agree_and_no_witness_is_blamed(tamper, monkeypatch):
+async def test_witnesses_agree_on_final_trades_and_blame_nobody_despite_faulty_relay(
+    tamper, monkeypatch
+):
     random, send, tampered = Random(1), TlsLeg.send, []
 
     async def hostile_send(leg, pieces):

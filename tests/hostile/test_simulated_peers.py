@@ -191,7 +191,7 @@ def test_seal_without_matching_vote_is_not_retained() -> None:
     harness.check_honest_peers_unaffected()
 
 
-def test_leader_that_proposes_invented_logs_is_skipped() -> None:
+def test_leader_that_proposes_nonexistent_logs_is_skipped() -> None:
     harness = Harness()
     while harness.consensus.voting.leader(0) != harness.cluster.peers[BYZANTINE].peer_id:
         harness.cluster.submit(0, limit())
@@ -250,7 +250,7 @@ def test_vote_flood_uses_bounded_memory() -> None:
     harness.check_honest_peers_unaffected()
 
 
-def test_large_invented_seals_do_not_disconnect_correct_witnesses() -> None:
+def test_large_fabricated_seals_do_not_disconnect_correct_witnesses() -> None:
     """Witnesses relay all known votes and seals, and must stay within the frame size limit."""
     harness = Harness()
     for view in range(MAX_VIEWS_AHEAD + 1):
@@ -263,7 +263,7 @@ def test_large_invented_seals_do_not_disconnect_correct_witnesses() -> None:
     harness.check_honest_peers_unaffected()
 
 
-def test_vote_for_invented_seal_causes_no_lasting_traffic() -> None:
+def test_vote_for_fabricated_seal_causes_no_lasting_traffic() -> None:
     harness = Harness()
     harness.byzantine.send(Votes((harness.vote(BYZANTINE, b"v" * 32),)))
     harness.cluster.run_for(5)
@@ -290,7 +290,7 @@ def test_second_upgrade_seal_is_never_finalized() -> None:
     assert [seal.number for seal in upgrades] == [1]
 
 
-def test_false_blocks_neither_enter_a_ledger_nor_block_its_backfill() -> None:
+def test_forged_ledger_blocks_are_rejected_and_do_not_stall_backfill() -> None:
     genesis = gb.Genesis("blocks", [gb.Market("ONE")], checkpoint_every=3)
     cluster = gb.sim.Cluster(genesis, peers=3, witnesses=1)
     cluster.run_for(0.5)

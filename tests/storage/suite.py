@@ -62,7 +62,7 @@ async def ledger_at(place: Place, genesis: gb.Genesis = GENESIS) -> AsyncIterato
 
 
 async def held(ledger: LedgerStore, blocks: Sequence[LedgerBlock]) -> list[LedgerBlock]:
-    """Return those of the blocks that the ledger returns unchanged."""
+    """Return those of ``blocks`` that can be read from the ledger unchanged."""
     return [block for block in blocks if await ledger.get(block.id) == block.data]
 
 
@@ -87,7 +87,9 @@ def by_id(proofs: Sequence[ForkProof]) -> list[ForkProof]:
 
 
 class StoreSuite:
-    """The tests that every store must pass. Subclasses provide the store and its failure switch."""
+    """The tests that every store must pass. Subclasses provide the store, and a way to make its
+    writes fail.
+    """
 
     @pytest.fixture
     def place(self) -> Place:
@@ -131,7 +133,7 @@ class StoreSuite:
             assert [entry.id for entry in store.stored.entries] == [first.id]
             assert (store.stored.proofs, store.stored.clock_high_water) == ([], 0)
 
-    async def test_votes_from_is_persisted(self, place: Place) -> None:
+    async def test_votes_from_field_is_persisted(self, place: Place) -> None:
         for written, stored in ((0, NEVER), (7, 7), (0, 7), (NEVER, NEVER), (1, 1)):
             await write(place, Write(votes_from=written), Write(clock_high_water=at(7)))
             assert (await load_from(place)).votes_from == stored
@@ -142,7 +144,7 @@ class StoreSuite:
         await write(place, Write(peers={alice: b"moved"}), Write())
         assert dict((await load_from(place)).peers) == {alice: b"moved", bob: b"there"}
 
-    async def test_clock_high_water_never_decreases(self, place: Place) -> None:
+    async def test_stored_clock_high_water_mark_never_decreases(self, place: Place) -> None:
         highest = (1 << 63) - 1
         for high_water, stored in ((5, 5), (3, 5), (0, 5), (6, 6), (highest, highest)):
             await write(place, Write(clock_high_water=high_water))
@@ -233,7 +235,9 @@ class StoreSuite:
             assert await held(ledger, blocks) == blocks
             assert await ledger.get(block(6).id) is None
 
-    async def test_ledger_deletes_only_blocks_before_the_horizon(self, place: Place) -> None:
+    async def test_ledger_deletes_only_blocks_older_than_the_retention_cutoff(
+        self, place: Place
+    ) -> None:
         blocks = [block(time_ms) for time_ms in (7, 8, 9, 10, 11)]
         async with ledger_at(place) as ledger:
             await ledger.put([], drop_before_ms=99)
@@ -244,7 +248,9 @@ class StoreSuite:
         async with ledger_at(place) as ledger:
             assert await held(ledger, blocks) == blocks[3:]
 
-    async def test_ledger_overwrites_the_time_of_a_block(self, place: Place) -> None:
+    async def test_ledger_updates_the_timestamp_of_a_block_that_is_put_again(
+        self, place: Place
+    ) -> None:
         later = block(1)._replace(time_ms=9)
         async with ledger_at(place) as ledger:
             await ledger.put([block(1)])

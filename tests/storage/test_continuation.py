@@ -39,11 +39,15 @@ def test_repeated_continue_network_gives_same_network_and_file(stores: list[Path
     assert made.names == gb.Genesis.load(file).names == CLUB.names
 
 
-def test_other_terms_create_another_network_without_overwriting_files(stores: list[Path]) -> None:
-    """Both archives are kept, although no seal was finalized in between."""
+def test_continuing_with_different_markets_creates_another_network_and_overwrites_no_file(
+    stores: list[Path],
+) -> None:
+    """The archives of both earlier networks are kept, although no seal was finalized in between."""
     store, file = stores[0], stores[0].with_name("next.network")
     first = gb.continue_network(store, file, accept_loss=True)
-    with pytest.raises(gb.UsageError, match=r"next.network' has another network; name another"):
+    with pytest.raises(
+        gb.UsageError, match=r"next.network' describes another network; name another"
+    ):
         gb.continue_network(store, file, WITH_SOL, accept_loss=True)
     second = gb.continue_network(store, f"{file}-2", WITH_SOL, accept_loss=True)
     assert second.follows(first.network_id) and gb.Genesis.load(file) == first
@@ -68,7 +72,7 @@ def test_last_word_and_continue_refuse_corrupt_store_without_repairing_it(
     assert stores[0].read_bytes() == before
 
 
-def test_last_word_is_not_repeated_from_a_repaired_store(stores: list[Path]) -> None:
+def test_witness_cannot_give_its_last_word_again_after_store_repair(stores: list[Path]) -> None:
     gb.last_word(stores[0], KEYS[0])
     damage(stores[0])
     with closing(LogFile(stores[0], CLUB, KEYS[0].peer_id)) as file:
@@ -80,7 +84,7 @@ def test_last_word_is_not_repeated_from_a_repaired_store(stores: list[Path]) -> 
         gb.continue_network(stores[0], stores[0].with_name("next"), words=[word])
 
 
-def test_interrupted_continue_gives_no_last_word_to_a_witness_without_votes(
+def test_witness_with_lost_votes_cannot_give_last_word_after_interrupted_continuation(
     stores: list[Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(*arguments: object) -> None:

@@ -18,7 +18,9 @@ async def open_once(store: Path, members: dict[str, gb.PeerId] | list[gb.PeerId]
 
 
 @virtual_time
-async def test_cached_names_are_updated_and_survive_unnamed_genesis(tmp_path: Path) -> None:
+async def test_cached_member_names_are_updated_and_survive_a_genesis_without_names(
+    tmp_path: Path,
+) -> None:
     store = tmp_path / "me.db"
     await open_once(store, [ALICE, BOB])
     assert not (tmp_path / "me.db.members").exists()

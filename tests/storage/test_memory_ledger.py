@@ -1,4 +1,4 @@
-"""The ledger in memory: its bound and its backups. The store suite tests the rest."""
+"""The in-memory ledger: its capacity limit and its copies. The store suite tests the rest."""
 
 from storage.suite import held
 from support.store_ledgers import block
@@ -9,7 +9,7 @@ from gossipbook.storage.memory_ledger import MemoryLedger
 pytestmark = virtual_time
 
 
-async def test_full_ledger_drops_its_oldest_blocks_down_to_seven_eighths() -> None:
+async def test_full_ledger_evicts_oldest_blocks_down_to_seven_eighths_of_capacity() -> None:
     ledger, blocks = MemoryLedger(800), [block(time_ms, 100) for time_ms in range(9)]
     await ledger.put(blocks[:0:-1])  # newest first, as backfill does
     await ledger.put(blocks[1:])  # which takes no more room
@@ -18,7 +18,7 @@ async def test_full_ledger_drops_its_oldest_blocks_down_to_seven_eighths() -> No
     assert await held(ledger, blocks) == blocks[2:]
 
 
-async def test_retention_frees_room() -> None:
+async def test_deleting_expired_blocks_frees_capacity() -> None:
     ledger, blocks = MemoryLedger(800), [block(time_ms, 100) for time_ms in range(12)]
     await ledger.put(blocks[:8], drop_before_ms=4)
     await ledger.put(blocks[8:])

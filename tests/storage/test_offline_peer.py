@@ -1,4 +1,6 @@
-"""A stopped peer restored from its store has the finalized history, even on a fork's branch."""
+"""A stopped peer that is loaded from its store has the finalized history, even if a seal covers the
+other branch of a fork.
+"""
 
 import pytest
 from reference.authors import START_MS, TestAuthor, at, buy, sell
@@ -23,8 +25,8 @@ WITNESSES = [TestAuthor(number, GENESIS) for number in (1, 2, 3, 4)]
 
 
 def sealed_branch(votes: int = 3) -> tuple[StoredState, list[bytes]]:
-    """Return a store in which an author has forked at entry 2 and a seal covers the branch outside
-    the stored log, and the entry ids of the sealed branch.
+    """Return a store in which an author has forked at entry 2, and the entry ids of the sealed
+    branch, which is not the branch in the stored log.
     """
     trunk = TestAuthor(4, GENESIS)
     for step in range(4):

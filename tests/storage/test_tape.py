@@ -114,7 +114,7 @@ def tape_of(seals: list[FinalSeal]) -> bytes:
     return taped(SEALED, NETWORK.genesis, seals=seals, root=PEER.root)
 
 
-def test_sealed_tape_replays_to_peer_root(tmp_path: Path) -> None:
+def test_sealed_tape_replays_to_the_merkle_root_of_the_recording_peer(tmp_path: Path) -> None:
     path = tmp_path / "sealed.tape"
     path.write_bytes(tape_of(SEALS))
     assert replay_tape(str(path), check_signatures=True, trades=None, as_json=False)
@@ -194,7 +194,9 @@ def replayed(peer: gb.sim.SimulatedPeer, path: Path, *, final_only: bool) -> lis
     return sorted([row["market"], row["price"], row["quantity"]] for row in rows)
 
 
-def test_tape_converts_resting_and_late_orders_to_finer_units(tmp_path: Path) -> None:
+def test_replay_converts_resting_and_late_orders_when_a_market_gets_finer_units(
+    tmp_path: Path,
+) -> None:
     cluster = cluster_of(2, witnesses=1)
     witness, member = cluster.peers
     witness.place(limit("sell", "10", "4"))
@@ -216,7 +218,9 @@ def test_tape_converts_resting_and_late_orders_to_finer_units(tmp_path: Path) ->
     assert replayed(member, tmp_path / "tape", final_only=False) == sorted(final + tentative)
 
 
-def test_tape_retries_a_blocked_revision_where_the_peer_did(tmp_path: Path) -> None:
+def test_replay_applies_a_deferred_market_change_at_the_same_point_as_the_peer(
+    tmp_path: Path,
+) -> None:
     genesis = GENESIS.changed(checkpoint_every=12, witnesses=[])
     cluster = gb.sim.Cluster(genesis, peers=1, witnesses=1)
     (peer,) = cluster.peers
@@ -234,7 +238,7 @@ def test_tape_retries_a_blocked_revision_where_the_peer_did(tmp_path: Path) -> N
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
-def test_tape_from_any_moment_of_a_network_with_listings_gives_the_root(
+def test_tape_recorded_at_any_time_during_market_listings_replays_to_the_same_books(
     tmp_path: Path, seed: int
 ) -> None:
     genesis = GENESIS.changed(checkpoint_every=25 + 20 * seed)

@@ -34,7 +34,7 @@ TIMEOUT_S = 10
 A_MOMENT_S = 0.05
 LARGE_BYTES = 256 * 1024
 MEDIUM_BYTES = 16 * 1024
-"""A frame size of which any transport can buffer several."""
+"""A frame size small enough that any transport can buffer several such frames."""
 MAX_IN_FLIGHT_BYTES = 64 * 1024 * 1024
 
 MakeTransport = Callable[..., Transport]
@@ -109,7 +109,9 @@ async def read_to_the_end(connection: Connection) -> list[bytes]:
 
 
 async def expect_no_connection(endpoint: Endpoint) -> None:
-    """Assert that no connection arrives for a moment, except one that is already closed."""
+    """Assert that the endpoint accepts no connection for a short while. One that is already closed
+    is tolerated.
+    """
     connection: Connection | None = None
     with trio.move_on_after(A_MOMENT_S):
         connection = await endpoint.accept()
@@ -356,7 +358,7 @@ class TransportSuite:
         assert near.peer_id == far.peer_id == keypair(1).peer_id
 
     @pytest.mark.parametrize("expected", [None, keypair(2).peer_id, keypair(3).peer_id])
-    async def test_dial_reports_actual_peer_regardless_of_expected(
+    async def test_dial_reports_the_peer_that_answered_even_if_another_was_expected(
         self, pair: Pair, expected: gb.PeerId | None
     ) -> None:
         with trio.fail_after(TIMEOUT_S):

@@ -100,7 +100,7 @@ def test_is_wildcard_matches_only_unspecified_hosts() -> None:
         (b"", "203.0.113.5", None),
     ],
 )
-def test_dial_address_depends_on_claim_and_observed_host(
+def test_dial_address_depends_on_advertised_address_and_observed_host(
     claim: bytes, seen: str, expected: bytes | None
 ) -> None:
     assert dial_address_of(claim, seen) == expected
@@ -127,5 +127,5 @@ def test_arbitrary_claim_never_yields_wildcard_address(claim: bytes) -> None:
         ("a disconnected host", "a disconnected host"),
     ],
 )
-def test_source_is_ipv4_address_or_ipv6_prefix(host: str, source: str) -> None:
+def test_rate_limit_key_is_ipv4_address_or_ipv6_prefix(host: str, source: str) -> None:
     assert source_of(host) == source

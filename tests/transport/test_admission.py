@@ -1,4 +1,6 @@
-"""Limits on unauthenticated connections, and on the rate of each source."""
+"""Limits on the number of unauthenticated connections, and on the connection rate of each source
+address.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +50,7 @@ def test_per_source_limit_evicts_oldest_connection_of_that_source() -> None:
     assert len(crowd.admission) == 1 + MAX_UNAUTHENTICATED_PER_SOURCE
 
 
-def test_total_limit_evicts_oldest_connection_of_largest_source() -> None:
+def test_total_limit_evicts_oldest_connection_of_source_with_most_connections() -> None:
     crowd = Crowd()
     crowd.add("honest", "honest")
     sources = MAX_UNAUTHENTICATED // MAX_UNAUTHENTICATED_PER_SOURCE
@@ -92,7 +94,7 @@ def _admitted(
     return sum(admission.may_connect(source, now_s) for _ in range(tries))
 
 
-def test_source_gets_burst_and_then_sustained_rate() -> None:
+def test_source_may_connect_in_a_burst_and_then_at_the_sustained_rate() -> None:
     admission = Admission()
     assert _admitted(admission, "a", 1_000) == CONNECTION_BURST
     assert admission.may_connect("b", 1_000)
@@ -100,7 +102,7 @@ def test_source_gets_burst_and_then_sustained_rate() -> None:
     assert _admitted(admission, "a", 1_000_000) == CONNECTION_BURST, "a pause earns no more"
 
 
-def test_all_sources_share_total_burst_and_rate() -> None:
+def test_all_sources_share_one_total_connection_rate_limit() -> None:
     admission = Admission()
     sources = [str(number) for number in range(3 * TOTAL_CONNECTION_BURST)]
     assert sum(admission.may_connect(source, 1_000) for source in sources) == TOTAL_CONNECTION_BURST
@@ -116,14 +118,16 @@ def test_flooding_source_does_not_drain_total_budget() -> None:
 
 
 def test_refused_connection_consumes_no_budget() -> None:
-    """An honest peer that shares a source with a flood still competes for the full rate."""
+    """An honest peer that shares its source address with a flood still competes for the full
+    connection rate.
+    """
     admission = Admission()
     _admitted(admission, "a", 1_000)
     admitted_count = sum(admission.may_connect("a", 1_000 + step / 1_000) for step in range(10_000))
     assert admitted_count in range(10 * CONNECTIONS_PER_S - 1, 10 * CONNECTIONS_PER_S + 1)
 
 
-def test_penalty_reduces_budget_temporarily() -> None:
+def test_penalty_temporarily_reduces_connection_budget_of_source() -> None:
     admission = Admission()
     admission.penalize("a", 1_000)
     assert _admitted(admission, "a", 1_000) == CONNECTION_BURST - VIOLATION_PENALTY

@@ -76,7 +76,7 @@ def test_oversized_frame_is_rejected_after_valid_frames() -> None:
         reader.all_frames()
 
 
-def test_limit_may_be_raised_between_two_frames() -> None:
+def test_frame_size_limit_may_be_raised_between_two_frames() -> None:
     """The new limit applies to bytes that arrived with the last handshake frame."""
     reader = FrameReader(4)
     reader.feed(framed([b"last", b"longer"]))

@@ -167,7 +167,7 @@ def test_inadmissible_hello_gets_refusal_with_reason(
     )
 
 
-def test_one_common_version_is_enough() -> None:
+def test_one_common_protocol_version_is_enough() -> None:
     hello = Hello(CLOSED.network_id, ALICE.peer_id, NONCE, versions=(5, 4))
     check_hello(hello, CLOSED, is_admitted=CLOSED.is_member(hello.peer_id))
     assert refusal_of(hello, CLOSED, is_admitted=CLOSED.is_member(hello.peer_id)) is None
@@ -194,7 +194,7 @@ def test_refusal_frame_maps_to_matching_error(
         raise refusal
 
 
-def test_wrong_network_refusal_naming_own_network_is_a_violation() -> None:
+def test_wrong_network_refusal_that_quotes_our_own_network_id_is_a_protocol_violation() -> None:
     refusal = refusal_in(encode_refusal(WRONG_NETWORK, OPEN.network_id), OPEN)
     assert type(refusal) is ProtocolViolation
 

@@ -51,7 +51,7 @@ def test_measured_latencies_are_drawn_uniformly() -> None:
     assert [at_us % 1_000_000 for at_us in arrivals] == [100_000] * 3 + [200_000] + [300_000] * 2
 
 
-def test_trip_time_is_a_latency_of_the_link() -> None:
+def test_one_way_delay_is_drawn_from_the_configured_latencies() -> None:
     random = SeededRandom(1)
     assert {trip_us(Link(latency=(0.1, 0.1)), random) for _ in range(9)} == {100_000}
     assert {trip_us(Link(latency=(1, 2, 4)), random) for _ in range(99)} == {
@@ -82,7 +82,7 @@ def test_duplicate_arrives_later_and_delays_no_other() -> None:
     assert model.arrivals(1, 5) == (5,)
 
 
-def test_bandwidth_serializes_messages() -> None:
+def test_limited_bandwidth_transmits_messages_one_after_another() -> None:
     model = scripted(Link(latency=(0.01, 0.01), bandwidth=1_000), {}, {}, {}, {})
     assert model.arrivals(500, 0) == (510_000,)
     assert model.arrivals(1, 0) == (511_000,)
@@ -91,7 +91,7 @@ def test_bandwidth_serializes_messages() -> None:
     assert model.arrivals(0, 2_000_000) == (2_011_000,)
 
 
-def test_arrivals_match_frozen_vector() -> None:
+def test_arrival_times_match_recorded_test_vector() -> None:
     link = Link(loss=0.2, duplication=0.2, reordering=0.2, bandwidth=100_000)
     model = LinkModel(link, SeededRandom(7))
     arrivals = [model.arrivals(100 + number, 1_000 * number) for number in range(12)]
@@ -146,7 +146,7 @@ def test_named_random_streams_are_independent() -> None:
 
 
 def test_draws_are_uniform_within_and_across_streams() -> None:
-    """A link model reads four numbers of 16 bits from each draw."""
+    """A link model splits each random draw into four 16-bit numbers."""
     streams = RandomStreams(SeededRandom(1))
     along = [streams.of("one").bits(64) for _ in range(8_000)]
     across = [streams.of(sender, 0).bits(64) for sender in range(8_000)]
@@ -159,7 +159,7 @@ def test_draws_are_uniform_within_and_across_streams() -> None:
     assert sorted(rolls) == [1, 2, 3, 4, 5, 6] and min(rolls.values()) > 880  # four deviations
 
 
-def test_probability_rounding_reserves_never_and_always_for_0_and_1() -> None:
+def test_tiny_probability_is_not_rounded_to_0_nor_a_near_certain_one_to_1() -> None:
     assert scripted(Link(loss=0.0), {"loss": 0}).arrivals(1, 0) == (5_000,)
     assert scripted(Link(loss=1), {"loss": 0xFFFF}).arrivals(1, 0) == ()
     assert scripted(Link(loss=1e-9), {"loss": 0}).arrivals(1, 0) == ()

@@ -183,7 +183,7 @@ async def test_link_change_preserves_order_of_frames_in_flight() -> None:
 
 
 Triangle = tuple[gb.MemoryNetwork, dict[str, Connection]]
-"""A connection from "a" to each of "b" and "c": "a>b" is a's end of the one to b."""
+"""Connections from "a" to "b" and to "c". The key "a>b" names a's end of its connection to b."""
 
 
 @pytest.fixture
@@ -206,7 +206,7 @@ async def triangle() -> AsyncIterator[Triangle]:
     ],
     ids=["alone", "one way", "together", "a bridge"],
 )
-async def test_partition_delivers_only_within_groups_and_over_bridges(
+async def test_partition_delivers_only_between_peers_that_share_a_group(
     triangle: Triangle, groups: list[list[str]], one_way: bool, delivered: set[str]
 ) -> None:
     network, ends = triangle
@@ -288,7 +288,7 @@ async def test_invalid_address_is_rejected(address: object) -> None:
 
 
 async def test_partition_rejects_string_in_place_of_group() -> None:
-    """``partition("ab")`` would cut off "a" and "b"."""
+    """``partition("ab")`` would otherwise be read as the group of "a" and "b"."""
     with pytest.raises(gb.UsageError, match=r"\['ab'\]"):
         gb.MemoryNetwork().partition("ab")
     with pytest.raises(gb.UsageError, match=r"\['cd'\]"):

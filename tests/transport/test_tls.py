@@ -66,7 +66,9 @@ async def pair() -> AsyncIterator[Pair]:
 
 @pytest.fixture(autouse=True)
 def confined_to_loopback() -> Iterator[None]:
-    """Some tests ask for a wildcard address, a foreign address or a host name."""
+    """Keep all sockets on loopback, although some tests ask for a wildcard address, a foreign
+    address or a host name.
+    """
     with loopback_only():
         yield
 
@@ -302,7 +304,7 @@ async def test_maximum_frame_arrives_and_oversized_frame_is_a_violation(
             await far.receive()
 
 
-async def test_first_frames_may_arrive_together_with_last_proof() -> None:
+async def test_first_frames_may_arrive_together_with_the_last_handshake_frame() -> None:
     async with (
         make().open(GENESIS, keypair(2)) as listener,
         tls_connection(target_of(listener)) as knock,
@@ -315,7 +317,7 @@ async def test_first_frames_may_arrive_together_with_last_proof() -> None:
         assert await receive_frames(far, 2) == [b"first", long]
 
 
-async def test_frame_above_minimum_rate_may_exceed_frame_timeout(
+async def test_frame_arriving_above_minimum_byte_rate_may_exceed_frame_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(tls, "FRAME_TIMEOUT_S", 0.2)

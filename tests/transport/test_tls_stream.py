@@ -26,7 +26,7 @@ pytestmark = real_time
 TIMEOUT_S = 10
 A_MOMENT_S = 0.05
 BULK = bytes(range(251)) * 40_000
-"""10 MB, more than socket buffers hold."""
+"""10 MB of data, more than the socket buffers hold."""
 
 
 class Ends(NamedTuple):
@@ -41,7 +41,9 @@ def role(request: pytest.FixtureRequest) -> str:
 
 @asynccontextmanager
 async def linked(role: str) -> AsyncIterator[Ends]:
-    """Yield both ends of a connection after the TLS handshake. ``role`` is that of our end."""
+    """Yield both ends of a connection after the TLS handshake. ``role`` is the TLS role of the
+    `TlsStream` under test.
+    """
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     port = listeners[0].socket.getsockname()[1]
     near = await trio.open_tcp_stream("127.0.0.1", port)

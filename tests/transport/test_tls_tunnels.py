@@ -120,7 +120,7 @@ async def test_replayed_bytes_deliver_no_frame_twice():
         assert received in ([], [SECRET])
 
 
-async def test_bad_record_right_after_the_hello_fails_the_handshake_only():
+async def test_replayed_tls_record_during_authentication_raises_unreachable():
     async with relaying() as relay:
         legs = await relay.leg(ANN, BEN), await relay.leg(BEN, ANN)
         send, pieces_sent = legs[0].send, []
@@ -134,7 +134,7 @@ async def test_bad_record_right_after_the_hello_fails_the_handshake_only():
         assert isinstance(await relay.outcome(ANN), Unreachable)
 
 
-async def test_relay_cannot_join_a_witness_with_another_member():
+async def test_relay_cannot_connect_a_witness_to_the_wrong_member():
     async with relaying() as relay:
         relay.splice(await relay.leg(ANN, BEN), await relay.leg(CAT, ANN))
         assert "connected this peer to the wrong peer" in str(await relay.outcome(ANN))
@@ -166,7 +166,7 @@ async def test_relay_cannot_terminate_tls_in_the_middle():
         assert ANN in relay.seen, "the relay did read the hellos"
 
 
-async def test_another_peer_at_the_relays_address_gets_no_tunnel():
+async def test_tunnel_is_not_opened_if_another_peer_answers_at_the_relay_address():
     async with relaying() as relay:
         leg = await relay.leg(ANN, BEN, relay=CAT)
         assert isinstance(await relay.outcome(ANN), Unreachable)

@@ -42,12 +42,16 @@ _COPY_SUFFIX = re.compile(r"(\.(until|damaged)-\d+(-\d+)?)+$")
 
 
 def base_path(store: Path, genesis: Genesis, number: int) -> Path:
-    """Return the path of the base file for the checkpoint at seal ``number``."""
+    """Return the path of the base file that holds the checkpoint at seal ``number``, from which an
+    archive is replayed.
+    """
     return Path(f"{_original(store)}.base-{number}-{genesis.network_id.hex()[:8]}")
 
 
 def read_bases(store: Path, genesis: Genesis, peer_id: PeerId) -> list[Checkpoint]:
-    """Return the checkpoints in the store's valid base files, oldest first."""
+    """Return the checkpoints from which the archive can be replayed, oldest first, by reading the
+    valid ``STORE.base-*`` files.
+    """
     bases = []
     for _, path in _numbered_siblings(store, rf"\.base-(\d+)-{genesis.network_id.hex()[:8]}"):
         with suppress(StoreError, *READ_ERRORS), closing(connect_exclusively(path)) as connection:
@@ -58,16 +62,19 @@ def read_bases(store: Path, genesis: Genesis, peer_id: PeerId) -> list[Checkpoin
 
 
 def earlier_copies(store: Path, number: int) -> list[Path]:
-    """Return the copies of the store that end at seal ``number`` or before, oldest first."""
+    """Return the store's ``.until-N`` copies whose history ends at or before seal ``number``,
+    oldest first.
+    """
     copies = _numbered_siblings(store, r"\.until-(\d+)(?:-\d+)?")
     return [path for last, path in copies if last <= number and path != store]
 
 
 def copy_path(store: Path, connection: sqlite3.Connection, number: int) -> Path:
-    """Return the path for a copy of the store up to seal ``number``.
+    """Return the path for a copy of the store whose history ends at seal ``number``.
 
-    An existing file is chosen only if the store has all its history, as after an interrupted
-    attempt. Another network, or the logs before a state sync, can end at the same number.
+    An existing file is reused only if the store contains all of that file's history, as after an
+    interrupted copy. A copy from another network, or from before a state sync, can end at the same
+    seal number and must not be overwritten.
     """
     first = Path(f"{store}.until-{number}")
     paths = chain([first], (Path(f"{first}-{attempt}") for attempt in count(2)))
@@ -94,7 +101,9 @@ def _is_contained(copy: Path, connection: sqlite3.Connection) -> bool:
 
 
 def _original(store: Path) -> Path:
-    """Return the path of the store from which a file was copied. Copies share its base files."""
+    """Return the path of the original store, without the ``.until-N`` suffix of a copy. A copy uses
+    the base files of its original.
+    """
     return store.parent / _COPY_SUFFIX.sub("", store.name)
 
 
@@ -119,7 +128,7 @@ class Survey(NamedTuple):
     """The extent of the archive in a store."""
 
     oldest_seal: int | None
-    """The lowest number of a valid seal or vote; None if none is archived."""
+    """The lowest seal number among the valid archived seals and votes; None if there are none."""
     entry_count: int
     corrupt_count: int
     """The number of rows of ``sealing`` with a wrong checksum."""
@@ -139,7 +148,9 @@ def survey(connection: sqlite3.Connection, checkpoint: Checkpoint) -> Survey:
 
 
 def holds_seal_of(connection: sqlite3.Connection, genesis: Genesis, checkpoint: Checkpoint) -> bool:
-    """Return whether the checkpoint's own seal is archived. Pruning and state sync delete it."""
+    """Return whether the file still holds the seal at which the checkpoint was taken. Pruning and
+    state sync delete that seal.
+    """
     seal_id = checkpoint.state(genesis).seal_id
     rows = connection.execute("SELECT * FROM sealing WHERE id = ?", (seal_id,))
     return any(is_valid(*row) and row[1] == SEAL for row in rows)

@@ -142,8 +142,8 @@ class LogFile:
         return loaded
 
     def _read_from_base(self) -> StoredState | None:
-        """Read an archive whose checkpoint is lost, starting at its latest base file. Return None
-        unless this recovers more entries than the previous read.
+        """Recover from a lost starting checkpoint by reading the archive from the checkpoint in its
+        latest base file. Return None unless this yields more entries than the previous read.
         """
         bases = read_bases(self.path, self._genesis, self.peer_id)
         if not bases:
@@ -173,14 +173,18 @@ class LogFile:
         return self._read(None)
 
     def read_from(self, start: Checkpoint) -> StoredState:
-        """Read the archive, starting at an earlier checkpoint. Call ``load`` before writing."""
+        """Read the archived and current rows that follow the checkpoint ``start``. Call ``load``
+        before writing again.
+        """
         beginning = self._beginning
         loaded = self._read(start)
         self._beginning = beginning
         return loaded
 
     def survey(self) -> Survey:
-        """Measure the archive, after ``read``. Reads the whole file. Raises StoreError."""
+        """Return the extent of the archive. Call ``read`` first. Scans the whole file, and raises
+        StoreError.
+        """
         if self._beginning is None:
             return Survey(None, 0, 0)
         try:
@@ -338,7 +342,9 @@ class LogFile:
             self._connection.executemany("DELETE FROM sealing WHERE id = ?", pruned)
 
     def _latest_seal(self) -> int:
-        """Return the number of the latest seal, even if a checkpoint has replaced it."""
+        """Return the number of the latest stored seal, or of the starting checkpoint if that is
+        higher.
+        """
         latest = max(self._genesis.first_seal, self._beginning.number if self._beginning else 0)
         query = "SELECT * FROM sealing WHERE kind = ? AND number > ?"
         rows = self._connection.execute(query, (SEAL, latest))
@@ -375,19 +381,23 @@ class LogFile:
             raise
 
     def _replaces_base(self, write: Write) -> bool:
-        """Return whether the write replaces the checkpoint from which the archive is replayed."""
+        """Return whether the write replaces the checkpoint at which a new archive starts, so that
+        this checkpoint must first be saved in a base file.
+        """
         if write.checkpoint is None or write.is_anew or self._beginning is None:
             return False
         return 0 < self._beginning.number < write.checkpoint.number and not self.has_archive()
 
     def _save_base(self) -> None:
-        """Copy the starting checkpoint of the logs to a base file."""
+        """Save the checkpoint at which the logs start in a base file, from which the archive can be
+        replayed.
+        """
         assert self._beginning is not None
         fresh = self._write_file(self._genesis, Write(checkpoint=self._beginning, is_anew=True))
         rename(fresh, base_path(self.path, self._genesis, self._beginning.number))
 
     def _write_file(self, genesis: Genesis, write: Write) -> Path:
-        """Create a store with only this write under a temporary name, and return its path."""
+        """Create a temporary store file that holds only this write, and return its path."""
         fresh = Path(f"{self.path}.next")
         remove(fresh)
         with closing(LogFile(fresh, genesis, self.peer_id)) as file:
@@ -513,11 +523,11 @@ def _editable_row(authors: dict[PeerId, AuthorRow], author: PeerId, new_count: i
 
 
 def _skipped_logs(write: Write, known: Mapping[PeerId, AuthorRow]) -> dict[PeerId, AuthorRow]:
-    """Return new rows for the logs that skip ahead to the write's checkpoint, because the file
-    lacks earlier entries.
+    """Return new ``authors`` rows for the logs that must jump forward to the write's checkpoint,
+    because the file lacks the entries that lead up to it.
 
-    This affects all logs after a state sync, and some if writes failed until the peer had pruned
-    the entries from memory.
+    This affects all logs after a state sync. It affects some logs if writes kept failing until the
+    peer had pruned the unwritten entries from memory.
     """
     skipped: dict[PeerId, AuthorRow] = {}
     if write.checkpoint is None:

@@ -28,8 +28,8 @@ except ImportError:  # Windows: rely on SQLite's own lock
 
 
 READ_ERRORS = (sqlite3.DatabaseError, UnicodeDecodeError)
-"""The errors of reading a corrupt file. SQLite quotes a corrupt schema in its error message, which
-Python then fails to decode as UTF-8.
+"""The exceptions that reading a corrupt file can raise. SQLite quotes a corrupt schema in its error
+message, which Python may then fail to decode as UTF-8.
 """
 
 AUTOCOMMIT: dict[str, Any] = (
@@ -71,7 +71,9 @@ _connections: WeakSet[_Connection] = WeakSet()
 
 
 def _abandon_connections() -> None:
-    """Leak the inherited connections of a forked child: finalizing one would close it."""
+    """In a forked child, leak the inherited SQLite connections on purpose, since garbage collection
+    would close them.
+    """
     for connection in _connections:
         connection.is_inherited = True
         # A Python reference is not enough: the interpreter drops those when it exits.
@@ -195,7 +197,7 @@ def unlock(lock_file: FileIO | None) -> None:
 
 
 def header_versions(path: Path) -> bytes:
-    """Return the header's write and read versions; see ``WAL_VERSIONS``."""
+    """Return the write and read versions in the file's SQLite header; see ``WAL_VERSIONS``."""
     with open(path, "rb") as file:
         return file.read(20)[18:]
 
@@ -217,7 +219,9 @@ def remove(path: Path) -> None:
 
 
 def set_aside(path: Path, connection: sqlite3.Connection | None = None) -> Path:
-    """Copy a corrupt file as found, close its connection, and return the copy's path."""
+    """Make an unmodified backup of a corrupt file, close the connection to it, and return the
+    backup's path.
+    """
     number = 1
     while Path(f"{path}.damaged-{number}").exists():
         number += 1

@@ -46,8 +46,8 @@ _CONSTANT_HEADER = {
     52: bytes(4),  # no auto-vacuum
     60: LEDGER_VERSION.to_bytes(4, "big") + bytes(4) + APPLICATION_ID.to_bytes(4, "big"),
 }
-"""The required header bytes, by offset. With other values SQLite would refuse every write, or
-overwrite pages in use.
+"""The bytes that a ledger's SQLite header must have, by offset. With other values SQLite would
+refuse every write, or overwrite pages in use.
 """
 
 T = TypeVar("T")
@@ -92,7 +92,9 @@ class LedgerFile:
             self._run(partial(self._put, (), 0))
 
     def get(self, id: bytes) -> bytes | None:
-        """Return the block with this id; None if it is lost. Without repairs it is unverified."""
+        """Return the block with this id, or None if it is missing. With ``repairs=False`` its hash
+        is not verified.
+        """
         return self._run(partial(self._get, id)) if self._exists() else None
 
     def put(self, blocks: Sequence[LedgerBlock], *, drop_before_ms: int = 0) -> None:
@@ -163,7 +165,9 @@ class LedgerFile:
         return self._connection
 
     def _repair(self, problem: str) -> None:
-        """Replace the file by one with its intact blocks, and keep a copy."""
+        """Back up the corrupt ledger file, and replace it with a new one that holds its intact
+        blocks.
+        """
         try:
             # Filling the disk at each attempt would make the store's writes fail, too.
             needed_bytes = (1 if self._copy else 2) * self.path.stat().st_size
@@ -210,7 +214,9 @@ class SqliteLedger:
         return await self._run(partial(self.file.get, id))
 
     async def put(self, blocks: Sequence[LedgerBlock], *, drop_before_ms: int = 0) -> None:
-        """Add these blocks durably, and apply retention. Raises StoreError."""
+        """Add these blocks durably, and delete those older than ``drop_before_ms``. Raises
+        StoreError.
+        """
         await self._run(partial(self.file.put, blocks, drop_before_ms=drop_before_ms))
 
     async def create(self) -> None:
@@ -273,8 +279,9 @@ def _connect(path: Path) -> sqlite3.Connection:
 
 
 def _check_format(connection: sqlite3.Connection, path: Path, *, is_owner: bool) -> None:
-    """Raise sqlite3.DatabaseError unless header and schema are those of a ledger. Only the owner
-    compares the size, which changes under a reader while a peer writes."""
+    """Raise sqlite3.DatabaseError unless the header and schema are those of a ledger. The file size
+    is checked only with ``is_owner``, since it can change while another process writes.
+    """
     schema = _schema_of(connection)  # first, since reading rolls an interrupted write back
     with open(path, "rb") as file:
         header = file.read(100)

@@ -19,7 +19,9 @@ from gossipbook.ledger.tree import MAX_BLOCK_BYTES, LedgerBlock, block_id
 PAGE_BYTES = 4096
 
 _ROW_HEADER = re.compile(rb"[\x04-\x06]\x4c([\x01-\x06\x08\x09])([\x80-\xff]{0,2}[\x00-\x7f])")
-"""0x4c is the type of a 32-byte blob. The groups are the types of the integer and of the data."""
+"""A pattern for the SQLite record header of a ``blocks`` row. 0x4c is the type code of the 32-byte
+id; the groups capture the type codes of ``time_ms`` and ``data``.
+"""
 
 _INTEGER_BYTES = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8, 8: 0, 9: 0}
 _TYPE_OF_ONE = 9
@@ -61,7 +63,9 @@ def _read_block(file: BinaryIO, header: re.Match[bytes]) -> LedgerBlock | None:
 
 
 def _read_row(file: BinaryIO, start: bytes, size_bytes: int) -> bytes:
-    """Return the row at the beginning of ``start``, truncated if an overflow page is missing."""
+    """Return the row whose first bytes are ``start``, following its overflow pages. It is truncated
+    if one of them is missing.
+    """
     if size_bytes <= _MAX_LOCAL_BYTES:
         return start[:size_bytes]
     local_bytes = _MIN_LOCAL_BYTES + (size_bytes - _MIN_LOCAL_BYTES) % (PAGE_BYTES - 4)

@@ -79,7 +79,9 @@ class Reader:
         peer_id: PeerId,
         start: Checkpoint | None = None,
     ) -> None:
-        """``start``: read from this checkpoint instead of the one in the file."""
+        """Prepare to read the file, from the checkpoint ``start`` if given, and otherwise from the
+        stored one.
+        """
         self._start = start
         self._connection = connection
         self._path = path
@@ -88,7 +90,9 @@ class Reader:
         self.authors: dict[PeerId, AuthorRow] = {}
 
     def read_all(self, versions: bytes) -> StoredState:
-        """Read a file that SQLite can traverse. ``versions``: see ``header_versions``."""
+        """Load and verify all rows of a file whose pages SQLite can read. ``versions`` is the
+        result of ``header_versions``.
+        """
         loaded = StoredState(damage=self._check_structure(versions))
         self._read_meta(loaded)
         self._read_genesis(loaded)
@@ -187,8 +191,8 @@ class Reader:
         entries: Iterable[Sequence[Any]],
         loaded: StoredState,
     ) -> tuple[dict[int, AuthorRow], dict[int, None]]:
-        """Load each log up to its first corrupt entry. Return the recorded author rows by number,
-        and the numbers of the truncated logs.
+        """Load each log up to its first corrupt entry. Return the stored ``authors`` rows by author
+        number, and the author numbers whose logs were truncated.
         """
         written: dict[int, AuthorRow] = {}
         for row in authors:
@@ -216,7 +220,9 @@ class Reader:
         truncated: dict[int, None],
         loaded: StoredState,
     ) -> None:
-        """Load an entry row if it extends its log, and report it otherwise."""
+        """Load an entry row if it is the valid next entry of its log, and report it as corrupt
+        otherwise.
+        """
         number, seq, *parts, checksum = row
         if number not in written:
             if number not in truncated:
@@ -353,7 +359,9 @@ def owner_of(path: Path) -> tuple[Genesis, PeerId]:
 
 
 def _stored_genesis(connection: sqlite3.Connection) -> bytes:
-    """Return the encoded genesis. An altered, missing or duplicated row gives other bytes."""
+    """Return the encoded genesis as stored. If its row was altered, lost or duplicated, the result
+    does not match the network id.
+    """
     rows = connection.execute("SELECT encoded FROM genesis").fetchall()
     return b"".join(encoded for (encoded,) in rows if isinstance(encoded, bytes))
 

@@ -14,7 +14,9 @@ from gossipbook.storage.sqlite.files import READ_ERRORS, is_damage
 Row = Sequence[Any]
 
 ROWS_PER_PAGE = 40
-"""An upper bound for ``sealing``: a page has 4,096 bytes, and a row more than 100."""
+"""An upper bound on the rows per page in the table ``sealing``: a page has 4,096 bytes, and a row
+more than 100.
+"""
 
 
 def salvage_rows(connection: sqlite3.Connection, table: str) -> Iterator[Row]:
@@ -34,7 +36,9 @@ def salvage_rows(connection: sqlite3.Connection, table: str) -> Iterator[Row]:
 
 
 def salvage_entries(connection: sqlite3.Connection, expected: Mapping[int, range]) -> Iterator[Row]:
-    """Yield the readable rows of ``entries``. ``expected``: the seqs to look up, by author."""
+    """Yield the readable rows of ``entries``. ``expected`` has, for each author, the sequence
+    numbers to look up individually.
+    """
     try:
         yield from connection.execute("SELECT * FROM entries")
         return
@@ -56,6 +60,8 @@ def _until_damage(connection: sqlite3.Connection, query: str, *values: int) -> I
 
 
 def _require_damage(error: Exception) -> None:
-    """Re-raise a disk error: the rows may be readable later, so they do not count as lost."""
+    """Re-raise the error unless it indicates corruption. After a disk error the rows may become
+    readable again, so they do not count as lost.
+    """
     if not is_damage(error):
         raise error

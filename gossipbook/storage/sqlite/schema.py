@@ -70,7 +70,9 @@ CREATE TABLE beginning (
 """
 
 ASIDE, SEAL, VOTE = range(3)
-"""The kinds of rows in ``sealing``. An aside is a sealed entry on another branch of a fork."""
+"""The kinds of rows in the table ``sealing``. ``ASIDE`` marks a sealed entry from the branch of a
+fork that the stored log does not follow.
+"""
 
 SEALED_BEFORE = f"""
 number < :first AND CASE kind
@@ -79,9 +81,12 @@ number < :first AND CASE kind
         AND substr(data, 1, 1) BETWEEN x'84' AND x'97'
 END
 """
-"""An SQL condition for the seals and votes before a number, by both copies of it: the column and
-the data. A vote begins with its number in 8 bytes, a seal with a one-byte CBOR array header and its
-number; both sort bytewise like integers. Asides have no second copy, and never match."""
+"""An SQL condition that matches the seals and votes whose seal number is below ``:first``.
+
+It checks the number both in its column and in the encoded data. A vote begins with its number in 8
+bytes, a seal with a one-byte CBOR array header and its number; both sort bytewise like integers.
+``ASIDE`` rows have no number in their data, and never match.
+"""
 
 
 CHECKSUM_BYTES = 16
@@ -124,7 +129,7 @@ def author_row(author: AuthorRow) -> tuple[Any, ...]:
 
 
 def sealing_rows(write: Write) -> list[tuple[bytes, int, int, bytes]]:
-    """Return the write's rows for ``sealing``, as (id, kind, seal number, data)."""
+    """Return the write's rows for the table ``sealing``, as (id, kind, seal number, data)."""
     latest = max((seal.number for seal in write.seals), default=0)
     votes = [(vote.number, pack_votes([vote])) for vote in write.votes]
     return [
@@ -138,7 +143,9 @@ _VOTE_ROW = b"gossipbook/1 vote row"
 
 
 def entry_checksum(entry: Entry) -> bytes | None:
-    """Return a checksum over the signature and the id, which covers header and payload."""
+    """Return an entry's checksum, computed from its signature and its id (the hash of its header
+    and payload).
+    """
     return checksum_of(entry.id, entry.signature)
 
 

@@ -76,7 +76,8 @@ class SqliteStore:
 
     @asynccontextmanager
     async def open(self, genesis: Genesis, peer_id: PeerId) -> AsyncIterator[OpenSqliteStore]:
-        """Lock, verify and load the file, and keep it open for the duration of the block.
+        """Lock, verify and load the file, and keep it open for the duration of the ``async with``
+        block.
 
         Raises StoreError if it is in use, belongs to another network or peer, was written by a
         newer version, or cannot be read.
@@ -117,7 +118,7 @@ class OpenSqliteStore:
         self.ledger = SqliteLedger(LedgerFile(ledger_path(self._path)))
 
     def open(self) -> None:
-        """Open and load the file. Blocks."""
+        """Open and load the file. This is a blocking call."""
         self._file = self._log_file()
         try:
             self.stored = self._file.load()
@@ -146,8 +147,10 @@ class OpenSqliteStore:
             log.warning("%s: %s", self._path, problem)
 
     def _reconcile_network(self, held: Genesis) -> list[str]:
-        """Handle a file of an earlier network by migrating it, and one of a later network by
-        adopting its genesis. Return the corruption that was repaired in an earlier network's file.
+        """Resolve a mismatch between the file's network, ``held``, and the requested one.
+
+        If the file's network continues the requested one, adopt it. Otherwise migrate the file to
+        the requested network, and return the corruption that was repaired before the migration.
         """
         if held.follows(self.genesis.network_id):
             self.genesis = held
@@ -178,7 +181,7 @@ class OpenSqliteStore:
         return LogFile(self._path, self.genesis, self._peer_id, keep_all=self._keep_all)
 
     def close(self) -> None:
-        """Close and unlock the file. Blocks."""
+        """Close and unlock the file. This is a blocking call."""
         if self._file is not None:
             self._file.close()
             self._file = None
@@ -192,7 +195,9 @@ class OpenSqliteStore:
         await self._worker.run(partial(self._write, write))
 
     async def was_written(self, entries: Sequence[Entry]) -> bool:
-        """Return whether an undecided write is durable. Raises WriteUndecided if still unknown."""
+        """Return whether a write that raised WriteUndecided is durable. Raises WriteUndecided again
+        if the outcome is still unknown.
+        """
         return await self._worker.run(partial(self._check_written, entries))
 
     async def go_on(self, genesis: Genesis, write: Write) -> None:

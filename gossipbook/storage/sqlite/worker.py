@@ -35,7 +35,7 @@ class Worker:
 
     @property
     def is_inherited(self) -> bool:
-        """Whether this process is a forked child of the one that owns the thread."""
+        """Whether this process is a forked child of the process that started the worker thread."""
         return os.getpid() != self._process_id
 
     async def run(self, work: Callable[[], T]) -> T:

@@ -53,7 +53,9 @@ async def place(peer: gb.Peer, trades: int, price: int) -> None:
 def trade(
     store: Path, price: int, *, trades: int = 10, genesis: gb.Genesis = NETWORK, keep: Any = "all"
 ) -> None:
-    """Run the only witness for some trades. Each price uses its own hour of virtual time."""
+    """Run the network's only witness, and make ``trades`` trades at ``price``. Each price uses its
+    own hour of virtual time.
+    """
 
     async def main() -> None:
         async with gb.open_peer(genesis, KEY, store=store, keep=keep, alone=True) as peer:
@@ -84,7 +86,7 @@ def rows_in(store: Path) -> set[tuple[object, ...]]:
 
 
 def load(store: Path) -> StoredState:
-    """Open the store as a peer without keep="all" does."""
+    """Open and load the store with the default setting, keep="recent"."""
     with closing(LogFile(store, *owner_of(store))) as file:
         return file.load()
 
@@ -100,7 +102,7 @@ def prices_on(tape: Path | str) -> list[int]:
 
 
 def recorded(store: Path, *, exit_code: int = 0) -> tuple[list[int], str]:
-    """Return the prices on a new tape of the store, and the warnings."""
+    """Record the store to a tape, and return the prices of its trades and the printed warnings."""
     tape = Path(f"{store}.tape")
     tape.unlink(missing_ok=True)
     result = run("record", store)
@@ -160,7 +162,7 @@ def test_archived_entry_with_corrupt_seq_loses_no_other_row(store: Path) -> None
 
 
 @pytest.mark.long
-def test_history_after_a_repaired_gap_can_be_recorded(store: Path) -> None:
+def test_history_after_a_repaired_gap_can_be_recorded_to_tape(store: Path) -> None:
     tamper(store, "DELETE FROM entries WHERE seq = 30")
     tamper(store, BAD_ADDRESS)
     trade(store, 2)
@@ -191,7 +193,9 @@ def test_migration_to_continued_network_preserves_repaired_archive(store: Path) 
     assert rows_in(copy) == before
 
 
-def test_copy_never_replaces_another_history_with_the_same_number(tmp_path: Path) -> None:
+def test_archive_copy_never_overwrites_a_different_copy_with_the_same_seal_number(
+    tmp_path: Path,
+) -> None:
     path, log = tmp_path / "a.db", written_by(1, 6)
     anew = Write(log[3:], checkpoint=checkpoint_after(7, log[:3]), is_anew=True)
     with closing(LogFile(path, GENESIS, OWNER, keep_all=True)) as file:
@@ -243,7 +247,7 @@ def test_archive_replays_across_a_market_listing(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_copy_of_a_continued_archive_uses_the_base_of_its_store(store: Path) -> None:
+def test_archive_copy_is_replayed_from_the_base_file_of_the_original_store(store: Path) -> None:
     second = continued(store)
     trade(store, 2, genesis=second)
     next(store.parent.glob("a.db.until-*")).unlink()
@@ -298,7 +302,9 @@ def test_archive_resumes_after_switching_keep_to_recent_and_back(
         ),
     ],
 )
-def test_both_sides_of_a_gap_are_recorded(store: Path, damage: str, trades_before: int) -> None:
+def test_history_on_both_sides_of_an_archive_gap_is_recorded(
+    store: Path, damage: str, trades_before: int
+) -> None:
     tamper(store, damage)
     prices, warnings = recorded(store, exit_code=1)
     assert 0 < len(prices) < 10

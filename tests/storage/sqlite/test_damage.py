@@ -194,7 +194,7 @@ def flip_a_bit_of_a_page_header(files: Files, random: SeededRandom) -> None:
 
 
 def flip_a_bit_in_use(files: Files, random: SeededRandom) -> None:
-    """Most of a small file is zeros that are never read."""
+    """Flip a bit in a non-zero byte, since most of a small file is zeros that are never read."""
     page = random.below(len(files.main) // PAGE_BYTES) * PAGE_BYTES
     used = [at for at in range(page, page + PAGE_BYTES) if files.main[at]]
     files.flip(random.choice(used) if used else page, random.below(8))
@@ -355,7 +355,9 @@ def write_back(source: Original, file: LogFile, found: Contents) -> Contents:
 
 
 def check_whole(path: Path, expected: Contents) -> None:
-    """Check that the reopened store has the expected content, and is no longer suspect."""
+    """Check that the reopened store has the expected content, and no longer marks its own log as
+    possibly incomplete.
+    """
     with closing(LogFile(path, GENESIS, OWNER)) as file:
         loaded = file.load()
     assert loaded.damage == []
@@ -380,7 +382,7 @@ AT_LEAST = {
     "entries lost": 90,
     "own entries lost": 60,
 }
-"""The minimum count of each outcome in a shard, about half of the typical count."""
+"""The minimum count of each outcome in one batch of trials, about half of the typical count."""
 
 
 REGRESSIONS = (
@@ -422,7 +424,9 @@ def with_checkpoint(path: Path, *, keep_all: bool) -> bytes:
 
 
 def unreported_changes(path: Path, content: bytes, bits: Iterable[tuple[int, int]]) -> list[str]:
-    """Flip each (offset, bit) alone, and list those that change what is read without a report."""
+    """Flip each (offset, bit) in turn, and return those that change the loaded content without
+    being reported as corruption.
+    """
 
     def read(data: bytes) -> StoredState:
         path.write_bytes(data)
@@ -445,13 +449,17 @@ def unreported_changes(path: Path, content: bytes, bits: Iterable[tuple[int, int
 
 
 def before_live_sealing(content: bytes, count: int) -> list[int]:
-    """Return the offsets of the last bytes before the data of each live row of ``sealing``."""
+    """Return the offsets of the ``count`` bytes that precede the data of each unarchived row in the
+    table ``sealing``.
+    """
     starts = [content.rindex(data) for data in encoded(consensus_write_of(2))]
     return [offset for start in starts for offset in range(start - count, start)]
 
 
 @pytest.mark.parametrize("keep_all", [False, True])
-def test_flipped_kind_or_number_of_a_live_vote_is_reported(tmp_path: Path, keep_all: bool) -> None:
+def test_bit_flip_in_kind_or_number_of_an_unarchived_vote_is_reported(
+    tmp_path: Path, keep_all: bool
+) -> None:
     content = with_checkpoint(tmp_path / "store.db", keep_all=keep_all)
     bits = product(before_live_sealing(content, 2), range(8))
     assert unreported_changes(tmp_path / "store.db", content, bits) == []
@@ -477,7 +485,7 @@ def test_pruning_keeps_a_vote_whose_number_is_corrupt(tmp_path: Path) -> None:
     assert "a vote or a seal" in opened(path).damage[0]
 
 
-def test_corrupt_key_of_a_certificate_is_reported_and_repaired(tmp_path: Path) -> None:
+def test_corrupt_primary_key_of_a_certificate_row_is_reported_and_repaired(tmp_path: Path) -> None:
     path = tmp_path / "store.db"
     whole = filled(path)
     tamper(path, "UPDATE vouched SET number = 3 WHERE number = 1")

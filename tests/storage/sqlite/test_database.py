@@ -213,7 +213,9 @@ input()
 def test_store_stays_locked_against_other_processes_after_archiving(
     path: Path, full: Contents
 ) -> None:
-    """Another SQLite client would delete the write-ahead log, and with it the next writes."""
+    """Without the lock, another SQLite client would delete the write-ahead log, and with it the
+    next writes.
+    """
     command = [sys.executable, "-c", HOLDER.format(path=sys.path), str(path)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         assert holder.stdin is not None and holder.stdout is not None
@@ -421,7 +423,7 @@ def test_corrupt_index_is_detected_at_load(path: Path, full: Contents, table: st
 def test_duplicated_or_dropped_cell_pointer_is_detected(
     path: Path, full: Contents, table: str, count: int
 ) -> None:
-    """All remaining rows have valid checksums."""
+    """Checksums cannot detect this corruption, since all remaining rows are valid."""
     page = root_page(path, table)
     head = path.read_bytes()[page : page + 12]
     if count:
@@ -435,7 +437,7 @@ def test_duplicated_or_dropped_cell_pointer_is_detected(
 
 
 @pytest.mark.parametrize("offset", [18, 19])
-def test_header_without_wal_flag_loses_no_logged_commit(
+def test_corrupt_wal_flag_in_header_loses_no_commit_from_write_ahead_log(
     tmp_path: Path, path: Path, offset: int
 ) -> None:
     store = FilledStore(tmp_path / "original.db")
@@ -451,7 +453,7 @@ def test_header_without_wal_flag_loses_no_logged_commit(
 
 
 def test_longer_prefix_of_truncated_file_yields_more_entries(path: Path) -> None:
-    """Three logs of 99 entries take many pages, author by author."""
+    """Three logs of 99 entries fill many pages, one author after another."""
     store = FilledStore(path)
     for number in (2, 1, 3):
         store.commit(written_by(number, 99))
@@ -469,7 +471,7 @@ def test_longer_prefix_of_truncated_file_yields_more_entries(path: Path) -> None
 
 
 def test_any_corruption_marks_own_votes_as_lost(path: Path, full: Contents) -> None:
-    """The mark persists at the next start, when the file is intact again."""
+    """The votes stay marked as lost at the next start, when the file is intact again."""
     write(path, Write(votes_from=1))
     assert opened(path).votes_from == 1
     tamper(path, "UPDATE peers SET checksum = zeroblob(16)")
@@ -546,7 +548,7 @@ FULL = sqlite3.OperationalError("database or disk is full")
 def test_failed_repair_leaves_corrupt_file_unchanged(
     path: Path, full: Contents, monkeypatch: pytest.MonkeyPatch, where: str, error: Exception
 ) -> None:
-    """Repeated attempts leave no extra files either, since the disk is already full."""
+    """Repeated repair attempts must leave no extra files, since the disk is already full."""
     tamper(path, CUT)
     before = path.read_bytes()
 
@@ -589,7 +591,9 @@ def test_own_log_length_survives_loss_of_own_entries(path: Path, full: Contents)
     assert opened(path).own_length == 6
 
 
-def test_own_log_stays_suspect_until_next_signed_write(path: Path, full: Contents) -> None:
+def test_own_log_stays_marked_as_possibly_incomplete_until_peer_signs_an_entry(
+    path: Path, full: Contents
+) -> None:
     lose_own_tail(path, 3)
     tamper(path, "DELETE FROM meta")
     for _ in range(3):
@@ -618,7 +622,9 @@ def pruned(path: Path, full: Contents) -> Contents:
 
 @pytest.fixture
 def archive(path: Path, full: Contents) -> Contents:
-    """Like ``pruned``, but the store archives the earlier rows. It loads the same content."""
+    """Like ``pruned``, but the rows before the checkpoint are archived instead of deleted. The
+    loaded content is the same.
+    """
     return apply_checkpoint(path, full, keep_all=True)
 
 
@@ -651,7 +657,7 @@ def test_entries_before_a_checkpoint_are_deleted(path: Path, pruned: Contents) -
 
 
 def test_logs_can_be_extended_after_pruning(path: Path, pruned: Contents) -> None:
-    """This includes a log whose entries were all pruned."""
+    """Even a log whose entries were all pruned can be extended."""
     more = [entry for number in (1, 2, 3) for entry in written_by(number, 7)[5:]]
     with closing(open_file(path)) as file:
         file.load()
@@ -797,7 +803,7 @@ def test_logs_begin_with_the_latest_checkpoint(
     left: dict[int, tuple[int, int]],
     replaced: bool,
 ) -> None:
-    """If the checkpoint skips entries that an archive lacks, the archive is copied first."""
+    """If an archive lacks entries that precede the checkpoint, it is first saved as a copy."""
     write(path, *writes, keep_all=keep_all)
     loaded = opened(path, keep_all=keep_all)
     assert (loaded.checkpoint, loaded.damage) == (writes[0].checkpoint, [])
@@ -835,7 +841,7 @@ def steps(path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return steps
 
 
-def test_copy_is_durable_before_original_changes(
+def test_backup_copy_is_synced_before_the_original_file_changes(
     path: Path, full: Contents, steps: list[str]
 ) -> None:
     folder, copy = f"sync {path.parent.name}", "peer.db.until-1.new"

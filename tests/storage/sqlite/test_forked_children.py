@@ -36,7 +36,9 @@ def fork_idle_child():
 
 
 def start(program: str, path: Path) -> subprocess.Popen[bytes]:
-    """Run a program in a new process. Its idle child runs until the block ends."""
+    """Run a program in a new process. The idle child that it forks lives until the ``with`` block
+    ends.
+    """
     source = PRELUDE.format(search_path=sys.path) + program
     return subprocess.Popen([sys.executable, "-c", source, str(path)], stdin=subprocess.PIPE)
 

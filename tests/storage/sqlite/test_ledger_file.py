@@ -87,7 +87,9 @@ def structural_offsets(content: bytes) -> list[int]:
 
 
 def check_flip(path: Path, whole: bytes, at: int, bit: int) -> bool:
-    """Flip a bit, write a block and read all. Return whether damage was reported."""
+    """Flip a bit in the ledger file, write a block, and read all blocks. Return whether corruption
+    was reported.
+    """
     path.write_bytes(whole)
     flip_bit(path, at, bit)
     with closing(LedgerFile(path)) as file:
@@ -170,7 +172,9 @@ def other_database(path: Path) -> None:
     ],
     ids=["empty", "text", "another database"],
 )
-def test_foreign_file_is_kept_and_replaced(path: Path, corrupt: Callable[[Path], object]) -> None:
+def test_non_ledger_file_is_backed_up_and_replaced(
+    path: Path, corrupt: Callable[[Path], object]
+) -> None:
     corrupt(path)
     as_found = path.read_bytes()
     with closing(LedgerFile(path)) as file:

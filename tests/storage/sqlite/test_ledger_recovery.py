@@ -27,8 +27,9 @@ from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 pytestmark = virtual_time
 
 ALL = list(range(40))
-"""The trades of ``prepared``. The first 35 are in blocks 0 to 6, with the roots 3, 5 and 6; the
-logs still hold the last five."""
+"""The numbers of the trades in the ``prepared`` stores. The first 35 are in ledger blocks 0 to 6
+(of which 3, 5 and 6 are tree roots); the last five are only in the logs.
+"""
 
 Opening = AbstractAsyncContextManager[gb.Peer]
 
@@ -42,7 +43,7 @@ def member_at(network: gb.MemoryNetwork, store: Any, **options: Any) -> Opening:
 
 
 def later() -> float:
-    """A clock for peers whose stores were written in ``prepared``."""
+    """Return a clock time that is later than everything in the ``prepared`` stores."""
     return VIRTUAL_EPOCH_S + 100 + trio.current_time()
 
 
@@ -64,7 +65,7 @@ def prepared() -> Iterator[Path]:
 
 @pytest.fixture
 def folder(prepared: Path) -> Iterator[Path]:
-    """The stores of a witness and a member, which both have ``ALL``."""
+    """The stores of a witness and a member, which both hold all the trades in ``ALL``."""
     with folder_in_memory() as folder:
         yield Path(shutil.copytree(prepared, folder / "copy"))
 
@@ -162,7 +163,9 @@ async def test_ledger_that_is_deleted_while_the_peer_runs_is_fetched_again(folde
     assert blocks_in(path) == blocks_in(folder / "witness.db.ledger")
 
 
-async def test_newcomer_that_could_fetch_no_block_reports_no_missing_file(folder: Path) -> None:
+async def test_new_peer_that_could_fetch_no_block_does_not_report_a_missing_ledger_file(
+    folder: Path,
+) -> None:
     network = gb.MemoryNetwork()
     (folder / "witness.db.ledger").unlink()
     async with (
@@ -178,7 +181,7 @@ async def test_newcomer_that_could_fetch_no_block_reports_no_missing_file(folder
 
 
 class UserStore:
-    """A store with only the members that existed in 0.3, plus an optional ledger."""
+    """A user-defined store with only the interface of release 0.3, plus an optional ledger."""
 
     def __init__(self, ledger: object = None) -> None:
         self._memory = gb.MemoryStore()

@@ -30,7 +30,9 @@ def test_salvage_finds_blocks_of_every_size_and_timestamp() -> None:
 
 
 def connect_with_secure_delete(path: Path, **options) -> sqlite3.Connection:
-    """Some builds of SQLite leave stale copies of moved rows, which would mislead ``is_intact``."""
+    """Connect with ``secure_delete`` on. Some builds of SQLite otherwise leave stale copies of
+    moved rows, which would mislead ``is_intact``.
+    """
     connection = connect(path, **options)
     connection.execute("PRAGMA secure_delete = ON")
     return connection
@@ -52,6 +54,8 @@ def test_erased_page_loses_only_the_blocks_that_have_bytes_in_it(monkeypatch) ->
 
 
 def is_intact(block: LedgerBlock, content: bytes) -> bool:
-    """Return whether the file has nearly all 50-byte pieces: up to two span a page boundary."""
+    """Return whether the file contains the block's data, compared in 50-byte pieces. Up to two
+    pieces may be missing because they span a page boundary.
+    """
     pieces = [block.data[at : at + 50] for at in range(0, len(block.data), 50)]
     return sum(piece not in content for piece in pieces) <= 2

@@ -84,7 +84,7 @@ class SqliteSuite(StoreSuite):
 
 @real_time
 class TestSqliteStore(SqliteSuite):
-    """The conformance suite, with a worker thread."""
+    """The store conformance suite, run on ``SqliteStore`` with a worker thread."""
 
 
 @virtual_time
@@ -196,7 +196,7 @@ async def test_write_is_undecided_until_file_can_be_read_and_synced(
 async def test_failed_commit_without_entries_counts_as_rolled_back(
     place: Place, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Such a write is idempotent, so its actual outcome does not matter."""
+    """A write without entries is idempotent, so its actual outcome does not matter."""
     async with gb.SqliteStore(path).open(GENESIS, OWNER) as store:
         for commit in (True, False):
             remove_fault = failing_after(monkeypatch, commit=commit)
@@ -209,10 +209,12 @@ async def test_failed_commit_without_entries_counts_as_rolled_back(
 
 @virtual_time
 @pytest.mark.parametrize("commit", [True, False])
-async def test_outcome_check_requires_the_checkpoint_as_well_as_the_entries(
+async def test_failed_commit_counts_as_written_only_if_its_checkpoint_is_stored_too(
     place: Place, path: Path, monkeypatch: pytest.MonkeyPatch, commit: bool
 ) -> None:
-    """After a state sync, a peer rewrites entries that the file already had."""
+    """The entries alone prove nothing: after a state sync, a peer rewrites entries that the file
+    already had.
+    """
     log = written_by(1, 3)
     checkpoint = checkpoint_after(7, log[:2], written_by(2, 4))
     async with gb.SqliteStore(path).open(GENESIS, OWNER) as store:
@@ -249,7 +251,7 @@ async def test_failed_archive_copy_rolls_back_the_write(
 async def test_missing_file_is_not_recreated_while_running(
     place: Place, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its folder may reappear, and a new store would reuse sequence numbers."""
+    """The file's folder may reappear, and a new store would reuse sequence numbers."""
     log = written_by(1, 3)
     elsewhere = path.with_name("moved.db")
     async with gb.SqliteStore(path).open(GENESIS, OWNER) as store:
@@ -274,7 +276,9 @@ async def test_missing_file_is_not_recreated_while_running(
 async def test_corruption_found_while_running_is_repaired_at_next_start(
     place: Place, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The running replica is ahead of the valid rows, so it cannot append to them."""
+    """The running replica is ahead of the file's valid rows, so it could not append to a repaired
+    file.
+    """
     filled(path)
     log = written_by(1, 6)
     async with gb.SqliteStore(path).open(GENESIS, OWNER) as store:
@@ -346,7 +350,7 @@ async def test_file_operations_run_in_worker_thread(
 
 @real_time
 async def test_cancelled_open_releases_the_lock(place: Place, path: Path) -> None:
-    """The call is cancelled after each of its steps in turn."""
+    """The ``open`` call is cancelled after each of its steps in turn."""
     filled(path)
 
     async def open_and_close() -> None:

@@ -60,7 +60,7 @@ async def test_started_job_completes_despite_cancellation(worker: Worker) -> Non
             assert await worker.run(lambda: release.wait(TIMEOUT_S))
 
 
-async def test_abandoned_job_is_not_mistaken_for_the_next(worker: Worker) -> None:
+async def test_result_of_interrupted_job_is_not_returned_for_the_next_job(worker: Worker) -> None:
     """Ctrl-C can interrupt the wait for a job."""
     assert await worker.run(lambda: "first") == "first"
     assert worker._wakeup is not None
