@@ -27,14 +27,15 @@ from gossipbook.replica.replica import Replica
 from gossipbook.signing.own_log import OwnLog
 
 QUIET_PERIOD_US = 600_000_000
-"""The time without a link to a 0.3 peer after which a witness is ready. It is long enough for such
-a peer to finish a restart.
+"""The time without a link to a release 0.3 peer after which a witness is ready for the protocol
+upgrade. It is long enough for such a peer to finish a restart.
 """
 
 RETRY_US = 5_000_000
 LONGEST_RETRY_US = 600_000_000
-"""The pause before a leader proposes the upgrade seal again. It doubles, because each failure costs
-finality a view timeout."""
+"""The longest pause before a leader proposes the upgrade seal again. The pause doubles after each
+failed proposal, since each one delays finality by a view timeout.
+"""
 
 
 class Activation:
@@ -65,7 +66,9 @@ class Activation:
         self._approvals = OwnApprovals(replica, own_id)
 
     def after_step(self) -> None:
-        """Announce a change of readiness, and resubmit approvals that a checkpoint has dropped."""
+        """Announce any change in our readiness for the upgrade, and resubmit those of our approvals
+        that a checkpoint has dropped.
+        """
         replica = self._replica
         self._approvals.read_log()
         position = replica.sealed.number, replica.checkpoints[-1].number
@@ -88,7 +91,7 @@ class Activation:
 
     @property
     def is_due(self) -> bool:
-        """Whether an upgrade seal should be finalized now, even an empty one."""
+        """Whether the upgrade seal should be finalized now, even if it covers no new entries."""
         if not self._may_propose:
             return False
         if self._is_new_network and not self._approvals.requests_upgrade:
@@ -96,7 +99,7 @@ class Activation:
         return len(self._ready_witnesses()) >= self._replica.sealed.membership.quorum
 
     def upgraded(self, seal: Seal, view: int) -> Seal:
-        """Return the seal to propose in this view: the draft, or an upgrade seal made from it."""
+        """Return the seal to propose in this view: ``seal``, or an upgrade seal made from it."""
         membership = self._replica.sealed.membership
         # One of the first f + 1 leaders is correct. If its proposal failed, so would later ones.
         is_early = view <= len(membership.witnesses) - membership.quorum

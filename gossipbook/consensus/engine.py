@@ -58,8 +58,10 @@ VOTES_PER_TOKEN = 16
 link to 0.2 s of processor time per second.
 """
 FIRST_RESENDS = 3
-"""The first resend in a view goes to this many witnesses of the mesh; their answers usually fill
-the gap. Later ones go to all."""
+"""The number of witnesses in our fully connected group (mesh) that get the first retransmission of
+votes in a view. Their replies usually supply the missing votes. Later retransmissions go to all
+witnesses.
+"""
 
 
 class ConsensusEngine:
@@ -168,8 +170,10 @@ class ConsensusEngine:
             self._ask_soon(source if source and source in ahead else self._random.choice(ahead))
 
     def _adapt_timeouts(self) -> None:
-        """Adapt the timeouts to the nearest quorum, or to the slowest witness once every leader has
-        failed: a nearby Byzantine witness may answer pings and withhold its votes.
+        """Adapt the consensus timeouts to the round-trip times of the nearest quorum.
+
+        Once every leader has failed, use the slowest witness instead: a nearby Byzantine witness
+        may answer pings and withhold its votes.
         """
         has_rotated = self.voting.view >= len(self.witnesses)
         needed = len(self.witnesses) if has_rotated else self.quorum - 1
@@ -265,7 +269,7 @@ class ConsensusEngine:
     # ---------------------------------------------------------------- voting
 
     def after_step(self) -> None:
-        """Advance consensus if the step has brought new entries or votes."""
+        """Advance consensus if the input just handled has brought new entries or votes."""
         replica = self._replica
         if not replica.has_witnesses or self._peering.has_left:
             return
@@ -307,7 +311,8 @@ class ConsensusEngine:
 
     def _resend_votes(self, *, is_first: bool) -> None:
         """Send all votes of this view again, since some may have been lost. Witnesses outside our
-        mesh always get them: we may be their only path to the others."""
+        fully connected group (mesh) always get them: we may be their only path to the others.
+        """
         self._resent_us = self._outbox.now_us
         self._adapt_timeouts()
         links = self._witness_links()
@@ -319,8 +324,8 @@ class ConsensusEngine:
             self._send_votes(link)
 
     def _fetch_proposed(self) -> None:
-        """Request the missing entries of a proposal from the witnesses that accepted it. Their
-        pushes would normally have arrived before the proposal.
+        """Request the missing entries of a proposal from the witnesses that accepted it. Such
+        entries normally arrive by gossip before the proposal does.
         """
         if self._outbox.now_us < self._fetched_us + self.timeouts.fetch_us:
             return
@@ -335,10 +340,10 @@ class ConsensusEngine:
                     self._outbox.after("seal fetch", self.timeouts.fetch_us)
 
     def _schedule(self, *, is_first: bool = False) -> None:
-        """Set the timer for the next attempt to advance.
+        """Set the timer for the next attempt to advance consensus.
 
-        ``is_first`` means that no draft has been tried with the new entries. On a slow link they
-        may already have the minimum age when they arrive.
+        ``is_first`` means that we have not yet tried to draft a seal with the new entries. On a
+        slow link they may already be old enough to seal when they arrive.
         """
         now_us, since_us = self._outbox.now_us, self.voting.since_us
         if since_us is not None:
@@ -378,12 +383,12 @@ class ConsensusEngine:
             outbox.reset("seal expiry", outbox.now_us + min(wait_us, LONGEST_HOLD_US))
 
     def _next_resend_us(self, since_us: int) -> int:
-        """Return the time of the next resend, with exponential backoff within a view."""
+        """Return when to resend our votes next, with exponential backoff within a view."""
         resent_us = max(since_us, self._resent_us)
         return resent_us + max(self.timeouts.resend_us, resent_us - since_us)
 
     def _sign(self, vote: Vote) -> None:
-        """Sign a vote, persist it with its seal and justification, and then broadcast it."""
+        """Sign a vote, persist it with its seal and the votes that justify it, and broadcast it."""
         signed = vote.signed_by(self._keypair, self._replica.genesis.network_id)
         seal = self.voting.seals.get(vote.value)
         if isinstance(seal, UpgradeSeal):
@@ -395,13 +400,13 @@ class ConsensusEngine:
             accepted = self.voting.votes[vote.number][vote.view, ACCEPT, vote.value]
             justification = list(accepted.values())
         write = Write(
-            asides=[] if seal is None else self._asides(seal),
+            asides=[] if seal is None else self._fork_branch_entries(seal),
             seals=[] if seal is None else [seal],
             votes=[signed, *justification],
         )
         self._write_queue.save_now(write, partial(self._broadcast, signed))
 
-    def _asides(self, seal: Seal) -> list[Entry]:
+    def _fork_branch_entries(self, seal: Seal) -> list[Entry]:
         """Return the entries that a seal covers on non-canonical branches of forked logs."""
         asides: list[Entry] = []
         for author, length, head_id in seal.logs:
@@ -428,8 +433,8 @@ class ConsensusEngine:
     # ---------------------------------------------------------------- committing seals
 
     def _commit_decided(self) -> bool:
-        """Commit the next seal if it is decided and all its entries are here. Return whether it
-        was.
+        """Commit the next seal if it is decided and we hold all its entries. Return whether a seal
+        was committed.
         """
         decided = self.voting.decided()
         if decided is None:
@@ -446,7 +451,7 @@ class ConsensusEngine:
         self._apply_scheduler.apply_for_seal()
         if isinstance(seal, UpgradeSeal) and not self._trade_totals.obtain(seal):
             return False
-        asides, began_us = self._asides(seal), self.voting.since_us
+        asides, began_us = self._fork_branch_entries(seal), self.voting.since_us
         self._replica.seal(seal, certificate)
         self._write_queue.add_write(Write(asides=asides, seals=[seal], votes=certificate))
         self.begin(after_seal=True)
@@ -555,14 +560,15 @@ class ConsensusEngine:
             self._send_seals(link, most=1)
 
     def _ask_soon(self, link: Link, voted_number: int = 0) -> None:
-        """Schedule a request to a link that is ahead. Messages in flight may close the gap
-        first."""
+        """Schedule a request for seals to a linked peer that is ahead of us. The request is
+        delayed, because the seals may already be in flight.
+        """
         self._highest_voted = max(voted_number, self._highest_voted if self._link_to_ask else 0)
         self._link_to_ask = link
         self._outbox.after("ask seals", self._config.seal_ask_us)
 
     def _ask_seals(self) -> None:
-        """Request seals from the link that was ahead, if the gap is still open."""
+        """Request seals from the linked peer that was ahead of us, if we still lack them."""
         link, self._link_to_ask = self._link_to_ask, None
         if link is None or link.id not in self._peering.links:
             return
@@ -588,7 +594,9 @@ class ConsensusEngine:
                 self._outbox.send(link.id, GetSeals(number))
 
     def on_number(self, link: Link, number: int, view: int) -> None:
-        """Handle a link's latest seal number and current view: send or request what is missing."""
+        """Handle a linked peer's latest seal number and view: send it the seals or votes that it
+        lacks, or request the seals that we lack.
+        """
         ours = self._replica.sealed.number
         link.seal_number = number
         if number < ours:
@@ -614,7 +622,7 @@ class ConsensusEngine:
             self._send_votes(link)
 
     def _send_seals(self, link: Link, *, most: int = SEALS_AT_ONCE) -> None:
-        """Send the next batch of seals that the link lacks. It requests further batches itself."""
+        """Send a linked peer the next batch of seals that it lacks. It requests the rest itself."""
         seals = self._replica.seals
         pruned = self._replica.sealed.number - len(seals)  # the last pruned seal
         if link.seal_number < pruned:
@@ -636,7 +644,7 @@ class ConsensusEngine:
             self._outbox.send(link.id, Seals(tuple(batch)))
 
     def on_seals(self, link: Link, message: Seals) -> int:
-        """Apply or buffer final seals. Return the size of those that have become final here."""
+        """Commit or buffer received seals. Return the size in bytes of those committed."""
         if not self._replica.has_witnesses:
             raise ProtocolViolation("received Seals in a network without witnesses")
         if self._state_sync.trusted is not None:
@@ -658,7 +666,9 @@ class ConsensusEngine:
         return sum(seal.size_bytes for number, seal in seals.items() if before < number <= ours)
 
     def _count_early_seal(self) -> bool:
-        """Verify a buffered candidate for the next seal. Return whether there was one."""
+        """Verify a buffered seal with the next number, and count the votes of its certificate.
+        Return whether such a seal was buffered.
+        """
         if self._has_next_seal or (early := self._backlog.take_next()) is None:
             return False
         (link, (data, votes)), network_id = early, self._replica.genesis.network_id
@@ -731,7 +741,9 @@ class ConsensusEngine:
         return self._count_present(self.witnesses)
 
     def _count_present(self, witnesses: Sequence[PeerId]) -> int:
-        """Count this witness and the linked ones. After the upgrade seal, 0.3 peers cannot vote."""
+        """Count the given witnesses that are linked to this peer, or are this peer. After the
+        upgrade seal, those that run release 0.3 cannot vote and are not counted.
+        """
         links = map(self._peering.by_peer.get, witnesses)
         is_upgraded = self._replica.is_upgraded
         linked = sum(not (is_upgraded and link.is_outdated) for link in links if link is not None)
@@ -765,5 +777,7 @@ def _is_straggler(message: Votes) -> bool:
 
 
 def _can_read(link: Link, seal: Seal | None) -> bool:
-    """Return whether the link may be sent this seal. 0.3 would ban us for an upgrade seal."""
+    """Return whether the linked peer can decode this seal. A peer that runs release 0.3 would ban
+    us for sending an upgrade seal.
+    """
     return not isinstance(seal, UpgradeSeal) or link.has(Capability.LEDGER)

@@ -16,14 +16,18 @@ from gossipbook.replica.seal_builder import MIN_AGE_MS
 from gossipbook.util.limits import drop_oldest
 
 MARGIN_MS = 3
-"""Covers the rounding of timestamps and the batching delay of own entries."""
+"""The margin added to the minimum age at which an entry is sealed. It covers the rounding of
+timestamps, and the time that an author takes to batch its commands.
+"""
 
 DELAY_RETENTION_US = 60_000_000
 MAX_AUTHORS = 64
-"""The number of authors whose delay is tracked, each for ``DELAY_RETENTION_US``."""
+"""The maximum number of authors whose entry arrival delay is tracked. A measurement is used for
+``DELAY_RETENTION_US``.
+"""
 
 FRESH_MS = 5
-"""An entry this young was probably submitted in response to the seal that is just being applied."""
+"""The age up to which an entry was probably submitted in response to the latest seal."""
 
 QUIET_GAP_DIVISOR = 8
 
@@ -41,15 +45,16 @@ class SealPace:
         self._delays: dict[PeerId, tuple[int, int]] = {}  # (ms, when measured)
 
     def measure(self, entry: Entry) -> None:
-        """Record the age of an entry that has just arrived. An author's delay rises at once, and
-        falls by a quarter with each entry."""
+        """Update an author's estimated arrival delay from the age of an entry that has just
+        arrived. The estimate rises at once, and falls by at most a quarter per entry.
+        """
         age_ms = min(self._outbox.local_ms - entry.time_ms, MIN_AGE_MS)
         before_ms, _ = self._delays.pop(entry.author, (0, 0))
         self._delays[entry.author] = max(age_ms, before_ms * 3 // 4), self._outbox.now_us
         drop_oldest(self._delays, MAX_AUTHORS)
 
     def min_age_ms(self) -> int:
-        """Return the age below which a leader leaves an entry to a later seal."""
+        """Return the minimum age that an entry must have before a leader includes it in a seal."""
         links = self._peering.links.values()
         if not self._is_linked_to_every_author() or any(
             link.clock.offset_us is None for link in links
@@ -67,10 +72,10 @@ class SealPace:
         return peering.is_linked_to_everyone or not (peering.links or peering.is_cut_off)
 
     def gap_us(self) -> int:
-        """Return the least time from the start of the seal just applied to that of the next.
+        """Return the minimum time between starting consensus on the latest seal and on the next.
 
-        The gap lets entries share a seal. If none has arrived meanwhile, the authors are probably
-        waiting for each seal, and a full gap would only slow them down.
+        The gap lets several entries share a seal. If no entry arrived during the latest round, the
+        authors are probably waiting for each seal, so the gap is shortened.
         """
         oldest_ms = self._replica.oldest_unsealed_ms()
         is_quiet = oldest_ms is None or oldest_ms >= self._outbox.local_ms - FRESH_MS

@@ -27,13 +27,13 @@ from gossipbook.replica.replica import Replica
 SEALS_AT_ONCE = 16
 
 MAX_AHEAD = 256
-"""Seals beyond this many after our latest are neither requested nor buffered."""
+"""How far beyond our latest seal number we request and buffer seals."""
 
 MAX_BUFFERED_BYTES = 1_048_576
 
 
 class EarlySeal(NamedTuple):
-    """A seal and its certificate, encoded and not verified."""
+    """A received seal and its certificate, still encoded and not yet verified."""
 
     data: bytes
     votes: bytes
@@ -88,7 +88,7 @@ class SealFetching:
             buffered_bytes -= buffer.pop(max(buffer)).size_bytes
 
     def take_next(self) -> tuple[Link, EarlySeal] | None:
-        """Remove and return a candidate for the next seal, with its sender."""
+        """Remove a buffered seal with the next number, and return (sender's link, seal)."""
         ours = self._replica.sealed.number
         for link_id, buffer in list(self._buffers.items()):
             for number in [number for number in buffer if number <= ours]:
@@ -100,10 +100,11 @@ class SealFetching:
         return None
 
     def plan(self, link: Link, *, has_next: bool) -> Iterator[int]:
-        """Yield the number of each ``GetSeals`` to send now to a link that is ahead.
+        """Yield the ``number`` field of each ``GetSeals`` to send now to a peer that is ahead.
 
-        ``has_next``: the next seal has arrived and awaits its entries. Links other than the source
-        are asked only for the next seal, and only once the source has stopped answering.
+        ``has_next`` means that the next seal has arrived and awaits its entries. Links other than
+        ``self.source`` are asked only for the next seal, and only once that link has stopped
+        answering.
         """
         ours, now_us, requests = (
             self._replica.sealed.number,
@@ -129,8 +130,9 @@ class SealFetching:
                 yield number - 1
 
     def _expire(self, link: Link) -> None:
-        """Drop lost requests. A short backlog is requested again after one round trip, since
-        consensus may be waiting for us."""
+        """Drop requests for seals that were lost or have timed out. If we are only a few seals
+        behind, the timeout is one round trip, since consensus may be waiting for us.
+        """
         ours, pending = self._replica.sealed.number, self._requests[link].pending
         is_far = link.seal_number > ours + SEALS_AT_ONCE
         wait_us = timeout_us(link, TRANSFER_TIMEOUT_US) if is_far else round_trip_us(link)

@@ -1,7 +1,8 @@
 """Stall diagnosis: the most likely reason why nothing becomes final, and when to report it.
 
-Witnesses are ruled out in the order of how certain their problem is. The problem that leaves fewer
-than a quorum is the cause. So an offline witness is not blamed if the others would suffice.
+Witnesses that cannot vote are subtracted one kind of problem at a time, the most certain kind
+first. The kind that leaves fewer than a quorum is reported as the cause. So an offline witness is
+not blamed if the others would suffice.
 """
 
 from collections.abc import Callable, Collection
@@ -26,11 +27,13 @@ class Evidence(NamedTuple):
     present: int
     has_links: bool = True
     is_behind: bool = False
-    """Whether a link claims to have a later seal."""
+    """Whether a linked peer claims to have a later seal than we do."""
     outdated: Collection[PeerId] = ()
     """The witnesses that cannot read the current seal format."""
     seeking: Collection[PeerId] = ()
-    """The unlinked witnesses that lack a link to at least one other."""
+    """The witnesses that are not linked to this peer, and have announced in a ``Seeking`` message
+    that they lack a link to another witness.
+    """
     round_trip_us: int = 0
     """The round-trip time to the slowest witness that a quorum needs."""
 
@@ -74,8 +77,12 @@ def _cause(evidence: Evidence) -> StallCause:
 
 
 def _assume_silent_offline(evidence: Evidence) -> Evidence:
-    """A non-witness may have no evidence of a running witness. But during a stall, those that
-    are silent while others seek, or while all are silent, are most likely offline."""
+    """Mark the witnesses that show no sign of life as offline, if all witnesses are silent or
+    others are sending ``Seeking`` messages.
+
+    A non-witness may see nothing of a running witness, but during a stall this is the most likely
+    explanation.
+    """
     if not evidence.seeking and any(witness.is_online for witness in evidence.witnesses):
         return evidence
     witnesses = [
@@ -86,7 +93,7 @@ def _assume_silent_offline(evidence: Evidence) -> Evidence:
 
 
 def _is_search_the_cause(evidence: Evidence) -> bool:
-    """Return whether a quorum would need witnesses that are still looking for others."""
+    """Return whether a quorum needs witnesses that are still trying to link to other witnesses."""
     online_count = sum(witness.absence != "offline" for witness in evidence.witnesses)
     return online_count - len(evidence.seeking) < evidence.needed
 
@@ -97,8 +104,9 @@ def _is_cut_off(witness: WitnessStatus) -> bool:
 
 @dataclass(eq=False)
 class StallReports:
-    """Decides when a stall is reported again: once for each further cause that has lasted for
-    ``steady_us``, and when waiting stops being a remedy."""
+    """Decides when an ongoing stall is reported again: once for each new cause that has lasted for
+    ``steady_us``, and when the stall can no longer end without an operator.
+    """
 
     steady_us: int
     _reported: set[StallCause] = field(default_factory=set)
@@ -122,7 +130,9 @@ class StallReports:
 
 
 class StallMonitor:
-    """Emits ``FinalityStalled`` if entries wait too long for a seal, and ``FinalityResumed``."""
+    """Emits ``FinalityStalled`` when entries wait too long for a seal, and ``FinalityResumed`` when
+    the next seal is finalized.
+    """
 
     def __init__(
         self,
@@ -157,7 +167,7 @@ class StallMonitor:
             self._outbox.emit(FinalityResumed())
 
     def has_stalled(self, since_us: int) -> bool:
-        """Return whether consensus is stalled, or a wait since ``since_us`` counts as a stall."""
+        """Return whether consensus is stalled, or ``since_us`` is over a stall timeout ago."""
         return self.is_stalled or self._outbox.now_us >= since_us + self._timeout_us()
 
     def _check(self) -> None:

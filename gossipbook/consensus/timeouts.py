@@ -7,11 +7,13 @@ from gossipbook.gossip.config import GossipConfig
 from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
 
 LONGEST_ROUND_TRIP_US = 10_000_000
-"""Bounds what Byzantine witnesses gain by delaying their pongs."""
+"""The cap on the round-trip time from which consensus timeouts are derived. It limits how far
+Byzantine witnesses can extend the timeouts by answering pings late.
+"""
 
 
 class SealTimeouts(NamedTuple):
-    """The configured timeouts, extended as far as slow links require."""
+    """The consensus timeouts: the configured values, extended as far as slow links require."""
 
     view_us: int
     """The timeout of the first view of a seal."""
@@ -23,9 +25,9 @@ class SealTimeouts(NamedTuple):
 
 
 def seal_timeouts(config: GossipConfig, round_trips_us: Iterable[int], needed: int) -> SealTimeouts:
-    """Return the timeouts for a peer that needs replies from the ``needed`` nearest of these links.
+    """Return the consensus timeouts, based on the ``needed`` shortest of these round-trip times.
 
-    Witnesses beyond that number cannot extend them, however slowly they answer.
+    Slower witnesses cannot extend the timeouts, however late they answer.
     """
     nearest_us = sorted(round_trips_us)[:needed]
     trip_us = min(max(nearest_us, default=0), LONGEST_ROUND_TRIP_US)

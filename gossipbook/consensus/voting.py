@@ -36,7 +36,7 @@ from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, Seal, SealId, Vote
 from gossipbook.replica.stored import NEVER
 
 MAX_VIEWS_AHEAD = 8
-"""Votes for views beyond this many after the current one are dropped."""
+"""How many views ahead of the current one a vote may be. Votes further ahead are dropped."""
 
 
 Ballot = tuple[int, int, SealId]
@@ -44,7 +44,7 @@ Ballot = tuple[int, int, SealId]
 
 
 class History(Protocol):
-    """The proposals and validity checks that consensus needs from the logs."""
+    """The interface through which the voting rules draft and validate seals."""
 
     def draft(self) -> Seal | None:
         """Return the seal that this witness would propose now, or None if nothing is sealable."""
@@ -78,7 +78,7 @@ class VotingState:
     votes: dict[int, dict[Ballot, dict[PeerId, Vote]]] = field(default_factory=dict)
     """All counted votes, by seal number, ballot and witness."""
     _certified: dict[tuple[int, int], dict[int, list[SealId]]] = field(default_factory=dict)
-    """The values that have a certificate, by (number, kind) and view."""
+    """The seal ids that have a certificate, by (seal number, vote kind) and then by view."""
     _first: dict[tuple[int, int, int, PeerId], SealId] = field(default_factory=dict)
     _absent: dict[PeerId, None] = field(default_factory=dict)
     """Leaders whose latest view was skipped and who have not voted since. Their views time out at
@@ -160,7 +160,7 @@ class VotingState:
         return vote.view <= self.view + MAX_VIEWS_AHEAD
 
     def _is_quorum(self, number: int, ballot: Ballot, voters: Mapping[PeerId, Vote]) -> bool:
-        """Return whether these voters form a quorum together with those already counted."""
+        """Return whether these voters, plus those already counted for the ballot, are a quorum."""
         known = self.votes.get(number, {}).get(ballot, {})
         return len(known.keys() | voters.keys()) >= self.quorum
 
@@ -176,12 +176,12 @@ class VotingState:
         return any(ballot[2] == seal.id for ballot in self.votes.get(seal.number, ()))
 
     def lacks_referenced_seal(self) -> bool:
-        """Return whether a vote on the current number refers to a seal that we do not hold."""
+        """Return whether a vote for the current seal number refers to a seal that we lack."""
         named = self.votes.get(self.number, ())
         return any(kind != SKIP and value not in self.seals for _, kind, value in named)
 
     def pending_proposals(self) -> list[Seal]:
-        """Return the proposals of this view, while our vote for one could still be needed."""
+        """Return the seals proposed in this view, if we are a witness and have accepted none."""
         if self._has_signed(ACCEPT) or self.own_id not in self.witnesses:
             return []
         return [self.seals[value] for value in self._proposed() if value in self.seals]
@@ -269,9 +269,9 @@ class VotingState:
     def view_deadline_us(self) -> int | None:
         """Return the time at which this view times out, or None while there is nothing to seal.
 
-        After half an hour the timeout grows with the view number, so a day without a seal takes
-        6,000 views instead of 36,000. If it grew earlier, a leader whose clock has been corrected
-        would still delay the others by 9 s.
+        After half an hour without a seal, the timeout starts to grow with the view number, so a
+        stall of one day takes 6,000 views instead of 36,000. Growing it earlier would slow recovery
+        from a short stall, such as one caused by a leader's wrong clock, by 9 s.
         """
         if self.since_us is None:
             return None
@@ -320,7 +320,7 @@ class VotingState:
         return next((value for value in self._proposed() if self._accepts(value)), None)
 
     def _proposed(self) -> list[SealId]:
-        """Return the values that the leader of this view has accepted."""
+        """Return the ids of the seals that this view's leader has proposed, by voting "accept"."""
         leader = self.leader(self.view)
         return [
             value

@@ -39,23 +39,30 @@ WIRE_PROBLEMS: tuple[WitnessProblem, ...] = (
     "last word",
     "new store",
 )
-"""A problem's index is its number on the wire. Unknown numbers are read as "unknown"."""
+"""The problems that a witness can report in ``CannotVote``. The index of a problem is its number on
+the wire; other numbers are read as "unknown".
+"""
 
 REPORT_VALID_PINGS = 3
-"""A reported problem stays valid for this many ping intervals, since messages may be lost."""
+"""The number of ping intervals for which a witness's report of a problem stays valid. It is more
+than one, since reports may be lost.
+"""
 
 ONLINE_US = 15_000_000
-"""How long a signature proves that a witness is online. A witness without a quorum sends
-``Seeking`` at least every 5 s, and the others answer at least every second one.
+"""How long a witness counts as online after signing a seal or a ``Seeking`` message. A witness
+without a quorum sends ``Seeking`` at least every 5 s, and the others answer at least every second
+message.
 """
 
 IN_FLIGHT_MS = 1_000
-"""A signature that arrives this soon after a link was lost may predate the loss."""
+"""The time after losing the link to a witness during which its signatures do not show that it is
+online: they may have been in flight.
+"""
 
 RECENT_SEALS = 32
 
 LINKING_US = 3_000_000
-"""Links and tunnels take this long to form, so a witness reports their lack only afterwards."""
+"""The time allowed for links and tunnels to form, before a witness reports that it lacks them."""
 
 NO_QUORUM_US = 10_000_000
 """A witness that has lacked a quorum for this long is unhealthy, even with no unsealed entries."""
@@ -188,19 +195,21 @@ class WitnessMonitor:
         )
 
     def _proofs_expire_ms(self, witness: PeerId) -> int:
-        """Return the time up to which a signature does not prove that the witness is online now."""
+        """Return the time after which a witness's signature must be dated to show it is online."""
         lost_ms = self._lost_ms.get(witness, 0)
         return max(self._outbox.local_ms - ONLINE_US // 1_000, lost_ms + IN_FLIGHT_MS)
 
     # ---------------------------------------------------------------- the quorum
 
     def restart_timers(self) -> None:
-        """Restart the quorum timers, because the peer has started or a seal has proven a quorum."""
+        """Reset the time spent without a quorum, when the peer starts or a seal is finalized."""
         self._linked_us = self._quorum_us = self._outbox.now_us
 
     @property
     def lacks_quorum(self) -> bool:
-        """Whether this peer is a witness, and has not seen a quorum vote for ``NO_QUORUM_US``."""
+        """Whether this peer is a witness, and for ``NO_QUORUM_US`` has not been linked to a quorum
+        of witnesses that are able to vote.
+        """
         return self._outbox.now_us >= self._quorum_us + NO_QUORUM_US and not self._has_quorum()
 
     @property
@@ -247,8 +256,8 @@ class WitnessMonitor:
         return diagnose(evidence)
 
     def _round_trip_us(self, links: list[Link], count: int) -> int:
-        """Return the round-trip time of the ``count`` fastest links. For a link that has never
-        answered a ping, its age is the lower bound.
+        """Return the longest round-trip time among the ``count`` fastest links. For a link that has
+        never answered a ping, use the time since it opened.
         """
         trips_us = [
             link.round_trip_us

@@ -53,20 +53,20 @@ class Rule(NamedTuple):
 
     handle: Callable[[Link, Any], object]
     tokens: Callable[[Any], int] = lambda _: 0
-    """The message's cost in the link's request budget; it is ignored if that is
-    exhausted. Only new votes have a cost, so their handlers charge it.
+    """Returns a message's cost in rate limit tokens. A message is ignored if its link has too few
+    left. Votes cost tokens only if they are new, so their handlers charge for them.
     """
     sender: Callable[[PeerId], bool] = lambda _: True
-    """Which senders are served; messages from others are ignored."""
+    """Returns whether a peer may send this kind of message. If not, the message is ignored."""
 
 
 def one_token(_: Any) -> int:
-    """Return the cost of a request that is cheap to answer."""
+    """Return the rate limit cost of a request that is cheap to answer."""
     return 1
 
 
 def handover_tokens(message: Handovers) -> int:
-    """Return the cost of verifying handovers: one token per 16 signatures."""
+    """Return the rate limit cost of a ``Handovers`` message: 1, plus 1 per 16 signatures."""
     return 1 + sum(len(vouched.votes) for vouched in message.vouched) // 16
 
 
@@ -89,7 +89,9 @@ class GossipProtocol:
         backfill_bytes: int | None = None,
         transport: TransportTraits = TransportTraits(),  # noqa: B008  (immutable)
     ) -> None:
-        """``trusted`` is the number and root of a checkpoint that the user trusts.
+        """Create the protocol state of a peer from the contents of its store.
+
+        ``trusted`` is the number and root hash of a checkpoint that the user trusts.
         ``keep_trades_ms`` and ``backfill_bytes`` limit this peer's copy of the ledger.
         """
         stored = stored or StoredState()
@@ -246,7 +248,7 @@ class GossipProtocol:
         return self._finish()
 
     def _finish(self) -> list[interface.Output]:
-        """Run each component's end-of-step work, and return the outputs of the step."""
+        """Call each component's ``after_step`` hook, and return this input's outputs."""
         if has_witnesses := self.replica.has_witnesses:
             self._install_checkpoint()
             self.activation.after_step()
@@ -309,7 +311,9 @@ class GossipProtocol:
 
     @property
     def reached_ms(self) -> dict[str, int]:
-        """The time of the latest inbound connection, by address scope."""
+        """The time of the latest inbound connection, for each scope of address (such as LAN or
+        public) that one came from.
+        """
         return dict(self._peering.reached_ms)
 
     @property
@@ -324,8 +328,9 @@ class GossipProtocol:
 
     @property
     def caught_up(self) -> bool:
-        """Whether all entries that the links held at the first comparison are fetched and
-        applied."""
+        """Whether this peer has fetched and applied all entries that its linked peers held when it
+        first compared logs with them.
+        """
         return self._catch_up.is_done
 
     @property
@@ -334,7 +339,7 @@ class GossipProtocol:
         return self._state_sync.progress
 
     def submit_obstacle(self) -> GossipbookError | None:
-        """Return the error that would block a submit now, or None if it would be signed at once."""
+        """Return the error that would block a submission now, or None if nothing would."""
         return self._head_check.obstacle()
 
     def seen_by(self, seq: int) -> int:

@@ -61,8 +61,9 @@ KINDS: tuple[Any, ...] = (
     Seeking,
     TunnelCall,
 )
-"""A kind's index is its number on the wire, so the order is fixed for a link version. The kinds
-from ``GetBlock`` on are sent only to peers that announce the capability.
+"""All message classes. The index of a class is its number on the wire, so the order is fixed for a
+version of the link protocol. Those from ``GetBlock`` on are sent only to peers that announce
+support for them.
 """
 
 _NUMBERS = {kind: number for number, kind in enumerate(KINDS)}

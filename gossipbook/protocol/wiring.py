@@ -193,7 +193,9 @@ class Components:
         )
 
     def _build_own_log(self, stored: StoredState, alone: bool | None) -> bool:
-        """Return whether the key counts as new, so that it cannot have signed anything before."""
+        """Construct the signing guard, the head check and ``OwnLog``. Return whether the key counts
+        as new, meaning that it cannot have signed anything before.
+        """
         own_length = self._replica.head(self._own_id).length
         is_damaged = stored.own_suspect or own_length < stored.own_length
         is_new = len(self.peering.address_book) == 0 if alone is None else alone

@@ -1,4 +1,4 @@
-"""Signing: turns submits into entries of the peer's own log, without ever forking that log.
+"""Signing: turns submissions into entries of the peer's own log, without ever forking it.
 
 ``guard.py`` decides whether signing is safe, ``own_log.py`` builds the entries, and ``signer.py``
 persists them before they are sent.

@@ -30,7 +30,7 @@ MAX_HORIZON_US = 20_000_000
 
 
 class _Sample(NamedTuple):
-    """An own entry, and when it was persisted or sealed."""
+    """The sequence number and size of one of our entries, and when it was persisted or sealed."""
 
     seq: int
     size_bytes: int
@@ -38,7 +38,7 @@ class _Sample(NamedTuple):
 
 
 class Backpressure:
-    """The backlog of entries that this process has signed, and the rate at which it drains."""
+    """Tracks this process's unsealed entries, and the rate at which they are sealed."""
 
     def __init__(
         self,
@@ -64,7 +64,7 @@ class Backpressure:
         self._horizon_us = MIN_HORIZON_US
 
     def add(self, entry: Entry) -> None:
-        """Count an own entry that has been persisted."""
+        """Add one of our entries, which has just been persisted, to the unsealed backlog."""
         if not self._replica.has_witnesses:
             return
         if not self._backlog:  # with no backlog ahead of it, this entry measures the latency anew
@@ -73,7 +73,7 @@ class Backpressure:
         self._backlog_bytes += entry.size_bytes
 
     def after_step(self) -> None:
-        """Move sealed entries from the backlog to the window, and slide the window forward."""
+        """Remove sealed entries from the backlog, and resize the backpressure window."""
         now_us, log = self._outbox.now_us, self._replica.logs.get(self._own_id)
         while self._backlog and log is not None and self._backlog[0].seq < log.sealed_length:
             sealed = self._backlog.popleft()
@@ -97,7 +97,9 @@ class Backpressure:
         return not self._has_stalled(self._progress_us)
 
     def _can_reach_quorum(self) -> bool:
-        """Return whether a quorum is reachable, by our links or by what the witnesses announce."""
+        """Return whether a quorum of witnesses is reachable. A witness counts its own links; any
+        other peer relies on the ``NO_QUORUM`` flags of its linked peers.
+        """
         now_us, membership = self._outbox.now_us, self._replica.sealed.membership
         live = [link for link in self._peering.by_peer.values() if link.is_responsive(now_us)]
         witnesses = [link for link in live if link.peer_id in membership.witnesses]

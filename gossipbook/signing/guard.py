@@ -2,7 +2,7 @@
 
 Signing one sequence number twice is an irreversible fork, and it can happen by accident: a restored
 backup looks intact, and an empty store with a used key looks new. So nothing is signed until
-another peer has confirmed the length of the own log (``head_check.py``). The guard combines that
+another peer has confirmed the length of this key's log (``head_check.py``). The guard combines that
 result with the state of the key, the membership, the store and the clock.
 """
 
@@ -29,7 +29,7 @@ IN_USE = "another process uses this key"
 
 
 class KeyState(Enum):
-    """The state of the own key with respect to double-signing::
+    """The state of this peer's key with respect to double-signing::
 
         event                                     UNCONFIRMED   CONFIRMED      SHARED
         a peer confirms the length of our log     CONFIRMED     -              -
@@ -51,7 +51,7 @@ class KeyState(Enum):
 
 @dataclass(eq=False, repr=False)
 class SigningGuard:
-    """Decides from the own log, the membership, the store and the clock if the key may sign."""
+    """Decides whether this peer may sign, given its log, membership, store and clock."""
 
     _own_id: PeerId
     _replica: Replica
@@ -63,8 +63,8 @@ class SigningGuard:
 
     @property
     def key_state(self) -> KeyState:
-        """The key's current state. A fork proof, from the store or from a peer, overrides all
-        others.
+        """The double-signing state of this peer's key. A fork proof, whether stored or received,
+        makes it ``FORKED`` regardless of any other event.
         """
         is_forked = self._replica.head(self._own_id).forked_at is not None
         return KeyState.FORKED if is_forked else self._key_state
@@ -86,7 +86,7 @@ class SigningGuard:
 
     @property
     def is_granted(self) -> bool:
-        """Whether the head check has passed and this key is a member."""
+        """Whether this key may sign: a peer has confirmed our log's length, and we are a member."""
         return self.is_confirmed and self.is_member
 
     @property
@@ -108,8 +108,8 @@ class SigningGuard:
     def early_ms(self, now: Instant) -> int:
         """Return the time until the next entry may be signed; 0 or less if it may be signed now.
 
-        The limit is twice the clock tolerance: an applied entry may be one tolerance ahead, and
-        ours must be later.
+        A timestamp may be at most twice the clock tolerance ahead of the peers' median clock: an
+        applied entry may be one tolerance ahead, and our entry must be dated after it.
         """
         ahead_ms = hlc_milliseconds(self.next_hlc(now)) - self._clock.median_ms(now.wall_us)
         return ahead_ms - 2 * self._replica.settings.tolerance_ms
@@ -124,8 +124,8 @@ class SigningGuard:
         if lag_us := self._clock.uncorrected_lag_us:
             return ClockError(
                 f"this machine's clock is {(MAX_CORRECTION_US + lag_us) / 1e6:.1f} s behind most "
-                f"peers' clocks, and at most {MAX_CORRECTION_US // 10**6} s are corrected; set it "
-                "(NTP) and submit again"
+                f"peers' clocks, and at most {MAX_CORRECTION_US // 10**6} s are corrected; set the "
+                "clock (NTP) and submit again"
             )
         early_ms = self.early_ms(now)
         if early_ms <= 0:
@@ -182,8 +182,8 @@ class SigningGuard:
     ) -> GossipbookError | None:
         """Return the error that prevents signing now, or None.
 
-        ``answers`` describes the result of the head check at each peer. If ``is_in_use``, it
-        instead lists the peers that are linked to the other process with this key.
+        ``answers`` describes how each peer responded when asked for the length of our log. If
+        ``is_in_use``, it instead lists the peers that are linked to another process with this key.
         """
         if self.has_ended:
             return self._ended_error()
@@ -202,12 +202,12 @@ class SigningGuard:
     # ---------------------------------------------------------------- state changes
 
     def confirm(self) -> None:
-        """Record that the head check has passed."""
+        """Record that another peer has confirmed the length of our log."""
         if self._key_state is KeyState.UNCONFIRMED:
             self._key_state = KeyState.CONFIRMED
 
     def on_own_entries(self) -> None:
-        """Record that own entries which were missing locally have arrived from a peer.
+        """Record that a peer has sent entries of our own log that we did not hold.
 
         After a start with a stale store, that is normal recovery. If this process has already
         signed an entry, another process is using the key.
@@ -216,11 +216,11 @@ class SigningGuard:
             self._key_state = KeyState.SHARED
 
     def on_persisted(self) -> None:
-        """Record that an own entry has been persisted."""
+        """Record that this process has persisted an entry that it signed."""
         self._has_persisted = True
 
     def write_undecided(self, reason: str) -> None:
-        """Record that it is unknown whether the latest own entry was persisted."""
+        """Record that it is unknown whether the entry that we last signed was persisted."""
         self._undecided = (
             f"the disk failed while an order was being written, and the outcome is not known yet; "
             f"if the order was stored, it stands: {reason}"
@@ -231,7 +231,9 @@ class SigningGuard:
         self._undecided = None
 
     def revoke_confirmation(self) -> None:
-        """Require a new head check, unless this process has already signed an entry."""
+        """Require our log's length to be confirmed again, unless this process has already persisted
+        an entry that it signed.
+        """
         if not self._has_persisted and self._key_state is KeyState.CONFIRMED:
             self._key_state = KeyState.UNCONFIRMED
 

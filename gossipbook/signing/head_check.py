@@ -1,4 +1,4 @@
-"""The head check, or double-sign check: asks the links for the length of the own log.
+"""The head check, or double-sign check: asks linked peers for the length of our own log.
 
 The first message on every link is ``YourHead``. Depending on the replies, the peer proceeds::
 
@@ -52,11 +52,13 @@ class YourHead(NamedTuple):
 
 @dataclass(slots=True)
 class _Claim:
-    """The claims of one link about our own log."""
+    """What one linked peer has reported about our own log."""
 
     asked_us: int
     took_us: int = 0
-    """The time from the opening of the link to its first claim, up to ``confirm_grace_us``."""
+    """The time from the opening of the link to its first ``YourHead``, capped at
+    ``confirm_grace_us``.
+    """
     length: int = 0
     is_consistent: bool = False
     reports_duplicate: bool = False
@@ -64,7 +66,7 @@ class _Claim:
 
 
 class HeadCheck:
-    """Collects the links' claims about the own log, and decides whether they permit signing."""
+    """Collects what linked peers report about our log, and decides whether it is safe to sign."""
 
     def __init__(
         self,
@@ -94,15 +96,16 @@ class HeadCheck:
         self._relay = relay
         self._confirmed_us: int | None = None  # when links first confirmed our log
         self._backed_claims: dict[PeerId, int] = {}
-        """The lengths claimed by peers that have returned part of our log. They outlive the links.
+        """The length of our log as claimed by each peer that has sent us entries of it that we
+        lacked. A claim is kept after its link closes.
         """
         self._claims = PerLink(lambda link: _Claim(link.opened_us))  # its ``YourHead`` is in flight
         peering.ping_callbacks.append(self.ask)
         peering.link_lost_callbacks.append(self._drop_unbacked_claim)
 
     def greet(self, link: Link) -> None:
-        """Send the link the head of its own log, unless another process holds its key. The link
-        repeats its request until it gets an answer.
+        """Send a linked peer the head of its own log as we hold it, unless another process with the
+        same key linked first. The peer repeats its request until it gets an answer.
         """
         if self._peering.duplicate_keys.has_key(link, self._outbox.now_us):
             self._outbox.send(link.id, YourHead(self._replica.head(link.peer_id)))
@@ -132,8 +135,8 @@ class HeadCheck:
         self._relay.on_head(link, head, from_frontier=True)
 
     def on_key_in_use(self, link: Link, _: KeyInUse) -> None:
-        """Record that a link sees another process with our key. That link does not confirm our head
-        while the other process is alive.
+        """Record a linked peer's report that another process uses our key. That peer does not
+        confirm the head of our log while the other process is alive.
         """
         claim = self._claims[link]
         is_first_claim = not (claim.is_consistent or claim.length or claim.reports_duplicate)
@@ -142,12 +145,12 @@ class HeadCheck:
             self._revoke_confirmation()
 
     def on_new_address(self) -> None:
-        """Repeat the check because the user has added a peer, which may hold more of our log."""
+        """Repeat the head check, since the peer that the user added may hold more of our log."""
         if not self._alone:
             self._revoke_confirmation()
 
     def on_own_entries(self, link: Link | None, length_before: int) -> None:
-        """Record that own entries which were missing locally have arrived from a peer."""
+        """Record that a peer has sent entries of our own log that we did not hold."""
         self._guard.on_own_entries()
         if link is not None and self._replica.head(self._own_id).length > length_before:
             claimed = max(self._claims[link].length, link.known_length(self._own_id))
@@ -155,21 +158,23 @@ class HeadCheck:
             self._revoke_confirmation()
 
     def _revoke_confirmation(self) -> None:
-        """Restart the check, because a peer may hold more of our log than the one that confirmed
-        it.
+        """Restart the head check, because some peer may hold more of our log than the peer that
+        confirmed its length.
         """
         self._guard.revoke_confirmation()
         self._confirmed_us = None
 
     def ask_again(self) -> None:
-        """Repeat the requests that have timed out."""
+        """Repeat the unanswered requests for the head of our log, once they have timed out."""
         for link in self._peering.links.values():
             retry_us = max(self._config.confirm_retry_us, round_trip_us(link))
             if self._outbox.now_us >= self._claims[link].asked_us + retry_us:
                 self.ask(link)
 
     def ask(self, link: Link) -> None:
-        """Request our last entry id and the next one, since the link's ``YourHead`` may be lost."""
+        """Ask a linked peer for the ids of our last entry and the next one, since its ``YourHead``
+        message may have been lost.
+        """
         if self._guard.is_confirmed or self._claims[link].is_consistent:
             return
         self._claims[link].asked_us = self._outbox.now_us
@@ -177,10 +182,10 @@ class HeadCheck:
         self._outbox.send(link.id, GetIds(self._own_id, (max(length - 1, 0), max(length, 1))))
 
     def await_objections(self) -> bool:
-        """Return whether a link has confirmed our head and the grace period is over.
+        """Return whether a peer has confirmed our log's head and the grace period is over.
 
-        The first confirmation starts that period, in which the other links can object and provide
-        clock samples.
+        The first confirmation starts the grace period, in which other linked peers can report a
+        longer log and provide clock samples.
         """
         log = self._replica.logs.get(self._own_id)
         length = 0 if log is None else log.length
@@ -228,12 +233,14 @@ class HeadCheck:
         return link.clock.offset_us is not None or is_late
 
     def _drop_unbacked_claim(self, link: Link) -> None:
-        """Discard the claim of a lost link that never delivered the entries that it claimed."""
+        """Discard a disconnected peer's claim about our log's length, if it repeatedly failed to
+        deliver the claimed entries.
+        """
         if self._fetching.reliability[link].unanswered > MAX_OBJECTIONS:
             self._backed_claims.pop(link.peer_id, None)
 
     def obstacle(self) -> GossipbookError | None:
-        """Return the error that would block a submit now, or None if it would be signed at once."""
+        """Return the error that would block a submission now, or None if nothing would."""
         if self._guard.obstacle(()) is None:
             if self._write_queue.is_failing:
                 return WriteRolledBack(

@@ -1,4 +1,4 @@
-"""Idempotency: looks up a ``client_id`` in the own log, so that a retry is not signed twice."""
+"""Idempotency: looks up a ``client_id`` in this peer's log, so that no retry is signed twice."""
 
 from collections.abc import Sequence
 
@@ -13,9 +13,10 @@ from gossipbook.replica.replica import Replica
 
 
 class OwnCalls:
-    """An index by client id of one author's calls, from its log and from the oldest checkpoint.
+    """One author's ``submit`` calls, indexed by client id. They are read from the author's log and
+    from the oldest retained checkpoint.
 
-    Each lookup first indexes the entries that were appended since the previous one.
+    Each lookup first indexes the entries that were appended since the previous lookup.
     """
 
     def __init__(self, replica: Replica, author: PeerId) -> None:
@@ -29,9 +30,9 @@ class OwnCalls:
         self._indexed_length = 0
 
     def find(self, client_id: int) -> Call | None:
-        """Return the call with this id, or None if there was none.
+        """Return the ``submit`` call with this client id, or None if there was none.
 
-        Raise ``ClientIdTooOld`` if the id lies in pruned history.
+        Raise ``ClientIdTooOld`` if the id is in pruned history.
         """
         self._index_new_entries()
         call = self._calls.get(client_id)
@@ -49,7 +50,9 @@ class OwnCalls:
         return max(self._highest_id, self._highest_pruned_id)
 
     def is_same(self, call: Call, commands: Sequence[Instruction]) -> bool:
-        """Return False if the retained data proves that the call had different commands."""
+        """Return whether a retry's ``commands`` match those of the original ``submit`` call.
+        Details that have been pruned are assumed to match.
+        """
         if len(commands) != call.length:
             return False
         commands = [*map(self._replica.table.convert, commands)]
@@ -86,7 +89,7 @@ class OwnCalls:
         return True
 
     def commands_of(self, call: Call) -> tuple[Instruction, ...]:
-        """Return the commands of a call; none if its entry has been pruned."""
+        """Return the commands of a ``submit`` call; empty if its entry has been pruned."""
         log, commands = self._replica.logs.get(self._author), dict[int, Instruction]()
         for entry in log.between(call.seq, call.seq + 1) if log else ():
             for _, keyed in self._replica.commands_in(entry):

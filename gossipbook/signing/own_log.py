@@ -1,7 +1,7 @@
-"""The peer's own log: batches submits into signed entries::
+"""The peer's own log: batches submissions into signed entries::
 
-    submits --> queue --batch--> signed, in flight --Persisted--> appended and pushed
-                                        '--PersistFailed--> refused; the seq is reused
+    Submit --> queue --batch--> signed, in flight --Persisted--> appended and pushed
+                                       '--PersistFailed--> refused; the seq is reused
 
 At most one entry is in flight. ``guard.py`` decides whether the next one may be signed.
 """
@@ -35,17 +35,21 @@ class _Queued(NamedTuple):
     approval: bytes
     client_id: int
     is_urgent: bool
-    """Whether it is exempt from backpressure, as cancels and approvals are."""
+    """Whether the submission is exempt from backpressure, as cancels and approvals are."""
 
     @property
     def is_query(self) -> bool:
-        """Whether the submit has nothing to sign, and only queries the own log."""
+        """Whether the submission has nothing to sign, and only looks up a client id or waits until
+        our log is recovered.
+        """
         return not (self.commands or self.approval)
 
 
 @dataclass(slots=True)
 class InFlight:
-    """The entry that is being persisted, and its submits as (token, first command index)."""
+    """The entry that is being persisted. ``submits`` has a pair for each submission in it: the
+    token that identifies the request, and the index of its first command.
+    """
 
     entry: Entry
     submits: list[tuple[int, int]]
@@ -56,7 +60,7 @@ Refusal = tuple[int, GossipbookError]
 
 @dataclass(eq=False, repr=False)
 class OwnLog:
-    """The queue of submits, and the entry in flight."""
+    """Queues submissions and signs them in batches, one entry of this peer's log at a time."""
 
     _keypair: Keypair
     _replica: Replica
@@ -81,18 +85,20 @@ class OwnLog:
 
     @property
     def is_recovered(self) -> bool:
-        """Whether the local log holds everything that this key has submitted: the head check has
-        passed, and no entry of a previous network awaits re-signing.
+        """Whether the local log holds everything that this key has submitted: a peer has confirmed
+        the log's length, and no entry from before a continuation remains to be signed again.
         """
         return self.guard.is_log_known and not self.has_late_entries
 
     @property
     def has_late_entries(self) -> bool:
-        """Whether entries that a previous network left unsealed await re-signing."""
+        """Whether we still have to re-sign entries that were unsealed when the previous network
+        ended.
+        """
         return self._late() is not None
 
     def _late(self) -> CarriedEntry | None:
-        """Return the next own entry that the previous network left unsealed, if any."""
+        """Return our next entry that was left unsealed in the previous network, if any."""
         return self._replica.past.next_late(self._replica.head(self._keypair.peer_id).length)
 
     @property
@@ -111,20 +117,22 @@ class OwnLog:
         self._queue[token] = _Queued(commands, deadline_us, approval, client_id, is_urgent)
 
     def is_queued(self, token: int) -> bool:
-        """Return whether a submit is still waiting to be batched into an entry."""
+        """Return whether this submission is still waiting to be batched into an entry."""
         return token in self._queue
 
     def withdraw(self, token: int) -> None:
         self._queue.pop(token, None)
 
     def next_deadline_us(self) -> int | None:
-        """Return when the first submit times out waiting for the head check or for admission."""
+        """Return the earliest time at which a queued submission times out, while waiting for our
+        log's length to be confirmed or for this key to become a member.
+        """
         if self.guard.is_granted or not self._queue:
             return None
         return min(queued.deadline_us for queued in self._queue.values())
 
     def expired(self, now_us: int) -> list[int]:
-        """Remove and return the tokens of the submits that have timed out."""
+        """Dequeue the submissions that have timed out, and return their request tokens."""
         if self.guard.is_granted:
             return []
         late = [token for token, queued in self._queue.items() if queued.deadline_us <= now_us]
@@ -133,9 +141,10 @@ class OwnLog:
         return late
 
     def take_repeated(self) -> tuple[list[Submitted], list[Refusal]]:
-        """Answer queries, and retries whose client id is already in the log (idempotency).
+        """Dequeue and answer the submissions that need no new entry: those without commands, and
+        retries whose client id is already in the log (idempotency).
 
-        Return the answers and the refusals. Both are empty until the log is recovered.
+        Return the answers and the refusals. Both are empty until ``is_recovered``.
         """
         found: list[Submitted] = []
         refusals: list[Refusal] = []
@@ -169,7 +178,7 @@ class OwnLog:
     def take_batch(
         self, now: Instant, *, only_urgent: bool = False
     ) -> tuple[InFlight | None, list[Refusal]]:
-        """Sign the next entry if signing is permitted. Return it, if any, and the refused submits.
+        """Sign the next entry if permitted. Return it, if any, and the refused submissions.
 
         With ``only_urgent``, only cancels and approvals leave the queue.
         """
@@ -209,8 +218,10 @@ class OwnLog:
         return self.in_flight, []
 
     def _urgent_tokens(self) -> list[int]:
-        """Return the urgent submits. Client ids must increase along the log, so an urgent submit
-        with an id also selects all earlier submits with ids.
+        """Return the request tokens of the submissions that bypass backpressure.
+
+        Client ids must increase along the log, so an urgent submission with a client id also
+        selects all earlier submissions that have one.
         """
         tokens: list[int] = []
         takes_ids = False
@@ -221,7 +232,7 @@ class OwnLog:
         return tokens[::-1]
 
     def _can_wait(self, now: Instant) -> bool:
-        """Return whether the clock will permit signing before the first submit times out."""
+        """Return whether the clock will permit signing before a queued submission times out."""
         if not self._queue:
             return True
         if self._clock.uncorrected_lag_us and not self._clock.jump_us:
@@ -232,9 +243,10 @@ class OwnLog:
     def _take_payload(
         self, tokens: list[int], time_ms: int
     ) -> tuple[int, bytes, list[tuple[int, int]]]:
-        """Dequeue as many submits as fit into one entry, or a single approval.
+        """Dequeue as many submissions as fit into one entry, or a single approval.
 
-        Return the entry's kind, its payload, and the submits as (token, first command index).
+        Return the entry's kind, its payload, and for each submission its request token and the
+        index of its first command.
         """
         commands: list[Instruction] = []
         client_ids: list[int] = []
@@ -274,12 +286,14 @@ class OwnLog:
         return batch
 
     def failed(self, reason: str) -> list[Refusal]:
-        """Refuse the submits of a write that was rolled back. Its sequence number is reused."""
+        """Refuse the submissions in an entry whose write was rolled back. The entry's sequence
+        number is reused.
+        """
         error = WriteRolledBack(f"the store could not write the order, nothing was sent: {reason}")
         return [(token, error) for token, _ in self._decide().submits]
 
     def undecided(self, reason: str) -> list[Refusal]:
-        """Refuse all submits while the outcome of a write is unknown.
+        """Refuse all submissions while the outcome of a write is unknown.
 
         The entry in flight keeps its sequence number, and is appended if it turns out to be stored.
         """
@@ -292,12 +306,12 @@ class OwnLog:
         return [(token, error) for token, _ in submits] + self.refuse_all(error)
 
     def decided(self) -> None:
-        """Record that the store's state is known again, unless an own entry is still in flight."""
+        """Record that no write has an unknown outcome, unless our entry is still being written."""
         if self.in_flight is None:
             self.guard.write_decided()
 
     def refuse_all(self, error: GossipbookError) -> list[Refusal]:
-        """Empty the queue, and return a refusal for each submit in it."""
+        """Empty the queue, and return a refusal for each submission in it."""
         tokens = list(self._queue)
         self._queue.clear()
         return [(token, error) for token in tokens]

@@ -1,4 +1,4 @@
-"""The signer: persists each own entry, and only then sends it::
+"""The signer: persists each entry that this peer signs, and only then sends it::
 
 submit --> may we sign? --> is there room? --> sign --> persist --> apply, push, acknowledge
            guard            backpressure       own_log
@@ -36,13 +36,13 @@ from gossipbook.signing.head_check import HeadCheck, YourHead
 from gossipbook.signing.own_log import OwnLog, Refusal
 
 CONFIRM_TRIPS = 4
-"""The round trips that a submit waits beyond ``confirm_timeout_us``: one for the head check, and
-three for objections.
+"""The number of round trips that a submission waits beyond ``confirm_timeout_us``: one for a peer
+to confirm our log's length, and three for other peers to report a longer log.
 """
 
 
 class Signer:
-    """Signs, persists and pushes submits, once the head check has passed."""
+    """Signs, persists and sends submitted commands, once our log's length is confirmed."""
 
     def __init__(
         self,
@@ -96,12 +96,12 @@ class Signer:
             self._outbox.emit(FellBehind(f"{IN_USE}; stop one of the two"))
 
     def on_own_entries(self, link: Link | None, length_before: int) -> None:
-        """Handle own entries that were missing locally and have arrived from a peer."""
+        """Handle entries of our own log that a peer has sent and that we did not hold."""
         self._head_check.on_own_entries(link, length_before)
         self.check_may_sign()
 
     def after_step(self) -> None:
-        """Retry signing, since links or fork proofs may have changed during the step."""
+        """Retry signing, since the input just handled may have changed links or proven a fork."""
         if self._peering.take_changes():
             self.check_may_sign()
         if self.own.has_work and self.own.in_flight is None:
@@ -109,15 +109,16 @@ class Signer:
         self._fetching.trust_own_claims(not self.own.guard.is_confirmed)
 
     def resume(self) -> None:
-        """Sign waiting submits if a seal committed in this step has lifted the backpressure."""
+        """Sign waiting submissions if a newly committed seal has lifted the backpressure."""
         was_applied = self._backpressure.is_applied
         self._backpressure.after_step()
         if was_applied and self.own.in_flight is None:
             self._next_batch()
 
     def check_may_sign(self) -> None:
-        """Start signing if the head check has passed, and refuse the submits that have timed
-        out."""
+        """Start signing if our log's length is confirmed, and refuse the submissions that have
+        timed out.
+        """
         slack_us = CONFIRM_TRIPS * slowest_round_trip_us(self._peering.links.values())
         expired = self.own.expired(self._outbox.now_us - slack_us)
         error = self._head_check.obstacle() if expired else None

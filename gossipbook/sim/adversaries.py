@@ -52,7 +52,7 @@ from gossipbook.sync.state_sync import Chunk, Handovers
 from gossipbook.sync.trade_totals import SumsPart, SumVote, SumVotes
 
 LATEST_HLC = (1 << 63) - 1
-"""The largest encodable timestamp, in the year 6429."""
+"""The largest hybrid logical clock timestamp that can be encoded, in the year 6429."""
 
 LONGEST_LOG = (1 << 63) - 1
 
@@ -130,7 +130,7 @@ class Adversary:
             self.cluster.send_raw(self.peer.index, link, data)
 
     def _send_unfiltered(self, message: Message, only: LinkId | None = None) -> None:
-        """Send a message without consulting ``_may_send``, to one link or to all. Peers ignore a
+        """Send a message to one link or to all, bypassing the ``_may_send`` filter. Peers ignore a
         response that they did not request.
         """
         frame_filter, self.peer.outgoing = self.peer.outgoing, None
@@ -150,7 +150,7 @@ class Adversary:
         )
 
     def _order(self, *, quantity: int | None = None) -> Placement:
-        """Return a random limit order near 100 ticks, in any market."""
+        """Return a random limit order, in any market, at a price near 100 ticks."""
         random = self.random
         return Placement(
             random.below(len(self.cluster.genesis.markets)),
@@ -306,7 +306,7 @@ class Forger(Adversary):
             self._send(link, News((encode_run([self._forged(victim)]),)))
 
     def _forged(self, victim: PeerId) -> Entry:
-        """Return the victim's next entry, or a substitute for its last, signed with our key."""
+        """Forge the victim's next entry, or a replacement for its last, signed with our own key."""
         head = self.peer.replica.head(victim)
         seq, prev = head.length, head.head_id
         log = self.peer.replica.logs.get(victim)
@@ -414,10 +414,11 @@ class Flooder(Adversary):
 
 @dataclass(kw_only=True)
 class Claimer(Adversary):
-    """Advertises log heads that it does not hold, and book roots that no peer has.
+    """Advertises log heads that it does not hold, and Merkle roots of books that no peer has.
 
-    ``frontiers``: whether it advertises overlong logs, of known authors and of ``unknown_authors``
-    invented ones; ``books``: whether it reports false book roots for its cuts.
+    ``frontiers``: whether it overstates the length of known authors' logs, and advertises logs of
+    ``unknown_authors`` invented authors. ``books``: whether it reports false book roots for the log
+    prefixes (cuts) that peers compare.
     """
 
     interval_s: float = 0.25
@@ -454,7 +455,7 @@ class Claimer(Adversary):
 
 @dataclass(kw_only=True)
 class HeadLiar(Adversary):
-    """Reports to each peer that the peer's own log is longer than it is, to block its signing."""
+    """Tells each peer that its own log is longer than it really is, to keep it from signing."""
 
     interval_s: float = 0.25
     length: int = LONGEST_LOG
@@ -519,9 +520,9 @@ class LyingWitness(Adversary):
 
 @dataclass(kw_only=True)
 class FalseUpgrades(LyingWitness):
-    """A ``LyingWitness`` that proposes upgrade seals, even after the upgrade: with the correct
-    positions, with a false digest, or counted from a wrong checkpoint. It announces its readiness
-    for the upgrade at random.
+    """A ``LyingWitness`` that proposes upgrade seals, even after the upgrade. The trade totals in
+    them are correct, have a false digest, or start at the wrong checkpoint. It also announces at
+    random whether it is ready for the upgrade.
     """
 
     lies = 0
@@ -625,8 +626,8 @@ class FalseStates(Adversary):
         return vote.signed_by(self.peer.keypair, self.cluster.genesis.network_id)
 
     def _offer_false_state(self, link: LinkId) -> None:
-        """Offer a later checkpoint with empty books and the adversary as the only witness. It has a
-        plausible number of votes, all signed by the adversary.
+        """Offer a false, later checkpoint with empty books and the adversary as the only witness.
+        Its certificate has a plausible number of votes, all signed by the adversary.
         """
         number = self.peer.replica.sealed.number + self.random.between(1, 1_000)
         empty = Checkpoint.of(self.cluster.genesis)
@@ -636,7 +637,7 @@ class FalseStates(Adversary):
         self._send_false(Chunk(number, 0, empty.parts[0]), link)
 
     def _may_send(self, data: bytes) -> bool:
-        """Replace the peer's messages about its history with false ones, or drop them."""
+        """Falsify or drop the peer's outgoing messages about checkpoints and trade totals."""
         message = _try_decode(data)
         if isinstance(message, Compare):
             return self._filter_compare(message)
@@ -657,8 +658,9 @@ class FalseStates(Adversary):
         return not isinstance(message, Handovers) or self.random.chance(32_768)
 
     def _filter_compare(self, compare: Compare) -> bool:
-        """Sometimes replace a ``Compare`` with one that claims later checkpoints, or that unsealed
-        entries were pruned. Return whether to send the original.
+        """Sometimes replace an outgoing ``Compare`` message with one that claims a future
+        checkpoint, and possibly that all earlier history is pruned. Return whether to send the
+        original.
         """
         if self.random.chance(50_000):
             return True
@@ -682,7 +684,7 @@ def _random_bytes(adversary: Adversary, size: int) -> bytes:
 
 
 def _forged_block(data: bytes) -> bytes:
-    """Return a well-formed block whose trades are each one lot larger."""
+    """Return a well-formed copy of a ledger block in which each trade is one lot larger."""
     children, encoded = decode_block(data)
     rows = Rows.decode(encoded)
     columns = rows.columns._replace(lots=[lots % MAX_INTEGER + 1 for lots in rows.columns.lots])

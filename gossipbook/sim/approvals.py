@@ -18,11 +18,13 @@ Change: TypeAlias = MemberChange | ListMarket
 View = TypeVar("View", bound=PeerView)
 
 POLL_S = 0.1
-"""The interval at which a cluster polls for approvals that are due."""
+"""The interval at which a test cluster checks whether a witness should approve a change."""
 
 
 class Approvals:
-    """A queue of proposed changes, which take effect in order as witnesses become available."""
+    """A queue of proposed membership and market changes, which witnesses approve in order as they
+    become available.
+    """
 
     def __init__(self) -> None:
         self.pending: deque[Change] = deque()
@@ -65,7 +67,9 @@ class Approvals:
 
     @contextmanager
     def approving(self, witness: PeerView, change: Change) -> Iterator[None]:
-        """Record the result of an approval attempt. A failed one becomes due again."""
+        """Record whether the approval in the ``with`` block succeeds. If it fails, ``due`` returns
+        it again.
+        """
         try:
             yield
         except GossipbookError as error:
@@ -82,7 +86,7 @@ class Approvals:
         return lines
 
     def on_continuation(self) -> None:
-        """Reset the revision count, which restarts in a successor network."""
+        """Reset the count of market revisions, which starts again after a continuation."""
         self._revision_count = 0
 
     def _count_revisions(self, running: Sequence[PeerView]) -> None:
@@ -93,9 +97,10 @@ class Approvals:
                 self._approved_by.clear()  # approvals based on the previous terms may be void
 
     def _up_to_date(self, running: Sequence[View]) -> Sequence[View]:
-        """Return the peers that are current enough to evaluate the first pending change. A listing
-        amends the current terms, so a peer that has missed a halt would consider the market already
-        reopened.
+        """Return the peers that are current enough to evaluate the first pending change.
+
+        For a market listing, these are the peers that have every market revision. To a peer that
+        has missed a trading halt, a listing that reopens the market would appear to be in effect.
         """
         if not isinstance(self.pending[0], ListMarket):
             return running

@@ -28,11 +28,11 @@ class Arrival:
     sender: int | None
     """The index of the sending peer; None at the entry's author."""
     hops: int
-    """The number of links traversed from the author: one more than for the sender."""
+    """The number of links that the entry has crossed on its way from its author."""
 
 
 class Arrivals:
-    """The arrivals so far, by entry and peer."""
+    """Records when each submitted entry reaches each peer, including duplicate deliveries."""
 
     def __init__(self) -> None:
         self._first: dict[EntryId, dict[int, Arrival]] = {}

@@ -56,7 +56,9 @@ def check_all(cluster: Cluster) -> None:
 
 
 def check_equal(cluster: Cluster) -> None:
-    """Check convergence: correct peers have equal entries, books, trades, rejections and roots."""
+    """Check convergence: correct peers have equal entries, books, trades, rejections and Merkle
+    roots.
+    """
     peers = cluster.correct_peers
     for peer in peers[1:]:
         first = peers[0]
@@ -204,7 +206,7 @@ def check_books(cluster: Cluster) -> None:
 
 def check_replay(cluster: Cluster) -> None:
     """Check that state is independent of arrival order: merging a correct peer's logs from scratch
-    and matching them in one pass reproduces its books, trades and root.
+    and matching them in one pass reproduces its books, trades and Merkle root.
     """
     replayed: dict[tuple[bytes, frozenset[EntryId]], dict[str, MatchingEngine]] = {}
     for peer in cluster.correct_peers:
@@ -269,7 +271,7 @@ def check_ledger(cluster: Cluster) -> None:
 
 
 def _local_ledger(peer: SimulatedPeer, symbol: str, start: int | None = None) -> LedgerPage:
-    """Return the trades after the last block that the peer lacks."""
+    """Return the trades in a peer's ledger that follow the last block that it lacks."""
     reading = peer._read_ledger(symbol, None, Query(start=start))
     while (reference := reading.advance()) is not None:
         if (data := peer._local_block(reference.id)) is None:
@@ -354,7 +356,9 @@ def _has_estate(engines: list[MatchingEngine], author: PeerId) -> bool:
 def _after_checkpoint(
     table: MarketTable, engines: list[MatchingEngine], quorum: int
 ) -> list[MatchingEngine]:
-    """Return engines that hold only the resting orders, in the units after the checkpoint."""
+    """Apply a checkpoint's market revisions, and return new matching engines that hold only the
+    resting orders, converted to the new tick and lot sizes.
+    """
     table.revise(quorum, lambda index: engines[index].carried())
     table.on_checkpoint()
     markets = table.genesis.markets
@@ -371,7 +375,9 @@ def _apply(
     entries: list[tuple[tuple[int, PeerId, int], Entry]],
     not_before_ms: int = 0,
 ) -> None:
-    """Apply entries in merge order. ``not_before_ms`` is a lower bound on their effective time."""
+    """Apply entries to the engines in merge order. No command takes effect at a time earlier than
+    ``not_before_ms``.
+    """
     for (effective, _, _), entry in sorted(entries, key=lambda pair: pair[0]):
         if entry.kind != KIND_COMMANDS:
             continue
@@ -432,8 +438,8 @@ class SealsAgree:
 
 
 def _survives(cluster: Cluster, number: int, seal_id: bytes) -> bool:
-    """Return whether any peer, up or down, has the seal, a vote for it, or a checkpoint that covers
-    it.
+    """Return whether any peer, up or down, has this seal, a vote for it, or a checkpoint that
+    covers it.
     """
     for peer in cluster.peers:
         store = peer.store
@@ -512,8 +518,8 @@ def _with_merge_keys(
 def _assert_same_suffix(
     subject: str, actual: list[Any], expected: list[Any], *, is_whole: bool
 ) -> None:
-    """Assert that two lists are equal. Unless ``is_whole``, first trim the start of the longer one
-    to equal length.
+    """Assert that two lists are equal. Unless ``is_whole``, compare only their last n items, where
+    n is the length of the shorter list.
     """
     count = min(len(actual), len(expected))
     if not is_whole:

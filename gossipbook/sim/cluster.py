@@ -109,7 +109,9 @@ class ClusterReport:
 
 @dataclass(slots=True)
 class PendingSubmit:
-    """A submit in flight: ``receipts`` is set once it is persisted, ``error`` if it was refused."""
+    """The outcome of ``submit_nowait``: ``receipts`` is set once the entry is persisted, and
+    ``error`` if the submission is refused.
+    """
 
     token: int
     peer: SimulatedPeer
@@ -131,7 +133,7 @@ class Cluster:
       indices that returns the link for that direction. The function must be deterministic.
     - ``store_delay``, ``verify_delay``: the minimum and maximum duration of a write and of a
       signature check, in seconds.
-    - ``watched``: whether peers report net changes (``peer.updates``) and count busted trades.
+    - ``watched``: whether peers record book changes (``peer.updates``) and count busted trades.
     - ``keypairs``: the keys of the first peers, for a genesis that lists its members. Other keys
       are derived from the seed. Without any, the peers replace the members, as in ``open_peers``.
     - ``witnesses``: the number of peers, from index 0, that are witnesses; 0 uses the genesis's
@@ -169,8 +171,8 @@ class Cluster:
             )
             genesis = joined_by(genesis, keys, witnesses, stand_in=is_foreign and not keypairs)
         self.genesis = genesis = genesis.origin
-        """The genesis, with the latest markets that any peer has; after ``continue_network``, that
-        of the new network.
+        """The genesis, updated with the latest markets that any peer has. After
+        ``continue_network``, it is the genesis of the new network.
         """
         self.usual_link = Link() if link is None else checked_links(link)
         self.usually_dialable = checked_dialable(dialable, peers)
@@ -188,7 +190,9 @@ class Cluster:
         checks, so that an event in one does not affect the others.
         """
         self.choices = self._random.child("choices")
-        """The RNG for adversaries and faults, independent of the network's."""
+        """The random number generator for adversaries and faults. Drawing from it does not affect
+        message delays or losses.
+        """
         self._store_delay_us = delay_range_us(store_delay, "store_delay")
         self._verify_delay_us = delay_range_us(verify_delay, "verify_delay")
         self._verifier = Verifier()
@@ -270,8 +274,8 @@ class Cluster:
     def submit_nowait(
         self, index: int, command: Command | Sequence[Command], client_id: int | None = None
     ) -> PendingSubmit:
-        """Submit as ``submit`` does, but leave the entry in flight: as at a real peer, a crash may
-        lose it and backpressure may delay it.
+        """Submit as ``submit`` does, but return before the entry is persisted. As at a real peer, a
+        crash may lose the entry and backpressure may delay it.
         """
         self.log_call(_format_submit("submit_nowait", index, command, client_id))
         return self._submit(index, command, client_id=client_id)
@@ -356,8 +360,9 @@ class Cluster:
         self._network.partition = NO_PARTITION
 
     def set_link(self, link: Links) -> None:
-        """Change the link between all peers, including open connections. A function returns the
-        link for each direction, as for ``Cluster(link=...)``.
+        """Set the latency, loss and bandwidth between all peers, also for open connections.
+        ``link`` may be a function that returns a `Link` for each direction, as in
+        ``Cluster(link=...)``.
         """
         self._network.set_links(checked_links(link))
         self.log_call(f"cluster.set_link({_format_link(link)})")
@@ -612,9 +617,9 @@ class Cluster:
         )
 
     def settled_roots(self) -> dict[int, bytes]:
-        """Return each running peer's book root at the latest cut that most of them have, about two
-        seconds ago. Current roots are not comparable under load, when no two peers hold the same
-        entries.
+        """Return the Merkle root of each running peer's books at the latest log prefix (cut) that
+        most peers share, about two seconds ago. Current roots are not comparable under load, when
+        no two peers hold the same entries.
         """
         peers = [peer for peer in self.peers if peer.alive]
         cuts = {
@@ -940,8 +945,8 @@ class Cluster:
             del self._pending[key]
 
     def _first_contacts(self, index: int) -> list[int]:
-        """Return a peer's initial bootstrap peers: a full mesh in a small cluster, a random few in
-        a large one.
+        """Return the peers that a peer dials first: enough for a full mesh in a small cluster, and
+        a random few in a large one.
         """
         if self.usually_dialable is not None:
             return self._public_contacts(index)
@@ -952,7 +957,9 @@ class Cluster:
         return [other + (other >= index) for other in others]
 
     def _public_contacts(self, index: int) -> list[int]:
-        """Return bootstrap peers from the configured dialable ones, whether or not they are up."""
+        """Return the peers that a peer dials first in a cluster with NAT. They are chosen from the
+        ``dialable`` peers, whether or not those are up.
+        """
         others = [other for other in self.usually_dialable or () if other != index]
         if len(others) < FULL_MESH_PEERS:
             return others
@@ -973,7 +980,7 @@ class Cluster:
 
 
 def _format_submit(method: str, index: int, command: object, client_id: int | None) -> str:
-    """Format a submit as a line of the transcript."""
+    """Format a ``submit`` call as a line of Python source for the transcript."""
     more = "" if client_id is None else f", client_id={client_id}"
     return f"cluster.{method}({index}, {command!r}{more})"
 

@@ -25,7 +25,9 @@ class Connection:
     models: tuple[LinkModel, LinkModel]  # models[i] carries what ends[i] sends
     open: bool = True
     beyond: int | None = None
-    """For a leg of a tunnel, whose ``ends[1]`` is the relay: the index of the remote witness."""
+    """If this connection leads to a relay (``ends[1]``) as half of a tunnel, the index of the
+    witness at the far end of the tunnel.
+    """
 
     def linked_to(self, peer: int) -> int:
         """Return the index of the remote peer: the other end, or the witness behind the relay."""

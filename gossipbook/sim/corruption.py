@@ -11,11 +11,12 @@ from gossipbook.randomness import SeededRandom
 
 
 def corrupt(engine: MatchingEngine, what: str, random: SeededRandom) -> str:
-    """Change one number in memory. Return a description, or "" if there is nothing to change.
+    """Corrupt one quantity in a matching engine. Return a description of the change, or "" if there
+    is nothing to change.
 
     "book" changes the remaining quantity of a resting order, which goes undetected until its price
-    level is modified or scrubbed. "trades" changes the size of a past trade, and the totals with
-    it.
+    level is modified or checked in the background. "trades" changes the quantity of a past trade,
+    and the trade totals with it.
     """
     assert what in ("book", "trades"), f'corrupt "book" or "trades", not {what!r}'
     return _corrupt_book(engine, random) if what == "book" else _corrupt_trades(engine, random)

@@ -66,7 +66,7 @@ def _book_differences(peers: Sequence[SimulatedPeer], markets: Sequence[Market])
 
 
 def _differences(subject: str, peers: Sequence[SimulatedPeer], states: list[str]) -> list[str]:
-    """Return a line that groups the peers by their state, or no line if all states are equal."""
+    """Return a line that lists the peers grouped by state; nothing if all states are equal."""
     indices: dict[str, list[int]] = {}
     for peer, state in zip(peers, states, strict=True):
         indices.setdefault(state, []).append(peer.index)

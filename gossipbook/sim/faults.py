@@ -41,7 +41,8 @@ __all__ = [
 ]
 
 ADVERSARIES = ("Backdater", "FarFuture", "Forger", "Garbage")
-"""The classes of ``gossipbook.sim.adversaries`` that an ``Adversary`` can become."""
+"""The names of the classes in ``gossipbook.sim.adversaries`` that the ``Adversary`` fault can run.
+"""
 
 
 class Fault:
@@ -153,8 +154,8 @@ class Leave(Fault):
 class Absence(Fault):
     """The peer leaves, and returns after the others have pruned the entries that it missed.
 
-    Before it returns, another peer fills checkpoint intervals with no-op cancels. Nothing is pruned
-    while finality is stalled.
+    Before it returns, another peer submits enough no-op cancels to trigger several checkpoints.
+    Nothing is pruned while finality is stalled.
     """
 
     words = ("{who} leaves for a long time", "{who} returns after a long absence")
@@ -218,7 +219,9 @@ class KeyLoss(Fault):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class MarketListing(Fault):
-    """The witnesses list a market, or change its units, funds or hours, as ``ListMarket``."""
+    """The witnesses approve a ``ListMarket`` change, which adds a market or changes its tick size,
+    lot size, funds or trading hours.
+    """
 
     words = ("the witnesses list a market", "")
     lasts = False

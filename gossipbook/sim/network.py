@@ -32,9 +32,13 @@ from gossipbook.transport.link_model import (
 )
 
 QUEUE_LIMIT_US = 2_000_000
-"""A link with limited bandwidth drops a droppable frame that would be queued longer than this."""
+"""The longest queueing delay on a link with limited bandwidth. A frame that would wait longer is
+dropped, if it is marked as droppable.
+"""
 SLOW_DIAL_US = 20_000_000
-"""The time for which a dial continues after its timeout; one per address, as in the driver."""
+"""How long a dial continues in the background after its timeout. As at a real peer, only one dial
+per address does so.
+"""
 CLOSE_BYTES = 40
 """The size of the packet that closes a connection."""
 
@@ -93,7 +97,7 @@ class Network:
         return cuts(peer.index, other.index) or cuts(other.index, peer.index)
 
     def can_dial(self, peer: SimulatedPeer, target: SimulatedPeer) -> bool:
-        """Return whether neither NAT nor the partition blocks a dial from a peer to ``target``."""
+        """Return whether a peer can dial ``target``, given NAT and the current partition."""
         return target.dialable and not self.is_cut_either_way(peer, target)
 
     # ---------------------------------------------------------------- frames

@@ -30,8 +30,8 @@ MID_TICKS = 10_000
 LEAST_MID_TICKS = 100
 LARGEST_LOTS = 20
 REMEMBERED_ORDERS = 64
-"""The number of an author's latest orders that it may cancel or replace; most older ones are
-closed.
+"""How many of an author's most recent orders are candidates for a cancel or replace. Most older
+orders are already closed.
 """
 
 _BEHIND_TICKS, _THROUGH_TICKS = 8, 3  # maximum passive and aggressive distance from the mid
@@ -88,7 +88,7 @@ class OrderFlow:
         return market.lots_to_quantity(self._random.between(1, LARGEST_LOTS))
 
     def _replacement(self, order_id: OrderId) -> ReplaceOrder:
-        """Return a replace that reduces the quantity, sets a new one, or sets a new price."""
+        """Return a ``ReplaceOrder`` that reduces the quantity, or sets a new quantity or price."""
         random, market = self._random, self._markets[order_id.market]
         kind, quantity = random.below(3), self._quantity(market)
         if kind == 0:

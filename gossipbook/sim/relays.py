@@ -29,8 +29,8 @@ class _RateLimit:
     busy_until_us: int = 0
 
     def take(self, size_bytes: int, bytes_per_s: int, now_us: int) -> int:
-        """Charge these bytes to the rate limit, and return their delay in microseconds. It is
-        negative within the burst allowance.
+        """Charge these bytes to the rate limit, and return how many microseconds to delay them. The
+        result is negative while the burst allowance lasts.
         """
         start_us = max(self.busy_until_us, now_us)
         self.busy_until_us = start_us + size_bytes * 1_000_000 // bytes_per_s
@@ -89,11 +89,13 @@ class Relays:
         return len(junction.by_link) // 2, junction.relayed_bytes
 
     def carries(self, relay: SimulatedPeer, link: LinkId) -> bool:
-        """Return whether this connection of a peer is a leg of a tunnel through it."""
+        """Return whether this connection of a relay is one half of a tunnel that it forwards."""
         return link in self._junctions[relay.index].by_link
 
     def stop(self, relay: SimulatedPeer, *, orderly: bool) -> None:
-        """End the tunnels through a stopping peer. After a crash, their ends are not notified."""
+        """Close the tunnels through a relay that is stopping. If it crashed, the witnesses that use
+        them are not notified.
+        """
         for leg in list(self._junctions[relay.index].legs.values()) if orderly else ():
             self._end(relay, leg)
         self._junctions.pop(relay.index, None)
@@ -129,7 +131,7 @@ class Relays:
         self._later(delay_us, relay, leg, self._splice)
 
     def _admits(self, relay: SimulatedPeer, leg: _Leg) -> bool:
-        """Return whether the handshake with the relay succeeds, and the relay accepts the leg."""
+        """Return whether a witness can connect to the relay, and the relay accepts its tunnel."""
         if not (
             relay.alive
             and (relay.peer_id, relay.network) == (leg.request.relay, leg.peer.network)
@@ -142,7 +144,7 @@ class Relays:
         )
 
     def _waiting(self, relay: SimulatedPeer, leg: _Leg) -> _Leg | None:
-        """Return the opposite leg of the same tunnel, if it is waiting to be paired."""
+        """Return the other witness's half of the same tunnel, if it is waiting to be paired."""
         other = self._junctions[relay.index].legs.get((leg.request.witness, leg.caller))
         return other if other and other.is_opening and other.other is None else None
 
@@ -184,7 +186,9 @@ class Relays:
     # ---------------------------------------------------------------- copying and closing
 
     def forward(self, relay: SimulatedPeer, link: LinkId, data: bytes) -> None:
-        """Forward a frame from one leg to the other, subject to the relay's rate limits."""
+        """Forward a frame from one half of a tunnel to the other, subject to the relay's rate
+        limits.
+        """
         junction, now_us = self._junctions[relay.index], self._scheduler.now_us
         leg, config = junction.by_link[link], relay.running.config
         if not relay.running.tunnels.may_relay(*_pair(leg)):
@@ -206,7 +210,7 @@ class Relays:
         self._later(max(0, pause_us), relay, leg, send)
 
     def on_closed(self, relay: SimulatedPeer, link: LinkId) -> None:
-        """Close the tunnel after one of its legs was closed or reset."""
+        """Close a tunnel after one of its two connections to the relay was closed or reset."""
         leg = self._junctions[relay.index].by_link[link]
         self._later(0, relay, leg, self._end)  # after the frames received earlier
 
@@ -218,7 +222,7 @@ class Relays:
             self._end(relay, leg)
 
     def _end(self, relay: SimulatedPeer, leg: _Leg) -> None:
-        """Close a leg, and the one that it is paired with."""
+        """Close one half of a tunnel, and the other half if they are paired."""
         junction = self._junctions[relay.index]
         for end in (leg, leg.other):
             if end is None or junction.legs.get(_pair(end)) is not end:
@@ -237,7 +241,7 @@ class Relays:
         leg: _Leg,
         action: Callable[[SimulatedPeer, _Leg], None],
     ) -> None:
-        """Call ``action`` after a delay, if the relay still holds the leg."""
+        """Call ``action`` after a delay, if the relay still has this half of the tunnel."""
 
         def act() -> None:
             if self._junctions[relay.index].legs.get(_pair(leg)) is leg:

@@ -39,7 +39,9 @@ from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.transport.link_model import Link
 
 NEVER_MS = 86_400_000
-"""The runner ignores entries dated more than a day ahead: only adversaries write them."""
+"""How far in the future an entry may be dated for the runner to wait for it: one day. Only
+adversaries write later ones.
+"""
 
 MAX_WAIT_MS = 5_000
 
@@ -118,7 +120,7 @@ class StepPlayer:
         self.world.end(number).end(self.cluster)
 
     def _add_to_tally(self, peer: SimulatedPeer) -> None:
-        """Add the counters of a peer's current incarnation to the tally."""
+        """Add a peer's statistics since its latest start to the totals in ``tally``."""
         if peer.alive:
             replica, statistics = peer.replica, peer.running.statistics
             self.tally["undone"] += replica.undone_count
@@ -155,7 +157,9 @@ class ScheduleRun(StepPlayer):
         )
 
     def play(self) -> Cluster:
-        """Play all steps, then call ``calm``. Raises NotConverged, with the transcript."""
+        """Play all steps, then end all faults and wait for convergence. Raises NotConverged, with
+        the cluster's transcript.
+        """
         self.play_steps()
         self.calm()
         return self.cluster
@@ -235,7 +239,7 @@ class ScheduleRun(StepPlayer):
             cluster.run_for(0.5)
 
     def _longest_wait_ms(self, peers: list[SimulatedPeer]) -> int:
-        """Return the time until the latest of the peers' entries is due, by an accurate clock."""
+        """Return how far the latest timestamp of the peers' entries is ahead of the true time."""
         now_ms = (self.cluster.epoch_us + self.cluster.now_us) // 1000
         waits_ms = [
             hlc_milliseconds(entry.effective_hlc) - now_ms
@@ -245,8 +249,8 @@ class ScheduleRun(StepPlayer):
         return max([wait_ms for wait_ms in waits_ms if wait_ms < NEVER_MS], default=0)
 
     def _wait_for_repair(self) -> None:
-        """Wait until corrupted memory is repaired. Peers detect it by comparing cuts that are 2 s
-        old.
+        """Wait until the peers have repaired corrupted memory, which they detect by comparing
+        Merkle roots of their state as of 2 s earlier.
 
         Byzantine peers are included: they signed false data, but their memory is intact.
         """

@@ -57,15 +57,15 @@ class ReplaceNth:
 
 
 Intent: TypeAlias = LimitOrder | MarketOrder | CancelNth | ReplaceNth
-"""A new order, or a cancel or replace that refers to an earlier order by position."""
+"""A new order, or a cancel or replace of the n-th order that the same peer has placed."""
 
 
 def resolve(
     intent: Intent, *, author: PeerId, placed: Sequence[OrderId], genesis: Genesis
 ) -> Command:
-    """Convert an intent to a command, given the orders that the author has placed.
+    """Convert an intent to a command, looking up the order that it refers to in ``placed``.
 
-    If the author has placed none, a reference resolves to an order id that was never issued.
+    If the author has placed no order, the command refers to an order id that was never issued.
     """
     if isinstance(intent, LimitOrder | MarketOrder):
         return intent
@@ -86,7 +86,7 @@ def resolve(
 
 
 class _Step:
-    """Base class of steps: makes Hypothesis print a step as its one-line repr."""
+    """Base class of schedule steps. Makes Hypothesis print a step as its one-line repr."""
 
     __slots__ = ()
 
@@ -96,7 +96,7 @@ class _Step:
 
 @dataclass(frozen=True, slots=True)
 class Submit(_Step):
-    """Submit one entry, and wait until it is persisted."""
+    """Submit commands at a peer as one entry, and wait until the entry is persisted."""
 
     peer: int
     intents: tuple[Intent, ...]
@@ -104,7 +104,7 @@ class Submit(_Step):
 
 @dataclass(frozen=True, slots=True)
 class SubmitNowait(_Step):
-    """Submit one entry without waiting until it is persisted."""
+    """Submit commands at a peer as one entry, without waiting until the entry is persisted."""
 
     peer: int
     intents: tuple[Intent, ...]
@@ -178,7 +178,7 @@ class Schedule:
 
     @property
     def order_count(self) -> int:
-        """The number of commands that are submitted."""
+        """The number of commands that the schedule submits."""
         return sum(
             len(step.intents) for step in self.steps if isinstance(step, Submit | SubmitNowait)
         )

@@ -29,7 +29,9 @@ CONNECTED_LATE = 9
 SUBMIT = 255  # only traced, never scheduled
 
 Event: TypeAlias = tuple[int, int, int, int, int, Any]
-"""Time in microseconds, serial number, kind, peer index, the peer's incarnation, and payload."""
+"""A scheduled event, as (time in microseconds, serial number, kind, peer index, the peer's
+incarnation, payload).
+"""
 
 _pack_record = Struct(">QIBI").pack
 
@@ -78,5 +80,7 @@ class Scheduler:
         self.now_us = max(self.now_us, until_us)
 
     def record(self, index: int, kind: int, number: int = 0, data: bytes = b"") -> None:
-        """Add an event at a peer to the trace. ``number``: a frame's size or a submit's token."""
+        """Add an event at a peer to the trace hash. ``number`` is the size of a frame, or the
+        request token of a submission.
+        """
         self._trace.update(_pack_record(self.now_us, index, kind, number) + data)

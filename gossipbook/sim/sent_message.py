@@ -5,7 +5,9 @@ from dataclasses import dataclass, field
 from gossipbook.protocol.messages import KINDS
 
 _ARRAY_HEAD_BYTES = {b"\x98": 2, b"\x99": 3, b"\x9a": 5, b"\x9b": 9}
-"""The size of a CBOR array header by its first byte; it is 1 for arrays of under 24 items."""
+"""Maps the first byte of a CBOR array to the size of its header. Arrays of fewer than 24 items are
+not listed: their header is one byte.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,11 +23,11 @@ class SentMessage:
     sent_s: float
     """The send time."""
     arrives_s: tuple[float, ...]
-    """The scheduled arrival times: none if the message is lost, two if it is duplicated. It is
-    still dropped if a partition begins or the receiver crashes while it is in flight.
+    """The scheduled arrival times: none if the message is lost, two if it is duplicated. A message
+    in flight is still dropped if a partition begins or the receiver crashes.
     """
     data: bytes = field(repr=False)
-    """The frame."""
+    """The encoded message."""
 
     @property
     def lost(self) -> bool:

@@ -56,7 +56,7 @@ class SimulatedStore(StoredState):
     """Entries that were pruned at a checkpoint, retained for the checkers."""
     dropped_seals: list[Seal] = field(default_factory=list)
     blocks: dict[bytes, LedgerBlock] = field(default_factory=dict)
-    """The ledger."""
+    """The stored blocks of the trade ledger."""
 
     @property
     def all_entries(self) -> list[Entry]:
@@ -64,7 +64,7 @@ class SimulatedStore(StoredState):
         return self.dropped_entries + self.entries
 
     def complete_write(self) -> int:
-        """Persist the oldest pending write, and return its token."""
+        """Persist the oldest pending write, and return the token that identifies it."""
         persist = self.pending.popleft()
         entries = [*self.entries, *persist.write.entries]
         seals = [*self.seals, *persist.write.seals]
@@ -142,7 +142,7 @@ class ClusterInterface(Protocol):
 
 
 class AdversaryInterface(Protocol):
-    """The part of an adversary that is accessible through its peer."""
+    """The methods of an adversary that are called through ``SimulatedPeer.cheat``."""
 
     acts: int
 
@@ -167,15 +167,21 @@ class SimulatedPeer(PeerView):
         self.protocol: GossipProtocol | None = None
         self.connections: dict[LinkId, Connection] = {}
         self.dialable = True
-        """False behind NAT; ``Cluster.set_dialable`` changes it."""
+        """Whether other peers can dial this one; False behind NAT. ``Cluster.set_dialable`` changes
+        it.
+        """
         # The end time of each dial that continues after its timeout.
         self.slow_dials: dict[Address, int] = {}
         self.next_link = 1
         self.timer_us = -1
         self.events: list[Event] = []
-        """The events, other than updates, that the peer has emitted in all its incarnations."""
+        """The events, other than ``Update``, that the peer has emitted, including those from before
+        a restart.
+        """
         self.updates: list[Update] = []
-        """The net changes, if the cluster is watched."""
+        """The ``Update`` events (changes to books and trades) that the peer has emitted, if the
+        cluster was created with ``watched=True``.
+        """
         self.outgoing: Callable[[bytes], bool] | None = None
         """For adversaries: a filter that returns whether an outgoing frame may be sent."""
         self.rolled_back = False

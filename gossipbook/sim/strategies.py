@@ -167,7 +167,9 @@ def orders(
 
 
 _ORDER_TYPES = st.sampled_from((*[ORDER_TYPES[GTC]] * 4, *ORDER_TYPES, None))
-"""None stands for a market order. Good-till-cancelled orders are the most frequent."""
+"""The order types to draw from, with good-till-cancelled the most frequent. None stands for a
+market order.
+"""
 
 
 @st.composite
@@ -178,7 +180,7 @@ def intents(
     lots: tuple[int, int],
     lives: st.SearchStrategy[timedelta | None] = NO_EXPIRY,
 ) -> Intent:
-    """Draw an intent: a new order in three cases of four, otherwise a cancel or replace."""
+    """Draw a new order with probability 3/4, otherwise a cancel or replace of an earlier one."""
     kind = draw(_INTENT_KINDS)
     if kind == "order":
         return draw(orders(genesis, ticks=ticks, lots=lots, lives=lives))
@@ -428,7 +430,7 @@ class ClusterMachine(RuleBasedStateMachine):
     witnesses: ClassVar[int] = 0
     """The number of peers, from index 0, that are witnesses; 0 uses the genesis's witnesses."""
     deadline: ClassVar[float] = 120.0
-    """The simulated seconds in which the cluster must converge once all faults have ended."""
+    """The time limit, in simulated seconds, for the cluster to converge once all faults end."""
     cluster_type: ClassVar[type[Cluster]] = Cluster
 
     def __init__(self) -> None:
@@ -506,7 +508,7 @@ class ClusterMachine(RuleBasedStateMachine):
         self._calm_since = self._progress()
 
     def _lossless(self, sender: int, receiver: int) -> Link:
-        """Return the configured link for this direction, with only its latency."""
+        """Return the configured link for this direction, with its latency but without faults."""
         return Link(latency=link_between(self.link, sender, receiver).latency)
 
     def _progress(self) -> tuple[int, int]:

@@ -76,7 +76,7 @@ async def open_cluster(
     - ``genesis``, ``witnesses``, ``link`` and ``seed``: as for ``open_peers``. The peers replace
       the genesis's members, so their keys are not needed. The default latency is 5 to 50 ms.
     - ``programs``: by peer index, an async function that is called with the peer after each start.
-      If it raises, the exception propagates out of the block.
+      If it raises, the exception propagates out of the ``async with`` block.
     - ``dialable``: the indices of the peers that can be dialled; by default all. The others, and
       those that join later, are behind NAT and bootstrap from the dialable peers.
     - ``store``: "memory", "sqlite" (in a temporary directory), or a function that returns a new,
@@ -134,7 +134,7 @@ class LiveCluster:
         options: Mapping[str, Any],
     ) -> None:
         self.genesis: Genesis
-        """The genesis with which every peer starts, with the peers as its members."""
+        """The genesis with which every peer starts. It lists the cluster's peers as its members."""
         self.timeline = timeline
         """The record of all events so far; ``str()`` formats one line per event."""
         self._nursery = nursery
@@ -213,8 +213,9 @@ class LiveCluster:
         return host.peer
 
     async def join(self, *, witness: bool = False) -> int:
-        """Start a peer with a new key, and return its index. If there are witnesses, ``propose`` to
-        admit it, as a witness if ``witness``."""
+        """Start a peer with a new key, and return its index. If the network has witnesses, ask them
+        to admit the peer: as another witness if ``witness`` is true.
+        """
         host = self._add_host(None)
         await self._start(host, self._hosts, alone=True)
         self.timeline.add("joins", host.index)
@@ -259,8 +260,8 @@ class LiveCluster:
         self._network.heal()
 
     def set_link(self, link: Links) -> None:
-        """Change the link between all peers, including open connections. If ``link`` is a function,
-        it is called with two addresses, such as "peer-0" and "peer-1".
+        """Set the latency, loss and bandwidth between all peers, also for open connections. If
+        ``link`` is a function, it is called with two addresses, such as "peer-0" and "peer-1".
         """
         self._network.set_link(link)
         self.timeline.add(f"all links are now {link!r}")
@@ -435,8 +436,8 @@ class _PoweredNetwork(MemoryNetwork):
 
 
 def _is_caught_up(peer: Peer) -> bool:
-    """Return whether a peer has caught up. One that can never sign again counts as caught up: it
-    never reports that itself, but its books converge.
+    """Return whether a peer has caught up. A peer whose key can never sign again counts as caught
+    up: its ``caught_up`` stays false, but its books converge.
     """
     never_signs = peer.running.own.guard.refusal() is not None
     return peer.caught_up or never_signs
@@ -489,7 +490,7 @@ def _check_programs(programs: Mapping[int, Program], peers: int) -> None:
 
 @contextmanager
 def _stores(kind: StoreKind) -> Iterator[Callable[[], Store]]:
-    """Yield a factory of empty stores, which exist until the end of the block."""
+    """Yield a factory of empty stores, which exist until the ``with`` block ends."""
     if callable(kind):
         yield kind
     elif kind == "memory":

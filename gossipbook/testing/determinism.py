@@ -48,10 +48,11 @@ def _with_descendants(task: trio.lowlevel.Task) -> Iterator[trio.lowlevel.Task]:
 
 @contextmanager
 def _seeded(seed: int) -> Iterator[None]:
-    """Seed trio's scheduler and the ``random`` module until the end of the block.
+    """Seed trio's scheduler and the ``random`` module until the ``with`` block ends.
 
-    trio has no public API for this; pytest-trio sets the same two private variables. Without the
-    flag, tasks with equal deadlines run in the order of their memory addresses.
+    trio has no public API for this; pytest-trio sets the same two private variables. Without trio's
+    deterministic scheduling flag, tasks with equal deadlines run in the order of their memory
+    addresses.
     """
     scheduler: Any = trio._core._run
     was_deterministic = scheduler._ALLOW_DETERMINISTIC_SCHEDULING

@@ -22,8 +22,8 @@ _Commit: TypeAlias = Callable[[Any], Awaitable[None]]
 
 
 class Disk:
-    """A ``Store`` that wraps the result of ``new_store``, including its ledger. Each write, and
-    each read of a ledger block, takes ``delay_s()`` seconds.
+    """A ``Store`` that injects disk faults into the store that ``new_store`` returns, and into its
+    ledger. Each write, and each read of a ledger block, takes ``delay_s()`` seconds.
     """
 
     def __init__(self, new_store: Callable[[], Store], delay_s: Callable[[], float]) -> None:
@@ -36,7 +36,7 @@ class Disk:
 
     @asynccontextmanager
     async def open(self, genesis: Genesis, peer_id: PeerId) -> AsyncIterator[_OpenDisk]:
-        """Power the disk on and open its store, until the end of the block."""
+        """Power the disk on, and keep its store open until the ``async with`` block ends."""
         self._power_cut_s = inf
         async with self._store.open(genesis, peer_id) as opened:
             yield _OpenDisk(self, opened)
@@ -52,7 +52,7 @@ class Disk:
         self._store, self._commits = self._new_store(), []
 
     async def restore_backup(self, genesis: Genesis, peer_id: PeerId) -> None:
-        """Replace the store, which is closed, with one that has the first half of its writes."""
+        """Replace the closed store with a stale backup that has the first half of its writes."""
         commits = self._commits[: len(self._commits) // 2]
         self.wipe()
         if commits:
@@ -77,7 +77,9 @@ class Disk:
 
 
 class _OpenDisk:
-    """An open store behind a ``Disk``. Optional members are forwarded to the wrapped store."""
+    """An open store whose writes pass through a ``Disk``'s fault injection. Other attributes are
+    forwarded to the wrapped store.
+    """
 
     def __init__(self, disk: Disk, opened: OpenStore) -> None:
         self._disk = disk
@@ -100,7 +102,9 @@ class _OpenDisk:
 
 
 class _DiskLedger:
-    """The ledger of an open store behind a ``Disk``. Optional members are forwarded to it."""
+    """A store's ledger whose reads and writes pass through a ``Disk``'s fault injection. Other
+    attributes are forwarded to the wrapped ledger.
+    """
 
     def __init__(self, disk: Disk, opened: Any) -> None:
         self._disk = disk

@@ -57,7 +57,7 @@ class Host:
 
     @property
     def peer(self) -> Peer:
-        """The peer of the latest process; closed while the host is down."""
+        """The most recently started ``Peer``, which is closed while the host is down."""
         return self._process.peer
 
     # ---------------------------------------------------------------- the peer

@@ -49,7 +49,7 @@ from gossipbook.testing.cluster import LiveCluster
 
 
 class Player:
-    """Injects the faults of one schedule, and places its orders at the peers without a program."""
+    """Plays a schedule: injects its faults, and places its orders at peers that run no program."""
 
     def __init__(self, schedule: Schedule, cluster: LiveCluster) -> None:
         self._schedule = schedule
@@ -84,7 +84,9 @@ class Player:
     # ---------------------------------------------------------------- faults
 
     def _spared(self, fault: Fault) -> Fault:
-        """Return the fault, or a plain crash if it would wipe a peer whose program is spared."""
+        """Return the fault to inject. With ``spare_programs``, a fault that would destroy the store
+        or key of a peer that runs a program is replaced by a plain crash.
+        """
         if isinstance(fault, Crash | KeyLoss) and self._schedule.spare_programs:
             return Crash(fault.peer) if self._cluster.runs_program(fault.peer) else fault
         return fault

@@ -24,10 +24,14 @@ from gossipbook.testing.player import Player
 from gossipbook.testing.timeline import Timeline
 
 ABSENCE_CHECKPOINT_EVERY = 256
-"""The longest checkpoint interval in a schedule with an ``Absence``: one entry fills it."""
+"""The maximum number of commands between checkpoints in a schedule with an ``Absence`` fault. One
+entry can hold that many.
+"""
 
 SPARE_TIME_S = 600.0
-"""The virtual time allowed for phases without a deadline, such as closing peers and the check."""
+"""The virtual time allowed for phases that have no deadline of their own, such as closing the peers
+and running the user's ``check``.
+"""
 
 IMPORTS = """\
 import datetime
@@ -143,7 +147,9 @@ async def _run_check(check: Callable[[list[Peer]], object], peers: list[Peer]) -
 
 
 def _adapt_genesis(genesis: Genesis, schedule: Schedule) -> Genesis:
-    """Return the genesis, with checkpoints frequent enough for the schedule's absences."""
+    """Return the genesis, with more frequent checkpoints if the schedule has an ``Absence`` fault,
+    which needs history to be pruned.
+    """
     has_absence = any(isinstance(fault, Absence) for fault in schedule.faults)
     if has_absence and genesis.checkpoint_every > ABSENCE_CHECKPOINT_EVERY:
         return genesis.changed(checkpoint_every=ABSENCE_CHECKPOINT_EVERY)

@@ -89,11 +89,13 @@ _EVENTS = tuple(kind for kind in FAULT_KINDS if kind not in _CONDITIONS)
 _OUTER_KINDS = ("partition",) * 9 + _EVENTS[1:]
 _INNER_KINDS = ("crash",) * 9 + ("restart",) * 2 + _EVENTS + ("listing",)
 _LEAD_INS_MS = (1_500, 1_250, 1_750, 2_000, 1_000, 2_250, 300, 0, 3_500)
-"""Pauses before an episode. Most are short: a program is busiest just after it starts."""
+"""The possible pauses before each group of overlapping faults. Most are short: a program is busiest
+just after it starts.
+"""
 _PAUSES_MS = (1_000, 1_000, 700, 1_500, 2_000, 100, 6_000)
 _RECOVERIES_MS = (2_000, 2_000, 2_000, 2_500, 3_000, 300)
-"""Pauses after an inner fault. A restarted peer may need a second to catch up before its program
-acts.
+"""The possible pauses after a nested fault ends. A restarted peer may need a second to catch up
+before its program acts.
 """
 _DOWNTIMES_MS = (0, 0, 100, 500, 2_000)
 _OFFSETS_S = (1, -1, 10, -10, 45, -45, 90, -90)
@@ -115,7 +117,8 @@ _NEW_SYMBOLS = ("LISTED-1", "LISTED-2")
 _DIVISORS = ((10, 10), (10, 1), (1, 10), (2, 5))
 """The divisors of the tick size and the lot size in a market revision."""
 _MAX_REVISIONS = 3
-"""The limit per market and schedule. Many more revisions could overflow a program's resting orders.
+"""The maximum number of revisions of one market in a schedule. Each makes its units finer, so many
+more could overflow the prices or quantities of resting orders.
 """
 
 
@@ -217,7 +220,7 @@ class _Pause(NamedTuple):
 
 
 class _Listing(NamedTuple):
-    """A drawn listing: lists a new symbol, or divides the tick and lot size of an existing one."""
+    """A drawn market listing: adds a symbol, or makes an existing one's tick and lot size finer."""
 
     symbol: str
     divisors: tuple[int, int]
@@ -227,7 +230,7 @@ _Drawn: TypeAlias = Fault | _Listing
 
 
 class _Inner(NamedTuple):
-    """Faults that begin and end together within an episode."""
+    """Faults that begin and end together, while a longer fault is active."""
 
     faults: list[_Drawn]
     during: _Pause
@@ -316,7 +319,9 @@ def _first_of(peers: Sequence[int], count: int) -> tuple[int, ...]:
 
 
 class _Builder:
-    """Converts episodes to steps, without faults that are impossible or outside the fault model."""
+    """Converts drawn faults to steps, omitting those that are impossible or outside the fault
+    model.
+    """
 
     def __init__(self, network: _Network) -> None:
         self.steps: list[Step] = []
@@ -346,7 +351,9 @@ class _Builder:
             self.steps.append(RunFor(pause.milliseconds))
 
     def _begin(self, faults: Iterable[_Drawn]) -> list[int]:
-        """Begin those faults that are allowed now, and return their numbers."""
+        """Begin the faults that are allowed now, and return the numbers by which ``End`` refers to
+        them.
+        """
         numbers = []
         for drawn in faults:
             fault = self._list(drawn) if isinstance(drawn, _Listing) else drawn
@@ -366,7 +373,9 @@ class _Builder:
                 self.steps.append(End(number))
 
     def _list(self, listing: _Listing) -> MarketListing | None:
-        """Add the next revision of a symbol, and return its fault; None if there can be none."""
+        """Return a ``MarketListing`` fault for the next revision of a market, and record the
+        revision. Return None if the market cannot be revised further.
+        """
         symbol, (ticks, lots) = listing
         revisions = self._revisions.get(symbol)
         if revisions is None:
@@ -397,6 +406,8 @@ class _Builder:
         return not state.has(type(fault), getattr(fault, "peer", None))
 
     def _witnesses_wiped_by(self, fault: Fault) -> set[int]:
-        """Return the witness, if any, that loses its votes, and so counts as faulty."""
+        """Return the witness, if any, whose stored votes this fault destroys. Such a witness counts
+        as faulty.
+        """
         wipes = isinstance(fault, KeyLoss) or (isinstance(fault, Crash) and fault.store != "kept")
         return {index for index in fault.struck if wipes and index < self._network.witnesses}

@@ -1,7 +1,7 @@
-"""Upgrade activation: when witnesses finalize the upgrade seal, and how peers obtain the positions
-that it commits to.
+"""Upgrade activation: when witnesses finalize the upgrade seal, and how peers obtain the trade
+totals (positions) whose hash that seal contains.
 
-A peer simulates 0.3 by announcing no capability. ``tests/upgrade/`` runs the released code.
+A peer simulates release 0.3 by announcing no capability. ``tests/upgrade/`` runs the released code.
 """
 
 from __future__ import annotations
@@ -36,7 +36,8 @@ OUTDATED = 4
 
 
 class LateCluster(Cluster):
-    """Four witnesses, and peer ``OUTDATED``, which prevents automatic activation.
+    """A cluster that is not upgraded yet: four witnesses, and peer ``OUTDATED``, which simulates
+    release 0.3 and so prevents automatic activation.
 
     Peer 0 has sold 5 lots to peer 1, and that trade is pruned.
     """
@@ -95,7 +96,7 @@ class LateCluster(Cluster):
         self.run_until(lambda: len(self.active) == len(self.upgraded_peers), within_s)
 
     def check_settlement(self) -> None:
-        """Trade across extended checkpoints, then check every peer's ledger and positions."""
+        """Trade, pass several post-upgrade checkpoints, and check every ledger and position."""
         self.leave(OUTDATED)
         self.run_until(lambda: all(peer.can_submit for peer in self.correct_peers))
         self.trade(2)
@@ -133,7 +134,7 @@ def seconds_for_trades(cluster: LateCluster, count: int) -> float:
 # ---------------------------------------------------------------- readiness
 
 
-def test_new_network_activates_with_its_first_seal() -> None:
+def test_new_network_activates_upgrade_with_its_first_seal() -> None:
     cluster = Cluster(GENESIS, peers=4, witnesses=4)
     cluster.run_for(2)
     assert cluster.peers[0].finality.seal == 0, "an idle network needs no seal"
@@ -146,7 +147,7 @@ def test_new_network_activates_with_its_first_seal() -> None:
 
 
 @pytest.mark.long
-def test_activation_waits_ten_minutes_after_last_outdated_link_closes() -> None:
+def test_upgrade_waits_ten_minutes_after_last_outdated_peer_disconnects() -> None:
     cluster = Cluster(GENESIS, peers=2, witnesses=1)
     witness, outdated = cluster.peers
     outdated.running._peering.announce(Capability.LEDGER, False, at_once=False)
@@ -161,7 +162,7 @@ def test_activation_waits_ten_minutes_after_last_outdated_link_closes() -> None:
     assert witness.upgrade == gb.UpgradeStatus(True, (), ())
 
 
-def test_upgrade_needs_the_requests_of_a_quorum() -> None:
+def test_manual_upgrade_needs_approval_by_a_quorum_of_witnesses() -> None:
     cluster = LateCluster()
     cluster.request_upgrade([0, 1])
     cluster.trade()
@@ -192,7 +193,7 @@ def test_approvals_of_an_offline_witness_survive_state_sync() -> None:
 
 
 @pytest.mark.long
-def test_approval_dropped_before_activation_is_repeated_once_after_it() -> None:
+def test_approval_dropped_by_checkpoint_before_upgrade_is_resubmitted_once_afterwards() -> None:
     cluster = LateCluster()
     witness = cluster.peers[3]
     cluster.approve(3, gb.ListMarket(FINER))
@@ -215,8 +216,8 @@ def test_approval_dropped_before_activation_is_repeated_once_after_it() -> None:
 
 
 @pytest.mark.long
-def test_witness_that_falsely_claims_readiness_delays_few_seals() -> None:
-    """The claim makes a quorum appear ready, but the witness rejects every upgrade seal."""
+def test_witness_falsely_claiming_upgrade_readiness_delays_only_a_few_seals() -> None:
+    """The false claim makes a quorum appear ready, but the witness rejects every upgrade seal."""
     cluster = LateCluster()
     usual_s = seconds_for_trades(cluster, 10)
     adversary = cluster.peers[3].running
@@ -229,7 +230,7 @@ def test_witness_that_falsely_claims_readiness_delays_few_seals() -> None:
 
 
 @pytest.mark.parametrize("adversary", repeated(range(4)))
-def test_upgrade_seal_with_false_digest_is_rejected_and_correct_leader_activates(
+def test_upgrade_seal_with_false_digest_is_rejected_and_honest_leader_completes_upgrade(
     adversary: int,
 ) -> None:
     cluster = LateCluster()
@@ -240,7 +241,9 @@ def test_upgrade_seal_with_false_digest_is_rejected_and_correct_leader_activates
 
 
 def test_byzantine_witness_cannot_reset_positions_with_upgrade_seal() -> None:
-    """Totals that start at the latest checkpoint are valid too, but would erase all positions."""
+    """The attacker's trade totals count only from the latest checkpoint. They are well-formed, but
+    would erase all earlier positions.
+    """
     cluster = LateCluster()
     adversary = cluster.peers[0]
     genesis, latest = adversary.genesis, adversary.replica.checkpoints[-1]
@@ -257,7 +260,9 @@ def test_byzantine_witness_cannot_reset_positions_with_upgrade_seal() -> None:
 
 
 def test_first_seal_does_not_wait_for_witnesses_to_agree_on_positions() -> None:
-    """This occurs after a 0.3 continuation with a listing, whose genesis has no positions."""
+    """Witnesses can disagree on positions after release 0.3 has restarted a network to list a
+    market, because the new genesis contains no positions.
+    """
     cluster = Cluster(GENESIS, peers=2, witnesses=2)
     cluster.peers[1].running.activation._totals_digest = lambda: (0, bytes(32))
     cluster.run_for(1)
@@ -300,7 +305,7 @@ def test_peer_joining_between_upgrade_seal_and_next_checkpoint_downloads_positio
 
 
 @pytest.mark.long
-def test_peer_that_never_gets_the_positions_installs_an_extended_checkpoint() -> None:
+def test_peer_that_cannot_download_positions_installs_post_upgrade_checkpoint() -> None:
     cluster = LateCluster()
     cluster.lost_kinds = {"SumVotes", "SumsPart"}
     cluster.join()
@@ -312,7 +317,7 @@ def test_peer_that_never_gets_the_positions_installs_an_extended_checkpoint() ->
 
 
 @pytest.mark.long
-def test_link_that_repeats_one_part_cannot_stall_download_of_totals(
+def test_peer_resending_one_chunk_cannot_stall_download_of_trade_totals(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(trade_totals, "PART_BYTES", 200)
@@ -340,7 +345,9 @@ def test_link_that_repeats_one_part_cannot_stall_download_of_totals(
 
 @pytest.mark.parametrize("steps", repeated(range(0, 130, 20)))
 def test_power_loss_around_the_upgrade_seal_loses_nothing(steps: int) -> None:
-    """All witnesses crash ``steps`` steps after the first proposal. Witness 3 has wrong totals."""
+    """All witnesses crash ``steps`` simulator events after the upgrade seal is first proposed.
+    Witness 3 has wrong trade totals.
+    """
     cluster = LateCluster(seed=steps)
     cluster.lost_kinds = {"SumVotes"}
     falsify_positions(cluster.peers[3])

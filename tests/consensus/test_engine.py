@@ -11,7 +11,7 @@ from gossipbook.protocol.messages import KINDS, News, YourHead, encode_message
 YOUR_HEAD_KIND = KINDS.index(YourHead)
 
 
-def test_idle_witness_that_missed_head_announcements_requests_them_and_votes() -> None:
+def test_restarted_idle_witness_asks_again_for_lost_log_head_confirmation_and_votes() -> None:
     cluster = cluster_of(4, witnesses=4)
     trade(cluster, 4, at=[0, 3])
     cluster.run_for(1)
@@ -31,7 +31,7 @@ def test_idle_witness_that_missed_head_announcements_requests_them_and_votes() -
 
 
 @pytest.mark.parametrize("seed", [2, 20])
-def test_witnesses_form_full_mesh_even_beyond_link_target(seed: int) -> None:
+def test_witnesses_form_full_mesh_even_if_it_exceeds_target_link_count(seed: int) -> None:
     # Seed 2: a witness receives the last address when it already has enough links. Seed 20: nobody
     # needs to dial two of the witnesses, whose addresses must be shared anyway.
     link = gb.sim.Link(latency=(0.05, 0.05))
@@ -67,7 +67,9 @@ def test_entry_with_nonexistent_dependency_is_held_back_without_repeated_fetches
 
 
 def test_witness_that_lost_its_votes_still_abstains_after_another_restart() -> None:
-    """By the second restart its store holds other authors' entries, and no longer looks new."""
+    """By the second restart, the witness's store holds other authors' entries, so the loss can no
+    longer be inferred from an empty store.
+    """
     cluster = cluster_of(4, witnesses=4)
     trade(cluster, 10, at=[0, 1, 2, 3])
     cluster.run_for(1)

@@ -9,7 +9,9 @@ from gossipbook.sim import Cluster
 
 TEA = gb.Genesis("ends", [gb.Market("TEA"), gb.Market("RUM")])
 MAX_BACKDATING_S = 2.0
-"""The most that a command may be backdated. After that, nobody can trade with an expired order."""
+"""The most that a command may be backdated. This long after an order expires, no command can trade
+with it.
+"""
 
 
 def quoting(*lifetimes_s: float, witnesses: int = 4) -> Cluster:
@@ -36,7 +38,7 @@ def order_states(cluster: Cluster, nth: int = 0) -> set[tuple[str, bool]]:
     return {(status.state, status.final) for status in statuses if status}
 
 
-def test_order_expires_tentatively_by_clock_and_finally_with_one_empty_seal() -> None:
+def test_order_expiry_is_tentative_until_one_empty_seal_finalizes_it() -> None:
     cluster = quoting(1)
     cluster.run_for(0.9)
     assert order_states(cluster) == {("open", True)} and seals(cluster) == [1] * 5

@@ -27,7 +27,7 @@ def place(cluster, index=0):
 
 
 @pytest.mark.parametrize("count", [1, 4])
-def test_single_and_sequential_orders_finalize_without_long_timers_at_zero_latency(count):
+def test_orders_finalize_within_milliseconds_at_zero_latency(count):
     cluster = members(count, link=INSTANT, store_delay=(0, 0))
     assert place(cluster) <= 0.005
     assert sum(place(cluster) for _ in range(50)) < 0.7

@@ -4,7 +4,7 @@ class.
 A state consists of each witness's view and the votes that it has cast. Messages are not modelled:
 no rule depends on the absence of a vote, so a delayed, duplicated or lost message is a step taken
 later or never. At any moment a witness may have received any subset of the votes, may time out, and
-may crash and restart. ``Sealing.next_vote`` supplies its next step.
+may crash and restart. ``VotingState.next_vote`` supplies its next step.
 
 ``search`` explores every reachable state, and checks for three violations:
 
@@ -41,7 +41,9 @@ VOTES_IN_VIEW = len(KINDS)
 
 
 class WitnessState(NamedTuple):
-    """One witness's state. Votes are bit sets: ``VOTES_IN_VIEW`` per view, ordered as ``KINDS``."""
+    """One witness's state in the model. Its votes are bit sets, with ``VOTES_IN_VIEW`` bits per
+    view in the order of ``KINDS``.
+    """
 
     view: int = 0
     persisted: int = 0  # its own votes that are on disk
@@ -53,7 +55,9 @@ State = tuple[WitnessState, ...]
 
 
 class VoteGroup(NamedTuple):
-    """Votes that may arrive together. ``by_faulty`` holds those that only the faulty one sent."""
+    """Votes that may arrive together. ``by_faulty`` has those among them that come from the faulty
+    witness.
+    """
 
     view: int
     kind: int
@@ -84,7 +88,9 @@ class StubHistory:
 
 @dataclass(frozen=True)
 class Network:
-    """The model's parameters. ``views`` bounds the search; ``(1 + view) % count`` leads a view."""
+    """The model's parameters. ``views`` limits how many views are searched. The leader of a view is
+    witness ``(1 + view) % count``.
+    """
 
     count: int = 4
     quorum: int = 3
@@ -143,7 +149,9 @@ def sent_by_faulty(network: Network, state: State) -> int:
 
 
 def receivable_groups(network: Network, state: State, witness: int) -> Iterator[VoteGroup]:
-    """Yield the certificates and proposals that a witness can receive. Other votes are inert."""
+    """Yield the certificates and proposals that a witness can receive. Other votes cannot affect
+    its behaviour.
+    """
     faulty, by_faulty = network.faulty, sent_by_faulty(network, state)
     view = state[witness].view
     leader = (NUMBER + view) % network.count
@@ -167,7 +175,9 @@ def receivable_groups(network: Network, state: State, witness: int) -> Iterator[
 def steps_of(
     network: Network, witness: int, local: WitnessState, groups: tuple[VoteGroup, ...]
 ) -> set[Any]:
-    """Return every possible step, as (view, new vote or 0, votes from the faulty witness)."""
+    """Return every step that a witness can take, as (its view, the vote that it casts or 0, the
+    votes that it received from the faulty witness).
+    """
     key = (
         witness,
         local.view,
@@ -247,7 +257,9 @@ def has_conflicting_finals(network: Network, state: State) -> bool:
 
 
 def misses_final_seal(network: Network, state: State) -> bool:
-    """Return whether some set of ``last_words`` last words fails to identify the final seal."""
+    """Return whether the last words (signed final vote states) of some ``network.last_words``
+    witnesses fail to identify the final seal.
+    """
     final = {
         value
         for view in range(network.views)
@@ -354,7 +366,7 @@ LIVENESS_CASES = {
         for name in LIVENESS_CASES
     ],
 )
-def test_faulty_view_causes_no_deadlock(name: str) -> None:
+def test_view_with_faulty_witness_causes_no_deadlock(name: str) -> None:
     assert search(LIVENESS_CASES[name]).violation == "nothing"
 
 

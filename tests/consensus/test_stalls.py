@@ -29,7 +29,7 @@ def states(peer, field):
 
 @pytest.mark.long
 @virtual_time
-async def test_witnesses_without_a_relay_are_unreachable_not_offline():
+async def test_witnesses_without_a_relay_are_reported_as_unreachable_not_offline():
     async with group_of([*WITNESSES, "home5"], WITNESSES) as group:
         await start_star(group, [*HOMES, "home5"], config=NO_RELAY)
         server, home, member = group["server"], group["home1"], group["home5"]

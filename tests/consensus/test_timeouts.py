@@ -29,7 +29,7 @@ def test_slow_witness_needed_for_quorum_extends_timeouts_up_to_limit():
 
 @virtual_time
 @pytest.mark.parametrize("round_trip_s", [0.3, 1.1, 2.2, 4])
-async def test_distant_witnesses_link_and_seal(round_trip_s):
+async def test_witnesses_with_high_latency_connect_and_finalize_seals(round_trip_s):
     async with group_of(["a", "b"], latency_s=round_trip_s / 2) as group:
         await group.start("a", alone=True)
         await group.start("b", "a")
@@ -41,7 +41,7 @@ async def test_distant_witnesses_link_and_seal(round_trip_s):
 
 
 @virtual_time
-async def test_distant_witnesses_seal_through_a_tunnel():
+async def test_witnesses_with_high_latency_finalize_seals_through_a_tunnel():
     async with group_of(["server", "home1", "home2"], latency_s=0.55) as group:
         await group.start("server", alone=True)
         await group.start("home1", "server")
@@ -52,7 +52,7 @@ async def test_distant_witnesses_seal_through_a_tunnel():
 
 
 @pytest.mark.long
-def test_near_witness_that_withholds_its_votes_does_not_shut_out_a_distant_one():
+def test_nearby_witness_withholding_votes_cannot_make_distant_witness_time_out_forever():
     cluster = cluster_of(4, witnesses=4)
     near, far = gb.Link(latency=(0.01, 0.01)), gb.Link(latency=(1.5, 1.5))
     cluster.set_link(lambda sender, receiver: far if 3 in (sender, receiver) else near)

@@ -8,7 +8,7 @@ from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, Seal, SealId, Vote
 
 VIEW_TIMEOUT_US = 600
 WITNESSES = A, B, C, D = tuple(PeerId(bytes([number]) * 32) for number in range(4))
-"""B leads view 0 of seal 1, C view 1, D view 2, A view 3."""
+"""The four witnesses. For seal 1, B leads view 0, C view 1, D view 2, and A view 3."""
 X, Y, Z = (Seal.make(bytes(32), 1, NO_SEAL, time_ms, ()) for time_ms in range(3))
 
 
@@ -113,7 +113,9 @@ def test_witness_never_votes_both_final_and_skip_in_one_view() -> None:
 
 
 def test_value_is_allowed_only_if_earlier_views_accepted_it_or_were_skipped() -> None:
-    """Going back from view 2, "skip" certificates must lead to the value or past view 0."""
+    """In view 2, a value is allowed if it has an "accept" certificate in an earlier view and all
+    views since have a "skip" certificate, or if all earlier views have one.
+    """
 
     def is_allowed(value: Seal, *certificates: tuple[int, int, Seal | None]) -> bool:
         witness = Witness(A)
@@ -136,7 +138,7 @@ def test_leader_reproposes_seal_accepted_in_earlier_view() -> None:
     assert witness.votes(VIEW_TIMEOUT_US) == [accept(X, view=1)]
 
 
-def test_new_seal_must_be_valid_proposal_but_previously_accepted_seal_need_not() -> None:
+def test_proposal_is_validated_unless_a_quorum_accepted_it_in_an_earlier_view() -> None:
     witness = Witness(A)
     witness.history.proposable = []
     witness.receive(ACCEPT, X, B)
@@ -175,7 +177,7 @@ def test_view_advances_with_accept_certificate_once_f_plus_1_vote_in_higher_view
     assert witness.votes() == [accept(X, view=1)]
 
 
-def test_view_timeout_starts_with_pending_entries_and_backs_off_to_four_times() -> None:
+def test_view_timer_starts_when_entries_are_pending_and_timeout_at_most_quadruples() -> None:
     witness = Witness(A, drafts=None)
     assert witness.votes(5_000) == [] and witness.voting.view_deadline_us() is None
     witness.history.drafted = X
@@ -211,7 +213,9 @@ def test_view_timeout_stays_short_for_25_minutes_and_bounds_views_per_day() -> N
 
 
 def test_sole_witness_waits_full_timeout_after_skipping_view() -> None:
-    """Its votes count only once persisted, so skipping each view at once would never decide."""
+    """A witness's votes count only once they are persisted, so if it timed out each view at once,
+    it would never decide a seal.
+    """
     voting = VotingState(A, History(X), VIEW_TIMEOUT_US)
     voting.begin(1, [A], 1)
     voting.count([Vote(1, 0, SKIP, NO_SEAL, A)])
@@ -265,7 +269,7 @@ def test_certificate_counts_even_from_far_higher_view() -> None:
     assert value == X.id
 
 
-def test_votes_from_non_witnesses_or_outside_view_and_seal_window_are_ignored() -> None:
+def test_votes_from_non_witnesses_or_for_out_of_range_views_or_seals_are_ignored() -> None:
     witness = Witness(A)
     assert witness.receive(ACCEPT, X, PeerId(b"s" * 32)) == 0
     assert witness.receive(ACCEPT, X, B, view=MAX_VIEWS_AHEAD) == 1

@@ -28,7 +28,7 @@ def lose_stores(cluster: gb.sim.Cluster, *lost: int) -> None:
         cluster.restart(index, store="lost")
 
 
-def test_two_lost_stores_of_five_are_reported_as_unrecoverable_with_remedy() -> None:
+def test_stall_is_reported_as_unrecoverable_when_two_of_five_witnesses_lose_stores() -> None:
     cluster = cluster_of(6, witnesses=5, settled_s=3)  # peer 5 is not a witness
     trade(cluster, 10, at=[0, 1, 2, 3, 4, 5])
     cluster.run_for(1)
@@ -45,7 +45,7 @@ def test_two_lost_stores_of_five_are_reported_as_unrecoverable_with_remedy() -> 
         assert (stalled.present, stalled.needed) == (5, 4)
 
 
-def test_one_lost_store_of_five_recovers_automatically() -> None:
+def test_finality_recovers_automatically_when_one_of_five_witnesses_loses_its_store() -> None:
     cluster = cluster_of(5, witnesses=5, settled_s=3)
     trade(cluster, 10, at=[0, 1, 2, 3, 4])
     cluster.run_for(1)

@@ -172,7 +172,7 @@ def test_malformed_checkpoint_certificate_is_rejected(certificate: bytes) -> Non
         decode_message(cbor2.dumps([18, b"", certificate]), max_size=LIMIT)
 
 
-def test_news_encodes_reply_and_complete_as_flag_bits() -> None:
+def test_news_message_encodes_its_reply_and_complete_fields_as_flag_bits() -> None:
     for flags, (reply, complete) in enumerate([(0, 0), (1, 0), (0, 1), (1, 1)]):
         news = News((), (), reply=bool(reply), complete=bool(complete))
         assert encode_message(news) == cbor2.dumps([0, flags, b""])

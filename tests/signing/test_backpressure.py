@@ -9,13 +9,15 @@ from gossipbook.protocol.messages import KINDS, News
 from gossipbook.services.health import problems
 
 TIGHT = gb.GossipConfig(backlog_bytes=0)
-"""Backpressure applies from the first unsealed entry."""
+"""A configuration in which backpressure applies as soon as one entry is unsealed."""
 FAR = gb.Link((0.1, 0.1))
 WITNESS, OTHER = 0, 4
 
 
 def with_waiting_order(index=WITNESS, client_id=None):
-    """Return a cluster, the receipt of an unsealed order, and a submit blocked by backpressure."""
+    """Return a cluster, the receipt of an unsealed order, and a submission that is blocked by
+    backpressure.
+    """
     cluster = cluster_of(5, witnesses=4, config=TIGHT, link=FAR, settled_s=4)
     receipt = cluster.submit(index, limit())
     waiting = cluster.submit_nowait(index, limit(price=99), client_id)
@@ -25,7 +27,7 @@ def with_waiting_order(index=WITNESS, client_id=None):
 
 
 @pytest.mark.parametrize("index", [WITNESS, OTHER])
-def test_order_beyond_the_window_is_signed_once_the_backlog_is_sealed(index):
+def test_order_held_by_backpressure_is_signed_once_the_backlog_is_sealed(index):
     cluster, receipt, waiting = with_waiting_order(index)
     while not cluster.peers[index].is_final(receipt):
         assert not waiting.done
@@ -41,7 +43,7 @@ def test_cancel_bypasses_backpressure():
     assert cancel.receipts and not waiting.done
 
 
-def test_cancel_with_client_id_releases_earlier_ids_first():
+def test_cancel_with_client_id_takes_waiting_orders_with_lower_ids_past_backpressure():
     cluster, receipt, waiting = with_waiting_order(client_id=1)
     without_id = cluster.submit_nowait(WITNESS, limit(price=98))
     cancel = cluster.submit_nowait(WITNESS, gb.CancelOrder(receipt.order_id), 2)
@@ -106,7 +108,9 @@ def test_network_without_witnesses_has_no_backpressure():
 
 
 def flood(cluster, seconds, batch):
-    """Submit as fast as peer 0 may, up to 40 calls a second. Return its largest backlog."""
+    """Submit at peer 0 as fast as backpressure allows, at most 40 times a second. Return its
+    largest backlog of unsealed entries.
+    """
     pending, largest = None, 0
     for _ in range(40 * seconds):
         if pending is None or pending.done:

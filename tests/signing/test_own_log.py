@@ -1,4 +1,6 @@
-"""The own log: batching submits into entries, and the head and clock checks before signing."""
+"""``OwnLog``: batching submissions into entries, and the checks on the log's head and on the clock
+that precede signing.
+"""
 
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy
 
@@ -36,7 +38,7 @@ class Harness:
         self.replica.add([self.own.on_persisted().entry], local_ms=NOW_MS)
 
 
-def test_queued_submits_share_one_entry() -> None:
+def test_queued_submissions_share_one_entry() -> None:
     harness = Harness()
     harness.own.submit(Submit(1, (buy(1), buy(2))), 0)
     harness.own.submit(Submit(2, (buy(3),)), 0)
@@ -49,7 +51,7 @@ def test_queued_submits_share_one_entry() -> None:
     assert harness.own.queued_count == 0
 
 
-def test_submits_queue_for_next_batch_while_entry_is_in_flight() -> None:
+def test_submissions_wait_for_next_batch_while_an_entry_is_being_persisted() -> None:
     harness = Harness()
     harness.own.submit(Submit(1, (buy(1),)), 0)
     first = harness.take()
@@ -63,14 +65,14 @@ def test_submits_queue_for_next_batch_while_entry_is_in_flight() -> None:
     assert second.entry.hlc > first.entry.hlc
 
 
-def test_entry_in_flight_is_not_applied_to_replica() -> None:
+def test_entry_is_not_applied_to_replica_before_it_is_persisted() -> None:
     harness = Harness()
     harness.own.submit(Submit(1, (buy(1),)), 0)
     harness.take()
     assert harness.replica.head(harness.author.author).length == 0
 
 
-def test_batch_holds_at_most_256_commands_and_never_splits_submit() -> None:
+def test_batch_holds_at_most_256_commands_and_never_splits_a_submission() -> None:
     harness = Harness()
     for token, size in enumerate((100, 100, 100, MAX_COMMANDS)):
         harness.own.submit(Submit(token, (buy(1),) * size), 0)
@@ -81,7 +83,7 @@ def test_batch_holds_at_most_256_commands_and_never_splits_submit() -> None:
     assert sizes == [[0, 1], [2], [3]]
 
 
-def test_rolled_back_write_fails_its_submits_and_frees_seq() -> None:
+def test_rolled_back_write_fails_its_submissions_and_its_sequence_number_is_reused() -> None:
     harness = Harness()
     harness.own.submit(Submit(1, (buy(1),)), 0)
     harness.take()
@@ -91,7 +93,7 @@ def test_rolled_back_write_fails_its_submits_and_frees_seq() -> None:
     assert harness.take().entry.seq == 0
 
 
-def test_nothing_is_signed_before_own_head_is_confirmed() -> None:
+def test_nothing_is_signed_before_head_of_own_log_is_confirmed() -> None:
     harness = Harness(confirmed=False)
     harness.own.submit(Submit(1, (buy(1),)), 10)
     harness.own.submit(Submit(2, (buy(1),)), 99)
@@ -108,7 +110,7 @@ def test_nothing_is_signed_before_own_head_is_confirmed() -> None:
     assert [token for token, _ in harness.take().submits] == [2]
 
 
-def test_submit_can_be_withdrawn_until_its_batch_is_signed() -> None:
+def test_submission_can_be_withdrawn_until_its_batch_is_signed() -> None:
     harness = Harness()
     harness.own.submit(Submit(1, (buy(1),)), 0)
     harness.own.submit(Submit(2, (buy(2),)), 0)
@@ -161,7 +163,7 @@ def test_clock_error_before_network_start_gives_start_time() -> None:
     assert "begins at 2026-01-01 00:00:00 UTC, and it is 2025-12-31 23:00:00 UTC" in str(error)
 
 
-def test_submit_waits_for_clock_only_if_it_catches_up_within_timeout() -> None:
+def test_submission_waits_for_lagging_clock_only_if_it_can_catch_up_before_timeout() -> None:
     timeout_ms = GossipConfig().confirm_timeout_us // 1_000
     for too_early_ms, outcome in ((0, "signed"), (1, "waits"), (7_200_000, "refused")):
         harness = Harness()
@@ -197,7 +199,7 @@ def test_entry_is_dated_after_all_applied_entries() -> None:
     assert harness.take().entry.hlc == at(5_100, 8)
 
 
-def test_own_entries_from_elsewhere_block_signing_only_after_first_local_write() -> None:
+def test_receiving_unknown_entries_of_own_log_blocks_signing_only_if_we_have_signed() -> None:
     harness = Harness()
     harness.own.guard.on_own_entries()
     assert not harness.own.guard.is_forked and harness.own.guard.obstacle([]) is None
@@ -217,7 +219,7 @@ def test_own_entries_from_elsewhere_block_signing_only_after_first_local_write()
         harness.own.guard.confirm()  # no link can rule out that the other process still runs
 
 
-def test_forked_identity_refuses_every_submit() -> None:
+def test_every_submission_is_refused_once_own_log_is_forked() -> None:
     harness = Harness()
     harness.own.guard._key_state = KeyState.FORKED
     for token in (1, 2):

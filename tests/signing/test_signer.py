@@ -1,4 +1,4 @@
-"""The signer: when the stored state of the own log permits signing, and the order of writes.
+"""The signer: which stored states of a peer's log permit signing, and the order of its writes.
 
 Each test starts the protocol on a stored state, without a network, and checks its outputs.
 """
@@ -102,7 +102,7 @@ class Peer:
 
 
 def signed(outputs: Sequence[Output]) -> list[int]:
-    """Return the sequence numbers of the own entries that the outputs persist."""
+    """Return the sequence numbers of the newly signed entries that these outputs persist."""
     return [
         entry.seq
         for output in outputs
@@ -147,7 +147,9 @@ WITH_KNOWN_PEERS = StoredState(own_log(5), own_length=5, peers=dict([OTHER_PEER]
 def test_stored_state_and_options_decide_whether_signing_needs_head_check(
     stored: StoredState, alone: bool | None, bootstrap: list[bytes], seq: int | None
 ) -> None:
-    """``seq`` is that of the first entry signed, or None if the submit waits and then fails."""
+    """``seq`` is the sequence number of the first entry signed, or None if the submission waits and
+    then fails.
+    """
     peer = Peer(stored, alone=alone, bootstrap=bootstrap)
     outputs = peer.submit()
     assert signed(outputs) == ([] if seq is None else [seq])
@@ -188,7 +190,7 @@ def test_stored_proof_of_own_fork_fails_submit_with_identity_forked() -> None:
     assert refused(peer.submit()) == [IdentityForked]
 
 
-def test_failed_write_frees_seq_but_undecided_write_blocks_signing() -> None:
+def test_failed_write_reuses_sequence_number_but_unknown_outcome_blocks_signing() -> None:
     peer = Peer(COMPLETE)
     (persist,) = [output for output in peer.submit(1) if isinstance(output, Persist)]
     outputs = peer.handle(PersistUndecided(persist.token, "no answer"))
@@ -203,7 +205,7 @@ def test_failed_write_frees_seq_but_undecided_write_blocks_signing() -> None:
     assert signed(peer.submit(4)) == [5]
 
 
-def test_undecided_write_that_succeeds_is_applied_and_signing_resumes() -> None:
+def test_write_with_unknown_outcome_is_applied_once_it_succeeds_and_signing_resumes() -> None:
     peer = Peer(COMPLETE)
     (persist,) = [output for output in peer.submit(1) if isinstance(output, Persist)]
     peer.handle(PersistUndecided(persist.token, "no answer"))
@@ -227,7 +229,9 @@ def signed_elsewhere(length: int, more: int) -> list[Entry]:
 
 
 def peer_with_conflicting_write() -> tuple[Peer, Persist]:
-    """Return a peer that received own entries 5 and 6 while writing entry 5, and the write."""
+    """Return a peer that received entries 5 and 6 of its own log while it was writing a different
+    entry 5, and that pending write.
+    """
     peer = Peer(COMPLETE)
     peer.handle(LinkUp(1, OTHER_PEER[0], None, False))
     (persist,) = [output for output in peer.submit(1) if isinstance(output, Persist)]
@@ -237,7 +241,7 @@ def peer_with_conflicting_write() -> tuple[Peer, Persist]:
     return peer, persist
 
 
-def test_own_entries_received_during_successful_write_persist_only_fork_proof() -> None:
+def test_conflict_with_own_entry_being_written_persists_fork_proof_but_not_other_branch() -> None:
     peer, persist = peer_with_conflicting_write()
     outputs = peer.handle(Persisted(persist.token))
     assert refused(outputs) == [IdentityForked]
@@ -249,7 +253,7 @@ def test_own_entries_received_during_successful_write_persist_only_fork_proof() 
     assert (proof.author, proof.seq) == (OWN.author, 5), "the proof must survive a restart"
 
 
-def test_own_entries_received_during_failed_write_are_persisted() -> None:
+def test_received_entries_of_own_log_are_persisted_if_conflicting_write_fails() -> None:
     peer, persist = peer_with_conflicting_write()
     outputs = peer.handle(PersistFailed(persist.token, "disk full"))
     assert refused(outputs) == [WriteRolledBack]
@@ -259,7 +263,7 @@ def test_own_entries_received_during_failed_write_are_persisted() -> None:
     assert peer.protocol.replica.head(OWN.author).forked_at is None
 
 
-def test_received_own_entries_are_persisted_before_next_signed_entry() -> None:
+def test_received_entries_of_own_log_are_persisted_before_next_signed_entry() -> None:
     peer = Peer(StoredState(own_log(3), own_length=3), bootstrap=[b"x:1"])
     peer.handle(LinkUp(1, OTHER_PEER[0], None, False))
     peer.receive(*own_log(5)[3:])

@@ -47,7 +47,9 @@ class Observer:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
-def test_arrivals_match_log_appends_and_other_deliveries_are_copies(seed: int) -> None:
+def test_first_arrivals_match_log_appends_and_later_deliveries_count_as_duplicates(
+    seed: int,
+) -> None:
     link = gb.Link(loss=0.2, duplication=0.1, reordering=0.2)
     cluster = gb.sim.Cluster(
         GENESIS, peers=12, seed=seed, link=link, verify_delay=(0, 0.01), track_arrivals=True
@@ -86,7 +88,9 @@ def test_arrivals_match_log_appends_and_other_deliveries_are_copies(seed: int) -
 
 
 def test_out_of_order_entry_arrives_when_its_predecessor_does() -> None:
-    """Its sender is the peer that delivered it, not the one that closed the gap."""
+    """The entry's recorded sender is the peer that delivered it, not the peer that later delivered
+    its predecessor.
+    """
     cluster = gb.sim.Cluster(GENESIS, peers=3, track_arrivals=True)
     cluster.run_for(1)
     cluster.peers[0].outgoing = lambda data: data[1] != 0  # drop its News messages

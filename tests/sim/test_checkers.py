@@ -154,7 +154,7 @@ def test_check_rebuilds_detects_a_rebuild_without_corruption(cluster: gb.sim.Clu
     check_rebuilds(cluster)
 
 
-def test_checkers_do_not_change_the_trace(cluster: gb.sim.Cluster) -> None:
+def test_running_checkers_does_not_change_the_simulation_trace(cluster: gb.sim.Cluster) -> None:
     trace, steps = cluster.trace_hash, cluster.counters.steps
     check_all(cluster)
     assert (cluster.trace_hash, cluster.counters.steps) == (trace, steps)

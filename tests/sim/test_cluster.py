@@ -22,8 +22,8 @@ def test_trace_is_determined_by_the_seed() -> None:
     assert run(1)[0] != run(2)[0]
 
 
-def test_random_draws_for_two_peers_are_independent_of_other_peers() -> None:
-    """This covers the draws for messages, writes and signature checks."""
+def test_messages_between_two_peers_are_unaffected_by_traffic_of_other_peers() -> None:
+    """Each link, disk and signature checker draws from its own random stream."""
 
     def messages_between_0_and_1(others_trade: bool) -> list[SentMessage]:
         cluster = gb.sim.Cluster(
@@ -115,7 +115,7 @@ def test_one_way_partition_drops_only_messages_from_the_group() -> None:
     assert cluster.peers[1].entry_count == 1
 
 
-def test_partition_groups_communicate_only_through_a_bridge() -> None:
+def test_partition_groups_communicate_only_through_a_peer_in_both_groups() -> None:
     cluster = cluster_of(7)
     cluster.partition({0, 1, 2}, {2, 3}, {4})  # 5 and 6 form a group of their own
     receipts = {author: cluster.submit(author, limit()) for author in (0, 3, 4, 5)}
@@ -133,7 +133,9 @@ def test_partition_groups_communicate_only_through_a_bridge() -> None:
 
 
 def regions(sender: int, receiver: int) -> gb.Link:
-    """Return a link of 0.3 s between peers 0 and 1 and the others. Peer 3 sends slowly."""
+    """Return a link with a latency of 0.3 s between the region of peers 0 and 1 and the other
+    region. Within its region, peer 3 sends with a latency of 0.2 s.
+    """
     far = (sender < 2) != (receiver < 2)
     trip_s = 0.3 if far else 0.2 if sender == 3 else 0.01
     return gb.Link(latency=(trip_s, trip_s))

@@ -73,7 +73,7 @@ def test_join_equivocate_and_corrupt_take_effect_when_they_begin():
     assert cluster.peers[0].corrupted
 
 
-def test_absent_peer_returns_by_state_sync():
+def test_peer_catches_up_by_state_sync_after_long_absence():
     cluster = gb.sim.Cluster(GENESIS.changed(checkpoint_every=300), peers=3, witnesses=1)
     Absence(2).begin(cluster)
     cluster.submit(0, [limit("sell"), limit("buy")])

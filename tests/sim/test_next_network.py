@@ -66,7 +66,9 @@ def test_last_word_and_continuation_require_a_stopped_peer() -> None:
 
 
 def test_witness_never_votes_after_its_last_word_even_after_a_witness_set_change() -> None:
-    """A handover restores the vote only to a witness that lost its votes."""
+    """A change of witnesses lets a witness vote again if it had lost its votes, but not if it has
+    signed its last word.
+    """
     cluster = Cluster(gb.Genesis("club", [gb.Market("TEA")]), peers=6, witnesses=5)
     cluster.run_for(1)
     cluster.leave(1)
@@ -80,7 +82,7 @@ def test_witness_never_votes_after_its_last_word_even_after_a_witness_set_change
     assert cluster.peers[1].store.votes_from == LAST_WORD_SIGNED
 
 
-def test_witness_that_lost_its_store_votes_again_if_the_quorum_is_unanimous() -> None:
+def test_witness_that_lost_its_store_votes_again_if_quorum_requires_all_witnesses() -> None:
     cluster = Cluster(gb.Genesis("club", [gb.Market("TEA")]), peers=3, witnesses=3, seed=1)
     cluster.run_for(1)
     cluster.peers[0].place(limit("sell", 5, market="TEA"))

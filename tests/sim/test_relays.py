@@ -23,7 +23,9 @@ def nat_cluster(peers=3, witnesses=2, dialable=(2,), link=HOP, **options):
 
 
 def routes(cluster, index):
-    """Return the relay of each link of a peer, by index; None for a direct link."""
+    """Return, for each peer linked to this one, the index of their relay, or None if the link is
+    direct.
+    """
     indices = {peer.peer_id: peer.index for peer in cluster.peers}
     return {indices[link.peer_id]: indices.get(link.via) for link in cluster.peers[index].links()}
 
@@ -92,7 +94,7 @@ def test_relay_carries_no_more_tunnels_than_its_limit(limit_count, tunnels):
 
 
 @pytest.mark.parametrize("fault", ["crash", "leave", "partition"])
-def test_tunnel_moves_when_its_relay_fails(fault):
+def test_tunnel_moves_to_another_relay_when_its_relay_fails(fault):
     cluster = nat_cluster(4, dialable=[2, 3])
     relay = routes(cluster, 0)[1]
     getattr(cluster, fault)([relay] if fault == "partition" else relay)
@@ -100,14 +102,14 @@ def test_tunnel_moves_when_its_relay_fails(fault):
     assert routes(cluster, 0) == {1: 5 - relay, 5 - relay: None}
 
 
-def test_tunnel_crosses_a_partition_at_its_bridge():
+def test_tunnel_crosses_a_partition_through_a_relay_that_reaches_both_sides():
     cluster = nat_cluster(dialable=None)
     cluster.partition({0, 2}, {1, 2})
     cluster.peers[0].place(limit("buy", 1))
     assert routes(cluster, 0)[1] == 2
 
 
-def test_tunnel_ends_when_one_end_is_no_longer_a_witness():
+def test_tunnel_closes_when_one_endpoint_is_no_longer_a_witness():
     cluster = nat_cluster(5, 4, [4])
     assert cluster.peers[4].statistics().relayed_tunnels == 6
     cluster.propose(Remove(cluster.peers[3].peer_id))
@@ -123,7 +125,7 @@ def test_relay_closes_an_idle_tunnel():
     assert cluster.peers[2].statistics().relayed_tunnels == 0
 
 
-def test_direct_link_replaces_the_tunnel_when_a_port_opens():
+def test_direct_link_replaces_the_tunnel_when_a_witness_becomes_dialable():
     cluster = nat_cluster()
     cluster.set_dialable(1, True)
     cluster.run_for(10)

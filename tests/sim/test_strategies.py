@@ -175,7 +175,7 @@ short = settings(max_examples=40, stateful_step_count=20, database=None, derando
 
 
 @pytest.mark.long
-def test_machine_runs_trade_and_are_checked_after_convergence() -> None:
+def test_cluster_machine_runs_contain_trades_and_are_checked_after_convergence() -> None:
     class Quiet(RecordingMachine):
         pass
 
@@ -212,7 +212,7 @@ def test_failure_that_requires_convergence_shrinks_to_few_steps() -> None:
     assert NobodyTradesWithOthers.runs[-1].checks <= 10
 
 
-def test_machine_accepts_a_link_method() -> None:
+def test_cluster_machine_accepts_a_method_as_its_link() -> None:
     class Regions(RecordingMachine):
         def link(self, sender: int, receiver: int) -> gb.Link:
             return gb.Link(latency=(0.2, 0.2) if sender == 0 else (0.01, 0.01), loss=0.2)
@@ -222,7 +222,7 @@ def test_machine_accepts_a_link_method() -> None:
 
 
 @pytest.mark.long
-def test_machine_with_witnesses_finalizes_seals() -> None:
+def test_cluster_machine_with_witnesses_finalizes_seals() -> None:
     class Sealed(RecordingMachine):
         witnesses = 2
 

@@ -93,7 +93,7 @@ async def test_program_cleanup_takes_effect_only_on_graceful_shutdown(stop, orde
 
 
 @pytest.mark.parametrize(("store", "entries"), [("kept", 8), ("stale", 4), ("lost", 0)])
-async def test_restart_finds_its_store_kept_stale_or_lost(store, entries):
+async def test_peer_restarts_with_kept_stale_or_lost_store(store, entries):
     async with testing.open_cluster(GENESIS, 1) as cluster:
         for _ in range(8):
             await cluster.peers[0].submit(limit())
@@ -118,7 +118,7 @@ async def test_clock_offset_is_measured_by_other_peers():
         assert link.clock_offset_s == pytest.approx(30, abs=0.1)
 
 
-async def test_cluster_replaces_the_members_and_advances_clocks_to_the_network_start():
+async def test_open_cluster_makes_its_peers_the_members_and_sets_clocks_to_network_start():
     genesis = CLUB.changed(start=datetime(2031, 5, 1, tzinfo=UTC))
     async with testing.open_cluster(genesis, 3) as cluster:
         assert set(cluster.genesis.members) == {peer.peer_id for peer in cluster.peers}

@@ -40,7 +40,7 @@ async def test_ledger_writes_and_reads_take_time(disk):
         assert trio.current_time() - started_s == 2
 
 
-async def test_full_disk_refuses_blocks_and_still_reads(disk):
+async def test_full_disk_fails_ledger_writes_but_allows_reads(disk):
     async with disk.open(GENESIS, OWNER) as opened:
         await opened.ledger.put(BLOCKS[:1])
         disk.is_full = True
@@ -63,7 +63,7 @@ async def test_ledger_write_during_a_power_cut_is_never_acknowledged(disk, cut_a
     assert await kept_blocks(disk) == kept
 
 
-async def test_stale_backup_has_the_older_blocks_and_a_wiped_disk_none(disk):
+async def test_restored_backup_has_only_older_ledger_blocks_and_wiped_disk_is_empty(disk):
     async with disk.open(GENESIS, OWNER) as opened:
         for block in BLOCKS:
             await opened.ledger.put([block])

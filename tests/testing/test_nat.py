@@ -29,7 +29,9 @@ def in_the_simulator(schedule):
 
 
 @pytest.mark.trio
-async def test_cluster_behind_nat_finalizes_and_newcomers_reach_only_the_server(autojump_clock):
+async def test_witnesses_behind_nat_finalize_and_new_peer_links_only_to_dialable_peer(
+    autojump_clock,
+):
     async with testing.open_cluster(GENESIS, 3, witnesses=2, dialable=[2]) as cluster:
         await cluster.peers[0].place(limit("buy", 1))
         newcomer = await cluster.join()
@@ -43,7 +45,7 @@ def test_undialable_witnesses_need_a_relay_after_a_restart(play):
     assert play(schedule_of(*closed, Begin(Crash(0)), End(2), RunFor(15_000))) == [0, 0, 1]
 
 
-def test_ending_undialable_restores_the_schedules_nat_setting():
+def test_peer_returns_to_its_configured_nat_setting_when_undialable_fault_ends():
     schedule = schedule_of(Begin(Undialable(0)), Begin(Undialable(2)), Begin(Join()), dialable=(2,))
     cluster = run_schedule(schedule, GENESIS)
     assert [peer.dialable for peer in cluster.peers] == [False, False, True, False]

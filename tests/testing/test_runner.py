@@ -38,7 +38,7 @@ def converged_peers(schedule, programs=None, **options):
     return checked
 
 
-def test_program_is_called_at_each_start_and_cancelled_before_the_check():
+def test_program_runs_at_each_peer_start_and_is_cancelled_before_check_callback():
     log = []
 
     async def program(peer):
@@ -78,7 +78,9 @@ def test_scheduled_orders_are_skipped_at_peers_that_run_a_program():
 
 @pytest.mark.parametrize("fault", [Crash(1, "lost"), KeyLoss(1)], ids=repr)
 @pytest.mark.parametrize(("spare_programs", "entries_at_restart"), [(True, 1), (False, 0)])
-def test_spared_program_keeps_its_store_and_key(fault, spare_programs, entries_at_restart):
+def test_spare_programs_option_protects_store_and_key_of_peer_with_program(
+    fault, spare_programs, entries_at_restart
+):
     entry_counts = []
 
     async def program(peer):
@@ -91,7 +93,7 @@ def test_spared_program_keeps_its_store_and_key(fault, spare_programs, entries_a
     assert entry_counts == [0, entries_at_restart]
 
 
-def test_absent_peer_returns_by_state_sync():
+def test_peer_catches_up_by_state_sync_after_long_absence():
     steps = Begin(Absence(2)), Submit(0, (limit("sell"), limit("buy")))
     peers = converged_peers(schedule_of(*steps))
     assert peers[2].trades("ONE") == [], "the trade was pruned before the peer returned"
@@ -113,14 +115,14 @@ def test_program_gets_its_result_and_position_after_state_sync():
     assert seen == ["filled", 1, []]
 
 
-def test_check_receives_joined_peers_but_not_removed_ones():
+def test_check_callback_receives_joined_peers_but_not_removed_ones():
     steps = Begin(Join()), Begin(Admission(4, witness=True)), RunFor(2000), Submit(4, (limit(),))
     peers = converged_peers(schedule_of(*steps, RunFor(1000)))
     assert len(peers) == 4 and len(peers[0].membership.witnesses) == 1
     assert len(peers[0].commands("ONE")) == 2 and not peers[0].book("ONE").orders
 
 
-def test_listing_reaches_all_peers():
+def test_newly_listed_market_reaches_all_peers():
     peers = converged_peers(schedule_of(Begin(MarketListing(gb.Market("THREE")))))
     assert {peer.genesis.markets[-1].symbol for peer in peers} == {"THREE"}
 
@@ -199,7 +201,7 @@ async def async_predicate(peers):
 
 
 @pytest.mark.parametrize("check", [lambda peers: False, async_predicate], ids=["sync", "async"])
-def test_check_that_returns_false_fails(check):
+def test_run_programs_fails_if_check_callback_returns_false(check):
     with pytest.raises(AssertionError, match="the check returned False"):
         testing.run_programs(schedule_of(peers=1), GENESIS, {}, check=check, grace=0)
 
@@ -252,7 +254,7 @@ for seed in (1, 2):
 
 
 def test_same_seed_gives_the_same_run_in_every_process():
-    """The processes differ in hashes and memory addresses, and load no plugin that seeds trio."""
+    """The processes differ in hash seed and memory addresses, and no plugin seeds trio in them."""
     runs = [
         run_python("-c", RACING_TASKS, PYTHONHASHSEED=hash_seed, HYPOTHESIS_NO_PLUGINS="1")
         for hash_seed in ("1", "2")

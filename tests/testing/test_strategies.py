@@ -53,7 +53,7 @@ def wipes(fault):
         ("latency", {"LinkQuality"}),
     ],
 )
-def test_only_the_chosen_kind_is_drawn(kind, types):
+def test_schedules_draws_only_the_selected_fault_kind(kind, types):
     schedules = drawn(15, witnesses=4, faults=[kind], orders=False)
     faults = [fault for schedule in schedules for fault in schedule.faults]
     assert {type(fault).__name__ for fault in faults} == types
@@ -65,7 +65,7 @@ def test_only_the_chosen_kind_is_drawn(kind, types):
     ("witnesses", "quorum", "tolerated"),
     [(1, "two-thirds", 0), (3, "two-thirds", 0), (4, "two-thirds", 1), (5, "majority", 2)],
 )
-def test_no_more_witnesses_are_wiped_than_consensus_tolerates(witnesses, quorum, tolerated):
+def test_no_more_witnesses_lose_their_stores_than_consensus_tolerates(witnesses, quorum, tolerated):
     genesis, kinds = GENESIS.changed(quorum=quorum), ["lost_store", "membership"]
     counts = [
         len({fault.peer for fault in schedule.faults if wipes(fault) and fault.peer < witnesses})
@@ -74,7 +74,7 @@ def test_no_more_witnesses_are_wiped_than_consensus_tolerates(witnesses, quorum,
     assert max(counts) == tolerated
 
 
-def test_default_schedules_end_every_fault_and_spare_programs():
+def test_default_schedules_end_every_fault_and_set_spare_programs():
     for schedule in drawn(50, witnesses=4):
         state = FaultState(schedule.peers)
         for step in schedule.steps:
@@ -86,7 +86,7 @@ def test_default_schedules_end_every_fault_and_spare_programs():
         assert not state.open_faults and schedule.spare_programs
 
 
-def test_listings_add_a_symbol_or_divide_its_previous_units():
+def test_drawn_listings_add_a_market_or_make_its_tick_and_lot_size_finer():
     revision_counts = Counter()
     for schedule in drawn(25, witnesses=4, faults=["listing"], max_episodes=4, orders=False):
         markets = {market.symbol: market for market in GENESIS.markets}
@@ -99,7 +99,7 @@ def test_listings_add_a_symbol_or_divide_its_previous_units():
     assert revision_counts["ONE"] and revision_counts["LISTED-1"]
 
 
-def test_listings_never_divide_units_below_the_minimum():
+def test_drawn_listings_never_make_tick_or_lot_size_smaller_than_the_minimum():
     genesis = GENESIS.changed(markets=[gb.Market("DUST", FINEST, FINEST)])
     schedules = drawn(15, genesis, witnesses=4, faults=["listing"], orders=False)
     symbols = {fault.market.symbol for schedule in schedules for fault in schedule.faults}
