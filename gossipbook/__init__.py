@@ -98,8 +98,9 @@ from gossipbook.transport.link_model import Link
 from gossipbook.transport.memory import MemoryNetwork, MemoryTransport
 
 __version__ = "0.4.0"
-"""The formats of a released version never change, so changing one requires a new version. A new
-version may keep the formats of its predecessor. `tests/test_formats.py` lists them by version."""
+"""The library's version. The wire and file formats of a released version never change, so a format
+change requires a new version. `tests/test_formats.py` lists the formats by version.
+"""
 
 if TYPE_CHECKING:
     from gossipbook import aio as aio

@@ -45,7 +45,7 @@ def decode(data: bytes, *, max_size: int) -> Item:
         raise UsageError(f"decode takes bytes, not {type(data).__name__}; write bytes(data)")
     end = len(data)
     if end > max_size:
-        raise EncodingError(f"{end} bytes where at most {max_size} are allowed")
+        raise EncodingError(f"input of {end} bytes where at most {max_size} are allowed")
     try:
         items, position = _decode_items(data, 0, 1, MAX_DEPTH, end)
     except (IndexError, struct_error):
@@ -103,7 +103,7 @@ def _decode_items(
 
 
 def _argument(data: bytes, position: int, width: int) -> tuple[int, int]:
-    """Read the number that follows a head, in 1, 2, 4 or 8 bytes for width 0 to 3."""
+    """Read the integer argument of a CBOR head: 1, 2, 4 or 8 bytes for `width` 0 to 3."""
     if width == 0:
         value = data[position]
         following = position + 1
@@ -112,9 +112,9 @@ def _argument(data: bytes, position: int, width: int) -> tuple[int, int]:
         (value,) = read.unpack_from(data, position)
         following = position + read.size
     if value < _LEAST[width]:
-        raise EncodingError(f"the number {value} at {position} has a shorter form")
+        raise EncodingError(f"integer {value} at offset {position} is not in its shortest form")
     if value > MAX_INTEGER:
-        raise EncodingError(f"the number {value} at {position} is above 2^63-1")
+        raise EncodingError(f"integer {value} at offset {position} is above 2^63-1")
     return value, following
 
 

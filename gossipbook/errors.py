@@ -54,8 +54,10 @@ class IdentityForked(GossipbookError):
 
 
 class ClockError(GossipbookError):
-    """Nothing was signed, because a clock is or was ahead, the local clock is more than 60 s behind
-    most peers, or the network's start time has not been reached.
+    """Nothing was signed, because of a clock problem.
+
+    A clock is or was ahead, the local clock is more than 60 s behind most peers, or the network's
+    start time has not been reached.
     """
 
 
@@ -64,8 +66,8 @@ class NoFinality(UsageError):
 
 
 class ClientIdTooOld(GossipbookError):
-    """This client id (idempotency key) is too old: no peer still records whether its call was
-    placed, or with which commands. This call placed nothing.
+    """The client id (idempotency key) is too old to deduplicate: no peer still records whether it
+    was used, or for which commands. This call placed nothing.
     """
 
 
@@ -80,7 +82,7 @@ class OwnHeadUnconfirmed(GossipbookError):
 
 
 class SubscriberLagged(GossipbookError):
-    """A subscriber read too slowly and missed updates. A new subscription has no gap."""
+    """A subscriber read too slowly and missed updates. Subscribe again to get a complete stream."""
 
 
 class HistoryForgotten(GossipbookError):
@@ -135,7 +137,7 @@ class BadSignature(RemoteError):
 
 
 class ProtocolViolation(RemoteError):
-    """A message that is well formed but not allowed here, or too large, or too frequent."""
+    """A well-formed message that is unexpected in the current state, too large or too frequent."""
 
 
 class WrongNetwork(RemoteError):

@@ -81,8 +81,8 @@ class Keypair:
             descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         except FileExistsError:
             raise UsageError(
-                f"{os.fspath(path)!r} exists, and a key file is never overwritten; name another, "
-                "or move that one away"
+                f"{os.fspath(path)!r} exists, and a key file is never overwritten; choose another "
+                "path, or move the existing file"
             ) from None
         except OSError as error:
             raise UsageError(f"cannot write the key file {os.fspath(path)!r}: {error}") from error
@@ -198,7 +198,7 @@ def check_library() -> None:
 
 
 def short(peer_id: bytes) -> str:
-    """Return the first eight hex digits of a key, for display. An adversary can collide them."""
+    """Return a key's first eight hex digits, for display only: collisions can be generated."""
     return peer_id[:4].hex()
 
 

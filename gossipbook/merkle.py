@@ -170,7 +170,8 @@ class MerkleTree:
         self._link(self._own(path, 0), leaf.key, leaf)
 
     def _insert_leaf(self, path: "list[_Branch]", reached: "_Node", leaf: "_Leaf") -> None:
-        """Insert a new key, given the branches on its search path and the node where that ended.
+        """Insert a leaf for a new key. `path` lists the branches that the search for the key
+        visited, and `reached` is the node at which it stopped.
 
         All keys below `reached` diverge from the new key at the same nibble. If `reached` is a
         branch, that nibble is at most its depth, because it lacks the required child. (Its `key`
@@ -196,10 +197,10 @@ class MerkleTree:
         self._link(self._own(path, 1), key, branch)
 
     def _own(self, path: "list[_Branch]", growth: int) -> "_Branch | None":
-        """Prepare all branches of a path from the root for editing: copy those that are shared.
+        """Make the branches on a path from the root writable, by copying those that are shared.
 
-        Each gets its new size and loses its hash. `path` is updated in place; the result is its
-        last branch.
+        Each branch's size changes by `growth`, and its cached hash is cleared. `path` is updated in
+        place, and its last branch is returned.
         """
         owner = self._owner
         parent: _Branch | None = None
@@ -214,7 +215,7 @@ class MerkleTree:
         return parent
 
     def _link(self, parent: "_Branch | None", key: bytes, node: "_Node") -> None:
-        """Make the node the parent's child towards `key`, or the root if there is no parent."""
+        """Attach `node` in the parent's slot for `key`, or as the root if `parent` is None."""
         if parent is None:
             self._root = node
         else:
@@ -223,7 +224,7 @@ class MerkleTree:
 
     def _size_error(self, key: bytes, digest: bytes) -> UsageError:
         return UsageError(
-            f"a key of {len(key)} and a digest of {len(digest)} bytes; this tree takes keys of "
+            f"got a key of {len(key)} and a digest of {len(digest)} bytes; this tree takes keys of "
             f"{self.key_size_bytes} and digests of {DIGEST_SIZE_BYTES} bytes"
         )
 

@@ -56,7 +56,7 @@ class SeededRandom:
     def choice(self, items: Sequence[T]) -> T:
         """Return a uniformly chosen item."""
         if not items:
-            raise UsageError("choice() of nothing; give at least one item")
+            raise UsageError("choice() got an empty sequence; give at least one item")
         return items[self.below(len(items))]
 
     def sample(self, items: Sequence[T], count: int) -> list[T]:

@@ -107,15 +107,17 @@ def test_valid_vectors_decode_and_encode(data: str, value) -> None:
 
 
 NOT_IN_USE = ["1c", "1f", "20", "3bffffffffffffffff", "5f4100ff", "6161", "9f00ff", "a0", "c000"]
-"""Negative numbers, text, maps, tags, floats and items without a length."""
+"""CBOR items outside the supported subset: negative numbers, text, maps, tags, floats and
+indefinite-length items.
+"""
 
 
 @pytest.mark.parametrize(
     ("reason", "data"),
     each(
         ("end inside", ["", "18", "41", "5b7fffffffffffffff00", "83410182010241"]),
-        ("shorter form", ["1817", "1900ff", "1a0000ffff", "1b00000000ffffffff"]),
-        ("shorter form", ["581700", "981700"]),
+        ("not in its shortest form", ["1817", "1900ff", "1a0000ffff", "1b00000000ffffffff"]),
+        ("not in its shortest form", ["581700", "981700"]),
         ("above 2", ["1b8000000000000000", "1bffffffffffffffff"]),
         ("not allowed", [*NOT_IN_USE, "c24101", "f4", "f6", "fb0000000000000000", "ff"]),
         ("items in", ["8201", "9b7fffffffffffffff", "9affffffff0000"]),

@@ -27,18 +27,22 @@ RELEASED = {
     "0.2.0": Formats(3, 3, 6, "2", "2", "1"),
     "0.3.0": Formats(3, 4, 6, "2", "2", "1"),
 }
-"""These lines never change."""
+"""The formats of each released version. These entries never change."""
 
 UNRELEASED = {
     "0.4.0": Formats(3, 4, 7, "3", "3", "1"),
 }
-"""The version under development. Its line follows the code, and moves up at the release."""
+"""The formats of the version under development. Keep the entry in step with the code, and move it
+to ``RELEASED`` at the release.
+"""
 
 FORMATS = UNRELEASED | RELEASED
 
 
 def test_code_writes_the_formats_listed_for_its_version() -> None:
-    """If the version is released, raise ``gossipbook.__version__`` and add a line for it."""
+    """If this fails for a released version, raise ``gossipbook.__version__`` and list its formats
+    in ``UNRELEASED``.
+    """
     assert Formats(
         genesis.RULES,
         max(LINK_VERSIONS),

@@ -9,7 +9,7 @@ TEXT_SUFFIXES = {".py", ".md", ".ipynb", ".html", ".js", ".mjs", ".service", ".t
 
 
 def test_no_install_hint_installs_gossipbook_from_package_index() -> None:
-    """The name is unpublished, so anybody could register it."""
+    """The package name is not registered on the index, so anybody could claim it."""
     from_index = re.compile(
         r"""gossipbook\[|\b(pip3? install|pipx \w+|uv add|uvx)( +-\S+)* +['"]?gossipbook\b"""
     )
@@ -23,7 +23,7 @@ def test_no_install_hint_installs_gossipbook_from_package_index() -> None:
     assert hints == []
 
 
-def test_sdist_includes_what_the_readme_links_and_runs() -> None:
+def test_sdist_includes_files_that_the_readme_refers_to() -> None:
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     patterns = settings["tool"]["hatch"]["build"]["targets"]["sdist"]["include"]
     links = re.findall(

@@ -59,7 +59,7 @@ def test_below_is_uniform() -> None:
     assert all(880 <= count <= 1120 for count in counts)  # 1000 and four standard deviations
 
 
-def test_chance_is_never_for_0_always_for_65536_and_takes_one_draw() -> None:
+def test_chance_is_false_for_0_and_true_for_65536_and_consumes_one_draw() -> None:
     random, other = SeededRandom(3), SeededRandom(3)
     assert not any(random.chance(0) for _ in range(100))
     assert all(random.chance(65_536) for _ in range(100))

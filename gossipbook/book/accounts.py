@@ -19,12 +19,14 @@ Sums: TypeAlias = tuple[int, int, int, int]
 """Lots bought, lots sold, cash spent and cash received. Cash is in ticks x lots."""
 
 _Fill = tuple[int, PeerId, int]
-"""One side of a trade: (2 x the trade's record index, plus 1 for the maker; author; side)."""
+"""One side of a trade, as (fill code, author, side). The fill code is 2 x the trade's record index,
+plus 1 for the maker.
+"""
 
 
 @final
 class Accounts:
-    """Indexes the trades of one history by author. A self-trade counts on both sides."""
+    """An index of one market's trades by author. A self-trade counts on both sides."""
 
     def __init__(self, history: History) -> None:
         self._history = history
@@ -36,10 +38,9 @@ class Accounts:
         self._final_sums = _RunningSums(history)
 
     def fills(self, author: PeerId, start: int, end: int, last: int | None = None) -> "array[int]":
-        """Return the author's fills between two command positions, in order, or only the `last`
-        ones.
+        """Return the author's fills in commands `start` up to `end`, or only the `last` of them.
 
-        A fill is 2 x the trade's record index, plus 1 if the author was the maker.
+        Each fill is encoded as 2 x the trade's record index, plus 1 if the author was the maker.
         """
         history, covered = self._history, self._covered
         for fill, trader, _ in _fills(history, covered, len(history)):
@@ -50,7 +51,9 @@ class Accounts:
         return indexed[first if last is None else max(first, stop - last) : stop]
 
     def orders(self, author: PeerId) -> "array[int]":
-        """Return the positions of the author's orders, those carried from a checkpoint first."""
+        """Return the history positions of the author's orders. Orders restored from a checkpoint
+        come first.
+        """
         history, covered = self._history, self._orders_covered.get(author, 0)
         indexed = self._orders.setdefault(author, array("Q"))
         for position in range(covered, len(history)):
@@ -62,7 +65,7 @@ class Accounts:
         return indexed
 
     def sums_of(self, author: PeerId, *, final: bool) -> Sums:
-        """Return the author's totals in this history; with ``final``, of final trades only."""
+        """Return the author's trade totals in this history; with ``final``, of final trades."""
         bought, sold, spent, received = self._current(final=final).get(author, (0, 0, 0, 0))
         return bought, sold, spent, received
 
@@ -75,7 +78,7 @@ class Accounts:
         }
 
     def update_final_sums(self) -> None:
-        """Add the trades that have become final, so that a later `final_sums` costs little."""
+        """Add newly final trades to the running totals, so that a later `final_sums` is cheap."""
         self._current(final=True)
 
     def _current(self, *, final: bool) -> dict[PeerId, list[int]]:
@@ -85,7 +88,9 @@ class Accounts:
         return self._sums.at(len(history))
 
     def roll_back(self, position: int) -> None:
-        """Remove the commands from ``position`` on. Call this before they are rolled back."""
+        """Drop the commands from ``position`` on from the indexes. Call this before the history is
+        truncated.
+        """
         self._sums.roll_back(position)
         self._final_sums.roll_back(position)
         for author, covered in self._orders_covered.items():
@@ -99,7 +104,7 @@ class Accounts:
 
 
 class _RunningSums:
-    """The trade totals of all authors over a prefix of the history, moved by each query."""
+    """Each author's trade totals over a prefix of the history, updated incrementally."""
 
     def __init__(self, history: History) -> None:
         self._history = history
@@ -134,7 +139,9 @@ class _RunningSums:
         return self._by_author
 
     def roll_back(self, position: int) -> None:
-        """Remove the commands from ``position`` on. Call this before they are rolled back."""
+        """Subtract the trades of the commands from ``position`` on. Call this before the history is
+        truncated.
+        """
         if position < self._end:
             self.at(position)
 

@@ -23,7 +23,7 @@ from gossipbook.identity import PeerId
 
 
 class _Available(dict[PeerId, int]):
-    """The available amounts on one side, by author. A missing author has its endowment."""
+    """Each author's available cash, or available lots. An author defaults to its endowment."""
 
     def __init__(self, market: Market, holdings: Holdings, side: int) -> None:
         self._market, self._holdings, self._side = market, holdings, side
@@ -45,7 +45,7 @@ class Balances:
     def __init__(
         self, market: Market, holdings: Holdings, book: OrderBook, history: History
     ) -> None:
-        """``holdings`` and ``book`` are the state at the start of the history."""
+        """Start from ``holdings`` and ``book``, which are the state before the first command."""
         self._market = market
         self._book = book
         self._history = history
@@ -58,7 +58,10 @@ class Balances:
             self._available[side][author] -= amount
 
     def available(self, author: PeerId, side: int, expired: Iterable[RestingOrder]) -> int:
-        """Return an author's available amount on one side, with ``expired`` orders released."""
+        """Return the cash (``BUY``) or lots (``SELL``) that an author can commit to new orders.
+
+        The amounts that ``expired`` orders reserve count as available.
+        """
         available = self._available[side][author]
         for order in expired:
             if order.key[0] == author and order.level.side == side:
@@ -68,7 +71,7 @@ class Balances:
     def covers_placement(
         self, author: PeerId, placement: Placement, expired: Iterable[RestingOrder]
     ) -> bool:
-        """Return whether the author can afford a new order, with ``expired`` orders released."""
+        """Return whether the author can afford a new order. ``expired`` orders reserve nothing."""
         _, side, price, lots, _, _ = placement
         available = self.available(author, side, expired)
         if side == BUY and not price:
@@ -90,7 +93,7 @@ class Balances:
     def covers_replacement(
         self, order: RestingOrder, replacement: Replacement, expired: Iterable[RestingOrder]
     ) -> bool:
-        """Return whether the order's author can afford the increase of its reserve, if any."""
+        """Return whether the author can afford any additional funds that a replacement reserves."""
         side, lots = order.level.side, replacement.quantity
         after = cost(
             side, replacement.price or order.price, lots or order.remaining - replacement.reduce_by
@@ -150,7 +153,7 @@ class Balances:
         return source is not None and (source != author or author in self._market.endowments)
 
     def _reserved(self) -> Iterator[tuple[PeerId, int, int]]:
-        """Yield author, side and reserve of each resting order."""
+        """Yield (author, side, reserved amount) for each resting order."""
         for side in (BUY, SELL):
             for order in self._book.orders(side):
                 yield order.key[0], side, cost(side, order.price, order.remaining)

@@ -55,7 +55,7 @@ class MarketDigest:
 
 
 def book_root(digests: Iterable[MarketDigest]) -> bytes:
-    """Return the root over all markets, given in the genesis' order."""
+    """Return the Merkle root over all markets' digests, given in the order of the genesis."""
     return hash_bytes(BOOK_TAG, *[digest.root for digest in digests])
 
 
@@ -69,10 +69,10 @@ def market_digest(
 
 
 def outcomes_digest(outcomes: bytes | bytearray) -> bytes:
-    """Return the hash of the outcome codes, one byte per command.
+    """Return the hash of a market's outcome codes (one byte per command).
 
-    It is recomputed each time: a million commands take under a millisecond, and there is no state
-    to roll back.
+    The hash is recomputed each time: a million commands take under a millisecond, and there is no
+    state to roll back.
     """
     return hash_bytes(OUTCOMES_TAG, bytes(outcomes))
 
@@ -111,9 +111,10 @@ class BookHasher:
         touched: Sequence[RestingOrder],
         states: Mapping[Key, RestingOrder | int],
     ) -> None:
-        """Rehash the `stale` ranks of each side in full, and the levels of the `touched` orders.
+        """Update the Merkle trees for the price levels that have changed.
 
-        An order that is not resting according to `states` has left the book.
+        The levels whose ranks are in `stale` (bids, asks) are rehashed in full. The levels of the
+        `touched` orders are updated; `states` shows which of those orders have left the book.
         """
         ranks = (set(stale[BUY]), set(stale[SELL]))
         in_long_queues: tuple[dict[int, list[RestingOrder]], dict[int, list[RestingOrder]]]

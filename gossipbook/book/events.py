@@ -37,21 +37,21 @@ CancellationReason: TypeAlias = Literal[
     "requested", "ioc-remainder", "market-remainder", "self-trade", "reduced-to-zero", "expired"
 ]
 REASONS: dict[str, str] = {
-    "fok-unfillable": "the book does not hold the whole amount at that price",
-    "post-only-would-trade": "it would have traded at once, and post only rests",
+    "fok-unfillable": "it cannot be filled completely at that price",
+    "post-only-would-trade": "it is post-only and would have traded at once",
     "target-not-earlier": "its target is not an earlier order",
     "already-filled": "the order was filled already",
     "already-cancelled": "the order was cancelled already",
     "unknown-order": "there is no such order",
-    "out-of-range": "its price or quantity is too large for the market's finer units",
+    "out-of-range": "its price or quantity is too large for the market's new tick or lot size",
     "market-closed": "the market is closed",
     "insufficient-funds": "your available funds do not cover it",
     "requested": "",
-    "ioc-remainder": "nobody else trades at that price now",
-    "market-remainder": "the book offers no more",
-    "self-trade": "it met an order of your own",
+    "ioc-remainder": "no more liquidity at that price",
+    "market-remainder": "no more liquidity in the book",
+    "self-trade": "it would have traded with your own order",
     "reduced-to-zero": "reduced to nothing",
-    "expired": "its time was over",
+    "expired": "it expired",
 }
 """The human-readable text for each rejection or cancellation reason."""
 OrderState: TypeAlias = Literal["open", "filled", "cancelled", "rejected"]
@@ -67,7 +67,7 @@ class _Event:
 
     @property
     def identity(self: Any) -> Identity:
-        """(command, kind, affected order), which is unique in a market's history."""
+        """The key (command, kind, affected order), which is unique in a market's history."""
         order_id = self.maker if isinstance(self, Trade) else getattr(self, "order_id", None)
         return self.command_id, type(self).__name__.lower(), order_id
 
@@ -186,7 +186,7 @@ class Trade(_Event):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Cancelled(_Event):
-    """`quantity` of an order was cancelled. `price` is None for a market order.
+    """The event that `quantity` of an order was cancelled. `price` is None for a market order.
 
     `command_id` is the command that caused the cancellation. For an order that expired (reason
     "expired"), it is the command that placed the order.
@@ -203,7 +203,8 @@ class Cancelled(_Event):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Replaced(_Event):
-    """An order has a new price and remaining quantity, before any trades that the change causes.
+    """The event that a replacement set an order's price and remaining quantity. It precedes any
+    trades that the replacement causes.
 
     `previous`, `previous_price` and `previous_expires` are the old remaining quantity, price and
     expiry. The volume at a price is therefore a sum that does not depend on the order of events:

@@ -31,16 +31,18 @@ from gossipbook.book.snapshot import (
 )
 
 States: TypeAlias = dict[Key, RestingOrder | int]
-"""Order state by key: the resting order, or once closed, 2 x filled lots, plus 1 if cancelled."""
+"""The state of each order, by key: a `RestingOrder`, or an integer for a closed order. The integer
+is 2 x its filled lots, plus 1 if it was cancelled.
+"""
 
 SHORTEST_ENCODED_AHEAD: Final = 16
-"""The minimum order count of a level that is encoded ahead; caching smaller ones does not pay."""
+"""A price level with fewer orders is not pre-encoded for a checkpoint: caching would not pay."""
 
 _TYPE_NUMBERS: Final = {order_type: number for number, order_type in enumerate(RESTING_TYPES)}
 
 
 class CarriedOrder(NamedTuple):
-    """An order as it rested at a checkpoint."""
+    """A resting order as recorded in a checkpoint."""
 
     placement: Placement
     remaining: int
@@ -68,18 +70,19 @@ class CarriedOrders:
 
     @cached_property
     def positions(self) -> dict[Key, int]:
-        """The position of each order."""
+        """The index of each order in this sequence, by order key."""
         return dict(zip(self.keys, range(len(self.keys)), strict=True))
 
     def expires_ms(self, key: Key) -> int:
-        """Return an order's expiry at the checkpoint; 0 if it had none, or did not rest."""
+        """Return an order's expiry at the checkpoint; 0 if it had none or was not in the book."""
         position = self.positions.get(key) if self.has_expiries else None
         return 0 if position is None else self[position].placement.expires_ms
 
 
 class Handover(NamedTuple):
-    """An engine's initial state. ``states`` has the orders of ``book`` by key, and ``expiries`` is
-    (time, key) for those that expire."""
+    """The initial state of a matching engine. ``states`` maps keys to the orders of ``book``, and
+    ``expiries`` lists (expiry, key) for the orders that expire.
+    """
 
     totals: Totals
     next_ticket: int
@@ -93,13 +96,13 @@ class Handover(NamedTuple):
     def of(
         book: OrderBook, totals: Totals, next_ticket: int, ahead: "EncodedLevels | None" = None
     ) -> "Handover":
-        """Encode a book without changing it. Raises an exception if the book is corrupt."""
+        """Build a handover from a live book, which is not modified. Raises if it is corrupt."""
         states: States = {}
         keys: list[Key] = []
         expiries: list[tuple[int, Key]] = []
         sides = []
         for half in book.halves:
-            assert len(half.ranks) == len(half.levels), "corrupt book: ranks and levels differ"
+            assert len(half.ranks) == len(half.levels), "corrupt book: rank count != level count"
             encoded = _Encoded(bytearray(), states, keys, expiries)
             _encode_levels(half, half.ranks, ahead.levels if ahead else {}, encoded)
             sides.append(bytes(encoded.records))
@@ -124,9 +127,9 @@ class Handover(NamedTuple):
 
 @final
 class EncodedLevels:
-    """Price levels that were encoded and verified ahead of a checkpoint, in slices.
+    """A cache of price levels that were encoded and verified incrementally before a checkpoint.
 
-    The engine discards a level when a command or an undo touches it.
+    The engine discards a level when a command or a rollback changes it.
     """
 
     def __init__(self, book: OrderBook) -> None:
@@ -140,8 +143,9 @@ class EncodedLevels:
         self.levels: dict[Level, _Encoded] = {}
 
     def encode(self, order_count: int) -> int:
-        """Encode whole levels until `order_count` is reached, each level at most once. Returns the
-        number of their orders. Raises an exception if a level is corrupt."""
+        """Encode further price levels, until they total at least `order_count` orders or none is
+        left. Returns the number of orders encoded. Raises an exception if a level is corrupt.
+        """
         count = 0
         while self._waiting and count < order_count:
             level = self._waiting.pop()
@@ -153,13 +157,15 @@ class EncodedLevels:
         return count
 
     def discard(self, touched: Iterable[RestingOrder]) -> None:
-        """Discard the levels of these orders."""
+        """Discard the cached encodings of the price levels that contain these orders."""
         for level in self.levels.keys() & map(attrgetter("level"), touched):
             del self.levels[level]
 
 
 class _Encoded(NamedTuple):
-    """Orders in book order: their records in a checkpoint, and the next engine's lookup tables."""
+    """The result of encoding price levels: the order records for a checkpoint, and the lookup
+    tables for the next engine.
+    """
 
     records: bytearray
     states: States
@@ -170,7 +176,7 @@ class _Encoded(NamedTuple):
 def _encode_levels(
     half: Half, ranks: Sequence[int], ahead: Mapping[Level, _Encoded], output: _Encoded
 ) -> None:
-    """Verify the levels with these ascending ranks, and add their orders to ``output``.
+    """Verify and encode the price levels at ``ranks`` (ascending), and append them to ``output``.
 
     This loop is most of a checkpoint's cost, so it visits each order once and calls only builtins.
     """
@@ -181,7 +187,7 @@ def _encode_levels(
     for rank in reversed(ranks):
         level = levels[rank]
         price, order, previous, count, volume = level.price, level.head, None, 0, 0
-        assert level.side == side and level.rank == rank == price * sign, "corrupt book: price"
+        assert level.side == side and level.rank == rank == price * sign, "corrupt book: level key"
         assert better_rank is None or rank < better_rank, "corrupt book: ranks are not sorted"
         better_rank = rank
         if level in ahead:
@@ -192,7 +198,7 @@ def _encode_levels(
             expiries += encoded.expiries
             continue
         while order is not None:
-            assert order.previous is previous and order.level is level, "corrupt book: links"
+            assert order.previous is previous and order.level is level, "corrupt book: queue links"
             author, seq, index = key = order.key
             remaining, expires_ms = order.remaining, order.expires_ms
             filled = order.quantity - remaining
@@ -216,5 +222,7 @@ def _encode_levels(
             count += 1
             volume += remaining
             previous, order = order, order.next
-        assert level.tail is previous is not None, "corrupt book: end of a queue"
-        assert level.count == count and level.volume == volume, "corrupt book: count or volume"
+        assert level.tail is previous is not None, "corrupt book: empty level or wrong tail pointer"
+        assert level.count == count and level.volume == volume, (
+            "corrupt book: a level's count or volume does not match its orders"
+        )

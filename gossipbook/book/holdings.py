@@ -22,8 +22,10 @@ class Holding(NamedTuple):
     """One author's net gains, in ticks x lots and in lots."""
 
     source: PeerId | None
-    """The key whose endowment applies if the market lists none for this author: the author itself,
-    or a key that it replaced. None if the author has been replaced and so has no endowment.
+    """The key whose endowment this author uses, unless the market lists funds for the author.
+
+    It is the author's own key, or a key that the author replaced. None means that the author has
+    itself been replaced, and has no endowment.
     """
     cash: int = 0
     lots: int = 0
@@ -50,7 +52,7 @@ def endowment_of(author: PeerId, market: Market, holdings: Holdings) -> tuple[in
 def inherited(
     holdings: Holdings, market: Market, *, old: PeerId, new: PeerId, resting: Collection[PeerId]
 ) -> Holdings:
-    """Return the holdings after ``new`` has replaced ``old``, whose orders have been cancelled.
+    """Return the holdings after key ``new`` has replaced key ``old``, whose orders are cancelled.
 
     An unused key inherits the old key's endowment instead of receiving its own. A key that already
     has funds (it is listed in the market, has traded, or is in ``resting``) keeps them, and the old

@@ -142,7 +142,9 @@ class MatchingEngine(Reports):
 
     @property
     def first_position(self) -> int:
-        """The position of the first command, after the orders carried from a checkpoint."""
+        """The history position of the first command. Earlier positions hold the resting orders that
+        were restored from a checkpoint.
+        """
         return self._history.carried
 
     def carried_keys(self) -> list[Key]:
@@ -156,7 +158,7 @@ class MatchingEngine(Reports):
 
     @property
     def totals(self) -> Totals:
-        """Running counts of commands, trades and rejections, sums of lots and price x lots."""
+        """The market's cumulative totals: commands, trades, rejections, volume and notional."""
         return self._history.totals()
 
     @property
@@ -174,8 +176,8 @@ class MatchingEngine(Reports):
         self._history.final = position
 
     def sums_of(self, author: PeerId, *, final: bool) -> Sums:
-        """Return an author's (bought, sold, spent, received) in this history, in lots and in ticks
-        x lots. With `final`, count only final trades.
+        """Return an author's trade totals in this history: lots bought and sold, and cash spent and
+        received (in ticks x lots). With `final`, count only final trades.
         """
         return self.accounts.sums_of(author, final=final)
 
@@ -192,7 +194,7 @@ class MatchingEngine(Reports):
         return self.market.funds_from_units(cash, lots)
 
     def has_own_endowment(self, author: PeerId) -> bool:
-        """Return whether this key has an individual endowment that a replacement would inherit."""
+        """Return whether this key has an individual endowment, which a new key would inherit."""
         return self._balances is not None and self._balances.has_own_endowment(author)
 
     def order(self, key: Key, now_ms: int = 0, final_ms: int = 0) -> OrderStatus | None:
@@ -213,9 +215,10 @@ class MatchingEngine(Reports):
         return status if status is None or status.final else replace(status, final=True)
 
     def _final_state(self, key: Key) -> RestingOrder | int:
-        """Return a copy of an order that tentative commands have changed, without these changes.
+        """Return a copy of an order as it was before tentative commands changed it.
 
-        Under load every seal has many readers, and a `rewind` for each would dominate all else.
+        This reads the undo journal instead of calling `rewind`: under load, many callers query
+        final statuses after each seal, and a rollback for each would dominate the run time.
         """
         start = self._marks[self.final_position - self.first_position]
         orders = self._journal_orders
@@ -310,7 +313,9 @@ class MatchingEngine(Reports):
         return earliest
 
     def replay_cost_from(self, position: int) -> int:
-        """Return the cost of undoing or replaying from `position` on, in commands plus records."""
+        """Estimate the cost of a rollback to `position`, as the number of commands and records to
+        undo or replay.
+        """
         history = self._history
         if position == len(history):
             return 0
@@ -326,9 +331,10 @@ class MatchingEngine(Reports):
         ]
 
     def closing(self, author: PeerId, market: int = 0) -> tuple[tuple[Key, Cancellation], ...]:
-        """Return cancels for all the author's resting orders, for a seal that closes its log.
+        """Return (key, cancellation) for each resting order of an author whose log a seal closes.
 
-        Their keys are outside the range that entries use. ``market`` is their market number.
+        The keys are synthetic, outside the range that entries use. ``market`` is the market number
+        to put in the cancellations.
         """
         return tuple(
             (
@@ -355,7 +361,7 @@ class MatchingEngine(Reports):
         return self._view[1]
 
     def digest(self) -> MarketDigest:
-        """Return the digest that peers compare. Only changes since the last call are hashed."""
+        """Return the market's Merkle digest. Only changes since the last call are hashed."""
         version = self.version
         if self._digest is None or self._digest[0] != version:
             touched = self._touched_orders()
@@ -405,14 +411,15 @@ class MatchingEngine(Reports):
         return self._encoded.encode(order_count)
 
     def _discard_encoded(self, start: int) -> None:
-        """Discard the encoded levels that the journal touches from `start` on."""
+        """Discard the pre-encoded levels that have changed since undo journal index `start`."""
         if self._encoded is not None:
             self._encoded.discard(self._journal_orders[start:])
 
     def hand_over(self) -> tuple[bytes, MatchingEngine]:
-        """Return the result of `carried`, and a successor that reuses this book and its Merkle
-        trees. The successor equals an engine built from that result. Afterwards, only this engine's
-        history may be read; `retire` frees the rest.
+        """Return a serialized snapshot of the market, and a successor engine, for a checkpoint.
+
+        The successor reuses this book and its Merkle trees, and equals an engine built from the
+        snapshot. Afterwards, only this engine's history may be read; `retire` frees the rest.
 
         Raises an exception, and changes nothing, if the book is corrupt.
         """
@@ -553,7 +560,7 @@ class MatchingEngine(Reports):
         return expired
 
     def _order_expiring_at(self, expires_ms: int, key: Key) -> RestingOrder | None:
-        """Return the order if it is resting with exactly this expiry, else None."""
+        """Return the order with this key if it is resting and expires exactly at `expires_ms`."""
         order = self._states.get(key)
         return order if type(order) is RestingOrder and order.expires_ms == expires_ms else None
 
@@ -599,7 +606,8 @@ class MatchingEngine(Reports):
         return outcomes.ACCEPTED
 
     def _match(self, author: PeerId, makers: Half, limit: int, remaining: int) -> int:
-        """Trade `remaining` lots with the best makers whose rank is at least `limit`.
+        """Match `remaining` lots against the resting orders in `makers`, best price first, up to
+        the price whose rank is `limit`.
 
         Returns the unfilled lots, negated if the self-trade policy requires cancelling them.
         """
@@ -792,7 +800,7 @@ class MatchingEngine(Reports):
     def rewind(self, position: int) -> None:
         """Undo all commands from `position` on."""
         first, end = self.first_position, self.position
-        assert first <= position <= end, f"no position {position} from {first} to {end}"
+        assert first <= position <= end, f"cannot rewind to {position}: not in {first}..{end}"
         if position == end:
             return
         book, states, history = self._book, self._states, self._history
@@ -851,7 +859,9 @@ class MatchingEngine(Reports):
         assert known == len(resting), f"{known} open orders, but {len(resting)} in the book"
         expiries = {(order.expires_ms, order.key) for order in resting if order.expires_ms}
         assert expiries <= {*self._expiries}, "an order is missing from the expiry heap"
-        assert len(self._marks) == self.position - self.first_position, "marks and commands differ"
+        assert len(self._marks) == self.position - self.first_position, (
+            "the undo journal does not have exactly one start mark per command"
+        )
 
     def scrub(self, count: int) -> None:
         """Mark the next `count` price levels for rehashing, in round-robin order.
@@ -904,7 +914,9 @@ def _rejection_for_closed(state: int | None) -> int:
 
 
 def _undo_change(order: RestingOrder, change: int) -> int:
-    """Undo a journalled in-place change of an order, and return the lots that its level gains."""
+    """Undo one fill, resize or expiry change from the undo journal, and return the resulting change
+    in the volume of the order's price level.
+    """
     if change >= _PREVIOUS_EXPIRY:
         order.expires_ms = change - _PREVIOUS_EXPIRY
         return 0

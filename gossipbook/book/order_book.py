@@ -26,8 +26,9 @@ from gossipbook.genesis import Market, Side
 from gossipbook.genesis.notation import record_repr
 
 DumpedOrder: TypeAlias = tuple[Key, int, int, int, int, int, int]
-"""A resting order without its links: (key, price, quantity, remaining, ticket, order_type,
-expires_ms)."""
+"""A resting order as a plain tuple: (key, price, quantity, remaining, ticket, order_type,
+expires_ms).
+"""
 
 _dumped = attrgetter("key", "price", "quantity", "remaining", "ticket", "order_type", "expires_ms")
 
@@ -37,7 +38,9 @@ Dump: TypeAlias = tuple[tuple[DumpedOrder, ...], tuple[DumpedOrder, ...]]
 
 @final
 class Half:
-    """One side: its levels by rank, and their ranks in ascending order, the best one last."""
+    """One side of a book: its price levels by rank (the price, negated for asks), and the ranks in
+    ascending order, with the best price last.
+    """
 
     def __init__(self, side: int) -> None:
         self.side = side
@@ -147,11 +150,13 @@ class OrderBook:
         """Check the book's invariants. Raises AssertionError that describes the first violation."""
         for half in self.halves:
             name = SIDES[half.side]
-            assert half.ranks == sorted(half.levels), f"{name}: ranks and levels differ"
+            assert half.ranks == sorted(half.levels), (
+                f"{name}: the sorted ranks do not match the price levels"
+            )
             for level in half:
                 _check_level(level, f"{name} {level.price}")
         bid, ask = [max(half.ranks, default=-inf) for half in self.halves]
-        assert bid < -ask, f"crossed: bid {bid}, ask {-ask}"
+        assert bid < -ask, f"crossed book: bid {bid}, ask {-ask}"
 
     def _clear(self) -> None:
         for half in self.halves:
@@ -167,7 +172,7 @@ def _check_level(level: Level, where: str) -> None:
     previous, count, volume, ticket = None, 0, 0, -1
     for order in level:
         assert order.level is level, f"{where}: {order.key} points to another level"
-        assert order.previous is previous, f"{where}: {order.key} has the wrong order before it"
+        assert order.previous is previous, f"{where}: {order.key} has a wrong `previous` link"
         assert order.ticket > ticket, f"{where}: {order.key} has a ticket out of order"
         assert 1 <= order.remaining <= order.quantity, (
             f"{where}: {order.key} has {order.remaining} of {order.quantity} lots"
@@ -198,7 +203,7 @@ class BookOrder:
 
 
 SHOWN_LEVELS = 10
-"""Price levels of each side that a notebook shows."""
+"""The number of price levels per side that a book displays in a notebook."""
 
 
 @final
@@ -280,7 +285,7 @@ class Book:
         return hash(self.root)
 
     def __getstate__(self) -> dict[str, object]:
-        """Return the state for pickle and copy, with the root instead of its callback."""
+        """Return the state for pickle and copy, with the lazy Merkle root already computed."""
         return {"_market": self._market, "_dump": self._dump, "root": self.root}
 
     def __repr__(self) -> str:

@@ -7,7 +7,7 @@ OrderTypeName: TypeAlias = Literal["gtc", "ioc", "fok", "post"]
 
 
 class OrderType(NamedTuple):
-    """A limit order type. `name` identifies it at the prompt and in matching cases, and `meaning`
+    """A limit order type. `name` identifies it at the prompt and in test case files, and `meaning`
     is its help text. `time_in_force` and `post_only` select it in a `LimitOrder`.
     """
 
@@ -18,7 +18,7 @@ class OrderType(NamedTuple):
 
     @property
     def arguments(self) -> dict[str, Any]:
-        """The arguments that make a `LimitOrder` one of this type."""
+        """The keyword arguments that select this order type in a `LimitOrder`."""
         return {"time_in_force": self.time_in_force, "post_only": self.post_only}
 
 
@@ -39,4 +39,4 @@ NUMBERS = {
     (order_type.time_in_force, order_type.post_only): number
     for number, order_type in enumerate(ORDER_TYPES)
 }
-"""A type's number by its `time_in_force` and `post_only`."""
+"""The wire code of each order type, keyed by (`time_in_force`, `post_only`)."""

@@ -86,11 +86,11 @@ NO_TOTALS = Totals(0, 0, 0, 0, 0, 0)
 
 @final
 class History:
-    """Outcomes and records of all commands applied so far.
+    """The outcomes of all commands applied so far, and the records of their effects on orders.
 
-    A history that starts at a checkpoint continues from its ``totals``. The orders that rested
-    there come first, each as a command without records. Only their keys are stored: their
-    instructions and times are placeholders.
+    A history that starts at a checkpoint continues from the checkpoint's ``totals``. The
+    checkpoint's resting orders come first, each as a command without records. Only their keys are
+    stored: their instructions and times are placeholders.
     """
 
     def __init__(self, totals: Totals = NO_TOTALS, carried: Sequence[Key] = ()) -> None:
@@ -109,7 +109,7 @@ class History:
         self._summed_records = 0
 
     def __len__(self) -> int:
-        """Return the number of commands applied and orders carried over."""
+        """Return the number of applied commands plus the orders restored from a checkpoint."""
         return len(self.outcomes)
 
     def records(self, position: int) -> list[tuple[Key, int, int]]:
@@ -120,7 +120,10 @@ class History:
         )
 
     def first_record(self, position: int) -> int:
-        """Return the index of the first record of the command at `position`, existing or next."""
+        """Return the index at which the records of the command at `position` start.
+
+        `position` may also be that of the next command to be applied.
+        """
         return self.starts[position] if position < len(self.starts) else len(self.codes)
 
     def end(self, position: int) -> int:

@@ -63,7 +63,7 @@ class Placement(NamedTuple):
 
 
 class Cancellation(NamedTuple):
-    """Cancel the signer's order (target_seq, target_index)."""
+    """An instruction to cancel the signer's order (`target_seq`, `target_index`)."""
 
     market: int
     target_seq: int
@@ -71,7 +71,9 @@ class Cancellation(NamedTuple):
 
 
 class Replacement(NamedTuple):
-    """Change the signer's order (target_seq, target_index); 0 leaves a field as it is."""
+    """An instruction to change the signer's order (`target_seq`, `target_index`). A value of 0
+    leaves that field of the order unchanged.
+    """
 
     market: int
     target_seq: int
@@ -83,13 +85,13 @@ class Replacement(NamedTuple):
 
 
 class OversizedPlacement(Placement):
-    """A placement that exceeds 2^63 - 1 ticks or lots in its market's finer units."""
+    """A placement that exceeds 2^63 - 1 ticks or lots after conversion to smaller units."""
 
     __slots__ = ()
 
 
 class OversizedReplacement(Replacement):
-    """A replacement that exceeds 2^63 - 1 ticks or lots in its market's finer units."""
+    """A replacement that exceeds 2^63 - 1 ticks or lots after conversion to smaller units."""
 
     __slots__ = ()
 
@@ -110,7 +112,7 @@ def dated(instructions: Iterable[Instruction], time_ms: int) -> tuple[Instructio
 
 
 def with_expiry_capped(command: Placement | Replacement, closes_ms: int) -> Placement | Replacement:
-    """Return the command with its resting order's expiry capped at the market's close."""
+    """Return the command with its expiry capped at the market's closing time, if it can rest."""
     if isinstance(command, Replacement):
         is_longer = command.expires_ms > closes_ms
     else:
@@ -120,9 +122,10 @@ def with_expiry_capped(command: Placement | Replacement, closes_ms: int) -> Plac
 
 
 def in_finer_units(instruction: Instruction, market: int, ticks: int, lots: int) -> Instruction:
-    """Convert a command to revision `market`, multiplying prices by `ticks` and sizes by `lots`.
+    """Convert a command to the smaller tick and lot sizes of the market revision `market`.
 
-    A result that overflows gets a type that the engine rejects.
+    Prices are multiplied by `ticks`, and sizes by `lots`. On overflow, the result is an
+    `OversizedPlacement` or `OversizedReplacement`, which the engine rejects.
     """
     if isinstance(instruction, Cancellation):
         return instruction._replace(market=market)
@@ -138,9 +141,9 @@ def in_finer_units(instruction: Instruction, market: int, ticks: int, lots: int)
 
 
 def in_units(instruction: Instruction, market: int, ticks: int, lots: int) -> Instruction:
-    """Convert a command like `in_finer_units`, for signing again in a continued network.
+    """Convert a command like `in_finer_units`, so that it can be re-signed in a continuation.
 
-    The result must be encodable, so price and quantity are capped.
+    The result must be encodable, so price and quantity are capped at 2^63 - 1.
     """
     scaled = in_finer_units(instruction, market, ticks, lots)
     if isinstance(scaled, Cancellation):
@@ -154,7 +157,9 @@ def encode_payload(
     instructions: Sequence[Instruction], client_ids: Sequence[int] | None = None
 ) -> bytes:
     """Encode commands as an entry's payload. `client_ids` has each one's client id, or 0."""
-    assert 1 <= len(instructions) <= MAX_COMMANDS, f"{len(instructions)} commands in one entry"
+    assert 1 <= len(instructions) <= MAX_COMMANDS, (
+        f"invalid command count for one entry: {len(instructions)}"
+    )
     if client_ids is None:
         return encode([_to_array(instruction) for instruction in instructions])
     items: list[Encodable] = []

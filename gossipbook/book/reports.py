@@ -51,7 +51,7 @@ from gossipbook.genesis import Market, time_at
 from gossipbook.identity import PeerId
 
 _OUTCOMES_THAT_SET_EXPIRY = ACCEPTED, REPLACED_IN_PLACE, REPLACED_AND_QUEUED
-"""The outcomes after which an order has the expiry that the command specifies."""
+"""The command outcomes for which the command sets its order's expiry."""
 
 
 class CommandRecord(NamedTuple):
@@ -74,7 +74,9 @@ class Reports:
         self._tentative = TentativeRecords(history)
         self.accounts = Accounts(history)
         self.is_timed = carried.has_expiries or bool(market.opens or market.closes)
-        """Whether any command so far depends on its effective time. The engine sets it."""
+        """Whether results depend on when commands take effect, because of expiries or trading
+        hours. The engine sets it.
+        """
 
     def events(self, position: int) -> tuple[Event, ...]:
         """Return the events of the command at a position, its outcome first."""
@@ -136,12 +138,12 @@ class Reports:
                 )
 
     def outcome(self, key: Key) -> Event | None:
-        """Return the first event of a command; None if it was not applied here."""
+        """Return the first event of a command, or None if this history lacks the command."""
         position = self._index.position_of(key)
         return None if position is None else next(self._events(position))
 
     def commands(self, start: int = 0) -> list[CommandRecord]:
-        """Every command from a position on, with its outcome."""
+        """Return every command from history position `start` on, with its outcome."""
         records = []
         for position in range(start, len(self._history)):
             key = self._history.command_keys[position]
@@ -162,7 +164,7 @@ class Reports:
         return history.instructions[position], history.times[position]
 
     def update_indexes(self, author: PeerId | None) -> None:
-        """Update the final totals, and the indexes that queries for this author's orders use."""
+        """Update the totals of final trades, and the indexes of this author's orders."""
         self.accounts.update_final_sums()
         if author is not None and self.accounts.orders(author):
             self._index.extend()
@@ -175,22 +177,25 @@ class Reports:
         return [self._trade(self._position_at(record), record) for record in wanted]
 
     def latest_signed_ms(self, until: Key) -> tuple[int, bool]:
-        """Return the latest signing time of the commands up to `until`, and whether this history
-        has that command. If it does not, all commands are considered.
+        """Return (latest signing time, found) for the commands up to the one with key `until`.
+
+        If that command is not in this history, `found` is False and all commands are considered.
         """
         history, position = self._history, self._index.position_of(until)
         end = len(history) if position is None else position + 1
         return max(history.times[history.carried : end], default=0), position is not None
 
     def trade_records(self, start: int, end: int) -> list[int]:
-        """Return the records of the trades that the commands between two positions made."""
+        """Return the record indexes of the trades made by the commands from `start` up to `end`."""
         history = self._history
         first = history.first_record(start)
         codes = history.codes[first : history.first_record(end)]
         return [record for record, code in enumerate(codes, first) if code > 0]
 
     def trade_columns(self, records: Sequence[int], *, offset: int) -> TradeColumns:
-        """Return the trades with these records. `offset` is added to their positions."""
+        """Return the trades at these record indexes in columnar form. `offset` is added to their
+        command positions.
+        """
         expires_ms = self._index.expires_ms if self.is_timed else None
         has_close = self.market.closes is not None
         return trade_columns(
@@ -200,7 +205,10 @@ class Reports:
     def fills(
         self, author: PeerId, start: int = 0, end: int | None = None, last: int | None = None
     ) -> list[Fill]:
-        """Return the author's fills between two positions, oldest first, or only the `last`."""
+        """Return the author's fills in commands `start` up to `end`, or only the `last` of them.
+
+        The oldest comes first.
+        """
         stop = len(self._history) if end is None else end
         return [
             self._trade(self._position_at(fill >> 1), fill >> 1).fills[fill & 1]
@@ -284,7 +292,7 @@ class Reports:
     def _is_status_final(
         self, key: Key, state: RestingOrder | int | None, reason: str | None, final_ms: int
     ) -> bool:
-        """Return whether the status of an order with a final placement is itself final."""
+        """Return whether an order's current status is final, given that its placement is final."""
         touched = self._tentative.count(key)
         if reason != "expired" or state is None:
             return not touched
@@ -301,7 +309,7 @@ class Reports:
         return Cancelled(order_id, order_id, remaining, "expired", side, price, end)
 
     def roll_back(self, position: int) -> None:
-        """Remove the commands from `position` on from the indexes, before they are rolled back."""
+        """Drop the commands from `position` on from the indexes, ahead of a rollback."""
         self._index.roll_back(position)
         self._tentative.roll_back(position)
         self.accounts.roll_back(position)
@@ -362,12 +370,12 @@ class Index:
         return self._carried.positions.get(key) if position is None else position
 
     def trades(self) -> "array[int]":
-        """Return the records of all trades."""
+        """Return the record indexes of all trades."""
         self.extend()
         return self._trades
 
     def last_change(self, key: Key) -> int | None:
-        """Return the record of an order's latest replacement or cancellation, or None."""
+        """Return the record index of an order's latest replacement or cancellation, or None."""
         self.extend()
         changes = self._changes.get(key)
         return changes[-1] if changes else None
@@ -411,13 +419,13 @@ class Index:
                 yield position, key, expires_ms
 
     def expiry_of(self, command: Placement | Replacement) -> int:
-        """Return the expiry that a command sets, given the market's close; 0 for none."""
+        """Return the expiry that a command sets, capped at the market's close; 0 for none."""
         return (
             with_expiry_capped(command, self._closes_ms) if self._closes_ms else command
         ).expires_ms
 
     def roll_back(self, position: int) -> None:
-        """Remove the commands from `position` on. Call this before they are rolled back."""
+        """Drop the commands from `position` on from the index, before the history is truncated."""
         position = max(position, self._history.carried)
         if position >= self._covered:
             return

@@ -25,8 +25,8 @@ LOW_BITS = (1 << 64) - 1
 
 
 class CarriedMarket(NamedTuple):
-    """A decoded market snapshot: cumulative totals and resting orders. ``times`` has each order's
-    signing time in milliseconds since 1970, in the order of the dump.
+    """A decoded market snapshot: cumulative totals and resting orders. ``times`` has the signing
+    time of each order in ``dump``, in milliseconds since 1970.
     """
 
     totals: Totals

@@ -20,7 +20,9 @@ from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 
 BATCH_COMMANDS = 16_384
-"""Commands per engine. Replacing an engine takes time proportional to the size of the book."""
+"""The number of commands after which the engine is replaced, to discard its history. Replacing it
+takes time proportional to the size of the book.
+"""
 
 
 class ClosedOrderStore(Protocol):
@@ -81,7 +83,9 @@ class StreamingMarket:
         return self._engine.carried()
 
     def revise(self, market: Market, begin: bytes) -> None:
-        """Resume with new terms from the converted snapshot `begin`. Call `prune` first."""
+        """Switch to a revised market definition, and restart from `begin`, a snapshot in the
+        revised market's units. Call `prune` first.
+        """
         self._market, self._engine = market, MatchingEngine(market, begin=begin)
 
     def has_own_endowment(self, author: PeerId) -> bool:

@@ -13,7 +13,7 @@ from gossipbook.book.outcomes import History
 
 @final
 class TentativeRecords:
-    """Counts, for each order, the records of commands that are not final."""
+    """A count, for each order, of the changes that tentative (non-final) commands made to it."""
 
     def __init__(self, history: History) -> None:
         self._history = history
@@ -30,7 +30,9 @@ class TentativeRecords:
         return self._counts.get(key, 0)
 
     def roll_back(self, position: int) -> None:
-        """Remove the commands from ``position`` on. Call this before they are rolled back."""
+        """Stop counting the commands from ``position`` on. Call this before the history is
+        truncated.
+        """
         if position < self._end:
             self._move(min(position, self._start), position)
 

@@ -18,13 +18,15 @@ class TradeColumns(NamedTuple):
     takers: Sequence[PeerId]
     makers: Sequence[PeerId]
     positions: Sequence[int]
-    """The number of the market's commands before the one that made the trade."""
+    """The position, in the market's command history, of the command that made the trade."""
     times_ms: Sequence[int]
     command_seqs: Sequence[int]
     command_indexes: Sequence[int]
     taker_seq_xors: Sequence[int]
     taker_index_xors: Sequence[int]
-    """The taker's order id XOR the command's id: 0 unless the command is a replacement."""
+    """The seq and index of the taker's order, XORed with those of the command that made the trade.
+    Both are 0 unless that command is a replacement.
+    """
     maker_seqs: Sequence[int]
     maker_indexes: Sequence[int]
     prices: Sequence[int]
@@ -36,7 +38,7 @@ class TradeColumns(NamedTuple):
     maker_expiries_ms: Sequence[int]
 
     def taker_order(self, place: int) -> tuple[int, int]:
-        """Return the seq and index of one trade's taker."""
+        """Return the seq and index of the taker's order in the trade at row ``place``."""
         return (
             self.command_seqs[place] ^ self.taker_seq_xors[place],
             self.command_indexes[place] ^ self.taker_index_xors[place],
@@ -51,11 +53,11 @@ def trade_columns(
     expires_ms: Callable[[Key, int], int] | None,
     has_close: bool,
 ) -> TradeColumns:
-    """Return the trades with these records, of which there is at least one.
+    """Return the trades at these record indexes (at least one) in columnar form.
 
-    ``offset`` is added to positions. ``expires_ms`` gives an order's expiry after the command at a
-    position; it is None if no order has one. ``has_close``: whether the market's close may have
-    lowered the expiries that were signed.
+    ``offset`` is added to command positions. ``expires_ms`` returns an order's expiry after the
+    command at a position; pass None if no order expires. ``has_close`` is whether the market has a
+    closing time, which caps the signed expiries.
     """
     positions = _positions(history.starts, records)
     of_commands, of_records = _picker(positions), _picker(records)
@@ -98,7 +100,7 @@ def trade_columns(
 
 
 def _positions(starts: Sequence[int], records: Sequence[int]) -> list[int]:
-    """Return the position of the command that made each of these ascending records."""
+    """Return, for each record index (ascending), the position of the command that created it."""
     first, last = records[0], records[-1]
     low, high = bisect_right(starts, first), bisect_right(starts, last)
     steps = [low - 1] + [0] * (last - first)  # the commands that begin at each record

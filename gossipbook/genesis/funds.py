@@ -11,7 +11,9 @@ from gossipbook.genesis.notation import digits
 from gossipbook.identity import PeerId
 
 MAX_FUNDED_KEYS: Final = 1_300
-"""The limit that keeps a witness's approval of a market within one entry."""
+"""The most keys that a market may list funds for, so that a witness's approval of the market fits
+in one log entry.
+"""
 
 
 class _Amounts(NamedTuple):

@@ -34,7 +34,9 @@ Side: TypeAlias = Literal["buy", "sell"]
 
 
 HALTED: Final = time_at(1)
-"""As `closes`, halts a market. Any past time does, but all witnesses must approve the same one."""
+"""The `closes` value that halts a market. Any past time would work, but all witnesses must approve
+the same value.
+"""
 
 _FUNDS_ROW: Final = Struct(">32sQQ")  # key, or zeros for all others; ticks x lots; lots
 _put = object.__setattr__
@@ -80,7 +82,7 @@ class Market:
     opens: datetime | None
     closes: datetime | None
     endowments: Mapping[PeerId | None, tuple[int, int]] = field(init=False, compare=False)
-    """The funds in whole units: ticks x lots, and lots."""
+    """Each key's initial funds as integers: (cash in ticks x lots, lots)."""
     _omitted: tuple[str, ...] = field(init=False, compare=False)
 
     def __init__(
@@ -167,12 +169,12 @@ class Market:
 
     @property
     def opens_ms(self) -> int:
-        """`opens` in milliseconds since 1970; 0 without one."""
+        """The opening time in milliseconds since 1970, or 0 if there is none."""
         return ms_at(self.opens or EPOCH)
 
     @property
     def closes_ms(self) -> int:
-        """`closes` in milliseconds since 1970; 0 without one."""
+        """The closing time in milliseconds since 1970, or 0 if there is none."""
         return ms_at(self.closes or EPOCH)
 
     def is_open(self, time: datetime) -> bool:
@@ -186,11 +188,12 @@ class Market:
         return Market(self.symbol, self.tick_size, self.lot_size, self.self_trade)
 
     def amending(self, present: "Market", *, clear: Collection[str] = ()) -> "Market":
-        """Return the market that results if witnesses list this one in place of `present`.
+        """Return the market that results when this definition amends the listed market `present`.
 
-        Omitted funds and hours are kept unless `clear` lists them, and so are the funds of omitted
-        keys. If this market sets or clears terms, omitted sizes and an omitted policy are kept,
-        too. Raises InvalidGenesis if the result is not a valid market.
+        Omitted funds and hours keep their values from `present`, unless `clear` names them. So do
+        the funds of omitted keys. If this definition sets or clears funds or hours, omitted sizes
+        and an omitted self-trade policy are kept, too. Raises InvalidGenesis if the result is not a
+        valid market.
         """
         kept = {name: None if name in clear else getattr(present, name) for name in TERMS}
         closes = self.closes or kept["closes"]
@@ -266,9 +269,9 @@ class Market:
     def round_price(self, price: DecimalLike | float, side: Side) -> Decimal:
         """Round a price to a tick in this side's favour: down for a buyer, up for a seller.
 
-        Floats are accepted, for computed prices. A float within 4 units in the last place, or a
-        millionth of a tick, of a tick counts as that tick, so ``0.1 + 0.2`` is 0.30 for both sides.
-        Raises InvalidCommand if the result is less than one tick.
+        Floats are accepted, for computed prices. A float that differs from a whole tick by at most
+        4 ULPs or a millionth of a tick counts as that tick, so ``0.1 + 0.2`` is 0.30 for both
+        sides. Raises InvalidCommand if the result is less than one tick.
         """
         return self._tick.rounded(price, "price", "tick", self.symbol, up=side == "sell")
 
@@ -306,8 +309,8 @@ def _checked_rows(funds: object, symbol: str) -> Mapping[PeerId | None, Funds]:
         )
     if len(rows) > MAX_FUNDED_KEYS:
         raise InvalidGenesis(
-            f"funds of {symbol}: {len(rows):,} rows, and at most {MAX_FUNDED_KEYS:,} fit; give the "
-            "most common funds to the key None"
+            f"funds of {symbol}: {len(rows):,} rows, and at most {MAX_FUNDED_KEYS:,} fit; use the "
+            "key None as the default for all members with the most common amounts"
         )
     for key, amounts in rows.items():
         if key is not None and not is_valid_peer_id(key):

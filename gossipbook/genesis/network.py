@@ -66,20 +66,20 @@ class Continued(NamedTuple):
     number: int
     final_number: int
     final_id: bytes
-    """The predecessor's last seal that its witnesses finalized. Later seals cover the entries that
-    were still tentative.
+    """The id of the last seal that the predecessor's witnesses finalized. Any later seals cover the
+    entries that were still tentative.
     """
     contents_hash: bytes
     """The hash of the checkpoint's contents."""
     sums_since: int
     sums_digest: bytes
-    """The predecessor's checkpoint from which trade totals are counted, and the digest of the
-    totals by author. The digest is empty if the witnesses have not signed it yet.
+    """The digest of the trade totals by author, counted from the predecessor's checkpoint
+    ``sums_since``. It is empty if the witnesses have not signed it yet.
     """
 
 
 class _Revised(NamedTuple):
-    """The original genesis and the market revisions of a revised genesis."""
+    """The state of a genesis whose markets have changed: the original, and all market revisions."""
 
     origin: "Genesis"
     revisions: tuple[Market, ...]
@@ -141,8 +141,8 @@ class Genesis:
     ) -> None:
         if type(rules) is not int or rules != RULES:
             raise InvalidGenesis(
-                f"rules={shorten(rules)} is not known; this library has rules {RULES} only, "
-                "a network with other rules needs the version of the library made for it"
+                f"rules={shorten(rules)} is not known; this library has rules {RULES} only; "
+                "use a release that supports that version of the rules"
             )
         _check_name(name)
         _put(self, "_revised", None)
@@ -181,7 +181,7 @@ class Genesis:
         _put(self, "network_id", hash_bytes(b"gossipbook/1 network", encoded))
 
     def refusal_of(self, market: Market) -> str | None:
-        """Return the reason why this network cannot list a market with these funds, or None."""
+        """Return why this market's funds are not allowed in this network, or None if they are."""
         if self.members is None and any(market.endowments.get(None, ())):
             return (
                 f"funds of {market.symbol}: anybody can make keys for an open network, so funds "
@@ -201,7 +201,7 @@ class Genesis:
 
     @property
     def origin(self) -> "Genesis":
-        """The network as it began, without the markets that were listed or revised since."""
+        """The original genesis, without the markets that were listed or revised later."""
         return self if self._revised is None else self._revised.origin
 
     @property
@@ -213,7 +213,7 @@ class Genesis:
 
     @property
     def later_revisions(self) -> tuple[Market, ...]:
-        """The `revisions` after the markets with which the network began."""
+        """The market revisions that were added after the network began."""
         return self.revisions[len(self.origin.markets) :]
 
     def revision_of(self, symbol: str) -> int:
@@ -222,7 +222,7 @@ class Genesis:
         return position if self._revised is None else self._revised.latest[symbol]
 
     def with_revisions(self, later: Sequence[Market]) -> "Genesis":
-        """Return the same network, with these `later_revisions`. Raises InvalidGenesis."""
+        """Return a copy whose `later_revisions` are `later`. Raises InvalidGenesis."""
         origin = self.origin
         if not later:
             return origin
@@ -238,15 +238,15 @@ class Genesis:
         return type(symbol) is str and symbol in self._positions
 
     def changed(self, **fields: Any) -> "Genesis":
-        """Return a new network with these fields changed, starting with the current markets.
+        """Return the genesis of a new network, with these fields changed.
 
-        Members keep their names.
+        Its initial markets default to this network's current ones, and members keep their names.
         """
         result = replace(self, **fields)
         return result if result.names else result.named_like(self)
 
     def named_like(self, other: "Genesis") -> "Genesis":
-        """Return the same network with the member names of `other`."""
+        """Return a copy of this genesis that uses the members' display names from `other`."""
         result = copy(self.origin)
         names = {key: name for key, name in other.names.items() if result.is_member(key)}
         _put(result, "names", names)
@@ -303,7 +303,7 @@ class Genesis:
                     file.write(text)
         except FileExistsError:
             raise UsageError(
-                f"{os.fspath(path)!r} exists; name another file, or move that one away"
+                f"{os.fspath(path)!r} exists; choose another path, or move the existing file"
             ) from None
         except OSError as error:
             raise UsageError(
@@ -427,7 +427,7 @@ def _is_unprintable(point: int) -> bool:
 
 def _checked_markets(markets: Iterable[Market]) -> tuple[Market, ...]:
     if isinstance(markets, Market | str | bytes):
-        raise InvalidGenesis("markets is one market; put it into a list")
+        raise InvalidGenesis("markets must be a list, not a single value")
     checked = tuple(markets)
     if not 1 <= len(checked) <= MAX_MARKETS:
         raise InvalidGenesis(f"{len(checked)} markets; a network has 1 to {MAX_MARKETS}")

@@ -43,11 +43,11 @@ class LogBegin(NamedTuple):
     length: int = 0
     head_id: EntryId = NO_ENTRY
     hlc: int = -1
-    """The last entry's effective timestamp."""
+    """The effective HLC timestamp of the last pruned entry."""
 
 
 class Offered(NamedTuple):
-    """The result of offering an entry or a proof to a log."""
+    """The result of passing an entry or a fork proof to an `AuthorLog`."""
 
     added: list[Entry]  # newly connected entries, in order of seq
     voided: list[Entry]  # previously valid entries that are now void
@@ -105,8 +105,8 @@ class AuthorLog:
         return self.entries[-1].id if self.entries else self._begin.head_id
 
     def begin_at(self, length: int) -> LogBegin:
-        """Return the summary of the first ``length`` entries. ``length`` must be at least
-        ``first``.
+        """Return the `LogBegin` that would replace the first ``length`` entries if they were
+        pruned. ``length`` must be at least ``first``.
         """
         if length == self.first:
             return self._begin
@@ -146,8 +146,8 @@ class AuthorLog:
         return seq
 
     def id_at(self, seq: int) -> EntryId | None:
-        """Return the id of the valid entry at ``seq``. Returns None beyond the head, and for all
-        pruned entries except the last.
+        """Return the id of the valid entry at ``seq``, or None if ``seq`` is beyond the head or
+        pruned. The id of the last pruned entry is still available.
         """
         place = seq - self.first
         if 0 <= place < len(self.entries):
@@ -291,7 +291,7 @@ class AuthorLog:
         return added, voided
 
     def close(self, proof: ForkProof | None) -> list[Entry]:
-        """Close the log after its sealed entries, because of a fork or the author's removal.
+        """Close the log permanently at its sealed length, after a fork or the author's removal.
 
         Returns the entries that became void.
         """
@@ -303,7 +303,7 @@ class AuthorLog:
         return voided
 
     def _cut(self, length: int) -> list[Entry]:
-        """Remove and return the entries from this seq on."""
+        """Truncate the log to ``length`` entries, and return the removed ones."""
         place = length - self.first
         cut = self.entries[place:]
         del self.entries[place:]

@@ -22,26 +22,31 @@ MAX_CORRECTION_US = 60_000_000
 DEFAULT_TOLERANCE_MS = 250
 
 MAX_TIE_US = 500_000
-"""The largest correction in a tie. It is twice the tolerance, which never blocks signing."""
+"""The largest correction when the peers' clocks split evenly into two groups. It is twice the
+default clock tolerance, so that it never blocks signing.
+"""
 
 MAX_GAP_US = 2_000_000
-"""The clock difference that is reported to the user. Beyond it, two clocks stay more than a second
-apart after correction, and witnesses cannot agree on the time of a seal.
+"""The difference between two peers' clocks above which the user is warned. Such clocks stay more
+than a second apart after correction, so witnesses cannot agree on the time of a seal.
 """
 
 MAX_STEP_US = 2_000_000
-"""The largest change of the wall clock against the monotonic clock that is not treated as a jump.
-NTP may step by less, and an entry dated 2 s ahead does not block its key for long.
+"""The largest step of the wall clock, relative to the monotonic clock, that is accepted at once
+rather than treated as a jump. NTP makes smaller steps, and an entry dated 2 s ahead blocks its
+author only briefly.
 """
 
 JUMP_CONFIRMATION_US = 2_000_000
-"""The time allowed for peers to confirm a clock jump; each link is pinged meanwhile. Submits wait
-during it, so it is well below the 5 s after which they are refused.
+"""The time allowed for peers to confirm a wall clock jump; each link is pinged meanwhile. Calls to
+``submit`` wait during it, so it is well below their timeout of 5 s.
 """
 
 DISPUTED_JUMP_US = 5_000_000
-"""The additional time that a jump must last if most peers contradict it. They may be as wrong as
-our clock was before it was set. If they are right, the user should be warned.
+"""The additional wait before accepting a wall clock jump that most peers' clocks contradict.
+
+The jump may be a real correction, if their clocks are as wrong as ours was. If instead they are
+right, the user should be warned.
 """
 
 
@@ -53,7 +58,7 @@ class Instant(NamedTuple):
 
 
 def hlc_at(milliseconds: int) -> int:
-    """Return the first timestamp of a millisecond since 1970."""
+    """Return the smallest HLC timestamp for a Unix time in milliseconds."""
     return milliseconds << COUNTER_BITS
 
 
@@ -62,12 +67,12 @@ def hlc_milliseconds(hlc: int) -> int:
 
 
 def hlc_second(hlc: int) -> int:
-    """Return the whole second since 1970 in which a timestamp lies."""
+    """Return the Unix time of an HLC timestamp, in whole seconds."""
     return (hlc >> COUNTER_BITS) // 1000
 
 
 def middle_offsets_us(link_offsets_us: Iterable[int]) -> tuple[int, int]:
-    """Return the two middle values of the links' offsets and our own offset of 0.
+    """Return the two middle values of the linked peers' clock offsets and our own offset of 0.
 
     The one closer to 0 comes first. They are equal if the number of clocks is odd.
     """
@@ -77,7 +82,7 @@ def middle_offsets_us(link_offsets_us: Iterable[int]) -> tuple[int, int]:
 
 
 def median_offset_us(link_offsets_us: Iterable[int]) -> int:
-    """Return the median of the links' offsets and our own offset of 0.
+    """Return the median of the linked peers' clock offsets and our own offset of 0.
 
     For an even count, return the mean of the two middle values, but at most ``MAX_TIE_US`` from the
     one closer to 0.
@@ -100,7 +105,7 @@ class NetworkClock:
 
     def __init__(self) -> None:
         self.median_us = 0
-        """The lead of the median clock over this machine's, in microseconds, unbounded."""
+        """How far the median clock is ahead of this machine's, in microseconds, uncapped."""
         self.jump_us = 0
         """The size of an unaccepted wall clock jump, negative if backwards; otherwise 0."""
         self.jump_deadline_us = 0
@@ -138,8 +143,8 @@ class NetworkClock:
 
     @property
     def skew_us(self) -> int:
-        """The lead of the peers' clocks over this machine's. In a tie between distant clocks, it is
-        the lead of the side that disagrees with this machine.
+        """How far the peers' clocks are ahead of this machine's. If the clocks split evenly into
+        two distant groups, it is the offset of the group that disagrees with this machine.
         """
         nearer_us, farther_us = self._middle_us
         return farther_us if abs(farther_us - nearer_us) > MAX_GAP_US else self.median_us
@@ -151,8 +156,9 @@ class NetworkClock:
 
     @property
     def uncorrected_lag_us(self) -> int:
-        """The local clock's remaining lag after correction, if a majority of clocks agrees on it;
-        otherwise 0. Entries dated by a lagging clock would gain unfair time priority.
+        """How far the corrected local clock still lags behind a majority of the clocks, or 0.
+
+        Entries dated by a lagging clock would gain unfair time priority.
         """
         return max(0, self._middle_us[0] - MAX_CORRECTION_US)
 
@@ -160,9 +166,10 @@ class NetworkClock:
         return (wall_us - self.jump_us + self.correction_us) // 1000
 
     def median_ms(self, wall_us: int) -> int:
-        """Return the median clock's time in milliseconds; in a tie, its latest possible value.
+        """Return the median of the peers' clocks and our own, as a Unix time in milliseconds.
 
-        No entry is signed with a timestamp far ahead of this time.
+        If the median is ambiguous, the later estimate is used. No entry is signed with a timestamp
+        far ahead of this time.
         """
         return (wall_us - self.jump_us + max(self.median_us, self._middle_us[0])) // 1000
 

@@ -34,8 +34,7 @@ MergeKey = tuple[int, PeerId, int]
 VERSION = 2
 KIND_COMMANDS = 0
 KIND_APPROVAL = 1
-"""The kind of an entry whose payload is a change of members or witnesses that the author approves.
-"""
+"""The entry kind with which an author approves a change, such as one of members or witnesses."""
 NO_ENTRY = EntryId(bytes(32))
 """The ``prev`` of an author's first entry, and the head of an empty log."""
 
@@ -46,7 +45,9 @@ MAX_SEQ = (1 << 63) - 1
 MAX_RUN_ENTRIES = 1_024
 MAX_RUN_BYTES = 262_144
 MAX_REMEMBERED_BYTES = 1_048_576
-"""The limit of the decode cache, in encoded bytes. Decoded entries take a few times as much."""
+"""The size limit of the cache of decoded entries, in encoded bytes. The decoded entries take a few
+times as much memory.
+"""
 
 _ID_TAG = b"gossipbook/1 entry"
 _PAYLOAD_TAG = b"gossipbook/1 payload"
@@ -165,7 +166,7 @@ class Entry:
 
     @property
     def effective_hlc(self) -> int:
-        """The timestamp used for ordering, available once the entry is connected to its log."""
+        """The HLC timestamp used for ordering. It is set once the entry is appended to its log."""
         assert self.merge_key is not None, f"{self!r} has not connected to its log yet"
         return self.merge_key[0]
 

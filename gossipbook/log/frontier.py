@@ -36,7 +36,7 @@ class Head(NamedTuple):
     forked_at: int | None = None
 
     def pack(self) -> bytes:
-        """Encode the fields in 80 bytes, big-endian. No fork is encoded as all ones."""
+        """Encode the head in 80 bytes, big-endian. A `forked_at` of None is encoded as all ones."""
         fork = _NO_FORK if self.forked_at is None else self.forked_at
         return _RECORD.pack(self.author, self.length, self.head_id, fork)
 
@@ -67,7 +67,7 @@ def unpack_heads(data: bytes) -> Iterator[Head]:
 
 
 class Frontier:
-    """All heads of one peer, and the Merkle tree over them."""
+    """The log heads that one peer holds, one per author, and the Merkle tree over them."""
 
     def __init__(self) -> None:
         self._heads: dict[PeerId, Head] = {}

@@ -58,8 +58,8 @@ class MergeOrder:
     ) -> None:
         """Append these entries, in this order, to the sealed prefix.
 
-        Their commands take effect no earlier than ``not_before_ms``. With ``is_timed``, entries
-        dated before that are replayed.
+        Their commands take effect no earlier than ``not_before_ms``. If ``is_timed`` (the market
+        has expiries or trading hours), entries dated before that time are replayed.
         """
         if is_timed and self._redated is None and entries[0].time_ms < not_before_ms:
             self._redated = len(self._not_before_ms)
@@ -72,7 +72,9 @@ class MergeOrder:
                 self._to_place[entry.id] = len(self._to_place)
 
     def not_before_ms(self, index: int) -> int:
-        """Return the earliest effective time that an entry's seal allows, or 0 if unsealed."""
+        """Return the earliest time at which the entry at ``index`` may take effect, as set by its
+        seal; 0 if it is unsealed.
+        """
         return self._not_before_ms[index] if index < len(self._not_before_ms) else 0
 
     @property
@@ -90,8 +92,9 @@ class MergeOrder:
         return self._keys[-1] if self._keys else None
 
     def changed_position(self, *, end: int) -> int:
-        """Return the position of the first applied command that may have to move; ``end`` if none
-        does."""
+        """Return the command position to which the engine must roll back before the pending changes
+        are merged, or ``end`` if no rollback is needed.
+        """
         index = len(self._entries)
         if self.mark is not None:
             index = bisect_left(self._keys, self.mark, lo=min(self._final_count, index))
@@ -121,8 +124,9 @@ class MergeOrder:
         return self._merge(bisect_left(self._starts, position))
 
     def merge_all(self, count: int, interrupted: Sequence[Entry]) -> list[Entry]:
-        """Return all entries to replay from scratch, after a failure while applying
-        ``interrupted``, which followed ``count`` other entries.
+        """Merge the pending changes after a failed replay, and return all entries, for a replay
+        from scratch. The failed replay had kept ``count`` entries, and was applying
+        ``interrupted``.
         """
         self._entries[count:] = interrupted
         return self._merge(0)

@@ -30,14 +30,15 @@ NO_SEAL = SealId(bytes(32))
 """The parent of the first seal, and the value of a vote to skip."""
 
 ACCEPT, FINAL, SKIP, STATE = range(4)
-"""Kinds of votes; ``STATE`` is for the hash of the state after a seal (a checkpoint)."""
+"""The kinds of votes. A ``STATE`` vote signs a checkpoint: the hash of the state after a seal."""
 
 MAX_BACKDATING_MS: Final = 2_000
 """The maximum time by which a command's effective time may precede its seal's time."""
 
 LEVEL: Final = 1
-"""The level of replicated state that an upgrade seal activates. 0.3 has level 0. Level 1 adds the
-market table, the positions and the ledger to checkpoints."""
+"""The protocol level that an upgrade seal activates. Release 0.3 has level 0. Level 1 adds the
+market table, the positions and the ledger to checkpoints.
+"""
 
 MAX_LOGS: Final = 1_024
 MAX_PROOFS: Final = 64
@@ -138,11 +139,12 @@ class Seal:
 
 @dataclass(frozen=True, slots=True)
 class UpgradeSeal(Seal):
-    """A seal that also activates ``LEVEL``. Release 0.3 cannot decode it, and stops finalizing.
+    """A seal that also activates protocol level ``LEVEL``. Peers on release 0.3 cannot decode it,
+    and stop finalizing.
 
     It identifies the trade totals at the preceding checkpoint, on which later checkpoints build:
-    their digest, and the checkpoint from which they are counted. It is a subclass because
-    user-written stores pickle seals.
+    their digest, and the checkpoint from which they are counted. It is a subclass so that ``Seal``
+    keeps its fields, because user-written stores pickle seals.
     """
 
     sums_since: int
@@ -154,7 +156,7 @@ class UpgradeSeal(Seal):
 
     @staticmethod
     def of(seal: Seal, network_id: bytes, sums_since: int, sums_digest: bytes) -> "UpgradeSeal":
-        """Return the upgrade seal that covers the same as ``seal``."""
+        """Return an upgrade seal with the number, parent, time, logs and proofs of ``seal``."""
         covers = seal.number, seal.parent, seal.time_ms, seal.logs, seal.proofs
         without_id = UpgradeSeal(*covers, NO_SEAL, sums_since, sums_digest)
         return replace(without_id, id=_id_of(network_id, without_id.encode()))
@@ -171,7 +173,7 @@ def _id_of(network_id: bytes, data: bytes) -> SealId:
 
 
 class Vote(NamedTuple):
-    """A witness's signed vote about one view of one seal number.
+    """A witness's signed vote in one view (round) of the consensus on seal ``number``.
 
     ``value`` is the id of a seal, or NO_SEAL in a vote to skip the view.
     """
@@ -196,7 +198,9 @@ class Vote(NamedTuple):
 
 @lru_cache(maxsize=4_096)
 def _verify(witness: PeerId, message: bytes, signature: bytes) -> bool:
-    """Verify a signature, with a cache: votes recur in certificates and at in-process peers."""
+    """Verify a signature, with a cache: the same vote appears in several certificates, and peers in
+    one process receive the same votes.
+    """
     return verify(witness, message, signature)
 
 

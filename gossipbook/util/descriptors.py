@@ -12,7 +12,9 @@ class _HasDescriptor(Protocol):
 
 
 FORK_GUARD = RLock()
-"""Delays forks by other threads. Hold it from opening a descriptor until ``close_on_fork``."""
+"""A lock that blocks ``os.fork`` in other threads. Hold it from opening a descriptor until
+``close_on_fork`` returns.
+"""
 
 _parent_only: WeakSet[_HasDescriptor] = WeakSet()
 
@@ -24,8 +26,10 @@ def close_on_fork(resource: _HasDescriptor) -> None:
 
 
 def _detach_in_child() -> None:
-    """Point the descriptors at the null device. Their numbers stay taken, so the objects that own
-    them cannot close an unrelated file later."""
+    """Redirect the registered descriptors to the null device, in a forked child.
+
+    Their numbers stay in use, so the objects that own them cannot close an unrelated file later.
+    """
     FORK_GUARD.release()
     for resource in _parent_only:
         with suppress(OSError, ValueError), open(os.devnull, "rb") as null:  # it may be closed

@@ -27,11 +27,11 @@ _KEY: Final = bytes.fromhex("1df504fdb5b4b1eade34336d07513c1fc123ce83eda7394d4fb
 _MIXED_KEY: Final = bytes.fromhex(
     "d00afb024a4b4e1521cbcc92f8aec3e03edc317c1258c6b2b04cf3bebd9bdb33"
 )
-"""`_KEY` with a component of order two."""
+"""`_KEY` plus the curve point of order two."""
 _COMMITMENT: Final = bytes.fromhex(
     "5866666666666666666666666666666666666666666666666666666666666666"
 )
-"""A valid commitment, shared by several vectors: the base point of the curve."""
+"""A valid commitment (a signature's R value) for several vectors: the curve's base point."""
 
 SIGNATURES: Final = (
     SignatureVector(

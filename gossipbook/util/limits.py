@@ -41,7 +41,7 @@ class TokenBucket:
         return True
 
     def penalize(self, amount: int, now_us: float) -> None:
-        """Take ``amount`` even if less is left. The debt never exceeds ``at_once``."""
+        """Take ``amount`` tokens even if fewer are left. The debt is capped at the burst size."""
         self.is_empty(now_us)
         self._level = max(self._level - amount * _TOKEN, -self._capacity)
 

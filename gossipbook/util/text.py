@@ -71,7 +71,7 @@ def record_at(lines: Sequence[str], start: int, separator: str) -> tuple[list[st
 
 
 def cells_of(line: str, separator: str) -> list[str]:
-    """Return the cells of one line; none if all are empty, or if it is not a whole record."""
+    """Return the cells of one CSV line; no cells if all are empty or a quote is not closed."""
     try:
         return record_at([line], 0, separator)[0]
     except UsageError:

@@ -1,4 +1,4 @@
-"""Each rule of funds and trading hours, with hand-computed amounts."""
+"""The matching engine's checks of funds and trading hours, with hand-computed amounts."""
 
 from dataclasses import replace
 
@@ -27,8 +27,9 @@ UNCOVERED, CLOSED = "insufficient-funds", "market-closed"
 
 
 class Desk:
-    """Applies commands, and returns why each was rejected, or None. A command's `seq` is its
-    position."""
+    """A test wrapper around an engine. Its methods apply a command and return the rejection reason,
+    or None. A command's `seq` is its position.
+    """
 
     def __init__(self, market: Market = FUNDED) -> None:
         self.engine = MatchingEngine(market)
@@ -68,7 +69,7 @@ def test_unlisted_key_has_default_funds_or_nothing() -> None:
     assert Desk(Market("X")).left(A) == [None]
 
 
-def test_buyer_pays_the_makers_price_and_reserves_its_limit_for_the_rest() -> None:
+def test_buy_pays_maker_price_for_fills_and_reserves_limit_price_for_remainder() -> None:
     desk = Desk()
     desk.sell(A, 2, at=10)
     desk.buy(B, 3, at=25)
@@ -93,7 +94,9 @@ def test_closed_and_expired_orders_reserve_nothing() -> None:
 
 
 @pytest.mark.parametrize("kind", [GTC, IOC, FOK, POST_ONLY])
-def test_uncovered_order_is_rejected_whole_even_if_it_would_trade_for_less(kind: int) -> None:
+def test_order_exceeding_funds_at_limit_price_is_rejected_even_if_fill_is_cheaper(
+    kind: int,
+) -> None:
     desk = Desk()
     desk.sell(A, 1, at=1)
     assert desk.buy(B, 1, at=101, kind=kind) == UNCOVERED
@@ -119,15 +122,15 @@ def test_market_buy_needs_no_cash_beyond_available_liquidity() -> None:
     assert desk.left(B) == [Funds(6, 40)]
 
 
-def test_own_cheap_offer_does_not_cover_a_market_buy() -> None:
-    """The policy cancels that offer, so the order would match the expensive one."""
+def test_funds_check_of_market_buy_ignores_buyers_own_offers() -> None:
+    """The self-trade policy cancels the buyer's own offer, so only the expensive one can match."""
     desk = Desk(replace(FUNDED, self_trade="cancel-resting"))
     desk.sell(B, 1, at=1)
     desk.sell(A, 1, at=101)
     assert desk.buy(B, 1, at=0, kind=IOC) == UNCOVERED
 
 
-def test_replacement_needs_only_the_increase_and_changes_nothing_if_rejected() -> None:
+def test_replacement_needs_funds_only_for_increase_and_has_no_effect_if_rejected() -> None:
     desk = Desk()
     desk.buy(A, 4, at=20)
     desk.sell(A, 4, at=90)
@@ -141,8 +144,10 @@ def test_replacement_needs_only_the_increase_and_changes_nothing_if_rejected() -
     assert desk.left(A) == [Funds(0, 80)]
 
 
-def test_replacement_without_an_increase_passes_while_its_author_is_overdrawn() -> None:
-    """A tentative overdraft is possible: a revision ignores orders expired by the seal's time."""
+def test_overdrawn_author_can_reduce_an_order() -> None:
+    """An author can be overdrawn temporarily, because the check of a market revision ignores orders
+    that have expired by the seal's time.
+    """
     desk = Desk()
     desk.buy(A, 4, at=20)
     desk.engine = MatchingEngine(Market("X", funds=Funds(cash=10)), begin=desk.engine.carried())
@@ -155,7 +160,7 @@ def test_replacement_without_an_increase_passes_while_its_author_is_overdrawn() 
     [(999, 0, CLOSED), (1_000, 0, None), (8_999, 0, None), (9_000, 0, CLOSED),
      (999, 1_000, None), (8_999, 9_000, CLOSED)],
 )  # fmt: skip
-def test_hours_include_open_and_exclude_close_by_effective_time(
+def test_trading_hours_include_opening_time_and_exclude_closing_time(
     time_ms: int, not_before_ms: int, reason: str | None
 ) -> None:
     desk = Desk(WITH_HOURS)
@@ -171,7 +176,7 @@ def test_cancel_is_accepted_outside_trading_hours() -> None:
     assert desk.apply(A, Cancellation(0, 0, 0)) is None
 
 
-def test_rejection_precedence_is_hours_then_range_then_funds() -> None:
+def test_rejection_reason_precedence_is_market_closed_then_out_of_range_then_funds() -> None:
     desk, oversized = Desk(WITH_HOURS), OversizedPlacement(0, BUY, 1 << 63, 1, GTC)
     assert desk.buy(A, 1, at=100, expires_ms=1_500) == "expired"
     assert desk.buy(A, 1, at=101, expires_ms=1_500) == UNCOVERED

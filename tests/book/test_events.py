@@ -85,7 +85,7 @@ def test_identity_distinguishes_kind_command_and_order():
             0,
             4,
             "market-remainder",
-            "market in X: 4 filled, the rest cancelled, the book offers no more",
+            "market in X: 4 filled, the rest cancelled, no more liquidity in the book",
         ),
         (
             "rejected",
@@ -93,7 +93,7 @@ def test_identity_distinguishes_kind_command_and_order():
             0,
             0,
             "post-only-would-trade",
-            "50.00 in X: REJECTED, it would have traded at once, and post only rests",
+            "50.00 in X: REJECTED, it is post-only and would have traded at once",
         ),
     ],
 )

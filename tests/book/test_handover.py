@@ -99,7 +99,7 @@ def with_asks(count: int = 6, *, levels: int = 2) -> MatchingEngine:
     return engine
 
 
-def test_handover_encodes_orders_as_the_dump_does() -> None:
+def test_handover_encoding_equals_snapshot_encoding_of_book_dump() -> None:
     engine = with_asks()
     engine.apply((B, 0, 0), Placement(0, BUY, 100, 7, GTC), 2_000)
     engine.apply((B, 1, 0), Placement(0, BUY, 90, 1, GTC), 3_000)
@@ -136,7 +136,7 @@ def test_digest_after_a_handover_hashes_only_what_changed(
     assert tags.count(digest.ORDER_TAG) + tags.count(digest.LEVEL_TAG) == hash_count
 
 
-def test_encode_ahead_encodes_each_long_level_once() -> None:
+def test_encode_ahead_encodes_each_large_price_level_once() -> None:
     engine = with_asks(62, levels=4)  # 16, 16, 15 and 15 orders
     assert [engine.encode_ahead(1) for _ in range(3)] == [16, 16, 0]
 
@@ -150,7 +150,9 @@ def test_encode_ahead_skips_level_removed_meanwhile() -> None:
 
 @pytest.mark.parametrize("slices", [1, 2])
 @pytest.mark.parametrize("change", ["none", "command", "undo", "undo, then another level"])
-def test_levels_encoded_ahead_follow_commands_and_undos(change: str, slices: int) -> None:
+def test_pre_encoded_levels_are_invalidated_by_commands_and_rollbacks(
+    change: str, slices: int
+) -> None:
     engine = with_asks(60, levels=3)
     engine.apply((A, 60, 0), Cancellation(0, 0, 0), 2_000)
     assert engine.encode_ahead(100) == 59
@@ -221,7 +223,7 @@ def test_book_keeps_its_root_when_its_engine_retires(is_handed_over: bool) -> No
     assert book.root == with_asks().digest().root
 
 
-def test_closed_keys_come_newest_first_with_carried_orders_last() -> None:
+def test_closed_keys_are_newest_first_with_orders_from_checkpoint_last() -> None:
     _, engine = with_asks().hand_over()  # in the book: 0, 2, 4, then 1, 3, 5
     engine.apply((A, 6, 0), Placement(0, BUY, 100, 15, GTC), 2_000)  # fills 0, 2 and 4
     engine.apply((A, 7, 0), Cancellation(0, 1, 0), 2_000)

@@ -379,7 +379,7 @@ def test_first_digest_after_many_commands_matches_reference():
     assert engine.digest().root == model.root()
 
 
-def test_numbers_near_the_limit_do_not_overflow():
+def test_prices_and_quantities_near_63_bits_do_not_overflow():
     most = 2**63 - 1
     engine, model = MatchingEngine(market()), NaiveMarket(market())
     commands = [

@@ -39,7 +39,7 @@ def find(book, seq):
     return order
 
 
-def test_removals_in_any_order_are_undone_in_reverse():
+def test_restoring_removed_orders_in_reverse_recovers_the_book():
     for seed in range(50):
         random = SeededRandom(seed)
         book = filled_book()
@@ -79,7 +79,7 @@ def test_check_describes_each_invariant_violation():
     assert "tail" in broken(lambda book: setattr(best_bids(book), "tail", None))
     assert "ticket out of order" in broken(lambda book: setattr(find(book, 1), "ticket", 0))
     assert "lots" in broken(lambda book: setattr(find(book, 1), "remaining", 0))
-    assert "before it" in broken(lambda book: setattr(find(book, 1), "previous", None))
+    assert "`previous` link" in broken(lambda book: setattr(find(book, 1), "previous", None))
     assert "ranks" in broken(lambda book: book.halves[BUY].ranks.reverse())
     assert "crossed" in broken(lambda book: rest(book.halves[SELL].level_at(-8), 9, 1, 1, 99))
 

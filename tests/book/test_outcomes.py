@@ -1,4 +1,4 @@
-"""A history's totals follow its records, and truncation reverts them."""
+"""A market history's cumulative totals, as commands are appended and truncated."""
 
 from gossipbook.book.outcomes import (
     ACCEPTED,

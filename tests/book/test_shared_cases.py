@@ -111,7 +111,9 @@ class Runner:
         self.apply(Replacement(0, self.target(line), 0, price, quantity, reduce_by))
 
     def target(self, line):
-        """Return the target's seq. An unknown id maps to the command's own seq, not an order."""
+        """Return the seq of the order that a line targets. For an unknown order id, return the
+        command's own seq, which identifies no order.
+        """
         return self.seq_of.get(line["id"], self.engine.position)
 
     def trades(self):

@@ -32,7 +32,9 @@ def market(self_trade: str = "allow") -> Market:
 def test_engine_restored_from_snapshot_matches_reference_model(
     policy: str, seed: int, places: list[int]
 ) -> None:
-    """The model is never restored; at each snapshot, it only prunes its closed orders."""
+    """Only the engine is restored. At each snapshot, the reference model just prunes its closed
+    orders.
+    """
     engine, model = MatchingEngine(market(policy)), NaiveMarket(market(policy))
     for place, (key, command) in enumerate(
         random_commands(SeededRandom(seed), 120, ending_from_ms=SIGNED_MS)

@@ -1,4 +1,6 @@
-"""Funds and hours: the engine against the reference matcher, over random commands and changes."""
+"""Funds and trading hours: the engine is compared with the reference matcher, under random commands
+and market changes.
+"""
 
 from collections import Counter
 from dataclasses import replace
@@ -34,7 +36,7 @@ BACKDATING_MS = 2_000
 
 
 class Comparison:
-    """An engine and the reference, which get the same commands and changes."""
+    """An engine and the reference matcher, which receive the same commands and market changes."""
 
     def __init__(self, seed: int, policy: str) -> None:
         self.random = SeededRandom(seed)

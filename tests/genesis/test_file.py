@@ -40,7 +40,7 @@ def test_network_file_round_trips(genesis: gb.Genesis, path: Path) -> None:
 
 
 def test_members_without_names_round_trip(path: Path) -> None:
-    """For example, members admitted before the witnesses listed a market."""
+    """A member has no name if, for example, it was admitted after the network began."""
     only_alice = CLOSED.named_like(gb.Genesis("club", MARKETS, members={"alice": ALICE}))
     only_alice.save(path)
     loaded = gb.Genesis.load(path)

@@ -233,7 +233,7 @@ def test_network_id_ignores_member_order_and_names() -> None:
     assert (first.names, named.names) == ({}, dict(zip(KEYS, names, strict=True)))
 
 
-def test_markets_are_numbered_as_given() -> None:
+def test_market_indexes_follow_the_order_in_the_genesis() -> None:
     genesis = Genesis("demo", [Market("B"), Market("A")])
     assert [genesis.market_index(symbol) for symbol in ("B", "A")] == [0, 1]
     for unknown in ("C", "a", "", None, 0, ["A"]):
@@ -280,7 +280,7 @@ BAD_NAMES = ["", "-a", "a-", "a b", "ä", "a\n", "a\x1b[31m", "x" * 33, 7]
         ("markets", "0 markets|1025 markets", [[], MANY_MARKETS]),
         ("markets", "'BTC-USD' is given twice", [[BTC, Market("BTC-USD")]]),
         ("markets", "not a Market", [["BTC-USD"]]),
-        ("markets", "put it into a list", [BTC, "BTC-USD"]),
+        ("markets", "must be a list", [BTC, "BTC-USD"]),
         ("members", "0 members; .* members=None", [[], {}]),
         ("members", "not a public key", [[bytes(32)], [KEYS[0][:31]], [KEYS[0].hex()], [7]]),
         ("members", "each member into a list", [KEYS[0]]),
@@ -373,7 +373,7 @@ FIELDS = {
 }
 
 
-def test_unmodified_baseline_fields_decode_as_genesis() -> None:
+def test_valid_fields_used_by_rejection_tests_decode_as_genesis() -> None:
     assert Genesis.decode(cbor2.dumps([*FIELDS.values()])) == Genesis("demo", [Market("X", "0.01")])
 
 

@@ -45,7 +45,7 @@ def test_repr_of_public_record_has_plain_digits(kind: Any) -> None:
     assert PLAIN in repr(record) and not EXPONENT.search(repr(record))
 
 
-def test_results_of_a_trade_have_plain_digits() -> None:
+def test_trade_results_print_amounts_without_exponent() -> None:
     cluster = gb.sim.Cluster(gb.Genesis("small", [MARKET]), peers=1)
     bid = gb.LimitOrder("SHIB", "buy", price="0.00000000019", quantity="0.00000003")
     cluster.submit(0, [bid, gb.MarketOrder("SHIB", "sell", quantity="0.00000001")])
@@ -71,13 +71,13 @@ def test_results_of_a_trade_have_plain_digits() -> None:
         lambda: gb.ReplaceOrder(gb.OrderId("A", bytes(32), 0, 0), quantity=SMALL, reduce_by=SMALL),
     ],
 )
-def test_error_has_plain_digits(mistake: Callable[[], object]) -> None:
+def test_error_messages_print_amounts_without_exponent(mistake: Callable[[], object]) -> None:
     with pytest.raises(gb.UsageError) as raised:
         mistake()
     assert PLAIN in str(raised.value) and not EXPONENT.search(str(raised.value))
 
 
-def test_repr_of_ordinary_amounts_is_the_usual_one() -> None:
+def test_repr_of_ordinary_amounts_equals_default_repr() -> None:
     level = gb.PriceLevel(Decimal("10.50"), Decimal(2), 1)
     assert repr(level) == "PriceLevel(price=Decimal('10.50'), quantity=Decimal('2'), orders=1)"
 

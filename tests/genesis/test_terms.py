@@ -1,4 +1,4 @@
-"""Funds and hours as values: their errors, bytes, pickles, amendments and network files."""
+"""Funds and trading hours: validation, encoding, pickling, amendment and network files."""
 
 import copy
 import gzip
@@ -51,7 +51,9 @@ def many_keys() -> list[gb.PeerId]:
         ({"cash": None}, "funds: cash=None is a NoneType; write"),
     ],
 )  # fmt: skip
-def test_bad_amount_names_field_value_and_remedy(amounts: dict[str, Any], message: str) -> None:
+def test_invalid_amount_error_gives_field_value_and_remedy(
+    amounts: dict[str, Any], message: str
+) -> None:
     for make in (Funds, Funds()._replace):
         with pytest.raises(InvalidGenesis) as caught:
             make(**amounts)
@@ -72,7 +74,10 @@ def test_bad_amount_names_field_value_and_remedy(amounts: dict[str, Any], messag
         ({"funds": {ALICE: 5}}, r"funds of X: 5 is not allowed; give Funds\("),
         ({"funds": {"alice": Funds()}}, "funds of X: 'alice' is not a public key; give"),
         ({"funds": {bytes(32): Funds()}}, "funds of X: '0{64}' is not a public key; give"),
-        ({"funds": dict.fromkeys(range(1_301))}, "funds of X: 1,301 rows, .* 1,300 fit; give"),
+        (
+            {"funds": dict.fromkeys(range(1_301))},
+            "funds of X: 1,301 rows, .* 1,300 fit; use the key None",
+        ),
         ({"opens": NINE.replace(tzinfo=None)}, "opens of X: 2030-01-31 09:00:00 .* zone; write"),
         ({"closes": "10:00"}, "closes of X: '10:00' is not a datetime with a time zone; write"),
         ({"closes": NINE.date()}, r"closes of X: datetime.date\(2030, 1, 31\) is not a datetime"),
@@ -81,13 +86,15 @@ def test_bad_amount_names_field_value_and_remedy(amounts: dict[str, Any], messag
         ({"opens": TEN, "closes": TEN}, "closes of X: .*10:00.* not after opens, .*10:00.*; give"),
     ],
 )
-def test_bad_term_names_field_value_and_remedy(terms: dict[str, Any], message: str) -> None:
+def test_invalid_funds_or_hours_error_gives_field_value_and_remedy(
+    terms: dict[str, Any], message: str
+) -> None:
     with pytest.raises(InvalidGenesis, match=message):
         Market("X", "0.5", "0.1", **terms)
 
 
 def test_fractional_funds_error_suggests_setting_tick_and_lot_size() -> None:
-    """As in a listing that only raises the funds of a market with a finer tick."""
+    """This happens if a listing sets only the funds of a market whose tick is below 1."""
     with pytest.raises(InvalidGenesis, match="write 2 or 3, or give tick_size and lot_size"):
         Market("X", funds=Funds(cash="2.50"))
 
@@ -113,7 +120,7 @@ def test_funds_are_a_read_only_copy() -> None:
         market.funds[ALICE] = Funds(1)
 
 
-def test_market_without_terms_is_as_in_earlier_releases() -> None:
+def test_market_without_terms_keeps_encoding_hash_and_repr_of_earlier_releases() -> None:
     values = "X", Decimal("0.5"), Decimal("0.1"), "cancel-both"
     assert PLAIN.fields() == [b"X", b"0.5", b"0.1", 3] and hash(PLAIN) == hash(values)
     assert repr(PLAIN) == (
@@ -124,7 +131,7 @@ def test_market_without_terms_is_as_in_earlier_releases() -> None:
     assert FULL.without_terms() == PLAIN and not PLAIN.has_terms
 
 
-def test_policy_may_be_a_member_of_a_string_enumeration() -> None:
+def test_self_trade_policy_accepts_string_enum_member() -> None:
     policies = Enum("policies", {"BOTH": "cancel-both"}, type=str)
     assert replace(PLAIN, self_trade=policies.BOTH).fields() == PLAIN.fields()
 
@@ -232,7 +239,7 @@ def test_invalid_or_non_canonical_terms_are_rejected(terms: list[Any]) -> None:
         gb.Genesis.decode(encode([3, b"club", 0, [fields], [ALICE], [ALICE], 0, 100]))
 
 
-def test_listing_in_the_format_of_0_3_has_no_terms() -> None:
+def test_listing_in_0_3_format_is_rejected_if_it_has_terms() -> None:
     with pytest.raises(EncodingError):
         decode_listing(encode([3, FULL.fields()]))
 
@@ -243,7 +250,7 @@ def test_extreme_terms_round_trip(size: bytes) -> None:
     assert Market.read_strictly(fields).fields() == fields
 
 
-def test_largest_market_fits_a_payload_and_too_many_of_them_are_refused() -> None:
+def test_largest_market_fits_in_payload_and_oversized_genesis_is_refused() -> None:
     size, times = "9.223372036854775807", {"opens": TEN, "closes": time_at(MAX_START_MS)}
     market = Market("X" * 32, size, size, funds=dict.fromkeys(many_keys(), Funds()), **times)
     assert len(encode_listing(market, gb.Genesis("club", [market]))) + 4 <= MAX_PAYLOAD_BYTES
@@ -257,7 +264,7 @@ def test_largest_market_fits_a_payload_and_too_many_of_them_are_refused() -> Non
 # -------------------------------------------------------------------- networks and their files
 
 
-def test_open_network_refuses_default_funds_only() -> None:
+def test_open_network_refuses_default_funds_but_accepts_funds_by_key() -> None:
     with pytest.raises(InvalidGenesis, match=r"funds of X: .* open network.*; list the members"):
         gb.Genesis("open", [FULL])
     by_key = replace(FULL, funds={ALICE: Funds(1), None: Funds()})
@@ -265,7 +272,7 @@ def test_open_network_refuses_default_funds_only() -> None:
 
 
 @pytest.mark.parametrize(("first", "version"), [(PLAIN, 1), (FULL, 3)])
-def test_file_keeps_terms_and_is_of_version_3_if_the_genesis_has_any(
+def test_network_file_preserves_terms_and_uses_version_3_if_genesis_has_terms(
     first: Market, version: int, tmp_path: Path
 ) -> None:
     later = FULL, Market("Y", closes=gb.HALTED), Market("Z", funds={ALICE: Funds(7)}), PLAIN

@@ -61,7 +61,7 @@ def test_signing_time_limit_follows_majority_not_single_peer() -> None:
     assert clock.local_ms(10_000_000) == 3_000 == clock.median_ms(10_000_000)
 
 
-def test_tie_between_distant_clocks_is_out_of_bounds() -> None:
+def test_even_split_between_distant_clocks_is_reported_as_out_of_bounds() -> None:
     clock = NetworkClock()
     for offsets_us, skew_us, out_of_bounds in (
         ([2_000_000], 500_000, False),
@@ -111,7 +111,7 @@ def test_clock_jump_awaits_confirmation_only_if_peers_are_linked() -> None:
     assert local_times(clock, (6, 9_001)) == [9_001] and not clock.is_jump_unconfirmed
 
 
-def test_local_time_is_the_wall_clock_plus_the_median() -> None:
+def test_local_time_is_wall_clock_plus_median_offset() -> None:
     clock = NetworkClock()
     assert clock.local_ms(5_000_999) == 5_000
     clock.update([2_000_000, 4_000_000])
@@ -134,7 +134,7 @@ def test_correction_is_capped_at_one_minute_and_flagged() -> None:
     assert clock.correction_us == 0 and not clock.out_of_bounds
 
 
-def test_logical_clock_never_goes_back_and_next_changes_nothing() -> None:
+def test_logical_clock_is_monotonic_and_next_does_not_advance_it() -> None:
     clock = LogicalClock()
     assert clock.next(10) == hlc_at(10) == clock.next(10)
     clock.observe(clock.next(10))

@@ -87,7 +87,7 @@ def test_fork_seq_above_63_bits_is_a_protocol_violation(seq: int) -> None:
         list(unpack_heads(head(AUTHORS[0], 1, seq).pack()))
 
 
-def test_head_may_extend_beyond_its_fork() -> None:
+def test_log_head_with_length_beyond_fork_seq_is_accepted() -> None:
     (head,) = unpack_heads(pack(">32sQ32sQ", b"a" * 32, 4, b"h" * 32, 3))
     assert (head.length, head.forked_at) == (4, 3)
 

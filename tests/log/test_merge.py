@@ -145,7 +145,7 @@ def test_rollback_goes_only_to_earliest_late_entry() -> None:
     assert not reader.order.has_changed, "these entries are already in sealed order"
 
 
-def test_count_below_excludes_entries_at_the_limit() -> None:
+def test_count_below_excludes_entries_with_exactly_the_given_timestamp() -> None:
     reader = Reader()
     for entry in ENTRIES:
         reader.order.add(entry)

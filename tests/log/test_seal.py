@@ -210,7 +210,9 @@ def test_invalid_vote_does_not_count_towards_quorum(third: Callable[[], Vote]) -
 
 
 def test_two_quorums_share_an_honest_witness() -> None:
-    """With fewer than a third Byzantine. Majority quorums share one witness, and tolerate none."""
+    """This holds if fewer than a third of the witnesses are Byzantine. Majority quorums may share
+    only one witness, so they tolerate no Byzantine one.
+    """
     assert [quorum_of(count) for count in (1, 2, 3, 4, 5, 6, 7, 10, 31)] == [
         *(1, 2, 3, 3, 4, 5, 5, 7, 21)
     ]

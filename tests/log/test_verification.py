@@ -30,7 +30,7 @@ def test_results_are_in_input_order() -> None:
 
 
 def test_verification_stops_at_first_invalid_signature() -> None:
-    """A batch of forged entries costs the sender its link, and the receiver only one check."""
+    """A batch of forged entries costs the receiver only one signature check."""
     author = TestAuthor(1)
     good, bad, *others = (author.write(hlc=at(n)) for n in range(50))
     verifier = Verifier()

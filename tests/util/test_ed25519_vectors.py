@@ -81,14 +81,16 @@ def test_vectors_match_reference_implementation() -> None:
 
 @pytest.mark.parametrize("case", EXPECTED, ids=lambda case: case.description)
 def test_each_vector_satisfies_cofactored_equation(case: SignatureVector) -> None:
-    """A library can therefore reject one only for its form, or by cofactorless verification."""
+    """A library can therefore reject a vector only because of its encoding or point order, or
+    because it verifies without the cofactor.
+    """
     assert holds(case.key, MESSAGE, case.signature, cofactor=8)
 
 
 def test_library_accepting_mixed_order_keys_is_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """As libsodium did up to 1.0.20."""
+    """libsodium accepted such keys up to 1.0.20."""
     valid = bindings.crypto_core_ed25519_is_valid_point
 
     def lenient(key: bytes) -> bool:
@@ -102,7 +104,7 @@ def test_library_accepting_mixed_order_keys_is_refused(
 def test_library_with_cofactored_verification_is_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """As libsodium's development version does."""
+    """The development version of libsodium verifies in this way."""
     strict = bindings.crypto_sign_open
 
     def lenient(signed: bytes, key: bytes) -> bytes:

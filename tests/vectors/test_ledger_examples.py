@@ -102,7 +102,7 @@ def test_vector_follows_specification(name: str) -> None:
     assert BLOCKS[name] == derived()[name]
 
 
-def test_ping_token_carries_capability_flags() -> None:
+def test_ping_message_encodes_capability_flags_in_its_token_field() -> None:
     token = ping_token(Capability.LEDGER | Capability.READY, 7)
     assert encode_message(Ping(token, START_MS * 1_000)) == BLOCKS["ping-with-flags"]
     assert (flags_in(token), flags_in(7)) == (3, 0)
@@ -123,7 +123,7 @@ def test_upgrade_seal_round_trips() -> None:
     assert seal.id == tagged_hash("gossipbook/1 seal", NETWORK + BLOCKS["upgrade-seal"])
 
 
-def test_replica_produces_documented_extension_and_blocks() -> None:
+def test_replica_produces_documented_checkpoint_extension_and_ledger_blocks() -> None:
     first, second, third = examples.UPGRADED.checkpoints[1:]
     assert first.extension is None and first.parts[-1] == BLOCKS["market-part"]
     assert len(second.parts) == 4 and second.parts[-1] == BLOCKS["extension"]

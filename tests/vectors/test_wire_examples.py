@@ -100,7 +100,7 @@ def test_entry_header_id_and_signature_match_vectors() -> None:
     assert bindings.crypto_sign_open(BLOCKS["signature"] + signed, ALICE) == signed
 
 
-def test_run_round_trips_with_chained_entries() -> None:
+def test_run_of_consecutive_entries_round_trips() -> None:
     entries = decode_run(BLOCKS["run"], NETWORK)
     assert encode_run(entries) == BLOCKS["run"]
     assert [(entry.author, entry.seq) for entry in entries] == [(ALICE, 0), (ALICE, 1)]
@@ -320,14 +320,14 @@ def test_handshake_frames_round_trip_and_verify() -> None:
     assert BLOCKS["refusal"] == bytes.fromhex("8302005820") + NETWORK
 
 
-def test_leg_hello_targets_other_witness() -> None:
+def test_tunnel_hello_frame_names_the_target_witness() -> None:
     data = BLOCKS["leg-hello"]
     assert data == cbor2.dumps([0, [1_000], NETWORK, ALICE, b"\xd1" * 32, BOB, b""])
     hello = decode_hello(data)
     assert hello.tunnel_target == BOB and hello.encode() == data
 
 
-def test_seeking_signs_keys_and_time_but_no_address() -> None:
+def test_seeking_message_signature_covers_keys_and_time_but_not_address() -> None:
     kind, witness, time_ms, signature, *rest = cbor2.loads(BLOCKS["Seeking"])
     assert (kind, witness, time_ms) == (29, ALICE, START_MS)
     assert rest == [b"", BOB, b"203.0.113.5:7000"]
